@@ -27,7 +27,8 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
     ...globSync("docs/*/*.ts"),
   ],
   "lint": [deno, "lint"],
-  "publish": [deno, "publish", "--dry-run", "--allow-dirty"],
+  // `types` has checked the same files.
+  "publish": [deno, "publish", "--dry-run", "--allow-dirty", "--no-check"],
   "types:pages": [deno, "check", ...PAGES],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],

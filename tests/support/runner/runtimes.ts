@@ -6,7 +6,7 @@
  *
  * @module
  */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
@@ -125,8 +125,10 @@ function writeBatches(
   folder: string,
 ): Batch[] {
   // The largest batches start first, so that the cores finish together.
+  const sizeOf = (batch: readonly string[]) =>
+    batch.reduce((sum, file) => sum + statSync(file).size, 0);
   const groups = [...Map.groupBy(files, findBatch)]
-    .sort(([, a], [, b]) => b.length - a.length);
+    .sort(([, a], [, b]) => sizeOf(b) - sizeOf(a));
   return groups.map(([name, files], index) => {
     const module = join(folder, `batch_${index}_test.ts`);
     writeFileSync(module, generateModule(runtime, files));

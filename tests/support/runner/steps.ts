@@ -40,7 +40,7 @@ const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
 const TEST_PARTS = [
   [
     "searches",
-    /^tests\/\w+\/(?:simulator\/runs|verify)\//,
+    /^tests\/(?:integration\/(?:simulator\/runs|verify)|verify\/(?:explore|mutants|simulator))\//,
     "The tests of the simulator and the other searches",
   ],
   [

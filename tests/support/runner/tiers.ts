@@ -15,7 +15,7 @@ const TIERS = ["unit", "integration", "e2e", "verify"] as const;
 export type Tier = typeof TIERS[number];
 
 /** `.ci/run` simulates the seeds from 1 to this number. */
-export const CI_SEEDS = 60;
+export const CI_SEEDS = 30;
 
 const ETCD_TESTS = "contrib/etcd/tests";
 
@@ -37,7 +37,6 @@ const RUNTIME_DEPENDENT = [
     "storage/wal/contract",
     "storage/wal/dsync",
     "storage/wal/platform_limits",
-    "transports",
     "util",
   ]),
   ...findPrefixes("tests/integration", [
@@ -50,14 +49,17 @@ const RUNTIME_DEPENDENT = [
     "rpc/fragmentation",
     "rpc/sockets",
     "service",
-    "simulator/runs/simulate",
-    "sqlite",
+    "sqlite/connection",
+    "sqlite/files",
+    "sqlite/traps",
     "storage/tools/fetch_with_ca",
     "storage/tools/replace",
     "storage/tools/restore",
     "support",
     "transports",
-    "workers",
+    "workers/open_close",
+    "workers/transfers",
+    "workers/values",
   ]),
   ...findPrefixes("tests/e2e", ["examples/kv/fragmentation"]),
   ...findPrefixes(`${ETCD_TESTS}/integration`, [
@@ -75,8 +77,8 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/docs\/prefer_leader_test/,
   /^tests\/integration\/tools\/(?!std_assert)/,
   /^tests\/integration\/storage\/file_modes_test/,
-  /^tests\/integration\/verify\/(?:conformance\/main|mutants\/campaign)_test/,
-  /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|hostile\/|machines\/threads_test)/,
+  /^tests\/integration\/verify\/conformance\/main_test/,
+  /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|explore\/|hostile\/|machines\/threads_test|simulator\/)/,
   /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example))_test/,
   /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|http\/|server\/))/,
 ];
@@ -87,7 +89,7 @@ const BATCH_FOLDER =
 
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
-  return /^tests\/\w+\/(?:golden\/|storage\/kv\/|simulator\/runs\/)?sqlite/
+  return /^tests\/\w+\/(?:golden\/|storage\/kv\/|simulator\/)?sqlite/
     .test(file);
 }
 

@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
+import { scaled } from "../../../support/effort.ts";
 import { reachMarks } from "../../../verify/simulator/bench.ts";
 import {
   type BuiltinOverrides,
@@ -23,7 +24,7 @@ function busyBank(releaseCount: number): BuiltinOverrides {
 
 describe("The simulated bank", () => {
   // The mutants of the leader's rules rely on this test to find them.
-  for (let seed = 1; seed <= 8; seed++) {
+  for (let seed = 1; seed <= scaled(8); seed++) {
     it(`computes each effect from the state just before its log entry (seed ${seed})`, async () => {
       const { failure } = await runBuiltin({ seed, overrides: busyBank(1) });
       assertEquals(failure, undefined);
@@ -31,7 +32,7 @@ describe("The simulated bank", () => {
   }
 
   // A run rebases the fork only a few times, so one seed can miss a lost effect.
-  for (let seed = 1; seed <= 4; seed++) {
+  for (let seed = 1; seed <= scaled(4); seed++) {
     it(`has correct effects if one leader makes thousands of writes (seed ${seed})`, async () => {
       const { failure, okCount } = await runBuiltin({
         seed,

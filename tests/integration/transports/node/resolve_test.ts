@@ -1,6 +1,6 @@
 /**
  * Tests `resolve` of the TCP and HTTP transports with real sockets. The tests
- * choose the result of the lookup; `tests/e2e/transports/dns_test.ts` uses the
+ * choose the result of the lookup; `tests/verify/transports/dns_test.ts` uses the
  * resolver of the system.
  */
 import { createServer, type Socket } from "node:net";

@@ -5,12 +5,7 @@ import { fetchBackup, restore, verifyBackup } from "@balsa/raft/tools";
 import { dump } from "../../../storage/tools/dump.ts";
 import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
 import { verify } from "../../../storage/tools/verify.ts";
-import {
-  type Acknowledged,
-  type Drill,
-  Load,
-  withDrill,
-} from "../../verify/chaos/drill.ts";
+import { type Acknowledged, type Drill, Load, withDrill } from "./drill.ts";
 
 const TRIO = [1, 2, 3] as const;
 /** Number of acknowledged writes before the disaster. */

@@ -1,14 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import type { Message } from "../../../../src/core/mod.ts";
-import { readActions, writeActions } from "../../../verify/explore/actions.ts";
-import { parseArguments } from "../../../verify/explore/arguments.ts";
-import {
-  type Bounds,
-  createScenario,
-  DEFAULT_BOUNDS,
-} from "../../../verify/explore/bounds.ts";
-import { memberKey } from "../../../verify/explore/canonical.ts";
+import type { Message } from "../../../src/core/mod.ts";
+import { readActions, writeActions } from "./actions.ts";
+import { parseArguments } from "./arguments.ts";
+import { type Bounds, createScenario, DEFAULT_BOUNDS } from "./bounds.ts";
+import { memberKey } from "./canonical.ts";
 import {
   hasNoEffect,
   type Hearing,
@@ -16,18 +12,14 @@ import {
   settled,
   simplifyMessage,
   toHearing,
-} from "../../../verify/explore/deafness.ts";
-import {
-  BROKEN,
-  FIRST_DELIVERY,
-  type LocalStates,
-} from "../../../verify/explore/local_states.ts";
-import { PLANTED_BUGS } from "../../../verify/explore/planted.ts";
-import { RankQueue } from "../../../verify/explore/queue.ts";
-import { replay } from "../../../verify/explore/replay.ts";
-import { explore } from "../../../verify/explore/search.ts";
-import { messageKey } from "../../../verify/explore/stable.ts";
-import { RowSet } from "../../../verify/explore/state_set.ts";
+} from "./deafness.ts";
+import { BROKEN, FIRST_DELIVERY, type LocalStates } from "./local_states.ts";
+import { PLANTED_BUGS } from "./planted.ts";
+import { RankQueue } from "./queue.ts";
+import { replay } from "./replay.ts";
+import { explore } from "./search.ts";
+import { messageKey } from "./stable.ts";
+import { RowSet } from "./state_set.ts";
 
 const NO_LIMITS = { maxStates: Infinity };
 

@@ -64,7 +64,7 @@ class Pod {
       ...NEW_SANDBOX.filter((flag) => flag !== "--net"),
       ...withResolver(),
       ...commandFor(present(RUNTIMES[number % 3])),
-      bundleOf("tests/e2e/transports/dns_member.ts"),
+      bundleOf("tests/verify/transports/dns_member.ts"),
       ...[this.name, ip, `${port}`, temporaryDirectory()],
     ], { cwd });
     this.child.onLine("out", (line) => this.report = JSON.parse(line));
@@ -86,7 +86,7 @@ describe("The hosts behind a DNS name", () => {
             "ip address add fdaa::3 dev lo nodad",
           ),
           ...commandFor(runtime),
-          bundleOf("tests/e2e/transports/dns_program.ts"),
+          bundleOf("tests/verify/transports/dns_program.ts"),
         ], { cwd: resolverFiles(), encoding: "utf8", timeout: 60_000 });
         assertEquals({ status, stderr }, { status: 0, stderr: "" });
       },

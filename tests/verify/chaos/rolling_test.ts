@@ -1,7 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { it } from "node:test";
 import { buildProgram } from "../../support/e2e/examples/kv/program.ts";
-import { runRolling } from "../../verify/chaos/rolling.ts";
+import { runRolling } from "./rolling.ts";
 
 it("no request of 40 clients fails while balsa restart-plan guides a rolling restart", async () => {
   const { failures, times } = await runRolling({

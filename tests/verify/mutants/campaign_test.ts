@@ -1,9 +1,9 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { runCampaign } from "../../../verify/mutants/campaign.ts";
-import { MUTANTS } from "../../../verify/mutants/catalogue/mod.ts";
-import { chooseMutants, type Mutant } from "../../../verify/mutants/mutant.ts";
-import { describeVerdict } from "../../../verify/mutants/report.ts";
+import { runCampaign } from "./campaign.ts";
+import { MUTANTS } from "./catalogue/mod.ts";
+import { chooseMutants, type Mutant } from "./mutant.ts";
+import { describeVerdict } from "./report.ts";
 
 const VOTE = "raft.vote = message.from;";
 const tests = ["tests/unit/core/election_test.ts"];
@@ -79,7 +79,7 @@ describe("runCampaign() (H140)", () => {
     assertVerdicts(
       chooseMutants(MUTANTS, ["feed-hides-a-snapshot"]).map((mutant) => ({
         ...mutant,
-        tests: ["tests/integration/verify/mutants/always_fails.ts"],
+        tests: ["tests/verify/mutants/always_fails.ts"],
       })),
       [/^INVALID .* The original library also fails/],
     ));
