@@ -79,7 +79,7 @@ describe("runCampaign() (H140)", () => {
     assertVerdicts(
       chooseMutants(MUTANTS, ["feed-hides-a-snapshot"]).map((mutant) => ({
         ...mutant,
-        tests: ["tests/verify/mutants/always_fails.ts"],
+        tests: ["tests/integration/verify/mutants/always_fails.ts"],
       })),
       [/^INVALID .* The original library also fails/],
     ));

@@ -1,5 +1,6 @@
 /**
- * A fixture of `campaign_test.ts`.
+ * A fixture of `tests/verify/mutants/campaign_test.ts`, which needs it in a tier
+ * that CI runs.
  *
  * @module
  */
