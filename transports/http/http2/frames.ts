@@ -311,9 +311,6 @@ export class FrameSocket {
         return false;
       }
       this.#work += type === FRAME.headers ? HEADERS_WORK : 1;
-      if (type !== FRAME.data) {
-        this.#work += Math.floor(length / BYTES_PER_WORK);
-      }
       // Stop if the peer does not read the responses that its frames cause.
       if (this.#unsentBytes > MAX_UNREAD_BYTES) {
         throw new Http2Error(ERROR.calm, "The peer does not read");
@@ -384,6 +381,9 @@ export class FrameSocket {
   #deliver(frame: Http2Frame): void {
     this.#waiting?.remove(this);
     this.#incompleteBytes = 0;
+    if (frame.type !== FRAME.data) {
+      this.#work += Math.floor(frame.content.length / BYTES_PER_WORK);
+    }
     this.#handler.receive(frame);
   }
 }
