@@ -46,7 +46,7 @@ const schema = z.object({
 
   secretFile: file.optional().describe("secret that the members share"),
   tlsCert: file.optional().describe(
-    "Raft certificate; Deno also needs a secret",
+    "Raft certificate; Deno needs a secret too",
   ),
   tlsKey: file.optional().describe("private key of --tls-cert"),
   tlsCa: file.optional().describe("CA of the members' certificates"),

@@ -192,7 +192,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/catalog/catalog_test.ts"],
     patches: [{
       file: ENTRIES,
-      find: `if: [{ key, exists: false }],`,
+      find: `if: keys.map((key) => ({ key, exists: false })),`,
       replace: ``,
     }],
   },
