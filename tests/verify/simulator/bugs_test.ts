@@ -1,8 +1,8 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import type { SimOverrides } from "../../../../src/simulator/mod.ts";
-import { findFailure } from "../../../verify/simulator/bench.ts";
-import { BUGS, runSeed, startBug } from "../../../verify/simulator/bugs.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
+import { findFailure } from "./bench.ts";
+import { BUGS, runSeed, startBug } from "./bugs.ts";
 
 /** Maximum number of seeds to try for each bug. */
 const SEED_BUDGET = 60;
