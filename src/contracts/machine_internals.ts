@@ -8,6 +8,7 @@
  * @module
  */
 import type { LogIndex, Term } from "../core/types.ts";
+import type { RaftError } from "./errors.ts";
 import type { CallNames } from "./named_calls.ts";
 import type { Problem } from "./problems.ts";
 import type { SqlAccess } from "./sql_access.ts";
@@ -75,6 +76,14 @@ export interface MachineInternals {
    * with the code `tooSlow`.
    */
   readonly limitCallTime?: ((ms: number) => void) | undefined;
+  /**
+   * Runs `work`, which calls `query` any number of times, and stops it if a query
+   * does not return. Returns the error for that query, or `undefined` if the work
+   * has ended or the query should run again.
+   */
+  readonly guardQueries?:
+    | ((work: () => void) => RaftError | undefined)
+    | undefined;
   /** Replaces the default of `idempotency.maxBytes`, where memory is scarce. */
   readonly setDefaultKeyBytes?: ((bytes: number) => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */

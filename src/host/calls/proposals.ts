@@ -203,7 +203,7 @@ export class Proposals<R> {
 
   /** Submits queued proposals in order, until backpressure stops it. */
   flush(): void {
-    while (this.canFlush) {
+    while (this.canFlush && this.#context.executor.admit(this)) {
       const chunk = this.#takeChunk();
       if (chunk.length > 0) this.#submit(chunk);
     }

@@ -25,10 +25,8 @@ import {
  * Otherwise, a steady stream of reads would start a round in every turn.
  */
 const MAX_ROUNDS = 4;
-/** Time budget of one call of {@linkcode Reads.serve}. */
-const SERVE_BUDGET_MS = 2;
-/** Reading the clock costs about as much as a fast query. */
-const READS_PER_CLOCK_CHECK = 8;
+/** Bounds the answers that are held at once, even if the clock stands still. */
+const MAX_SLICE_COUNT = 256;
 
 /** A query, and the index that the member must apply before it answers. */
 interface Query<Q> {
@@ -73,6 +71,12 @@ interface Round<Q, A> {
 interface Confirmed<Q, A> {
   readonly reads: Read<Q, A>[];
   readonly index: LogIndex;
+}
+
+/** What a query has returned or thrown. */
+interface Outcome<A> {
+  readonly answer?: A | Promise<A>;
+  readonly error?: unknown;
 }
 
 /** All unanswered reads of one member. */
@@ -149,7 +153,7 @@ export class Reads<Q, A> {
     return false;
   }
 
-  /** Adds a read. Answers it immediately if it needs no round of heartbeats. */
+  /** Adds a read. One that needs no round of heartbeats may be answered at once. */
   add(
     query: Q,
     wait: ForwardableWait,
@@ -161,7 +165,11 @@ export class Reads<Q, A> {
         this.#addLeased(read);
       } else this.#enqueue(read);
     });
-    if (consistency !== "linearizable") this.serve();
+    const { engine: { budget }, runner: { internals } } = this.#context;
+    // A guard costs more than a small query, so guarded ones share one in a turn.
+    const canServeNow = consistency !== "linearizable" &&
+      internals.guardQueries === undefined && this.canServe;
+    if (canServeNow && budget.admit(this)) this.serve();
     // A quiesced member enforces no deadlines, so wake it if reads remain
     // pending, for example behind a slow query.
     if (this.#calls.count > 0) this.#context.wake();
@@ -246,34 +254,16 @@ export class Reads<Q, A> {
   }
 
   /**
-   * Answers the reads whose read index is applied, until the time budget is
-   * spent, so that slow queries do not starve other groups (H110).
+   * Answers reads whose read index is applied, until the turn's budget is spent.
+   * Requires {@linkcode canServe}, and that the budget has admitted the caller.
    */
   serve(): void {
-    const { clock, runner: { appliedIndex, pending } } = this.#context;
-    if (pending !== undefined) return;
-    if (this.#lowestParkedIndex <= appliedIndex) this.#unpark(appliedIndex);
-    const endsAt = clock.now() + SERVE_BUDGET_MS;
-    const waiting: Confirmed<Q, A>[] = [];
-    const confirmed = this.#confirmed;
-    this.#confirmed = [];
-    let isOverBudget = false;
-    let count = 0;
-    for (const { index, reads } of confirmed) {
-      let next = 0;
-      for (const read of index <= appliedIndex ? reads : []) {
-        if (count++ % READS_PER_CLOCK_CHECK === 1) {
-          isOverBudget = clock.now() >= endsAt;
-        }
-        if (isOverBudget) break;
-        next++;
-        this.#answer(read);
-      }
-      if (next < reads.length) {
-        waiting.push({ index, reads: next > 0 ? reads.slice(next) : reads });
-      }
-    }
-    this.#confirmed = [...waiting, ...this.#confirmed];
+    const reads = this.#takeRunnable();
+    if (reads.length === 0) return;
+    const outcomes = this.#runQueries(reads);
+    const rest = reads.splice(outcomes.length);
+    if (rest.length > 0) this.#confirmed.unshift({ reads: rest, index: 0 });
+    reads.forEach((read, at) => this.#settle(read, outcomes[at]));
   }
 
   /** Rejects all reads because the member stops. */
@@ -434,26 +424,56 @@ export class Reads<Q, A> {
     this.#rounds = this.#rounds.filter((other) => other !== round);
   }
 
-  #answer(read: Read<Q, A>): void {
-    if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
-    if (read.query === null) {
-      // A barrier has no value.
-      return this.#calls.resolve(read, undefined as A);
-    }
-    const { runner } = this.#context;
-    const { minIndex, value: query } = read.query;
-    if (minIndex > runner.appliedIndex) return this.#park(read, minIndex);
-    try {
-      const result = runner.query(query);
-      if (!(result instanceof Promise)) return this.#finish(read, result);
-      this.#runningCount++;
-      result.then(
-        (value) => this.#finish(read, value),
-        (error) => this.#calls.fail(read, error),
-      ).then(() => this.#runningCount--);
-    } catch (error) {
-      this.#calls.fail(read, error);
-    }
+  /** Dequeues a slice of reads whose queries can run, and resolves barriers. */
+  #takeRunnable(): Read<Q, A>[] {
+    const { appliedIndex } = this.#context.runner;
+    if (this.#lowestParkedIndex <= appliedIndex) this.#unpark(appliedIndex);
+    const runnable: Read<Q, A>[] = [];
+    this.#confirmed = this.#confirmed.filter(({ index, reads }) => {
+      if (index > appliedIndex) return true;
+      for (const read of reads.splice(0, MAX_SLICE_COUNT - runnable.length)) {
+        if (read.isSettled || this.#requeueIfLeaseExpired(read)) continue;
+        // A barrier has no value.
+        if (read.query === null) this.#calls.resolve(read, undefined as A);
+        else if (read.query.minIndex <= appliedIndex) runnable.push(read);
+        else this.#park(read, read.query.minIndex);
+      }
+      return reads.length > 0;
+    });
+    return runnable;
+  }
+
+  /**
+   * Returns the outcomes of a prefix of `reads`. The machine may stop a query at
+   * any line, so nothing but that list changes until its guard has returned.
+   */
+  #runQueries(reads: readonly Read<Q, A>[]): Outcome<A>[] {
+    const { engine: { budget }, runner } = this.#context;
+    const outcomes: Outcome<A>[] = [];
+    const work = () => {
+      for (const { query } of reads) {
+        if (outcomes.length > 0 && !budget.hasTime) return;
+        try {
+          outcomes.push({ answer: runner.query(query?.value as Q) });
+        } catch (error) {
+          outcomes.push({ error });
+        }
+      }
+    };
+    const { guardQueries } = runner.internals;
+    const error = guardQueries === undefined ? work() : guardQueries(work);
+    if (error !== undefined) outcomes.push({ error });
+    return outcomes;
+  }
+
+  #settle(read: Read<Q, A>, { answer, error }: Outcome<A> = {}): void {
+    if (error !== undefined) return this.#calls.fail(read, error);
+    if (!(answer instanceof Promise)) return this.#finish(read, answer as A);
+    this.#runningCount++;
+    answer.then(
+      (value) => this.#finish(read, value),
+      (error) => this.#calls.fail(read, error),
+    ).then(() => this.#runningCount--);
   }
 
   /** Resolves the read, unless its lease has ended meanwhile (H95). */

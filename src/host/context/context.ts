@@ -82,6 +82,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.runner = runner;
     // The other half is for encoding the effect, and for the next heartbeat.
     runner.internals.limitCallTime?.(this.electionMs / 2);
+    engine.budget.allowForHeartbeats(settings.core.heartbeatTicks);
     this.applier = new Applier(runner, engine.clock);
     const { electionTicks, maxEntryBytes } = settings.core;
     this.upgrades = new Upgrades({
@@ -97,7 +98,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
       runner,
       this.upgrades,
       maxEntryBytes,
-      engine.clock,
+      engine.budget,
     );
     this.machineWatch = new MachineWatch(
       runner,

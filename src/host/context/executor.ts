@@ -11,7 +11,7 @@
  * 3. If the core refuses executed requests, the fork is dropped.
  * 4. If the log grows while a chunk is partly executed, the fork is dropped.
  *
- * Requests run in slices of time, between which the leader sends its heartbeats.
+ * Requests run within the turn's budget, so the leader keeps sending heartbeats.
  * Otherwise, many slow requests would cost it the leadership before their effects
  * commit, and then every later leader too.
  *
@@ -22,11 +22,8 @@ import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Chunk, Speculation } from "../../rsm/speculation.ts";
 import { unfitError } from "../../rsm/versions.ts";
-import type { Clock } from "../../util/clock.ts";
+import type { Lane, TurnBudget } from "../engine/turn_budget.ts";
 import type { Upgrades } from "./upgrades.ts";
-
-/** Time budget of a slice. A running request is never interrupted. */
-export const SLICE_MS = 10;
 
 type Runner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
@@ -39,22 +36,19 @@ export class Executor {
   readonly #runner: Runner;
   readonly #upgrades: Pick<Upgrades, "isHolding">;
   readonly #maxEntryBytes: number;
-  readonly #clock: Pick<Clock, "now">;
+  readonly #budget: TurnBudget;
   #speculation: Speculation<unknown> | undefined;
-  /** The chunk of {@linkcode submitAll} that the next slice continues. */
+  /** The chunk of {@linkcode submitAll} that the next turn continues. */
   #paused: Chunk | undefined;
-  /** `undefined` until the first request of the slice. */
-  #sliceEndsAt: number | undefined;
-  #isSliceOver = false;
 
   constructor(
     core: RawNode,
     runner: Runner,
     upgrades: Pick<Upgrades, "isHolding">,
     maxEntryBytes: number,
-    clock: Pick<Clock, "now">,
+    budget: TurnBudget,
   ) {
-    this.#clock = clock;
+    this.#budget = budget;
     this.#upgrades = upgrades;
     this.#core = core;
     this.#runner = runner;
@@ -67,12 +61,11 @@ export class Executor {
   }
 
   /**
-   * True if requests must wait for the machine to catch up, for an upgrade's
-   * handover, or for the next slice.
+   * True if requests must wait for the machine to catch up, or for an upgrade's
+   * handover.
    */
   get isWaiting(): boolean {
     if (!this.isActive) return false;
-    if (this.#isSliceOver) return true;
     const { appliedIndex, pending } = this.#runner;
     if (pending !== undefined || this.#upgrades.isHolding) return true;
     return !this.#hasFork && appliedIndex < this.#core.lastIndex;
@@ -83,9 +76,9 @@ export class Executor {
     return this.#paused !== undefined && this.#hasFork;
   }
 
-  startSlice(): void {
-    this.#sliceEndsAt = undefined;
-    this.#isSliceOver = false;
+  /** Must precede each submission. False if it has to wait for another turn. */
+  admit(lane: Lane): boolean {
+    return !this.isActive || this.#budget.admit(lane);
   }
 
   /**
@@ -104,7 +97,7 @@ export class Executor {
   }
 
   /**
-   * Calls `append` with the entries for all `requests`. If the slice ends first,
+   * Calls `append` with the entries for all `requests`. If the budget ends first,
    * returns false, and the next call must pass the same requests. Only allowed
    * while {@linkcode isWaiting} is false.
    */
@@ -116,13 +109,10 @@ export class Executor {
       append(requests);
       return true;
     }
-    const wasPaused = this.isPaused;
     const chunk = this.#execute(requests);
     const isComplete = chunk.entries.length === requests.length;
     this.#paused = isComplete ? undefined : chunk;
     if (isComplete) this.#append(chunk, append);
-    // Let the leader's own waiting requests run before the next chunk.
-    if (wasPaused) this.#isSliceOver = true;
     return isComplete;
   }
 
@@ -136,7 +126,7 @@ export class Executor {
     this.#paused = undefined;
   }
 
-  /** Executes requests until the slice is over. */
+  /** Executes requests until the turn's budget is spent. */
   #execute(requests: readonly Uint8Array[]): Chunk {
     const { lastIndex, term } = this.#core;
     this.dropOutdated();
@@ -153,11 +143,9 @@ export class Executor {
         "execute the command on the leader",
         this.#runner.versions,
       );
-    const endsAt = this.#sliceEndsAt ??= this.#clock.now() + SLICE_MS;
     for (const request of requests.slice(chunk.entries.length)) {
       speculation.execute(request, chunk, refusal);
-      if (this.#clock.now() >= endsAt) this.#isSliceOver = true;
-      if (this.#isSliceOver) break;
+      if (!this.#budget.hasTime) break;
     }
     return chunk;
   }

@@ -41,12 +41,8 @@ import { Refusals } from "./refusals.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
 import { checkDisk } from "./disk_checks.ts";
+import { TurnBudget } from "./turn_budget.ts";
 
-/**
- * Minimum time budget for applying entries. It grows to match the rest of the
- * turn, so that applying keeps up even with thousands of busy groups.
- */
-const APPLY_BUDGET_MS = 5;
 /**
  * A turn stops applying after it has settled this many calls. Their
  * continuations, such as writing responses, can take much longer than the
@@ -179,6 +175,7 @@ export class HostEngine implements TransportHandler {
   );
   readonly tasks: Tasks = new Tasks((error) => this.storageFailed(error));
   readonly ownership: OwnershipGate = new OwnershipGate(this);
+  readonly budget: TurnBudget;
   readonly pipeline: WritePipeline;
   readonly connections: Connections;
   readonly requests: HostRequests;
@@ -245,6 +242,7 @@ export class HostEngine implements TransportHandler {
     this.tickMs = options.tickMs;
     this.metrics = options.metrics;
     const { clock } = options;
+    this.budget = new TurnBudget(clock, this.tickMs, () => this.#requestTurn());
     this.#eventLog = new HostEventLog(options.log, clock, this.waiting);
     this.events.observer = (event) => this.#eventLog.write(event);
     this.#leaseGuard = new LeaseGuard(clock.now(), clock.wallNow());
@@ -327,6 +325,7 @@ export class HostEngine implements TransportHandler {
   /** Ends all turns. All members must have stopped before. */
   close(): void {
     this.#closed = true;
+    this.budget.close();
     this.#ticker.stop();
     this.#absenceTicker.stop();
     this.ownership.close();
@@ -507,7 +506,7 @@ export class HostEngine implements TransportHandler {
   // Steps of a turn.
 
   #requestTurn(): void {
-    if (this.#turnScheduled || this.#closed) return;
+    if (this.#turnScheduled || this.#closed || this.budget.isResting) return;
     this.#turnScheduled = true;
     this.clock.schedule(() => this.#turn());
   }
@@ -517,6 +516,7 @@ export class HostEngine implements TransportHandler {
     if (this.#closed) return;
     this.counters.turnCount++;
     const now = this.clock.now();
+    this.budget.startTurn(now);
     this.#deliver(now);
     this.#tick(now);
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
@@ -524,6 +524,7 @@ export class HostEngine implements TransportHandler {
     this.outbox.flush();
     this.pipeline.flush();
     this.#apply(now, maxSettled);
+    this.budget.endTurn();
   }
 
   #deliver(now: number): void {
@@ -656,16 +657,14 @@ export class HostEngine implements TransportHandler {
   }
 
   /**
-   * Applies slices round-robin, until the time budget is spent or enough calls
+   * Applies slices round-robin, until the turn's budget is spent or enough calls
    * are settled (H110).
    */
   #apply(now: number, maxSettled: number): void {
     if (this.#applying.length === 0) return;
-    const startedAt = this.clock.now();
-    const endsAt = startedAt + Math.max(APPLY_BUDGET_MS, startedAt - now);
     let next = 0;
     let settled = 0;
-    while (next < this.#applying.length) {
+    while (next < this.#applying.length && this.budget.admit(this)) {
       const member = this.#applying[next++];
       if (member === undefined) break;
       member.applying = false;
@@ -674,9 +673,7 @@ export class HostEngine implements TransportHandler {
       this.#guard(member, () => member.applySlice(now));
       settled += pendingCount - member.pendingCount;
       this.#queueApply(member);
-      if (next === this.#applying.length) break;
       if (settled >= maxSettled) break;
-      if (this.clock.now() >= endsAt) break;
     }
     this.#applying = this.#applying.slice(next);
     if (this.#applying.length > 0) this.#requestTurn();

@@ -8,9 +8,9 @@ import type { Message, Propose } from "../../core/message.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /**
- * Holds forwarded commands while the leader cannot execute them. A refusal would
- * delay them until the sender's next tick, although the wait usually takes only
- * one commit.
+ * Holds forwarded commands until the leader can execute or validate them. A refusal
+ * would delay them until the sender's next tick, although the wait usually takes
+ * only a turn or one commit.
  */
 export class ForwardedProposals {
   readonly #context: MemberContext;
@@ -33,13 +33,9 @@ export class ForwardedProposals {
 
   /** Takes a proposal that the message gate has admitted. */
   receive(message: Propose): void {
-    const { core, executor, runner, settings } = this.#context;
+    const { core, settings } = this.#context;
     if (core.role !== "leader" || message.change !== null) {
       return this.#step(message);
-    }
-    if (!executor.isActive) {
-      const commands = runner.screen(message.commands);
-      return this.#step({ ...message, commands });
     }
     const isFull = this.#count >= settings.maxPendingCount ||
       this.#bytes >= settings.maxPendingBytes;
@@ -47,35 +43,42 @@ export class ForwardedProposals {
     this.#held.push(message);
     this.#count += message.commands.length;
     this.#bytes += commandBytes(message);
-    this.flush();
   }
 
-  /** Submits held proposals in order, while the executor accepts them. */
+  /** Submits held proposals in order, while the executor and the budget allow. */
   flush(): void {
-    const { core, executor } = this.#context;
-    while (this.canFlush) {
+    const { engine: { budget }, executor } = this.#context;
+    while (this.canFlush && budget.admit(this)) {
       const [message] = this.#held;
-      if (message === undefined) return;
-      // The core refuses a proposal for another term, and executing it first
-      // would invalidate the fork.
-      if ((message.leaderTerm ?? core.term) !== core.term) this.#step(message);
-      else {
-        // The sender expects its commands at consecutive indexes.
-        const isDone = executor.submitAll(
-          message.commands,
-          (commands) => this.#step({ ...message, commands }),
-        );
-        if (!isDone) return;
-      }
+      const wasPaused = executor.isPaused;
+      if (message === undefined || !this.#submit(message)) return;
       this.#held.shift();
       this.#count -= message.commands.length;
       this.#bytes -= commandBytes(message);
+      // The leader's own requests could not ask for their turn during the pause.
+      if (wasPaused) return;
     }
   }
 
   /** Frees the held proposals when the member stops. */
   stop(): void {
     this.#held = [];
+  }
+
+  /** Returns false if the proposal is only partly executed. */
+  #submit(message: Propose): boolean {
+    const { core, executor, runner } = this.#context;
+    const step = (commands: readonly Uint8Array[]) =>
+      this.#step({ ...message, commands });
+    // The core refuses a proposal for another term, and executing it first
+    // would invalidate the fork.
+    const isRefused = core.role !== "leader" ||
+      (message.leaderTerm ?? core.term) !== core.term;
+    if (isRefused) step(message.commands);
+    else if (!executor.isActive) step(runner.screen(message.commands));
+    // The sender expects its commands at consecutive indexes.
+    else return executor.submitAll(message.commands, step);
+    return true;
   }
 
   #refuse({ from, requestId }: Propose): void {

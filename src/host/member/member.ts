@@ -134,6 +134,7 @@ export class Member<C, R, Q, A> implements Participant {
   /** Resolves `ended`. */
   #end: () => void = noop;
   #reviewAt = 0;
+  #readsYieldUntil = 0;
 
   constructor(options: MemberOptions<C, R, Q, A>) {
     const { core, engine: { clock }, memberLocations, runner } = options;
@@ -383,9 +384,9 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.isStopped) return;
     if (this.#release.isDue) this.#release.runSlice();
     // The machine answers no queries while an asynchronous apply is running.
-    if (this.reads.canServe) this.reads.serve();
+    this.#serveReads(now);
     if (this.context.applier.hasWork) this.#applyNext();
-    if (this.reads.canServe) this.reads.serve();
+    if (this.context.engine.budget.hasTime) this.#serveReads(now);
     this.#shutdown?.check(now);
     const { announcer, upgrades } = this.context;
     if (this.#hasOutput || upgrades.isHolding || !announcer.isReady) {
@@ -464,15 +465,10 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   #submitCalls(now: number): void {
-    const { context: { executor }, proposals, reads } = this;
-    // Forwarded and local commands each get a time slice, so neither starves.
-    // The slice for forwarded ones began before this turn's messages arrived.
     this.#forwarded.flush();
-    executor.startSlice();
     this.batches.flush();
-    proposals.flush();
-    executor.startSlice();
-    reads.flush(now);
+    this.proposals.flush();
+    this.reads.flush(now);
   }
 
   /** Passes the core's output to the network, the disk and the machine. */
@@ -560,6 +556,17 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots.leaderChanged();
     this.checks.scheduleCheck();
     this.#timeouts.check();
+  }
+
+  /** Slow queries get at most half of the time while entries wait to be applied. */
+  #serveReads(now: number): void {
+    const { applier, clock } = this.context;
+    if (!this.reads.canServe) return;
+    if (applier.hasWork && now < this.#readsYieldUntil) return;
+    const startedAt = clock.now();
+    this.reads.serve();
+    const endedAt = clock.now();
+    this.#readsYieldUntil = endedAt + (endedAt - startedAt);
   }
 
   #applyNext(): void {

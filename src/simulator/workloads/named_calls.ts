@@ -13,7 +13,7 @@ import {
 } from "../../contracts/named_calls.ts";
 import type { CommandOptions } from "../../host/calls/named_calls.ts";
 import { MAX_LEADERS } from "../../host/calls/proposal.ts";
-import { SLICE_MS } from "../../host/context/executor.ts";
+import { TURN_MS } from "../../host/engine/turn_budget.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { SimRandom } from "../base/prng.ts";
@@ -138,9 +138,9 @@ export class CommandCaller {
 }
 
 function checkDeadline({ id }: SimMember, error: Error, leftMs: number): void {
-  // Allow for `spendCpuTime`, which simulates a slow handler by adding `SLICE_MS` to
+  // Allow for `spendCpuTime`, which simulates a slow handler by adding `TURN_MS` to
   // the next clock reading.
-  if (leftMs <= SLICE_MS) return;
+  if (leftMs <= TURN_MS) return;
   fail(
     "progress",
     `Member ${id} gave up on a command ${leftMs} ms before its deadline: ${error.message}`,

@@ -22,7 +22,7 @@ import {
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { FIRE, parseEffect } from "../../machines/define/calls.ts";
 import { isRecord } from "../base/records.ts";
-import { SLICE_MS } from "../../host/context/executor.ts";
+import { TURN_MS } from "../../host/engine/turn_budget.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isOutdated } from "../../rsm/versions.ts";
@@ -355,7 +355,7 @@ export class WatchedMachine
       execute: (request, entry) => {
         marks.hit("requestExecuted");
         if (entry.index % SLOW_EVERY === 0) {
-          this.#process.spendCpuTime(SLICE_MS);
+          this.#process.spendCpuTime(TURN_MS);
         }
         const effect = fork.execute(request, entry);
         if (isRecord(request) && request.name === FIRE) {

@@ -35,6 +35,8 @@ describe("a slow synchronous machine", () => {
         (_, number) => watch(slow.propose(`${number}`)),
       );
       const turn = async () => {
+        // After a slow slice, a timer ends the time in which only Raft runs.
+        while (world.clock.fireNext(world.clock.now() + 5));
         world.clock.runScheduled();
         await microtasks();
       };

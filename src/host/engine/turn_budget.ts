@@ -1,0 +1,161 @@
+/**
+ * The one time budget for all work that grows with callers or data (H110).
+ *
+ * Raft shares its thread with handlers, feeds and HTTP. A budget for each of them
+ * would add up, so every such item of work asks this one before it begins.
+ * Raft's own messages and ticks never ask, and so wait for one long item at most.
+ *
+ * The budget only *admits* items. Keeping each item short is the job of its
+ * source, such as the time limit of a handler or the size limit of an input.
+ *
+ * @module
+ */
+import type { Clock } from "../../util/clock.ts";
+
+/** After this much work, no item begins until the event loop has turned. */
+export const TURN_MS = 10;
+/**
+ * How long only Raft runs after an item that was longer than a tick. The next
+ * turn can precede the timers, and so the overdue tick with its heartbeats.
+ */
+const REST_MS = 5;
+
+/** A source of work, such as a member's proposals. Only its identity matters. */
+export type Lane = object;
+
+/** Admits work, taking turns among the lanes when time is short. */
+export class TurnBudget {
+  readonly #clock: Clock;
+  readonly #tickMs: number;
+  readonly #requestTurn: () => void;
+  /** End of the open window. Outside turns, a turn is requested to close it. */
+  #endsAt = Infinity;
+  /** `undefined` between turns. */
+  #turnStartedAt: number | undefined;
+  #restMs = REST_MS;
+  #restTimer: number | undefined;
+  /** Lanes that were refused since the turn began. */
+  #refused = new Set<Lane>();
+  /**
+   * Lanes that go before all others, so that none starves. A guaranteed item per
+   * lane would instead let a turn last as long as all their slowest items.
+   */
+  #owed = new Set<Lane>();
+  /** The lane that was admitted last. It may use the rest of the window. */
+  #current: Lane | undefined;
+  /** The deferred work of {@linkcode run}, oldest first. */
+  readonly #jobs = new Map<Lane, (() => void)[]>();
+  #isClosed = false;
+
+  constructor(clock: Clock, tickMs: number, requestTurn: () => void) {
+    this.#clock = clock;
+    this.#tickMs = tickMs;
+    this.#requestTurn = requestTurn;
+  }
+
+  /** True if an admitted lane may begin another item. Has no side effects. */
+  get hasTime(): boolean {
+    return this.#clock.now() < this.#endsAt;
+  }
+
+  /** True if this turn must not request the next one, because a timer will. */
+  get isResting(): boolean {
+    return this.#restTimer !== undefined && this.#turnStartedAt !== undefined;
+  }
+
+  /**
+   * Returns true if the lane may run one item now, and further ones while
+   * {@linkcode hasTime}. A refused lane must ask again in the next turn, or it
+   * loses its place.
+   */
+  admit(lane: Lane): boolean {
+    if (this.#isClosed) return true;
+    const now = this.#clock.now();
+    const isNext = this.#owed.size === 0 || this.#owed.has(lane) ||
+      lane === this.#current;
+    // Only a turn proves that the event loop has turned.
+    if (this.#turnStartedAt === undefined) this.#requestTurn();
+    if (!isNext || now >= this.#endsAt || this.#restTimer !== undefined) {
+      this.#refused.add(lane);
+      return false;
+    }
+    this.#owed.delete(lane);
+    this.#current = lane;
+    if (this.#endsAt === Infinity) {
+      // Match Raft's own share, to keep up with thousands of busy groups.
+      const raftMs = now - (this.#turnStartedAt ?? now);
+      this.#endsAt = now + Math.max(TURN_MS, raftMs);
+    }
+    return true;
+  }
+
+  /**
+   * Runs synchronous work now, or in a later turn after its lane's earlier work.
+   * It takes the work itself because awaiting a permit would not do: all waiters
+   * would see time left before the first one has begun.
+   */
+  async run<T>(work: () => T, lane: Lane = this): Promise<Awaited<T>> {
+    if (!this.#jobs.has(lane) && this.admit(lane)) return await work();
+    return await new Promise<T>((resolve, reject) => {
+      const jobs = this.#jobs.get(lane) ?? [];
+      this.#jobs.set(lane, jobs);
+      jobs.push(() => {
+        try {
+          resolve(work());
+        } catch (error) {
+          reject(error);
+        }
+      });
+    });
+  }
+
+  /** Makes each rest long enough for a heartbeat that takes several ticks. */
+  allowForHeartbeats(heartbeatTicks: number): void {
+    const restMs = REST_MS + (heartbeatTicks - 1) * this.#tickMs;
+    this.#restMs = Math.max(this.#restMs, restMs);
+  }
+
+  startTurn(now: number): void {
+    if (now - this.#endsAt > this.#tickMs) this.#rest();
+    this.#turnStartedAt = now;
+    this.#endsAt = Infinity;
+    this.#current = undefined;
+    if (this.#refused.size === 0 && this.#owed.size === 0) return;
+    const stillOwed = [...this.#owed].filter((lane) => this.#refused.has(lane));
+    this.#owed = stillOwed.length > 0 ? new Set(stillOwed) : this.#refused;
+    this.#refused = new Set();
+  }
+
+  endTurn(): void {
+    this.#runJobs();
+    // A spent window stays open, so that the turn's continuations find it spent.
+    const isSpent = this.#endsAt !== Infinity && !this.hasTime;
+    if (isSpent || this.#refused.size > 0) this.#requestTurn();
+    else this.#endsAt = Infinity;
+    this.#turnStartedAt = undefined;
+  }
+
+  /** Admits all waiting and future work, because no further turn will come. */
+  close(): void {
+    this.#isClosed = true;
+    this.#endsAt = Infinity;
+    if (this.#restTimer !== undefined) this.#clock.clearTimer(this.#restTimer);
+    this.#runJobs();
+  }
+
+  #runJobs(): void {
+    for (const [lane, jobs] of this.#jobs) {
+      let count = 0;
+      while (count < jobs.length && this.admit(lane)) jobs[count++]?.();
+      if (count === jobs.length) this.#jobs.delete(lane);
+      else jobs.splice(0, count);
+    }
+  }
+
+  #rest(): void {
+    this.#restTimer = this.#clock.setTimer(() => {
+      this.#restTimer = undefined;
+      this.#requestTurn();
+    }, this.#restMs);
+  }
+}
