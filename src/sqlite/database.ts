@@ -8,6 +8,8 @@ import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
+import { assertInvariant } from "../core/invariant.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import { sleep } from "../util/timers.ts";
 import type { Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
@@ -62,8 +64,13 @@ export function createDatabase(
   machine: SqliteMachine,
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
-  const writer = new Writer(group, machine, settings);
-  const context = { ...settings, group, machine, writer };
+  const budget = LocalGroup.memberOf(group)?.context.engine.budget;
+  assertInvariant(
+    budget !== undefined,
+    "a database runs in its member's thread",
+  );
+  const writer = new Writer(group, machine, budget, settings);
+  const context = { ...settings, group, machine, budget, writer };
   machine.sqlAccess = createSqlAccess(context);
   return new MemberDatabase(context);
 }
@@ -153,7 +160,9 @@ class Handle implements Transaction {
         connection.needsKeysOff && options.retry !== false;
       try {
         connection.begin(options, keys);
-        const value = await new Scope(connection, caller).enter(enter);
+        const value = await new Scope(connection, context.budget, caller).enter(
+          enter,
+        );
         caller.check();
         // The callback may have caught the refusal.
         if (!mustRestart()) {

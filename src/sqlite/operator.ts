@@ -7,15 +7,13 @@
 import { type Control, findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
-import type { Clock } from "../util/clock.ts";
+import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import type { Connection, Result } from "./connection.ts";
-import { pause } from "./files.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { bind, type Extent, split, type Statement } from "./statements.ts";
 import type { Caller, Context } from "./writer.ts";
 
-const SLICE_MS = 10;
 const TIMEOUT_MS = 600_000;
 /** A low estimate of the speed of a script, to size its turn. */
 const CHARACTERS_PER_MS = 1_000;
@@ -43,8 +41,6 @@ export function createSqlAccess(context: Context): SqlAccess {
     async query(text, timeoutMs) {
       const [first, second] = split(text);
       if (!first || second || !QUERY.test(first[0])) return undefined;
-      // A caller may run many queries in a row.
-      await pause(context.clock);
       const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
       const answer = await context.group.read(statement, { timeoutMs });
       if ("value" in answer) {
@@ -56,7 +52,7 @@ export function createSqlAccess(context: Context): SqlAccess {
     },
     async runScript(text, signal) {
       const steps: Step[] = [];
-      await forEach(context.clock, split(text), ([sql, tokens]) => {
+      await forEach(context.budget, split(text), ([sql, tokens]) => {
         const isSilent = WRITE.test(sql) &&
           !tokens.some((it) => /^returning$/i.test(it));
         const extent = isSilent ? "none" : "preview";
@@ -83,7 +79,7 @@ async function attempt(
     connection.begin({}, keys);
     let isDump = true;
     await forEach(
-      context.clock,
+      context.budget,
       steps.entries(),
       ([at, [sql, extent, control]]) => {
         caller.check();
@@ -192,17 +188,11 @@ class Output {
   }
 }
 
-/** Yields now and then, so that the member keeps sending heartbeats. */
+/** Visits the items within the turns' budget. */
 async function forEach<T>(
-  clock: Clock,
+  budget: TurnBudget,
   items: Iterable<T>,
   visit: (item: T) => void,
 ): Promise<void> {
-  let pausedAt = clock.now();
-  for (const item of items) {
-    visit(item);
-    if (clock.now() - pausedAt < SLICE_MS) continue;
-    await pause(clock);
-    pausedAt = clock.now();
-  }
+  for (const item of items) await budget.run(() => visit(item), items);
 }

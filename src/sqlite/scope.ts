@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import { noop } from "../util/tasks.ts";
 import type { Connection, Result, Rules } from "./connection.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
@@ -15,13 +16,20 @@ import type { Caller } from "./writer.ts";
  */
 export class Scope {
   readonly #connection: Connection;
+  readonly #budget: TurnBudget;
   readonly #caller: Caller;
   readonly #parent: Scope | undefined;
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
   #queue: Promise<void> = Promise.resolve();
   #hasEnded = false;
 
-  constructor(connection: Connection, caller: Caller, parent?: Scope) {
+  constructor(
+    connection: Connection,
+    budget: TurnBudget,
+    caller: Caller,
+    parent?: Scope,
+  ) {
+    this.#budget = budget;
     this.#connection = connection;
     this.#caller = caller;
     this.#parent = parent;
@@ -50,8 +58,10 @@ export class Scope {
   /** Runs all statements or none, even with `OR FAIL`. */
   run(statements: readonly Statement[], rules: Rules): Promise<Result[]> {
     checkNested(rules);
-    return this.#enqueue(() => {
-      const connection = this.#connection;
+    const connection = this.#connection;
+    const run = () => {
+      // The transaction may have ended while the statements waited for the budget.
+      this.#check();
       connection.control("SAVEPOINT statements");
       try {
         const results = connection.runEach(statements);
@@ -61,7 +71,8 @@ export class Scope {
         this.#rollBack("statements");
         throw error;
       }
-    });
+    };
+    return this.#enqueue(() => this.#budget.run(run, connection));
   }
 
   nest<T>(
@@ -73,7 +84,12 @@ export class Scope {
       const name = `depth${this.#depth}`;
       this.#connection.control(`SAVEPOINT ${name}`);
       try {
-        const child = new Scope(this.#connection, this.#caller, this);
+        const child = new Scope(
+          this.#connection,
+          this.#budget,
+          this.#caller,
+          this,
+        );
         const value = await child.enter(callback);
         this.#check();
         this.#connection.control(`RELEASE ${name}`);

@@ -14,6 +14,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { LoadShedder } from "../host/calls/load_shedder.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { Session } from "../host/calls/session.ts";
+import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
@@ -43,6 +44,7 @@ export interface WriterSettings {
 export interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
+  readonly budget: TurnBudget;
   readonly writer: Writer;
 }
 
@@ -67,7 +69,7 @@ interface Call extends Caller {
 }
 
 const ACTION = "Cannot write to the database";
-/** Each member's time slice within a round. */
+/** Each member's share of a round. */
 const SLICE_MS = 20;
 const MAX_CALLS = 65_536;
 const MAX_BATCH_CALLS = 256;
@@ -78,6 +80,7 @@ export class Writer {
   readonly #machine: SqliteMachine;
   readonly #settings: WriterSettings;
   readonly #clock: Clock;
+  readonly #budget: TurnBudget;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
   readonly #shedder: LoadShedder;
@@ -103,8 +106,10 @@ export class Writer {
   constructor(
     group: SqliteGroup,
     machine: SqliteMachine,
+    budget: TurnBudget,
     settings: WriterSettings,
   ) {
+    this.#budget = budget;
     this.#group = group;
     this.#machine = machine;
     this.#settings = settings;
@@ -287,12 +292,13 @@ export class Writer {
     for (const call of this.#calls) {
       // A call that needs a longer turn begins a round of its own.
       if (call.turnMs > turnMs) break;
-      this.#outcomes.set(call, await this.#execute(call));
+      const outcome = await this.#budget.run(() => this.#execute(call), this);
+      this.#outcomes.set(call, outcome);
       if (!hasTime()) break;
     }
     this.#turnEndsAt = Infinity;
     const batches = [...this.#batches.keys()];
-    const receipts = this.#runBatches(batches, version);
+    const receipts = await this.#runBatches(batches, version);
     if (scratch.connection.failure) throw scratch.connection.failure;
     if (!await this.#propose(version, blockCount, receipts)) return false;
     if (machine.summary.version === version + 1 && !machine.isApplying) {
@@ -313,6 +319,8 @@ export class Writer {
   async #execute(call: Call): Promise<Outcome> {
     const { check, options, work } = call;
     try {
+      // The caller may have given up while the call waited for the budget.
+      check();
       if (typeof work === "function") return { value: await work(call) };
       const { connection } = this.#machine.scratch;
       const hasTime = this.#startSlice();
@@ -326,7 +334,10 @@ export class Writer {
   }
 
   /** Returns the receipts of the round, including that of this member. */
-  #runBatches(batches: readonly Batch[], base: number): Receipt[] {
+  async #runBatches(
+    batches: readonly Batch[],
+    base: number,
+  ): Promise<Receipt[]> {
     const { scratch, summary } = this.#machine;
     const receipts: Receipt[] = [[this.#group.id, 0, new Uint8Array()]];
     const room = this.#settings.partBytes / batches.length;
@@ -335,12 +346,9 @@ export class Writer {
       const isFenced = (summary.receipts.get(member)?.version ?? 0) > after ||
         receipts.some(([other]) => other === member);
       if (isFenced || after > base) continue;
-      const results = runBatch(
-        scratch.connection,
-        batch,
-        room,
-        this.#startSlice(),
-      );
+      const run = () =>
+        runBatch(scratch.connection, batch, room, this.#startSlice());
+      const results = await this.#budget.run(run, this);
       receipts.push([member, id, results]);
     }
     return receipts;
