@@ -7,11 +7,12 @@ import type { Entry } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Clock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
+import { TURN_MS } from "../engine/turn_budget.ts";
 import { MAX_SETTLED_PER_TURN } from "../engine/turns.ts";
 
 /**
- * Target duration of a slice. The slice size halves after a slower slice, and
- * doubles after a much faster one.
+ * Target duration of a slice. The slice size at least halves after a slower slice,
+ * and doubles after a much faster one.
  */
 const SLICE_BUDGET_MS = 2;
 /**
@@ -103,15 +104,12 @@ export class Applier<R> {
   apply(
     entries: readonly Entry[],
   ): readonly ApplyOutcome<R>[] | Promise<readonly ApplyOutcome<R>[]> {
-    // Do not measure small slices: reading the clock costs about as much as
-    // applying one entry.
-    const measured = entries.length >= Math.min(this.#sliceCount, 16);
-    const startedAt = measured ? this.#clock.now() : 0;
+    const startedAt = this.#clock.now();
     const outcomes = this.#runner.apply(entries);
     if (outcomes instanceof Promise) {
       this.#runningCount = entries.length;
       this.#running = outcomes.then(noop, noop);
-    } else if (measured) this.#adapt(this.#clock.now() - startedAt);
+    } else this.#adapt(entries.length, this.#clock.now() - startedAt);
     return outcomes;
   }
 
@@ -140,9 +138,13 @@ export class Applier<R> {
     return whole ? first : first.slice(from, through);
   }
 
-  #adapt(elapsedMs: number): void {
+  #adapt(count: number, elapsedMs: number): void {
+    // The duration of a few entries says little, unless they overran a whole turn.
+    const isSmall = count < Math.min(this.#sliceCount, 16);
+    if (isSmall && elapsedMs <= TURN_MS) return;
     if (elapsedMs > SLICE_BUDGET_MS) {
-      this.#sliceCount = Math.max(1, this.#sliceCount >> 1);
+      const perTurn = Math.floor(count * TURN_MS / elapsedMs);
+      this.#sliceCount = Math.max(1, Math.min(this.#sliceCount >> 1, perTurn));
     } else if (elapsedMs < SLICE_BUDGET_MS / 4) {
       this.#sliceCount = Math.min(MAX_SLICE_COUNT, this.#sliceCount * 2);
     }

@@ -14,10 +14,7 @@ import type { Clock } from "../../util/clock.ts";
 
 /** After this much work, no item begins until the event loop has turned. */
 export const TURN_MS = 10;
-/**
- * How long only Raft runs after an item that was longer than a tick. The next
- * turn can precede the timers, and so the overdue tick with its heartbeats.
- */
+/** A rest lasts a multiple of this, in which the sockets are served. */
 const REST_MS = 5;
 
 /** A source of work, such as a member's proposals. Only its identity matters. */
@@ -32,7 +29,10 @@ export class TurnBudget {
   #endsAt = Infinity;
   /** `undefined` between turns. */
   #turnStartedAt: number | undefined;
-  #restMs = REST_MS;
+  #heartbeatTicks = 1;
+  /** The ticks that must run before the rest may end. */
+  #restTicks = 0;
+  #restBeganAt = 0;
   #restTimer: number | undefined;
   /** Lanes that were refused since the turn began. */
   #refused = new Set<Lane>();
@@ -111,12 +111,22 @@ export class TurnBudget {
 
   /** Makes each rest long enough for a heartbeat that takes several ticks. */
   allowForHeartbeats(heartbeatTicks: number): void {
-    const restMs = REST_MS + (heartbeatTicks - 1) * this.#tickMs;
-    this.#restMs = Math.max(this.#restMs, restMs);
+    this.#heartbeatTicks = Math.max(this.#heartbeatTicks, heartbeatTicks);
   }
 
-  startTurn(now: number): void {
-    if (now - this.#endsAt > this.#tickMs) this.#rest();
+  /** Called when a tick has reached all members. */
+  ticked(beganAt: number): void {
+    if (this.#restTicks > 0 && beganAt >= this.#restBeganAt) this.#restTicks--;
+  }
+
+  /** @param isTicking False if all members are quiesced, so that no tick comes. */
+  startTurn(now: number, isTicking: boolean): void {
+    if (now - this.#endsAt > this.#tickMs) {
+      this.#restTicks = this.#heartbeatTicks;
+      this.#restBeganAt = now;
+      this.#rest();
+    }
+    if (!isTicking) this.#restTicks = 0;
     this.#turnStartedAt = now;
     this.#endsAt = Infinity;
     this.#current = undefined;
@@ -152,10 +162,15 @@ export class TurnBudget {
     }
   }
 
+  /**
+   * After an item that was longer than a tick, only Raft runs until heartbeats are
+   * out. Turns can precede timers, so the next item might otherwise come first.
+   */
   #rest(): void {
     this.#restTimer = this.#clock.setTimer(() => {
-      this.#restTimer = undefined;
+      if (this.#restTicks > 0) this.#rest();
+      else this.#restTimer = undefined;
       this.#requestTurn();
-    }, this.#restMs);
+    }, REST_MS);
   }
 }

@@ -516,7 +516,7 @@ export class HostEngine implements TransportHandler {
     if (this.#closed) return;
     this.counters.turnCount++;
     const now = this.clock.now();
-    this.budget.startTurn(now);
+    this.budget.startTurn(now, this.#awake.size > 0);
     this.#deliver(now);
     this.#tick(now);
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
@@ -582,6 +582,7 @@ export class HostEngine implements TransportHandler {
       this.#guard(member, () => member.tick(now));
       this.#mark(member);
     }
+    if (this.#unticked.length === 0) this.budget.ticked(this.#tickBeganAt);
     if (this.#unticked.length > 0 || this.#tickDue) this.#requestTurn();
   }
 

@@ -38,10 +38,20 @@ describe("Applier", () => {
   }
 
   it("halves the number of entries per slice for a slow machine, down to one (H110)", () => {
-    const { applier: slow, slices } = applier((length) => 100 * length);
+    const { applier: slow, slices } = applier((length) => 0.1 * length + 2);
     slow.push(entries(200));
     while (slow.hasWork) step(slow);
     assertEquals(slices.slice(0, 8), [64, 32, 16, 8, 4, 2, 1, 1]);
+  });
+
+  it("fits the next slice into a turn after a very slow one, however small (H110)", () => {
+    for (const count of [3, 64]) {
+      const { applier: slow, slices } = applier((length) => 5 * length);
+      slow.push(entries(count));
+      slow.push(entries(10));
+      while (slow.hasWork) step(slow);
+      assertEquals(slices.slice(0, 3), [count, 2, 1]);
+    }
   });
 
   it("doubles the number of entries per slice for a fast machine, up to a limit", () => {

@@ -322,8 +322,8 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/calls/reads_test.ts"],
     patches: [{
       file: READS,
-      find: `of index <= appliedIndex ? reads : []`,
-      replace: `of index <= appliedIndex + 1 ? reads : []`,
+      find: `if (index > appliedIndex) return true;`,
+      replace: `if (index > appliedIndex + 1) return true;`,
     }],
   },
   {

@@ -68,8 +68,8 @@ export const EFFECTS: readonly Mutant[] = [
     tests: slowTests,
     patches: [{
       file: EXECUTOR,
-      find: `this.#clock.now() >= endsAt`,
-      replace: `endsAt < 0`,
+      find: `if (!this.#budget.hasTime) break;`,
+      replace: ``,
     }],
   },
   {

@@ -16,10 +16,44 @@ const SENDER = "src/host/snapshots/sender.ts";
 const SNAPSHOTS = "src/host/snapshots/snapshots.ts";
 const TAKER = "src/host/snapshots/taker.ts";
 const TOMBSTONES = "src/host/tombstones.ts";
+const TURN_BUDGET = "src/host/engine/turn_budget.ts";
 const TURNS = "src/host/engine/turns.ts";
 
 /** Storage writes, ticks and suspended clocks. */
 const ENGINE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "rest-ends-before-the-tick",
+    hazard: "H110",
+    what: "a second long call can begin before the overdue tick",
+    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    patches: [{
+      file: TURN_BUDGET,
+      find: `if (this.#restTicks > 0) this.#rest();`,
+      replace: `if (this.#restTicks < 0) this.#rest();`,
+    }],
+  },
+  {
+    id: "refused-lane-loses-its-place",
+    hazard: "H110",
+    what: "the first source of work in a turn starves the others",
+    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    patches: [{
+      file: TURN_BUDGET,
+      find: `this.#owed.size === 0 || this.#owed.has(lane)`,
+      replace: `this.#owed.size >= 0`,
+    }],
+  },
+  {
+    id: "queries-starve-applying",
+    hazard: "H110",
+    what: "one slice of entries is applied per slow query",
+    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    patches: [{
+      file: MEMBER,
+      find: `endedAt + (endedAt - startedAt)`,
+      replace: `startedAt`,
+    }],
+  },
   {
     id: "message-one-write-early",
     hazard: "H45, §3.8",
