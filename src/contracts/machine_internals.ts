@@ -79,11 +79,19 @@ export interface MachineInternals {
   /**
    * Runs `work`, which calls `query` any number of times, and stops it if a query
    * does not return. Returns the error for that query, or `undefined` if the work
-   * has ended or the query should run again.
+   * has ended. If the process was only paused or starved, `work` is called again,
+   * and must resume with the interrupted query.
    */
   readonly guardQueries?:
     | ((work: () => void) => RaftError | undefined)
     | undefined;
+  /**
+   * Runs user code that belongs to the call `name`, such as its schema, under the
+   * machine's guard. `work` may be interrupted and run again.
+   *
+   * @throws {RaftError} `tooSlow` if the work was stopped.
+   */
+  readonly guardCall?: (<T>(name: string, work: () => T) => T) | undefined;
   /** Replaces the default of `idempotency.maxBytes`, where memory is scarce. */
   readonly setDefaultKeyBytes?: ((bytes: number) => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
@@ -114,6 +122,8 @@ export interface MachineFork {
    * which may run another release.
    * @param entry The effect's position in the log if it commits, and its largest
    * size as CBOR. A larger effect fails the call with `tooLarge`.
+   * `isInherited` is true if the request dates from before the fork, so that it
+   * may be what cost the previous leader its office.
    */
   execute(
     request: unknown,
@@ -121,6 +131,7 @@ export interface MachineFork {
       readonly index: LogIndex;
       readonly term: Term;
       readonly maxBytes: number;
+      readonly isInherited?: boolean;
     },
   ): unknown;
 }

@@ -231,13 +231,15 @@ export class RpcServer {
       );
     }
     const { schema } = exposed;
+    const { guardCall } = this.#context.runner.internals;
     let parsed: unknown;
     const caller = await this.#authorize({
       request,
       type,
       name,
       get input() {
-        return parsed ??= schema && previewInput(schema, json);
+        return parsed ??= schema &&
+          guardCall?.(name, () => previewInput(schema, json));
       },
     });
     if (typeof caller !== "string" || caller === "") {

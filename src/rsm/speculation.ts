@@ -15,7 +15,7 @@ import type {
   MachineFork,
   MachineInternals,
 } from "../contracts/machine_internals.ts";
-import type { EntryId, Term } from "../core/types.ts";
+import type { EntryId, LogIndex, Term } from "../core/types.ts";
 import {
   type CommandCodec,
   entryOverhead,
@@ -54,6 +54,8 @@ export class Speculation<C> {
   readonly #sessions: Sessions;
   readonly #codec: CommandCodec<C>;
   #isInSync = true;
+  /** The end of the log before the first request. */
+  #baseIndex: LogIndex | undefined;
 
   constructor(
     term: Term,
@@ -118,11 +120,14 @@ export class Speculation<C> {
     const isNew = session === undefined ||
       this.#sessions.isNew(session, index);
     const maxBytes = Math.max(0, maxEntryBytes - entryOverhead(request));
+    this.#baseIndex ??= index - 1;
+    const isInherited = (session?.afterIndex ?? Infinity) < this.#baseIndex;
+    const place = { index, term, maxBytes, isInherited };
     let data: Uint8Array;
     try {
       data = this.#codec.encodeExecuted(
         request,
-        isNew ? [this.#fork.execute(command, { index, term, maxBytes })] : [],
+        isNew ? [this.#fork.execute(command, place)] : [],
         maxEntryBytes,
       );
     } catch (error) {

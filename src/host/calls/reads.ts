@@ -451,7 +451,7 @@ export class Reads<Q, A> {
     const { engine: { budget }, runner } = this.#context;
     const outcomes: Outcome<A>[] = [];
     const work = () => {
-      for (const { query } of reads) {
+      for (const { query } of reads.slice(outcomes.length)) {
         if (outcomes.length > 0 && !budget.hasTime) return;
         try {
           outcomes.push({ answer: runner.query(query?.value as Q) });

@@ -4,6 +4,9 @@
  * Each call is a transaction. Its writes are staged at once, so the next call sees
  * them before they commit.
  *
+ * The guard may interrupt a call at any point, even in the middle of a change to
+ * the staged store. That store is then rebuilt from the finished calls.
+ *
  * @module
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
@@ -13,11 +16,12 @@ import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
   BATCH,
-  type Batch,
   type CallOutcome,
   decodeBatch,
   MAX_BATCH_CALLS,
 } from "../../codec/batch.ts";
+import { deepCopy } from "../../codec/lent_copy.ts";
+import { copyBytes } from "../../util/bytes.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import {
   ATTEMPT,
@@ -32,7 +36,12 @@ import {
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
-import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
+import {
+  MIGRATION,
+  migrationFailed,
+  rewriteSome,
+  upgrade,
+} from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
 import { executeRepair, suggestRepair } from "./repair.ts";
 import { RowError } from "./row_schema.ts";
@@ -118,19 +127,31 @@ export class Fork implements MachineFork {
   #rebaseCount = REBASE_WRITES;
   /** The sequence of each sender's last batch that has run in full. */
   readonly #completed = new Map<number, number>();
+  /** The finished calls of the running batch. */
+  #finished: Executed<CallOutcome>[] = [];
 
   constructor(source: ForkSource) {
     this.#source = source;
   }
 
-  execute(request: unknown, { index, maxBytes, term }: NewEntry): Effect {
-    const call = parseCall(request);
+  execute(request: unknown, entry: NewEntry): Effect {
+    const { guard } = this.#source.view;
+    guard.isInherited = entry.isInherited ?? false;
+    try {
+      return this.#execute(parseCall(request), entry);
+    } finally {
+      guard.isInherited = false;
+      this.#finished = [];
+    }
+  }
+
+  #execute(call: NamedCall, { index, maxBytes, term }: NewEntry): Effect {
     if (call.name === REPAIR) return this.#repair(call, index, maxBytes);
-    const store = this.#store ??= this.#upgraded(maxBytes);
+    this.#store ??= this.#upgraded(maxBytes);
     const place = { id: index * MAX_BATCH_CALLS, maxBytes, term };
     const effect = call.name === BATCH
-      ? this.#executeBatch(store, decodeBatch(call.input), place)
-      : this.#executeOne(store, call, place);
+      ? this.#executeBatch(call.input, place)
+      : this.#executeOne(call, place);
     const [, writes] = effect;
     if (writes.length > 0) this.#remember(index, writes);
     return effect;
@@ -140,11 +161,16 @@ export class Fork implements MachineFork {
     // An upgrade that no effect has carried yet must be redone after the repair.
     if (this.#upgrade.length > 0) this.#store = undefined;
     this.#upgrade = [];
-    const store = this.#store ?? this.#withRecent(this.#source.store.fork());
-    const effect = executeRepair(store, this.#source.release, call, maxBytes);
+    const { release, view } = this.#source;
+    // Reading a plain store changes nothing, so there is nothing to undo.
+    const store = this.#withRecent(this.#source.store.fork());
+    const effect = view.guard.run(
+      "the repair",
+      () => executeRepair(store, release, call, maxBytes),
+    );
     const { writes } = this.#complete(effect, "the repair", { maxBytes });
     if (writes.length === 0) return effect;
-    for (const write of writes) store.write(write);
+    for (const write of writes) this.#store?.write(write);
     // A rebase would create `#store`, and so skip the upgrade.
     if (this.#store === undefined) this.#recent.push({ index, writes });
     else this.#remember(index, writes);
@@ -152,67 +178,102 @@ export class Fork implements MachineFork {
     return effect;
   }
 
-  #executeOne(store: StagedStore, call: NamedCall, place: Place): Effect {
+  #executeOne(call: NamedCall, place: Place): Effect {
+    const store = this.#staged;
     const { events, outcome, writes } = call.name === FIRE
-      ? this.#fire(store, parseTimerId(call.input), place)
+      ? this.#fire(parseTimerId(call.input), place)
       : call.name === ATTEMPT
       ? this.#attempt(store, parseTimerId(call.input), place)
       : call.name === MIGRATE
-      ? this.#migrate(store, place)
+      ? this.#migrate(place)
       : call.name === EXPIRE
       ? this.#expire(store, place)
-      : this.#call(store, call, place);
-    this.#stage(store, writes);
+      : this.#guard(call.name, (store) => {
+        // The handler may change its input, and then run again.
+        const input = deepCopy(call.input, copyBytes);
+        return this.#call(store, { ...call, input }, place);
+      });
+    this.#stage(writes);
     return [outcome, writes, events];
   }
 
   /** Merges the effects of as many calls as time and space allow. */
-  #executeBatch(
-    store: StagedStore,
-    { calls, isChained, sender, sequence }: Batch<unknown>,
-    { term, ...place }: Place,
-  ): Effect {
+  #executeBatch(input: unknown, { term, ...place }: Place): Effect {
+    let { calls, isChained, sender, sequence } = decodeBatch(input);
     if (isChained && this.#completed.get(sender) !== sequence - 1) {
       return [{ value: [] }, [], []];
     }
-    const outcomes: CallOutcome[] = [];
-    const writes: Write[] = [];
-    const events: unknown[] = [];
+    const finished = this.#finished;
     const maxBytes = Math.max(0, place.maxBytes - ENVELOPE_BYTES);
     const maxSharedBytes = Math.min(maxBytes, MAX_SHARED_BYTES);
     const endsAt = performance.now() + BATCH_MS;
-    let bytes = 0;
-    for (const call of calls) {
-      const id = place.id + outcomes.length;
-      const one = this.#callOrDecline(store, call, { id, maxBytes, term });
-      bytes += one.bytes;
-      if (outcomes.length > 0 && bytes > maxSharedBytes) break;
-      this.#stage(store, one.writes);
+    const { guard } = this.#source.view;
+    const undo = () => {
+      this.#rebuild();
+      // The interrupted handler may have changed its input.
+      ({ calls } = decodeBatch(input));
+    };
+    const runNext = () => {
+      const call = parseCall(calls[finished.length]);
+      const id = place.id + finished.length;
+      return this.#call(this.#staged, call, { id, maxBytes, term });
+    };
+    let isResumed = false;
+    const stop = guard.share(() => {
+      // The batch is out of time, but it must make progress.
+      if (isResumed && finished.length > 0) return;
+      isResumed = true;
+      let bytes = 0;
+      for (const call of calls) {
+        let one: Executed<CallOutcome>;
+        try {
+          one = guard.run(Object(call).name, runNext, undo);
+        } catch (error) {
+          one = decline(error);
+        }
+        bytes += one.bytes;
+        if (finished.length > 0 && bytes > maxSharedBytes) break;
+        finished.push(one);
+        this.#stage(one.writes);
+        if (bytes >= BATCH_BYTES || performance.now() >= endsAt) break;
+      }
+    }, undo);
+    if (stop !== undefined) finished.push(decline(stop));
+    const outcomes: CallOutcome[] = [];
+    const writes: Write[] = [];
+    const events: unknown[] = [];
+    for (const one of finished) {
       outcomes.push(one.outcome);
       for (const write of one.writes) writes.push(write);
       for (const event of one.events) events.push(event);
-      if (bytes >= BATCH_BYTES || performance.now() >= endsAt) break;
     }
     if (this.#completed.size >= MAX_SENDERS) this.#completed.clear();
     if (outcomes.length === calls.length) this.#completed.set(sender, sequence);
     return [{ value: outcomes }, dropOverwritten(writes), events];
   }
 
-  #callOrDecline(
-    store: Tables,
-    call: unknown,
-    place: Place,
-  ): Executed<CallOutcome> {
-    try {
-      return this.#call(store, parseCall(call), place);
-    } catch (error) {
-      const declined = isRaftError(error) ? error.code : "machineFailed";
-      const message = messageOf(error).slice(0, MAX_MESSAGE_LENGTH);
-      return measure({ declined, message }, [], []);
-    }
+  /** Runs work that includes user code. It must stage nothing, and may run again. */
+  #guard<T>(name: string, work: (store: Tables) => T): T {
+    const { guard } = this.#source.view;
+    return guard.run(name, () => work(this.#staged), this.#rebuild);
   }
 
-  #stage(store: StagedStore, writes: readonly Write[]): void {
+  /** Even reading changes the staged store, so an interruption may have torn it. */
+  readonly #rebuild = (): void => {
+    this.#rebase();
+    const writes = this.#finished.flatMap((one) => one.writes);
+    // The first call that has writes carries the upgrade.
+    if (writes.length > 0) this.#upgrade = [];
+    for (const write of this.#upgrade.concat(writes)) this.#staged.write(write);
+  };
+
+  /** Only for requests other than repairs, which are preceded by the upgrade. */
+  get #staged(): StagedStore {
+    return this.#store as StagedStore;
+  }
+
+  #stage(writes: readonly Write[]): void {
+    const store = this.#staged;
     // The upgrade is staged already, and its renames are not idempotent.
     for (const write of writes.slice(this.#upgrade.length)) store.write(write);
     // Only a declined call, which has no writes, does not carry the upgrade.
@@ -299,43 +360,43 @@ export class Fork implements MachineFork {
     return this.#complete([NO_VALUE, transaction.writes(), []], ATTEMPT, place);
   }
 
-  #fire(store: Tables, id: string, place: Place): Executed {
+  #fire(id: string, place: Place): Executed {
     const now = Date.now();
-    const transaction = this.#begin(store);
-    const timer = new Timers(transaction).takeDue(id, now);
-    if (timer === undefined) {
-      return this.#complete([NO_VALUE, transaction.writes(), []], FIRE, place);
+    const first = this.#begin(this.#staged);
+    const [name] = new Timers(first).takeDue(id, now) ?? [];
+    if (name === undefined) {
+      return this.#complete([NO_VALUE, first.writes(), []], FIRE, place);
     }
-    const [name, raw] = timer;
     try {
-      const input = parseInput(this.#handler(name), { name, input: raw });
-      // The result is discarded, so it need not fit in the entry.
-      const [, writes, events] = this.#run(
-        transaction,
-        { name },
-        input,
-        place,
-        MAX_VALUE_BYTES,
-      );
+      const [, writes, events] = this.#guard(name, (store) => {
+        // Each attempt needs a transaction and an input of its own.
+        const transaction = this.#begin(store);
+        const [, raw] = new Timers(transaction).takeDue(id, now) ?? [];
+        const input = parseInput(this.#handler(name), { name, input: raw });
+        // The result is discarded, so it need not fit in the entry.
+        return this.#run(transaction, { name }, input, place, MAX_VALUE_BYTES);
+      });
       return this.#complete([NO_VALUE, writes, events], name, place);
     } catch (error) {
       this.#source.problems.timerFailed(name, error);
-      const retry = this.#begin(store);
+      const retry = this.#begin(this.#staged);
       new Timers(retry).postpone(id, now, error, place.maxBytes);
       return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
     }
   }
 
-  #migrate(store: Tables, place: Place): Executed {
+  #migrate(place: Place): Executed {
     const { release } = this.#source;
-    const transaction = this.#begin(store);
     try {
-      // The upgrade gets an effect of its own, so a bad row cannot block it.
-      if (this.#upgrade.length === 0) {
-        rewriteSome(store, release, transaction, place.maxBytes);
-      }
-      const effect = [NO_VALUE, transaction.writes(), []] as const;
-      return this.#complete(effect, "the migration", place);
+      const writes = this.#guard(MIGRATION, (store) => {
+        const transaction = this.#begin(store);
+        // The upgrade gets an effect of its own, so a bad row cannot block it.
+        if (this.#upgrade.length === 0) {
+          rewriteSome(store, release, transaction, place.maxBytes);
+        }
+        return transaction.writes();
+      });
+      return this.#complete([NO_VALUE, writes, []], MIGRATION, place);
     } catch (cause) {
       const advice = cause instanceof RowError
         ? suggestRepair(...cause.row)
@@ -427,6 +488,12 @@ function parseTimerId(id: unknown): string {
     "invalidCommand",
     `Cannot fire a timer: the id is ${describeFound(id)}, expected a string`,
   );
+}
+
+function decline(error: unknown): Executed<CallOutcome> {
+  const declined = isRaftError(error) ? error.code : "machineFailed";
+  const message = messageOf(error).slice(0, MAX_MESSAGE_LENGTH);
+  return measure({ declined, message }, [], []);
 }
 
 function measure<Outcome>(

@@ -36,6 +36,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
+import type { Guard } from "./guard.ts";
 import { planExpiry } from "./idempotency.ts";
 import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
@@ -61,6 +62,8 @@ export class TableMachine
     StateMachine<unknown, Reply, unknown, Reply>,
     MachineHooks<unknown> {
   readonly command: Schema<unknown> = { parse: parseProposedCall };
+  /** For the simulator and for tests, which replace its watchdog. */
+  readonly guard: Guard;
   readonly #planner = new TimerPlanner();
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /**
@@ -86,9 +89,12 @@ export class TableMachine
       ),
     };
     const problems = new MachineProblems(release);
+    const view = new StateView(release);
+    const guard = this.guard = view.guard;
+    guard.onStop = () => problems.requestReview();
     this.#own = {
       release,
-      view: new StateView(release),
+      view,
       problems,
       store: new Store(),
       lastIndex: 0,
@@ -101,7 +107,7 @@ export class TableMachine
       },
       retryMigration: () => this.#migrateAt = 0,
     };
-    this.#check = new ReleaseCheck(this.#own.store, release, this.#own.view);
+    this.#check = new ReleaseCheck(this.#own.store, release, view);
     setInternals(this, {
       copiesBytes: true,
       names,
@@ -112,9 +118,11 @@ export class TableMachine
         this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
       },
       isRepair: (request) => Object(request).name === REPAIR,
-      problems: () => problems.list(this.#own.store),
-      watchProblems: (review) => problems.onBug = review,
-      limitCallTime: (ms) => this.#own.budgetMs = ms,
+      problems: () => [...guard.problems(), ...problems.list(this.#own.store)],
+      watchProblems: (review) => problems.onChange = review,
+      limitCallTime: (ms) => this.#own.budgetMs = guard.budgetMs = ms,
+      guardQueries: (work) => guard.share(work),
+      guardCall: (name, work) => guard.run(name, work),
       setDefaultKeyBytes: (bytes) => release.defaultKeyBytes = bytes,
     });
   }
@@ -149,8 +157,12 @@ export class TableMachine
       cursor: formatCursor(null, this.#own.lastIndex),
     },
   ): Reply {
-    const { release, store, view, problems } = this.#own;
     const call = parseCall(query);
+    return this.#own.view.guard.run(call.name, () => this.#answer(call, at));
+  }
+
+  #answer(call: NamedCall, at: { readonly cursor: string }): Reply {
+    const { release, store, view, problems } = this.#own;
     if (call.name === LIST_TABLES) {
       return { value: listTables(store, release.tables) };
     }

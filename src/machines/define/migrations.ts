@@ -26,6 +26,9 @@ import {
 import { TimeBudget } from "./time_budget.ts";
 import { Transaction } from "./transaction.ts";
 
+/** Names the user code of an upgrade or a rewrite in errors and problems. */
+export const MIGRATION = "the migration";
+
 /** The key in `META` of `[table, key]`, the row at which the rewrite continues. */
 const CURSOR_KEY = encodeKey("cursor");
 
@@ -64,10 +67,13 @@ export function upgrade(
   const writes = renameTables(store, release);
   const budget = new TimeBudget(FIELDS, budgetMs);
   const commit = (version: number, work: (changes: Transaction) => void) => {
-    const transaction = new Transaction(store, { migrations, version });
-    try {
+    const change = () => {
+      const transaction = new Transaction(store, { migrations, version });
       view.run(transaction, () => work(transaction), budget);
-      for (const write of transaction.writes()) {
+      return transaction.writes();
+    };
+    try {
+      for (const write of view.guard.run(MIGRATION, change)) {
         store.write(write);
         writes.push(write);
       }

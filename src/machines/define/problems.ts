@@ -27,8 +27,8 @@ interface Bug {
 }
 
 export class MachineProblems {
-  /** Called for each new bug of a handler. */
-  onBug: (() => void) | undefined;
+  /** Called soon after each new bug or stop of a handler. */
+  onChange: (() => void) | undefined;
   readonly #release: Release;
   #bugs: Bug[] = [];
   #migrationError: Error | undefined;
@@ -69,7 +69,12 @@ export class MachineProblems {
     const problem = { code: "handlerBug", subject, message, cause };
     this.#bugs.push({ name, problem, seenAt });
     // A query does not wake a quiesced member, which would log the bug.
-    this.onBug?.();
+    this.requestReview();
+  }
+
+  /** Defers the review, because the guard must not interrupt the host's code. */
+  requestReview(): void {
+    Promise.resolve().then(this.onChange);
   }
 
   timerFailed(name: string, cause: unknown): void {

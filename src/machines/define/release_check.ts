@@ -8,6 +8,7 @@
  */
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { MachineVersions } from "../../contracts/state_machine.ts";
+import { isSameBytes } from "../../util/bytes.ts";
 import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { suggestRepair } from "./repair.ts";
@@ -32,6 +33,13 @@ interface Scan {
   count: number;
 }
 
+interface BadRow {
+  readonly id: RowId;
+  readonly problem: string;
+  /** Set if its check was stopped, which must not recur after every write. */
+  readonly stoppedAt: Uint8Array | undefined;
+}
+
 /** The check of one store. A restored snapshot needs a new one. */
 export class ReleaseCheck {
   /** True if the last effect came from this release. */
@@ -48,7 +56,9 @@ export class ReleaseCheck {
   #scan: Scan | "due" | "done" = "due";
   #written: RowId[] = [];
   /** Only the first one is kept. Once it is repaired, the scan starts over. */
-  #badRow: { readonly id: RowId; readonly problem: string } | undefined;
+  #badRow: BadRow | undefined;
+  /** The row that is being checked, or was checked last. */
+  #current: readonly [RowId, Row] | undefined;
   #trialProblem: string | undefined;
   /** The trial is repeated at this time, if the store has changed. */
   #trialAt = -Infinity;
@@ -117,12 +127,41 @@ export class ReleaseCheck {
     ]));
     const passes = (id: RowId, row = this.#store.get(...id)) =>
       this.#checkRow(checks.get(id[0]), id, row);
-    if (this.#badRow !== undefined && !passes(this.#badRow.id)) return;
-    if (this.#scan === "due") this.#scan = startScan(this.#store, checks);
-    // These are not sliced, so that the member cannot apply faster than it checks.
-    const isClean = this.#written.splice(0).every((id) => passes(id)) &&
-      this.#continueScan(passes);
-    if (!isClean) this.#scan = "due";
+    const checkSome = () => {
+      if (this.#badRow !== undefined && !passes(this.#badRow.id)) return;
+      if (this.#scan === "due") this.#scan = startScan(this.#store, checks);
+      const isClean = this.#written.length > 0
+        ? this.#checkWritten(passes)
+        : this.#continueScan(passes);
+      if (!isClean) this.#startOver();
+    };
+    // All writes are checked now, so that the member cannot apply faster than it
+    // checks. The last round continues the scan.
+    for (let isLast = false; !isLast;) {
+      isLast = this.#written.length === 0;
+      const stop = this.#view.guard.share(checkSome, this.#startOver);
+      if (stop && this.#current) this.#refuse(...this.#current, stop);
+      if (this.#badRow !== undefined) return;
+    }
+  }
+
+  /** Also follows an interruption, which can break the scan's iterator. */
+  readonly #startOver = (): void => {
+    this.#scan = "due";
+    this.#written = [];
+  };
+
+  /** Ends after a slice, because the guard blames one row for all its time. */
+  #checkWritten(passes: (id: RowId) => boolean): boolean {
+    const endsAt = performance.now() + SLICE_MS;
+    let count = 0;
+    for (const id of this.#written) {
+      if (!passes(id)) return false;
+      count++;
+      if (performance.now() >= endsAt) break;
+    }
+    this.#written.splice(0, count);
+    return true;
   }
 
   /** Returns false if it finds a bad row. */
@@ -146,18 +185,28 @@ export class ReleaseCheck {
   }
 
   #checkRow(check: RowCheck | undefined, id: RowId, row?: Row): boolean {
-    try {
-      if (row !== undefined) check?.(id[1], row);
-      this.#badRow = undefined;
-      return true;
-    } catch (error) {
-      const { version } = this.#release;
-      const problem = this.#storedVersion < version
-        ? migrationFailed(version, messageOf(error)).message
-        : messageOf(error);
-      this.#badRow = { id, problem: problem + suggestRepair(...id) };
-      return false;
+    if (check !== undefined && row !== undefined) {
+      const stoppedAt = this.#badRow?.stoppedAt;
+      if (stoppedAt && isSameBytes(stoppedAt, row.value)) return false;
+      this.#current = [id, row];
+      try {
+        this.#view.guard.run("the release check", () => check(id[1], row));
+      } catch (error) {
+        this.#refuse(id, row, error);
+        return false;
+      }
     }
+    this.#badRow = undefined;
+    return true;
+  }
+
+  #refuse(id: RowId, row: Row, error: unknown): void {
+    const { version } = this.#release;
+    const problem = this.#storedVersion < version
+      ? migrationFailed(version, messageOf(error)).message
+      : messageOf(error);
+    const stoppedAt = isRaftError(error, "tooSlow") ? row.value : undefined;
+    this.#badRow = { id, problem: problem + suggestRepair(...id), stoppedAt };
   }
 
   /** A stale result is safe, because a leader's upgrade makes the same checks. */

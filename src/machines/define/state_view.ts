@@ -4,6 +4,7 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { Guard } from "./guard.ts";
 import { encodeKey } from "./keys.ts";
 import { FIELDS } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
@@ -19,6 +20,10 @@ export class StateView {
   /** Sealed, so that a write to a field that is not declared throws. */
   readonly state: object;
   readonly tables: Readonly<Record<string, Table>>;
+  /** All user code runs under it. */
+  readonly guard: Guard = new Guard(() => {
+    this.#transaction = this.#budget = undefined;
+  });
   #transaction: Transaction | undefined;
   #budget: TimeBudget | undefined;
 

@@ -28,6 +28,7 @@ const RUNTIME_DEPENDENT = [
     "host/engine/failing_disks",
     "host/snapshots/files",
     "host/snapshots/sockets",
+    "machines/define/guard",
     "service",
     "smoke",
     "storage/common",

@@ -16,6 +16,8 @@ const HOOKS = Object.keys(
     checksCommands: true,
     copiesBytes: true,
     fork: true,
+    guardCall: true,
+    guardQueries: true,
     isRepair: true,
     limitCallTime: true,
     names: true,

@@ -19,7 +19,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: FORK,
-      find: `place.id + outcomes.length`,
+      find: `place.id + finished.length`,
       replace: `place.id`,
     }],
   },

@@ -191,8 +191,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CHECK_TESTS,
     patches: [{
       file: `${DEFINE}/release_check.ts`,
-      find: `if (!isClean) this.#scan = "due";`,
-      replace: `if (!isClean) this.#scan = "done";`,
+      find: `if (!isClean) this.#startOver();`,
+      replace: `if (!isClean) this.#scan = "done", this.#written = [];`,
     }],
   },
   {

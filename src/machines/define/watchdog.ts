@@ -1,0 +1,100 @@
+/**
+ * Interrupts synchronous code with the timeout of `node:vm`.
+ *
+ * An interruption can hit any line, and skips `catch` and `finally` blocks. So
+ * the work may change only objects that its caller then discards, and the shared
+ * state that is reset here.
+ *
+ * @module
+ */
+import { resetCbor } from "../../codec/cbor.ts";
+
+/**
+ * Runs `work` for at most `limitMs` on the wall clock. Returns the CPU time in
+ * milliseconds that it has used if it was interrupted, and otherwise nothing.
+ */
+export type Watchdog = (work: () => void, limitMs: number) => number | void;
+
+interface CpuUsage {
+  readonly user: number;
+  readonly system: number;
+}
+
+interface Vm {
+  createContext(globals: object): object;
+  Script: new (code: string) => {
+    runInContext(context: object, options: { timeout: number }): void;
+  };
+}
+
+const { navigator, process } = globalThis as {
+  readonly navigator?: { readonly userAgent?: string };
+  readonly process?: {
+    readonly versions?: { readonly node?: string };
+    getBuiltinModule?(id: "node:vm"): Vm;
+    cpuUsage(): CpuUsage;
+    threadCpuUsage?(): CpuUsage;
+  };
+};
+
+/** True on Deno, Bun and Node. workerd only imitates Node. */
+export const EXPECTS_WATCHDOG: boolean =
+  process?.versions?.node !== undefined &&
+  navigator?.userAgent !== "Cloudflare-Workers";
+
+/** Reading the CPU time costs more than a small call, so a reading is reused. */
+const READING_MS = 5;
+/** Test clusters replace the global method. */
+const now = performance.now.bind(performance);
+
+let created: Watchdog | null | undefined;
+
+/** Returns `null` if the runtime cannot interrupt code. */
+export function getWatchdog(): Watchdog | null {
+  if (created !== undefined) return created;
+  // A static import would keep bundles from loading in other runtimes.
+  const vm = EXPECTS_WATCHDOG ? process?.getBuiltinModule?.("node:vm") : null;
+  return created = vm ? createWatchdog(vm) : null;
+}
+
+function createWatchdog(vm: Vm): Watchdog {
+  let job: (() => void) | undefined;
+  const context = vm.createContext({ enter: () => job?.() });
+  const script = new vm.Script("enter()");
+  let start = { at: -Infinity, ...readCpu() };
+  return (work, limitMs) => {
+    // A call from inside a handler is part of that handler.
+    if (job !== undefined) return work();
+    if (now() - start.at > READING_MS) start = { at: now(), ...readCpu() };
+    let end: { readonly error?: unknown } | undefined;
+    job = () => {
+      try {
+        work();
+        end = {};
+      } catch (error) {
+        end = { error };
+      }
+    };
+    try {
+      script.runInContext(context, { timeout: Math.ceil(limitMs) });
+    } catch (error) {
+      if (Object(error).code !== "ERR_SCRIPT_EXECUTION_TIMEOUT") throw error;
+    } finally {
+      job = undefined;
+    }
+    // Node and Bun can report a timeout although the work has ended.
+    if (end !== undefined && "error" in end) throw end.error;
+    if (end !== undefined) return;
+    resetCbor();
+    // Both are upper bounds: one includes other threads, the other can be coarse.
+    const { processMs, threadMs } = readCpu();
+    return Math.min(processMs - start.processMs, threadMs - start.threadMs);
+  };
+}
+
+function readCpu(): { processMs: number; threadMs: number } {
+  const toMs = ({ system = 0, user = 0 } = {}) => (system + user) / 1_000;
+  const usage = process?.cpuUsage();
+  const threadMs = toMs(process?.threadCpuUsage?.() ?? usage);
+  return { processMs: toMs(usage), threadMs };
+}
