@@ -241,6 +241,8 @@ function describeStatus(status: GroupStatus): StatusBody {
     lastIndex,
     firstIndex,
     logBytes: status.logBytes,
+    stateBytes: status.stateBytes ?? undefined,
+    maxStateBytes: status.maxStateBytes ?? undefined,
     versions: status.versions ?? undefined,
     members: status.members.map((member) => ({
       ...describeMember(member),

@@ -34,6 +34,9 @@ export interface StatusBody {
   readonly lastIndex: number;
   readonly firstIndex: number;
   readonly logBytes: number;
+  /** The size of the state and its quota. Absent if the machine does not count. */
+  readonly stateBytes?: number | undefined;
+  readonly maxStateBytes?: number | undefined;
   /** The progress of an upgrade. Absent if the machine has no versions. */
   readonly versions?: MachineVersions | undefined;
   readonly members: readonly (MemberBody & { readonly state: string | null })[];
@@ -173,6 +176,8 @@ export const statusSchema: z.ZodType<StatusBody> = z.object({
   lastIndex: z.int(),
   firstIndex: z.int(),
   logBytes: z.number(),
+  stateBytes: z.number().optional(),
+  maxStateBytes: z.number().optional(),
   versions: z.object({
     own: z.int(),
     stored: z.int(),

@@ -66,6 +66,12 @@ const POLL_MS = 25;
 const MAX_CREATING = 128;
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
+/**
+ * The catalog does not share the host's quota, because deleting a group, which
+ * makes room, begins with a write to the catalog.
+ */
+const CATALOG_QUOTA = 1 << 30;
+
 const OPTIONS = z.strictObject({
   ...OWN_GROUP_OPTIONS,
   machine: z.optional(withMethods<KvMachine>("changed", "entries")),
@@ -155,7 +161,14 @@ export async function startCatalog<
   const { machine = new KvMachine() } = own;
   const moved = host.isMoved ? resolveMembers(own).members : undefined;
   const group = CATALOG_GROUP;
-  const catalog = await host.startQuiescingGroup({ ...own, group, machine });
+  const { maxStateBytes = CATALOG_QUOTA } = own.limits ?? {};
+  const limits = { ...own.limits, maxStateBytes };
+  const catalog = await host.startQuiescingGroup({
+    ...own,
+    group,
+    limits,
+    machine,
+  });
   const program = { groupOptions, moved, newMachine, onProblem, onStart };
   return new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs);
 }

@@ -263,7 +263,7 @@ export async function showStatus(call: Call): Promise<ExitCode> {
 
 const status = formatter(
   statusSchema,
-  ({ versions, ...status }) =>
+  ({ maxStateBytes = 0, stateBytes, versions, ...status }) =>
     formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
@@ -273,6 +273,10 @@ const status = formatter(
       ["log size", formatBytes(status.logBytes)],
       ["committed", `up to entry ${status.commit}`],
       ["applied", `up to entry ${status.applied}`],
+      ...stateBytes === undefined ? [] : [
+        ["state size", formatBytes(stateBytes)],
+        ["state quota", formatBytes(maxStateBytes)],
+      ],
       ...versions === undefined ? [] : [
         ["code", `version ${versions.own}`],
         ["data", `version ${versions.stored}`],

@@ -142,8 +142,8 @@ export type RaftErrorCode =
    */
   | "tooManyKeys"
   /**
-   * The key-value machine has reached `maxBytes`, so it refuses new locks.
-   * Delete some keys, or raise the limit.
+   * The state has reached its quota, and the command would have grown it, so it
+   * had no effect. Delete data, add memory or raise `limits.maxStateBytes`.
    */
   | "storeFull"
   // Lifecycle of members and hosts.

@@ -92,8 +92,17 @@ export interface MachineInternals {
    * @throws {RaftError} `tooSlow` if the work was stopped.
    */
   readonly guardCall?: (<T>(name: string, work: () => T) => T) | undefined;
-  /** Replaces the default of `idempotency.maxBytes`, where memory is scarce. */
-  readonly setDefaultKeyBytes?: ((bytes: number) => void) | undefined;
+  /**
+   * Returns the memory that the applied state needs, in bytes. It is called after
+   * each `apply`, so it must be fast. Requires `limitState`.
+   */
+  readonly stateBytes?: (() => number) | undefined;
+  /**
+   * Called once per start. From `quota()` bytes on, the machine must refuse to
+   * grow. The quota varies over time and among members, so only the leader's
+   * fork and `dueCommands` may act on it, and never `apply`.
+   */
+  readonly limitState?: ((quota: () => number) => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
 }
@@ -113,10 +122,10 @@ export interface MachineFork {
    * next leader executes the request again.
    *
    * To decline a request, leave the fork unchanged and throw a `RaftError` with
-   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge`, `tooSlow`
-   * or `unsupported`. The caller gets this code and message, and a session can use
-   * the sequence again. Any other error fails the call with `machineFailed`. No
-   * error stops the member.
+   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge`, `tooSlow`,
+   * `storeFull` or `unsupported`. The caller gets this code and message, and a
+   * session can use the sequence again. Any other error fails the call with
+   * `machineFailed`. No error stops the member.
    *
    * @param request As returned by the schema of the member that proposed it,
    * which may run another release.

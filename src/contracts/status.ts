@@ -80,6 +80,17 @@ export interface GroupStatus {
   readonly snapshotIndex: LogIndex;
   /** Size of the newest durable snapshot in bytes, or 0 if there is none. */
   readonly snapshotBytes: number;
+  /**
+   * The memory that the state needs in bytes, including an overhead for each row.
+   * `null` on a witness, and for a machine that does not count it, such as SQLite
+   * or a class of your own.
+   */
+  readonly stateBytes: number | null;
+  /**
+   * This member's quota for `stateBytes`, or `null` if that is `null`. Without the
+   * option `limits.maxStateBytes`, it shrinks as the host's other groups grow.
+   */
+  readonly maxStateBytes: number | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
   readonly lastIndex: LogIndex;
   /** Last index that is durable on this member. */

@@ -10,7 +10,6 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
-import { internalsOf } from "../contracts/machine_internals.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
 import {
@@ -174,11 +173,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     },
     ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
     registry: toObjectRef(namespace, "registry", undefined),
-    machine() {
-      const created = machine();
-      internalsOf(created).setDefaultKeyBytes?.(16 * MIB);
-      return created;
-    },
+    machine,
     whileLeading,
     objectAt(address) {
       if (members.includes(address)) return undefined;

@@ -250,6 +250,18 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      */
     readonly maxEntryBytes?: number | undefined;
     /**
+     * The quota of the state in bytes, see `stateBytes` of the status. At 80%, the
+     * member lists a problem. From the quota on, commands that would grow the
+     * state fail with `storeFull`. The leader's quota applies. Allow for four
+     * times as much memory, plus 300 MiB.
+     *
+     * Only machines of `defineMachine` and `KvMachine` count their state. With any
+     * other machine, this option makes the start fail.
+     *
+     * @default {(memory - 300 MiB) / 4, at least 16 MiB, shared by the host's groups}
+     */
+    readonly maxStateBytes?: number | undefined;
+    /**
      * Maximum number of pending proposals.
      *
      * @default {65_536}
@@ -548,6 +560,8 @@ export interface GroupSettings extends FirstOptions {
   readonly maxPendingBytes: number;
   readonly maxFeedEvents: number;
   readonly maxFeedBytes: number;
+  /** `undefined` shares the host's quota. */
+  readonly maxStateBytes: number | undefined;
   /**
    * Maximum size of all commands in one message. `Infinity` if the transport
    * has no limit.

@@ -48,6 +48,7 @@ import type { Transfers } from "./calls/transfers.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
+import { StateMemory } from "./engine/state_memory.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import {
@@ -67,6 +68,7 @@ import type {
 import {
   type CheckedGroupOptions,
   checkGroupId,
+  checkQuota,
   checkWitness,
   defaultQuiesceTicks,
   groupSettings,
@@ -226,8 +228,8 @@ export const RaftHost: {
 export interface HostUse {
   /** The only group of a host of `startMember`. The host stops with it. */
   readonly onlyGroup?: StartSettings;
-  /** True if the host is one of the workers of a `WorkerHost`. */
-  readonly isWorker?: boolean;
+  /** Set if the host is one of the workers of a `WorkerHost`: their number. */
+  readonly workers?: number;
   /** Replaces the option `log`. */
   readonly logSink?: LogSink | undefined;
   /** Called in each turn in which the status of a group may change. */
@@ -372,6 +374,7 @@ export class LocalHost implements RaftHost, LogOwner {
       clientAddress: clientAddress ?? null,
       metrics: options.metrics,
       onWork: use.onWork,
+      memory: new StateMemory(use.workers),
     });
     engine.storageId = opened.storageId;
     for (const repair of opened.repairs) {
@@ -501,7 +504,10 @@ export class LocalHost implements RaftHost, LogOwner {
     machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
     const start = () => this.#start(settings, machine);
-    if (machine !== undefined) return await withNewMachine(machine, start);
+    if (machine !== undefined) {
+      checkQuota(settings, machine);
+      return await withNewMachine(machine, start);
+    }
     checkWitness("Cannot start a group", settings, this.address);
     return await start();
   }
@@ -656,7 +662,7 @@ export class LocalHost implements RaftHost, LogOwner {
     this.#stored.delete(TOMBSTONE_GROUP);
     if (tombstoneLog) await this.#tombstones.load(storage, tombstoneLog);
     if (this.#stored.size > 0) this.#tombstones.requireNoSkippedRelease();
-    if (this.#use.isWorker !== true) this.#tombstones.requireOnlyStorage();
+    if (this.#use.workers === undefined) this.#tombstones.requireOnlyStorage();
     for (const { group, id } of this.#stored.values()) {
       if (!this.#tombstones.has(group, id)) continue;
       this.#stored.delete(group);

@@ -17,6 +17,7 @@ import { isObject } from "../util/is_object.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
@@ -60,13 +61,13 @@ export interface HostSettings extends RaftHostOptions {
 
 type SizeLimit = "maxAppendBytes" | "maxEntryBytes";
 
-/** Options whose defaults depend on the transport. */
-type ByTransport = SizeLimit | "quiesceTicks";
+/** Options whose defaults depend on the host's transport or memory. */
+type ByHost = SizeLimit | "maxStateBytes" | "quiesceTicks";
 
-/** The options `T` with all defaults, except those of {@linkcode ByTransport}. */
+/** The options `T` with all defaults, except those of {@linkcode ByHost}. */
 type Checked<T> =
-  & WithDefaults<Omit<T, ByTransport>>
-  & Pick<T, ByTransport & keyof T>;
+  & WithDefaults<Omit<T, ByHost>>
+  & Pick<T, ByHost & keyof T>;
 
 /** The checked options of a group, except its machine. They are plain data. */
 export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
@@ -211,6 +212,7 @@ export const GROUP_OPTIONS: OptionShape<
       {
         timeoutMs: z._default(wholeNumber(), 10_000),
         maxEntryBytes: z.optional(wholeNumber()),
+        maxStateBytes: z.optional(wholeNumber()),
         maxPendingCount: z._default(wholeNumber(), 65_536),
         maxPendingBytes: z._default(wholeNumber(), 32 << 20),
         maxPendingReads: z._default(
@@ -300,6 +302,17 @@ export function checkMachine(action: string, machine: unknown): void {
   parseOptions(action, z.object({ machine: MACHINE }), { machine });
 }
 
+/** @throws {TypeError} If the machine would ignore the option `maxStateBytes`. */
+export function checkQuota(
+  { maxStateBytes }: StartSettings,
+  machine: object,
+): void {
+  if (maxStateBytes === undefined || internalsOf(machine).stateBytes) return;
+  throw new TypeError(
+    "Cannot start a group: limits.maxStateBytes needs a machine that counts its state, expected one of defineMachine() or a KvMachine",
+  );
+}
+
 /** @throws {TypeError | RangeError} If `group` is not a valid group number. */
 export function checkGroupId(action: string, group: GroupId): void {
   parseOptions(action, z.object({ group: GROUP_ID }), { group });
@@ -377,6 +390,7 @@ export function groupSettings(
     maxPendingBytes: limits.maxPendingBytes,
     maxFeedEvents: limits.maxFeedEvents,
     maxFeedBytes: limits.maxFeedBytes,
+    maxStateBytes: limits.maxStateBytes,
     maxMessageBytes: maxCommandBytes,
     snapshots,
     stateCheckMs: tuning.stateCheckMs,

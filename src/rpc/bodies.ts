@@ -59,6 +59,7 @@ const EXPLAINED: readonly RaftErrorCode[] = [
   "forbidden",
   "invalidCommand",
   "keyReused",
+  "storeFull",
   "tooLarge",
   "tooManyKeys",
   "unknownCommand",

@@ -104,6 +104,7 @@ const DECLINED_CODES = [
   "tooManyKeys",
   "unknownCommand",
   "unsupported",
+  "storeFull",
 ] as const;
 
 /** Longest message of a declined request, in UTF-16 code units. */

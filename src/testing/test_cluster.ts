@@ -8,6 +8,7 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import type {
   DueCommands,
   ExtendedMachine,
@@ -314,6 +315,11 @@ class Cluster<NewMachine extends () => unknown>
       clock: new SystemClock(getRealTime()),
       // Crashes are deliberate in tests, so don't log them.
       log: false,
+      limits: {
+        // A test must not depend on the memory of the computer that runs it.
+        maxStateBytes: internalsOf(own).stateBytes && 1 << 30,
+        ...options.limits,
+      },
       machine,
       storage,
       transport: this.network.transport(),

@@ -67,7 +67,7 @@ export type SharedOptions =
     HostSettings,
     "clock" | "log" | "metrics" | "storage" | "transport"
   >
-  & { readonly log: false | undefined };
+  & { readonly log: false | undefined; readonly workers: number };
 
 /** Options of `WorkerHost.startGroup`. */
 export interface WorkerGroupOptions<N extends string>
@@ -295,7 +295,7 @@ class GroupRunner<D> {
           }),
         },
         {
-          isWorker: true,
+          workers: shared.workers,
           logSink: shared.log === false
             ? undefined
             : (...line) => this.#rpc.call("log", line),

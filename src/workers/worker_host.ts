@@ -303,7 +303,7 @@ export class WorkerHost<M extends Machines = Machines>
       this.#options;
     // A logger cannot be copied, so the workers send their lines to this
     // thread.
-    const shared = { ...others, log: log === false ? log : undefined };
+    const shared = { ...others, workers, log: log === false ? log : undefined };
     const sink = toLogSink(log);
     // A declared field would appear in the API reference.
     Object.assign(this, { [LOG]: new Log(sink, `host ${this.address}`) });

@@ -15,7 +15,6 @@ x-member: &member
     - --http=0.0.0.0:8000
     - --data=/data/member
     # At most a third and a tenth of `mem_limit`. Change all three together.
-    - --max-store-bytes=350000000
     - --history-bytes=100000000
     - --secret-file=/secrets/secret
     - --tls-cert=/secrets/member.pem

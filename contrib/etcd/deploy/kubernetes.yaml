@@ -96,7 +96,6 @@ spec:
             - --data=/data/member
             # At most a third and a tenth of the memory limit below. Change all
             # three together.
-            - --max-store-bytes=350000000
             - --history-bytes=100000000
             # Longer than Kubernetes needs to stop sending requests.
             - --drain=10s
@@ -136,7 +135,7 @@ spec:
               scheme: HTTPS
             timeoutSeconds: 5
             failureThreshold: 6
-          # All keys are in memory, see --max-store-bytes above.
+          # All keys are in memory, and the store's quota follows this limit.
           resources:
             requests:
               cpu: 500m

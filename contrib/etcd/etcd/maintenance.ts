@@ -90,7 +90,7 @@ export function maintenanceMethods(
 }
 
 function statusResponse(store: EtcdStore): Reply<"StatusResponse"> {
-  const { bytes, isFull, maxBytes } = store.machine;
+  const { bytes, isFull } = store.machine;
   const status = store.group.status();
   const errors = [
     ...status.leader === null ? [etcdError("noLeader").message] : [],
@@ -101,7 +101,7 @@ function statusResponse(store: EtcdStore): Reply<"StatusResponse"> {
     version: VERSION,
     dbSize: bytes,
     dbSizeInUse: bytes,
-    dbSizeQuota: maxBytes === Infinity ? 0 : maxBytes,
+    dbSizeQuota: status.maxStateBytes ?? 0,
     leader: status.leader ?? 0,
     raftIndex: status.commitIndex,
     raftTerm: status.term,

@@ -176,23 +176,11 @@ export async function serve(
   const machine = new KvMachine({
     history: config.history,
     historyBytes: config["history-bytes"],
-    maxBytes: config["max-store-bytes"],
     shareValues: true,
   });
   const group = await startMember(config, host, machine, asked).catch(undo);
   log.fields = { member: group.id };
   const warn = (line: string) => log.warn(`member ${group.id}: ${line}`);
-  admin.metrics.add({
-    name: "balsa_kv_store_bytes",
-    type: "gauge",
-    help: "Memory used by the keys and values.",
-    read: () => machine.bytes,
-  }, {
-    name: "balsa_kv_store_limit_bytes",
-    type: "gauge",
-    help: "Value of `balsa_kv_store_bytes` at which the store is full.",
-    read: () => machine.maxBytes,
-  });
   const adminUrl = `${scheme || "http://"}${config.advertise ?? http}/`;
   const { server: etcd, url: etcdUrl } = await startEtcd(config, {
     adminUrl,
@@ -346,6 +334,7 @@ async function startMember(
       machine,
       limits: {
         timeoutMs: config.timeout,
+        maxStateBytes: config["max-store-bytes"],
         // Watches use the machine's own history, and not the change feed.
         maxFeedEvents: 0,
         // Another member may accept larger requests than this one.

@@ -212,11 +212,15 @@ function showMember(card, member) {
   write($(".state span", card), state + silence);
   // Always show every row, so that unknown values do not shift the layout.
   const show = (value, text) => value === null ? "–" : text(value);
+  const ofQuota = (bytes) => `${size(bytes)} of ${size(member.maxStateBytes)}`;
   const versions = new Set(cluster.members.flatMap((one) => one.version ?? []));
   writeRows($(".facts", card), [
     ["Log position", show(position, format)],
     ["Writes to catch up", show(behind, format)],
     ["Term", show(member.term, format)],
+    ...cluster.members.some((one) => one.stateBytes !== null)
+      ? [["State", show(member.stateBytes, ofQuota)]]
+      : [],
     ["Snapshot", show(snapshotBytes, size)],
     ["Address", member.address],
     ...versions.size > 1

@@ -49,6 +49,8 @@ export interface Report extends
     | "commitIndex"
     | "lastIndex"
     | "snapshotBytes"
+    | "stateBytes"
+    | "maxStateBytes"
   >,
   Explanation {
   readonly members: readonly Omit<MemberStatus, "version">[];
@@ -87,6 +89,8 @@ export const reportSchema: z.ZodType<Report> = z.object({
   commitIndex: number,
   lastIndex: number,
   snapshotBytes: number,
+  stateBytes: number.nullable(),
+  maxStateBytes: number.nullable(),
   serving: z.boolean(),
   reasons: z.array(text),
   stopped: text.nullable(),
@@ -137,7 +141,7 @@ export class Reporter {
   report(group: AnyGroup): Report {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
-    const { id, role, snapshotBytes, term } = status;
+    const { id, maxStateBytes, role, snapshotBytes, stateBytes, term } = status;
     const { reasons, serving } = group.explain();
     // The members of a quiesced group send nothing, so silence is not a
     // failure.
@@ -154,6 +158,8 @@ export class Reporter {
       commitIndex,
       lastIndex,
       snapshotBytes,
+      stateBytes,
+      maxStateBytes,
       members: members.map((one) =>
         isQuiesced(one.id) ? { ...one, lastContactMs: 0 } : one
       ),

@@ -196,6 +196,8 @@ function describeMember(
     version: report?.version ?? null,
     term: report?.term ?? null,
     snapshotBytes: report?.snapshotBytes || null,
+    stateBytes: report?.stateBytes ?? null,
+    maxStateBytes: report?.maxStateBytes ?? null,
     problems: report?.problems ?? [],
     transfers: report?.transfers ?? [],
   };

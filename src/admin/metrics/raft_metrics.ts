@@ -170,6 +170,16 @@ const GAUGES: readonly Gauge[] = [
     ({ snapshotBytes }) => snapshotBytes,
   ],
   [
+    "state_bytes",
+    "Memory that the state needs. Absent if the machine does not count it.",
+    ({ stateBytes }) => stateBytes,
+  ],
+  [
+    "state_quota_bytes",
+    "Size of the state from which commands that grow it fail.",
+    ({ maxStateBytes }) => maxStateBytes,
+  ],
+  [
     "member_lag_entries",
     "Number of entries that the given member is missing. Reported by the leader.",
     (status) =>

@@ -11,6 +11,7 @@ import type { GroupId, MemberId } from "../../core/types.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Clock } from "../../util/clock.ts";
 import { Tasks } from "../../util/tasks.ts";
+import { StateQuota } from "../engine/state_memory.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
 import { Announcer } from "./announcer.ts";
@@ -50,6 +51,8 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly executor: Executor;
   readonly machineWatch: MachineWatch;
   readonly announcer: Announcer;
+  /** `undefined` if the machine does not count its state. */
+  readonly quota: StateQuota | undefined;
   /**
    * Background work, for which a stopped member waits. Unless a task has its own
    * error handler, its failure stops the member.
@@ -107,6 +110,10 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
       engine.tickMs,
     );
     this.announcer = new Announcer(core);
+    const { limitState, stateBytes } = runner.internals;
+    const quota = this.quota = stateBytes &&
+      new StateQuota(engine.memory, stateBytes, settings.maxStateBytes);
+    if (quota !== undefined) limitState?.(() => quota.maxBytes);
   }
 
   /** See `historyId` of `GroupStatus`. */

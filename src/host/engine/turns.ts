@@ -42,6 +42,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
 import { checkDisk } from "./disk_checks.ts";
 import { TurnBudget } from "./turn_budget.ts";
+import type { StateMemory } from "./state_memory.ts";
 
 /**
  * A turn stops applying after it has settled this many calls. Their
@@ -143,6 +144,7 @@ export interface HostEngineOptions {
   /** The address at which clients reach this host, or `null` if unknown. */
   readonly clientAddress: string | null;
   readonly log: Log;
+  readonly memory: StateMemory;
   readonly metrics?: HostMetrics | undefined;
   /** Called before a member works in a turn. Worker threads report its status. */
   readonly onWork?: ((group: GroupId) => void) | undefined;
@@ -167,6 +169,7 @@ export class HostEngine implements TransportHandler {
   readonly clock: Clock;
   readonly storage: Storage;
   readonly tickMs: number;
+  readonly memory: StateMemory;
   metrics: HostMetrics | undefined;
   readonly events: EventStream<HostEvent> = new EventStream(
     () => this.#current(),
@@ -240,6 +243,7 @@ export class HostEngine implements TransportHandler {
     this.clock = options.clock;
     this.storage = options.storage;
     this.tickMs = options.tickMs;
+    this.memory = options.memory;
     this.metrics = options.metrics;
     const { clock } = options;
     this.budget = new TurnBudget(clock, this.tickMs, () => this.#requestTurn());
@@ -291,6 +295,7 @@ export class HostEngine implements TransportHandler {
     });
     this.problems.add(() => options.transport.problems?.() ?? []);
     this.problems.add(() => this.#diskProblems);
+    this.problems.add(() => options.memory.problems());
   }
 
   /** See `Transport.idleMs`. */

@@ -386,6 +386,7 @@ export class Member<C, R, Q, A> implements Participant {
     // The machine answers no queries while an asynchronous apply is running.
     this.#serveReads(now);
     if (this.context.applier.hasWork) this.#applyNext();
+    this.context.quota?.update();
     if (this.context.engine.budget.hasTime) this.#serveReads(now);
     this.#shutdown?.check(now);
     const { announcer, upgrades } = this.context;
@@ -490,6 +491,8 @@ export class Member<C, R, Q, A> implements Participant {
     if (now >= this.#reviewAt || this.isQuiesced) {
       this.#reviewAt = now + REVIEW_MS;
       this.problems.review();
+      // The host warns if the states of its groups near their shared quota.
+      if (this.context.quota) this.context.engine.problems.review();
     }
     if (removal !== null) this.#finish(removalReason(this.group, removal));
     else if (this.#hasOutput || this.reads.canFlush) this.context.wake();
@@ -543,6 +546,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.announcer.restored(conf, index);
     this.checks.restored();
     this.feed.wake();
+    this.context.quota?.update();
     this.checkTimeouts();
     this.context.announcer.snapshotStored(meta, "installed");
   }
@@ -648,6 +652,7 @@ export class Member<C, R, Q, A> implements Participant {
   #finish(reason: StopReason): void {
     this.context.announcer.stop(reason);
     this.problems.close();
+    this.context.quota?.close();
     this.#notices.stop();
     this.#forwarded.stop();
     this.context.executor.drop();

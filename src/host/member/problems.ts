@@ -8,7 +8,7 @@ import type { MemberContext } from "../context/context.ts";
 import type { StatusSources } from "./status.ts";
 
 export function findProblems(
-  { announcer, core, id, machineWatch, runner }: MemberContext,
+  { announcer, core, id, machineWatch, quota, runner }: MemberContext,
   { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
 ): Problem[] {
   const problems: Problem[] = [];
@@ -37,6 +37,7 @@ export function findProblems(
       `cannot take a snapshot, so the log grows until you fix the cause: ${announcer.snapshotProblem}`,
     );
   }
+  problems.push(...quota?.problems() ?? []);
   return [...problems, ...snapshots.problems(), ...runner.problems()];
 }
 

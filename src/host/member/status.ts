@@ -65,7 +65,7 @@ export function describeMember(
   { checks, freshness, gate, snapshots }: StatusSources,
   now: number,
 ): GroupStatus {
-  const { stopped } = context.announcer;
+  const { announcer: { stopped }, quota } = context;
   // While a snapshot is being restored, the core has a higher applied index.
   const { appliedIndex, versions } = context.runner;
   const core = context.core.status();
@@ -79,6 +79,8 @@ export function describeMember(
     firstIndex: core.firstIndex,
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,
+    stateBytes: quota?.bytes ?? null,
+    maxStateBytes: quota?.maxBytes ?? null,
     lastIndex: core.lastIndex,
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,

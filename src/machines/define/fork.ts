@@ -35,6 +35,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
+import { grows, storeFull } from "./growth.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
 import {
   MIGRATION,
@@ -62,6 +63,8 @@ export interface ForkSource {
   readonly problems: MachineProblems;
   /** See `MachineInternals.limitCallTime`. */
   readonly budgetMs: number;
+  /** See `MachineInternals.limitState`. */
+  readonly quota: () => number;
   /** The applied state. */
   readonly store: Store;
   /** Index of the last effect in `store`. */
@@ -70,6 +73,8 @@ export interface ForkSource {
   whenApplied(index: LogIndex, work: () => void): void;
   /** Called if a migration has failed, and would fail again. */
   migrationFailed(error: RaftError): void;
+  /** Called if the next step of a migration would grow a full store. */
+  pauseMigration(): void;
   /** Called after a repair, which may have unblocked a migration. */
   retryMigration(): void;
 }
@@ -324,7 +329,9 @@ export class Fork implements MachineFork {
     if (first !== undefined) return [first, [], []];
     const [reply, writes, events] = this.#handle(store, call, place);
     // A bug has changed nothing, and the retry should work once it is fixed.
-    const stored = reply.error?.isBug ? [] : keyed.record(reply);
+    const stored = reply.error?.isBug
+      ? []
+      : keyed.record(reply, this.#source.quota());
     return [reply, [...writes, ...stored], events];
   }
 
@@ -334,8 +341,9 @@ export class Fork implements MachineFork {
       call,
       this.#source.problems,
     );
+    let effect: Effect;
     try {
-      return this.#run(this.#begin(store), call, input, place);
+      effect = this.#run(this.#begin(store), call, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       if (isRaftError(error, "tooSlow")) throw error;
@@ -347,6 +355,14 @@ export class Fork implements MachineFork {
       // one.
       return [reply, [], []];
     }
+    if (this.#isRefused(effect[1])) throw storeFull(call.name);
+    return effect;
+  }
+
+  /** Returns true if the store is full, and the writes would grow it. */
+  #isRefused(writes: readonly Write[]): boolean {
+    const store = this.#staged;
+    return store.reaches(this.#source.quota()) && grows(store, writes);
   }
 
   #expire(store: Tables, place: Place): Executed {
@@ -367,6 +383,8 @@ export class Fork implements MachineFork {
     if (name === undefined) {
       return this.#complete([NO_VALUE, first.writes(), []], FIRE, place);
     }
+    // Each postponed timer stores its reason, so this one is short.
+    let failure: unknown = "storeFull";
     try {
       const [, writes, events] = this.#guard(name, (store) => {
         // Each attempt needs a transaction and an input of its own.
@@ -376,13 +394,16 @@ export class Fork implements MachineFork {
         // The result is discarded, so it need not fit in the entry.
         return this.#run(transaction, { name }, input, place, MAX_VALUE_BYTES);
       });
-      return this.#complete([NO_VALUE, writes, events], name, place);
+      if (!this.#isRefused(writes)) {
+        return this.#complete([NO_VALUE, writes, events], name, place);
+      }
     } catch (error) {
       this.#source.problems.timerFailed(name, error);
-      const retry = this.#begin(this.#staged);
-      new Timers(retry).postpone(id, now, error, place.maxBytes);
-      return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
+      failure = error;
     }
+    const retry = this.#begin(this.#staged);
+    new Timers(retry).postpone(id, now, failure, place.maxBytes);
+    return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
   }
 
   #migrate(place: Place): Executed {
@@ -396,7 +417,9 @@ export class Fork implements MachineFork {
         }
         return transaction.writes();
       });
-      return this.#complete([NO_VALUE, writes, []], MIGRATION, place);
+      if (!this.#isRefused(writes)) {
+        return this.#complete([NO_VALUE, writes, []], MIGRATION, place);
+      }
     } catch (cause) {
       const advice = cause instanceof RowError
         ? suggestRepair(...cause.row)
@@ -406,6 +429,9 @@ export class Fork implements MachineFork {
       this.#source.migrationFailed(error);
       throw error;
     }
+    // Old rows are converted when they are read, so the rewrite can wait.
+    this.#source.pauseMigration();
+    throw storeFull(MIGRATION);
   }
 
   #handler(name: string): Handler<object> {

@@ -40,6 +40,13 @@ export const KEY_BYTES = 240;
 /** More steps free the memory sooner, but wake an idle group more often. */
 const STEPS_PER_RETENTION = 12;
 const WARNING_RATIO = 0.8;
+/**
+ * The default limit is a part of the state's quota. A full store still stores
+ * keys, or a delete with a key could fail, so they exceed the quota by this part
+ * at most.
+ */
+const QUOTA_RATIO = 1 / 4;
+const MAX_DEFAULT_BYTES = 256 << 20;
 /** Expiring this many bytes of keys takes a few milliseconds. */
 const SLICE_BYTES = 64 << 10;
 /** The application's own calls, which have no per-caller quota. */
@@ -89,10 +96,10 @@ export class KeyedCall {
    *
    * @throws {RaftError} `tooManyKeys`.
    */
-  record(reply: Reply): Write[] {
+  record(reply: Reply, quota: number): Write[] {
     const [store, release] = [this.#store, this.#release];
-    const { maxBytes = release.defaultKeyBytes, retentionMs } =
-      release.idempotency;
+    const { retentionMs } = release.idempotency;
+    const maxBytes = maxKeyBytes(release, quota);
     const { caller = NO_CALLER, name } = this.#call;
     const [time, wallTime, used, largest] = advanceClock(store, release);
     const encoded = encodeCbor(reply);
@@ -164,8 +171,10 @@ export function planExpiry(
 
 export function* checkKeyCapacity(
   store: Tables,
-  { defaultKeyBytes, idempotency: { maxBytes = defaultKeyBytes } }: Release,
+  release: Release,
+  quota: number,
 ): Generator<Problem, void> {
+  const maxBytes = maxKeyBytes(release, quota);
   const [, , used, largest] = readTotals(store);
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
   const whose = used < maxBytes * WARNING_RATIO
@@ -210,6 +219,11 @@ function canonicalize(value: unknown): unknown {
 /** The caller counts twice, because each key may have its own row of usage. */
 function measureKey(caller: string): number {
   return KEY_BYTES + 2 * encodeCborBriefly(caller, Infinity).length;
+}
+
+function maxKeyBytes({ idempotency }: Release, quota: number): number {
+  return idempotency.maxBytes ??
+    Math.min(Math.floor(quota * QUOTA_RATIO), MAX_DEFAULT_BYTES);
 }
 
 function stepMs({ idempotency }: Release): number {

@@ -18,6 +18,7 @@ import type {
   StateMachine,
 } from "../../contracts/state_machine.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
+import { measureRecord } from "../tree/records.ts";
 import {
   LIST_TABLES,
   listTables,
@@ -74,11 +75,12 @@ export class TableMachine
   #check: ReleaseCheck;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
+  /** True while the migration waits for room in the store. */
+  #isMigrationPaused = false;
   /** See `whenApplied` of {@linkcode ForkSource}. */
   #waiting: { readonly index: LogIndex; readonly work: () => void } | undefined;
 
-  constructor(shared: Release) {
-    const release = { ...shared }; // See `setDefaultKeyBytes`.
+  constructor(release: Release) {
     const names = {
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
@@ -99,12 +101,14 @@ export class TableMachine
       store: new Store(),
       lastIndex: 0,
       budgetMs: Infinity,
+      quota: () => Infinity,
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
         this.#check.repeatTrial();
         problems.migrationFailed(error);
       },
+      pauseMigration: () => this.#isMigrationPaused = true,
       retryMigration: () => this.#migrateAt = 0,
     };
     this.#check = new ReleaseCheck(this.#own.store, release, view);
@@ -118,12 +122,16 @@ export class TableMachine
         this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
       },
       isRepair: (request) => Object(request).name === REPAIR,
-      problems: () => [...guard.problems(), ...problems.list(this.#own.store)],
+      problems: () => [
+        ...guard.problems(),
+        ...problems.list(this.#own.store, this.#own.quota()),
+      ],
       watchProblems: (review) => problems.onChange = review,
       limitCallTime: (ms) => this.#own.budgetMs = guard.budgetMs = ms,
       guardQueries: (work) => guard.share(work),
       guardCall: (name, work) => guard.run(name, work),
-      setDefaultKeyBytes: (bytes) => release.defaultKeyBytes = bytes,
+      stateBytes: () => this.#own.store.bytes,
+      limitState: (quota) => this.#own.quota = quota,
     });
   }
 
@@ -214,7 +222,10 @@ export class TableMachine
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
     if (oldest < own || !this.#check.isStamped) {
-      if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });
+      this.#isMigrationPaused &&= store.bytes >= this.#own.quota();
+      // Another group of the host may make room, which does not wake this one.
+      if (this.#isMigrationPaused) wakeAt = wallNow + MIGRATION_RETRY_MS;
+      else if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });
       else wakeAt = this.#migrateAt;
     }
     // Timers wait for the upgrade, and for a release that has all migrations.
@@ -229,6 +240,13 @@ export class TableMachine
     }
     if (wakeAt === Infinity) return { commands };
     return { commands, nextAt: now + (wakeAt - wallNow), isPersistent: true };
+  }
+
+  /** Measures every row again, to check the running count. O(rows). */
+  recountBytes(): number {
+    const { store } = this.#own;
+    return store.names.flatMap((name) => [...store.tree(name)?.from("") ?? []])
+      .reduce((sum, [key, { value }]) => sum + measureRecord(key, value), 0);
   }
 
   checksum(): number {

@@ -38,7 +38,7 @@ export class MachineProblems {
   }
 
   /** Polled on every member, so each entry must be cheap to derive. */
-  list(store: Store): Problem[] {
+  list(store: Store, quota: number): Problem[] {
     this.#bugs = this.#bugs.filter(({ seenAt }) =>
       Date.now() - seenAt < BUG_MS
     );
@@ -46,7 +46,7 @@ export class MachineProblems {
       ...this.#checkMigration(store),
       ...this.#checkTimers(store),
       ...this.#bugs.map(({ problem }) => problem),
-      ...checkKeyCapacity(store, this.#release),
+      ...checkKeyCapacity(store, this.#release, quota),
       ...findUndeclared(store, this.#release),
       ...findLargeFields(store),
     ];

@@ -57,7 +57,6 @@ export interface Release {
     readonly retentionMs: number;
     readonly maxBytes?: number | undefined;
   };
-  defaultKeyBytes: number;
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By the name that the table has after all renames, in ascending order. */
@@ -169,7 +168,6 @@ export function parseDefinition(given: unknown): Release {
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
     idempotency,
-    defaultKeyBytes: 256 << 20,
     ...parseMigrations(definition, tables),
   };
 }

@@ -5,6 +5,7 @@
  * @module
  */
 import type { RecordTree } from "../tree/record_tree.ts";
+import { measureRecord } from "../tree/records.ts";
 import {
   readVersions,
   type Row,
@@ -28,9 +29,25 @@ export class StagedStore implements Tables {
   readonly #staged = new Map<string, Map<string, RowWrite>>();
   readonly #forked = new Store();
   readonly #forkedNames = new Set<string>();
+  /**
+   * The size of this view, or an upper bound of it. The exact size costs a lookup
+   * for each write, which only a nearly full store needs.
+   */
+  #bytes: number;
+  #isExact = false;
 
   constructor(applied: Store) {
     this.#applied = applied;
+    this.#bytes = applied.bytes;
+  }
+
+  /** Returns true if `Store.bytes` will be at least `bytes` once all is applied. */
+  reaches(bytes: number): boolean {
+    if (this.#bytes >= bytes && !this.#isExact) {
+      this.#bytes = this.#measure();
+      this.#isExact = true;
+    }
+    return this.#bytes >= bytes;
   }
 
   get names(): string[] {
@@ -58,13 +75,28 @@ export class StagedStore implements Tables {
   write(write: Write): void {
     const [name, key] = write;
     if (write.length === 3) {
+      this.#isExact = false;
       this.#merge(name);
       if (write[2] === true) this.#merge(key);
       return this.#forked.write(write);
     }
+    this.#bytes += measure(key, write[3]);
+    if (this.#isExact) this.#bytes -= measure(key, this.get(name, key)?.value);
     let rows = this.#staged.get(name);
     if (rows === undefined) this.#staged.set(name, rows = new Map());
     rows.set(key, write);
+  }
+
+  #measure(): number {
+    let bytes = this.#applied.bytes + this.#forked.bytes;
+    for (const name of this.#forkedNames) bytes -= this.#applied.bytesOf(name);
+    for (const [name, rows] of this.#staged) {
+      for (const [key, write] of rows) {
+        const old = this.#base(name).get(name, key);
+        bytes += measure(key, write[3]) - measure(key, old?.value);
+      }
+    }
+    return bytes;
   }
 
   #base(name: string): Store {
@@ -82,4 +114,8 @@ export class StagedStore implements Tables {
     }
     this.#staged.delete(name);
   }
+}
+
+function measure(key: string, value: Uint8Array | undefined): number {
+  return value === undefined ? 0 : measureRecord(key, value);
 }

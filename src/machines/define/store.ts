@@ -7,7 +7,12 @@
  */
 import { decodeCbor } from "../../codec/cbor.ts";
 import { hashText } from "../../codec/hash.ts";
-import { RecordTree, type TreeCapture } from "../tree/record_tree.ts";
+import {
+  RecordTree,
+  type TreeCapture,
+  type Written,
+} from "../tree/record_tree.ts";
+import { measureAt, type StoredValue } from "../tree/records.ts";
 import { ALL, encodeKey } from "./keys.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
@@ -55,6 +60,8 @@ interface StoredTable {
   readonly tree: RecordTree;
   /** Sum of the hashes of its records, modulo 2^32. */
   hash: number;
+  /** Sum of `measureRecord` over its records. */
+  bytes: number;
 }
 
 /** Returns the version of the release that wrote a record. */
@@ -62,17 +69,22 @@ export function versionOf(record: Row): number {
   return record.revision;
 }
 
-/** Writes a record, and returns the delta to the table's hash. */
 export function putRecord(
   tree: RecordTree,
   key: string,
   version: number,
   value: Uint8Array,
-): number {
+): Written {
   // These values let the record omit its revision metadata.
   const data = { revision: version, created: version, version: 1, lease: 0 };
-  const { after, before } = tree.put(key, value, () => data);
-  return after.hash - (before?.hash ?? 0);
+  return tree.put(key, value, () => data);
+}
+
+/** Adds a record to the sums of its table, or subtracts it. */
+function count(table: StoredTable, sign: 1 | -1, record?: StoredValue): void {
+  if (record === undefined) return;
+  table.hash += sign * record.hash;
+  table.bytes += sign * measureAt(record.view, record.at);
 }
 
 /** Tables by name. */
@@ -97,6 +109,18 @@ export class Store implements Tables {
     return sum;
   }
 
+  /** The memory that all records need. O(tables). */
+  get bytes(): number {
+    let sum = 0;
+    for (const { bytes } of this.#tables.values()) sum += bytes;
+    return sum;
+  }
+
+  /** The part of {@linkcode bytes} that belongs to one table. */
+  bytesOf(name: string): number {
+    return this.#tables.get(name)?.bytes ?? 0;
+  }
+
   get(name: string, key: string): Row | undefined {
     return this.tree(name)?.get(key);
   }
@@ -110,13 +134,16 @@ export class Store implements Tables {
     const [name, key] = write;
     let table = this.#tables.get(name);
     if (table === undefined) {
-      this.#tables.set(name, table = { tree: new RecordTree(), hash: 0 });
+      table = { tree: new RecordTree(), hash: 0, bytes: 0 };
+      this.#tables.set(name, table);
     }
     const { tree } = table;
     if (write.length === 4) {
-      table.hash += putRecord(tree, key, write[2], write[3]);
+      const { after, before } = putRecord(tree, key, write[2], write[3]);
+      count(table, 1, after);
+      count(table, -1, before);
     } else if (write.length === 2) {
-      table.hash -= tree.delete(key)?.hash ?? 0;
+      count(table, -1, tree.delete(key));
     } else if (write[2] === true) {
       this.#tables.delete(name);
       if (tree.size > 0) this.#tables.set(key, table);
@@ -124,6 +151,7 @@ export class Store implements Tables {
       const to = write[2];
       const isAll = key === ALL.from && to === ALL.to;
       table.hash -= isAll ? table.hash : tree.hashRange(key, to);
+      table.bytes -= isAll ? table.bytes : tree.measureRange(key, to);
       tree.deleteRange(key, to);
     }
     table.hash |= 0;
@@ -142,7 +170,7 @@ export class Store implements Tables {
   forkTable(name: string, from: Store): void {
     const table = from.#tables.get(name);
     if (table === undefined) return;
-    this.#tables.set(name, { tree: table.tree.fork(), hash: table.hash });
+    this.#tables.set(name, { ...table, tree: table.tree.fork() });
   }
 
   /** Captures the tables in the order of their names. O(tables). */

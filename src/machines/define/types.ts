@@ -100,7 +100,7 @@ export interface MachineDefinition<
      * result. At the limit, new keys fail with `tooManyKeys`, as do those of a
      * caller that would hold more than remains free.
      *
-     * @default {256 MiB, or 16 MiB in a Durable Object}
+     * @default {a quarter of `limits.maxStateBytes`, at most 256 MiB}
      */
     readonly maxBytes?: number | undefined;
   } | undefined;

@@ -12,7 +12,11 @@ import {
   RecordTree,
   type TreeCapture,
 } from "../tree/record_tree.ts";
-import { type KeyData, StoredValue } from "../tree/records.ts";
+import {
+  type KeyData,
+  LONG_VALUE_BYTES,
+  StoredValue,
+} from "../tree/records.ts";
 
 /** Approximate memory that a key needs besides its text and its value. */
 const KEY_BYTES = 100;
@@ -418,7 +422,9 @@ function replacedBytes(change: Change): number {
 }
 
 function entryBytes(sortKey: string, stored: StoredValue | undefined): number {
-  return stored === undefined ? 0 : KEY_BYTES + sortKey.length + stored.length;
+  if (stored === undefined) return 0;
+  const extra = stored.longValue === undefined ? 0 : LONG_VALUE_BYTES;
+  return KEY_BYTES + sortKey.length + stored.length + extra;
 }
 
 /**

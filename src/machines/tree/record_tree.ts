@@ -11,6 +11,7 @@ import {
   compareKey,
   isLong,
   type KeyData,
+  measureAt,
   newLength,
   readHash,
   readKey,
@@ -141,6 +142,11 @@ class Page {
       sum = (sum + readHash(this.#view, this.#positions[rank] ?? 0)) | 0;
     }
     return sum;
+  }
+
+  measureRange(from: string, to: string): number {
+    return this.#positions.slice(this.rank(from), this.rank(to))
+      .reduce((sum, at) => sum + measureAt(this.#view, at), 0);
   }
 
   /** Number of keys below `sortKey`. */
@@ -408,6 +414,11 @@ class Branch {
     return sum;
   }
 
+  measureRange(from: string, to: string): number {
+    return this.#children.slice(this.#indexOf(from), this.#indexOf(to) + 1)
+      .reduce((sum, child) => sum + child.measureRange(from, to), 0);
+  }
+
   /** Yields the page that would contain the key `from`, and all later pages. */
   *#pages(from: string): Generator<Page, void> {
     for (let at = this.#indexOf(from); at < this.#children.length; at++) {
@@ -583,6 +594,11 @@ export class RecordTree {
   /** Sums the record hashes in `[from, to)`, modulo 2^32. O(range). */
   hashRange(from: string, to: string): number {
     return this.#root.hashRange(from, to);
+  }
+
+  /** Sums `measureRecord` over `[from, to)`. O(range). */
+  measureRange(from: string, to: string): number {
+    return this.#root.measureRange(from, to);
   }
 
   /** Returns the entry with the lowest key that is at least `from`. O(log n). */

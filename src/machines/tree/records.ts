@@ -59,6 +59,10 @@ const LITTLE_ENDIAN = true;
 
 /** Maximum size of an inline value. */
 const MAX_SHORT_BYTES = 512;
+/** Memory of a record's position, and of its part of the page that holds it. */
+const SLOT_BYTES = 29;
+/** Memory of a long value's array and buffer objects, mostly on the heap. */
+export const LONG_VALUE_BYTES = 300;
 
 /** An immutable view of a record, unaffected by later writes to its key. */
 export class StoredValue implements KeyData {
@@ -145,6 +149,26 @@ export function newLength(
     sortKey.length,
     value.length,
   );
+}
+
+/** Returns the memory that a record without revision metadata would need. */
+export function measureRecord(sortKey: string, value: Uint8Array): number {
+  const flags = isWide(sortKey) ? IS_WIDE : 0;
+  return measure(flags, sortKey.length, value.length);
+}
+
+/** Like {@linkcode measureRecord}, for the record at position `at`. */
+export function measureAt(view: DataView, at: number): number {
+  return measure(
+    view.getUint8(at) & IS_WIDE,
+    view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN),
+    view.getUint32(at + VALUE_LENGTH, LITTLE_ENDIAN),
+  );
+}
+
+function measure(flags: number, units: number, valueBytes: number): number {
+  const extra = valueBytes > MAX_SHORT_BYTES ? LONG_VALUE_BYTES : 0;
+  return SLOT_BYTES + recordBytes(flags, units, valueBytes) + extra;
 }
 
 /** Returns the length of the record at position `at`. */

@@ -33,6 +33,7 @@ const DECLINED: readonly string[] = [
   "unknownCommand",
   "keyReused",
   "tooManyKeys",
+  "storeFull",
 ];
 
 interface CallLimits {

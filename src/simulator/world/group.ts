@@ -29,6 +29,7 @@ import { TableMachine } from "../../machines/define/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
+import { AMPLE_QUOTA } from "../checks/quota_checks.ts";
 import { CommandChecks } from "../checks/command_checks.ts";
 import { KeyChecks } from "../checks/key_checks.ts";
 import { ChangeChecks } from "../checks/conf_checks.ts";
@@ -65,6 +66,10 @@ import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
 import { Releases } from "./releases.ts";
 import { WrongStates } from "./wrong_states.ts";
+
+/** Fraction of groups whose defined machine may fill up. */
+const SMALL_QUOTA_RATE = 0.25;
+const SMALL_QUOTAS = [1_000, 2_000, 4_000, 8_000, AMPLE_QUOTA];
 
 /** Upper bound on the duration of a membership change request. */
 const CHANGE_MS = 20_000;
@@ -125,6 +130,8 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly #messages: MessageChecks;
   /** Draws the feed's history size whenever a member starts. */
   readonly #feedRandom: SimRandom;
+  /** Set if the group's members have quotas that the run can reach. */
+  readonly #quotaRandom: SimRandom | undefined;
   readonly #handlerRandom: SimRandom;
   /** The newest configuration that any member has applied. */
   #newestConf: ConfState = EMPTY_CONF;
@@ -168,6 +175,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     const own = new SimRandom(options.seed).fork(`states ${group}`);
     this.states = new WrongStates(this, own);
     this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
+    const quotaRandom = new SimRandom(options.seed).fork(`quota ${group}`);
+    if (quotaRandom.chance(SMALL_QUOTA_RATE)) this.#quotaRandom = quotaRandom;
     const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
     this.releases = new Releases(world, this.executions, forReleases);
     this.#handlerRandom = new SimRandom(options.seed).fork(`handlers ${group}`);
@@ -531,6 +540,7 @@ export class SimGroup implements GroupContext, MemberProgram {
         maxEntryBytes,
         maxPendingReads,
         ...pending,
+        maxStateBytes: this.#drawQuota(handlers),
         maxFeedEvents: this.#feedRandom.pick([0, 3, 30, 10_000]),
         maxFeedBytes: this.#feedRandom.pick([200, 2_000, 4 << 20]),
       },
@@ -551,6 +561,13 @@ export class SimGroup implements GroupContext, MemberProgram {
         ? this.sessions?.limits
         : undefined,
     };
+  }
+
+  /** Each start of a member draws its own, so that the members differ. */
+  #drawQuota({ isDefined, machine }: Handlers): number | undefined {
+    if (internalsOf(machine).stateBytes === undefined) return undefined;
+    // The default would make the run depend on the computer's memory.
+    return isDefined && this.#quotaRandom?.pick(SMALL_QUOTAS) || AMPLE_QUOTA;
   }
 
   /** Creates a new machine whenever a member starts. */

@@ -35,6 +35,7 @@ import {
   type Untagged,
 } from "../checks/tagged_requests.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
+import { AMPLE_QUOTA, checkQuota } from "../checks/quota_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import { isRecord } from "../base/records.ts";
@@ -57,6 +58,7 @@ interface HandlerInputs {
   readonly now: number;
   /** Seed of the call's random numbers. */
   readonly seed: number;
+  readonly quota: number;
 }
 
 interface RunningCall extends HandlerInputs {
@@ -170,6 +172,9 @@ export class Handlers {
   #call: RunningCall | undefined;
   /** Time that slow batches have taken. Only `performance.now()` shows it. */
   #spentMs = 0;
+  #ownQuota = () => AMPLE_QUOTA;
+  /** Set while a request is executed again. */
+  #leaderQuota: number | undefined;
 
   constructor(own: AnyMachine, parts: HandlersParts) {
     this.#own = own;
@@ -185,10 +190,12 @@ export class Handlers {
       },
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
-    const { fork } = this.#internals;
+    const { fork, limitState } = this.#internals;
+    limitState?.(() => this.#quota());
     this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
       ...this.#internals,
       fork: fork && (() => this.#recording(fork())),
+      limitState: limitState && ((quota) => this.#ownQuota = quota),
     });
   }
 
@@ -248,10 +255,16 @@ export class Handlers {
       now: () => execution.now,
       random: seededRandom(execution.seed),
     });
+    if (isDefined(this.#own)) {
+      const outcomes = splitReply(execution, parseEffect(effect)[0]);
+      checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
+    }
+    this.#leaderQuota = execution.quota;
     const expected = internalsOf(machine).fork?.().execute(
       execution.request,
       execution.place,
     );
+    this.#leaderQuota = undefined;
     world.marks.hit("effectRepeated");
     if (isSame(expected, effect)) return;
     const [found, wanted] = describeBoth(effect, expected);
@@ -312,6 +325,12 @@ export class Handlers {
     return this.isDefined && this.#parts.world.isCalm;
   }
 
+  /** The operator raises the quotas when the faults end, so that all can finish. */
+  #quota(): number {
+    const { isCalm } = this.#parts.world;
+    return this.#leaderQuota ?? (isCalm ? AMPLE_QUOTA : this.#ownQuota());
+  }
+
   #now(): number {
     const { clock, world } = this.#parts;
     return clock.mono(world.time.now) + this.#spentMs;
@@ -358,7 +377,12 @@ export class Handlers {
           ? removeTags(given)
           : { request: given, tags: [] };
         const seed = random.next();
-        const inputs = { wallNow: this.#wallNow(), now: this.#now(), seed };
+        const inputs = {
+          wallNow: this.#wallNow(),
+          now: this.#now(),
+          seed,
+          quota: this.#quota(),
+        };
         const isSlow = untagged.batch !== undefined && random.chance(SLOW_RATE);
         const stepMs = isSlow ? random.between(1, BATCH_MS) : 0;
         this.#call = { ...inputs, random: seededRandom(seed), stepMs };

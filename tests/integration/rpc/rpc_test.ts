@@ -9,6 +9,8 @@ import {
 } from "@std/assert";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
+import * as z from "zod";
+import { defineMachine, Table } from "../../../mod.ts";
 import { toJson } from "../../../src/codec/json.ts";
 import {
   connect,
@@ -362,6 +364,49 @@ describe("A client", () => {
     );
     assertEquals(await add(1, { timeoutMs: 500 }), 1);
   });
+
+  it("reports a full store at once, and runs deletes", () =>
+    withVirtualTime(async () => {
+      const newNames = defineMachine({
+        state: { names: new Table<string, true>() },
+        commands: {
+          add: {
+            input: z.string(),
+            run: ({ names }, it) => void names.set(it, true),
+          },
+          clear: { run: ({ names }) => names.clear() },
+        },
+      });
+      await using member = await startCustomMember({
+        members: HOSTS.slice(0, 1),
+        id: 1,
+        machine: newNames(),
+        storage: new MemoryStorage(),
+        transport: new MemoryNetwork().transport(),
+        limits: { maxStateBytes: 2_000 },
+        log: false,
+      });
+      await member.commands.add("x".repeat(900));
+      await member.commands.add("y".repeat(900));
+      const app = rpcApp(member, {
+        commands: ["add", "clear"],
+        authorize: () => "ada",
+      });
+      const statuses: number[] = [];
+      const { add, clear } = connect<typeof newNames>("http://a", {
+        async fetch(url, init) {
+          const response = await app.request(url, init);
+          statuses.push(response.status);
+          return response;
+        },
+      }).commands;
+      const { code, message } = await assertRejects(() => add("a"), RaftError);
+      assertEquals(code, "storeFull");
+      assertMentions(message, "quota");
+      assertEquals(statuses.filter((it) => it !== 200), [507]);
+      await clear();
+      await add("a");
+    }));
 
   test("reports true outcomes for the responses of proxies", async ({ client }) => {
     const refusal = (code: string, outcome = "notAppended") =>

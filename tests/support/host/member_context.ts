@@ -6,6 +6,7 @@
 import type { Message } from "../../../src/core/message.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
 import { HostEngine } from "../../../src/host/engine/turns.ts";
+import { StateMemory } from "../../../src/host/engine/state_memory.ts";
 import { Log } from "../../../src/util/log.ts";
 import { firstState } from "../../../src/host/first_start.ts";
 import type { MemberContext } from "../../../src/host/context/context.ts";
@@ -116,6 +117,7 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
   return new Member({
     hasMachine: true,
     engine: new HostEngine({
+      memory: new StateMemory(),
       log: new Log(undefined, "host"),
       address,
       clientAddress: null,

@@ -130,12 +130,12 @@ groups:
           action: Free some space. The member stops when it cannot write its log.
 
       - alert: BalsaStoreAlmostFull
-        expr: balsa_kv_store_bytes > 0.8 * balsa_kv_store_limit_bytes
+        expr: balsa_raft_state_bytes > 0.8 * balsa_raft_state_quota_bytes
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The keys and values on {{ $labels.instance }} need {{ $value | humanize1024 }}B of memory"
-          action: Delete keys that nobody needs. At --max-store-bytes, the store refuses new data.
+          summary: "The state on {{ $labels.instance }} needs {{ $value | humanize1024 }}B of memory"
+          action: Delete data or add memory. At its quota, the group refuses new data.
 
       - alert: BalsaSlowDisk
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(balsa_raft_disk_write_seconds_bucket[5m]))) > 0.25

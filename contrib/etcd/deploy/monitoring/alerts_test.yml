@@ -75,13 +75,13 @@ tests:
         values: "2e9-1e8x20"
       - series: balsa_kv_disk_free_bytes{job="balsa",instance="b"}
         values: "2e9x20"
-      - series: balsa_kv_store_bytes{job="balsa",instance="a"}
+      - series: balsa_raft_state_bytes{job="balsa",instance="a"}
         values: "1e9+1e8x20"
-      - series: balsa_kv_store_bytes{job="balsa",instance="b"}
+      - series: balsa_raft_state_bytes{job="balsa",instance="b"}
         values: "1e9x20"
-      - series: balsa_kv_store_limit_bytes{job="balsa",instance="a"}
+      - series: balsa_raft_state_quota_bytes{job="balsa",instance="a"}
         values: "2e9x20"
-      - series: balsa_kv_store_limit_bytes{job="balsa",instance="b"}
+      - series: balsa_raft_state_quota_bytes{job="balsa",instance="b"}
         values: "2e9x20"
       - series: balsa_raft_disk_write_seconds_bucket{job="balsa",instance="a",le="0.25"}
         values: "0+1x20"

@@ -20,6 +20,7 @@ function leading(changes: Partial<Report> = {}): Report {
   return {
     ...{ id: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
+    ...{ stateBytes: null, maxStateBytes: null },
     ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
     ...{ reads: [], writes: [], problems: [] },
     members: [member(1), member(2), member(3)],

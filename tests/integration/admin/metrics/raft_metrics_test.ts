@@ -116,6 +116,8 @@ function fakeGroup(
       commitIndex: 0,
       appliedIndex: 0,
       logBytes: 0,
+      stateBytes: null,
+      maxStateBytes: null,
       conf: EMPTY_CONF,
       transferTarget: null,
       quiesced: false,

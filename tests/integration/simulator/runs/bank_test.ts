@@ -107,6 +107,14 @@ describe("The simulated bank", () => {
     );
   });
 
+  it("refuses to grow a full store, and still changes it", async () => {
+    await reachMarks(
+      20,
+      ["storeFull", "fullStoreWritten", "batchPartlyRefused"],
+      (seed) => runBuiltin({ seed, overrides: busyBank(1) }),
+    );
+  });
+
   it("keeps its invariant while an operator repairs rows and cancels timers", async () => {
     await reachMarks(
       12,

@@ -46,6 +46,8 @@ type DefinedHook =
   | "checkRelease"
   | "fork"
   | "limitCallTime"
+  | "limitState"
+  | "stateBytes"
   | "problems"
   | "versions";
 

@@ -4,6 +4,7 @@ import {
   HostEngine,
   type Participant,
 } from "../../../../src/host/engine/turns.ts";
+import { StateMemory } from "../../../../src/host/engine/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
 import type { GroupWrite } from "../../../../src/contracts/storage.ts";
 import { FakeNetwork } from "../../../support/host/fake_network.ts";
@@ -20,6 +21,7 @@ import { ProblemList } from "../../../../src/contracts/problem_list.ts";
 
 function newEngine(clock: ManualClock): HostEngine {
   return new HostEngine({
+    memory: new StateMemory(),
     log: new Log(undefined, "host"),
     clock,
     storage: new MemoryDisk().storage(),

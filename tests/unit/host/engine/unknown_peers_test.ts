@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { HostEngine } from "../../../../src/host/engine/turns.ts";
+import { StateMemory } from "../../../../src/host/engine/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
 import { FakeNetwork } from "../../../support/host/fake_network.ts";
 import { MemoryDisk } from "../../../support/host/memory_disk.ts";
@@ -10,6 +11,7 @@ import { addressOf, TICK_MS } from "../../../support/host/world.ts";
 describe("a host with connections from many unknown hosts", () => {
   it("remembers only the latest 4 096 addresses (H126)", () => {
     const engine = new HostEngine({
+      memory: new StateMemory(),
       log: new Log(undefined, "host"),
       clock: new ManualClock(),
       storage: new MemoryDisk().storage(),

@@ -83,12 +83,11 @@ describe("KvMachine with the option history", () => {
   });
 
   it('leaves compaction to clients if it is "manual", and counts the history as data', async () => {
-    const machine = machineWith({ history: "manual", maxBytes: 3_000_000 });
+    const machine = machineWith({ history: "manual" });
     const writes = Array.from({ length: 25_000 }, () => put("a", "1"));
     run(machine, ...writes);
     assertEquals(machine.oldestRevision, 0);
-    const full = [{ type: "setFull", isFull: true }] as const;
-    assertEquals(machine.dueCommands(0, 1)?.commands, full);
+    assert(machine.bytes > 3_000_000);
     const copy = new KvMachine();
     await copy.restore(inChunks(await readAll(machine.snapshot())));
     assertEquals(copy.bytes, machine.bytes);

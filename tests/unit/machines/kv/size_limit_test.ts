@@ -1,13 +1,14 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import {
   type KvCommand,
   KvMachine,
+  type KvOptions,
   type KvResult,
 } from "../../../../src/machines/kv/mod.ts";
+import { LONG_VALUE_BYTES } from "../../../../src/machines/tree/records.ts";
 import { utf8 } from "../../../support/rsm/support.ts";
-import { assertMentions } from "../../../support/messages.ts";
 
 /** Applies a command, and then the commands that are due on the leader. */
 function run(
@@ -30,17 +31,20 @@ function run(
 const put = (key: string, bytes = 500) =>
   ({ type: "put", key, value: new Uint8Array(bytes) }) as const;
 
-describe("KvMachine with maxBytes", () => {
+function withQuota(bytes: number, options?: KvOptions): KvMachine {
+  const machine = new KvMachine(options);
+  internalsOf(machine).limitState?.(() => bytes);
+  return machine;
+}
+
+describe("KvMachine with a quota", () => {
   it("refuses new data while it is full, and recovers after a deletion", () => {
-    const machine = new KvMachine({ maxBytes: 1_500 });
+    const machine = withQuota(1_500);
     const lease = 1;
     run({ type: "grant", ttlMs: 1_000 }, machine);
     run(put("a"), machine);
     assertEquals(run(put("b"), machine), { type: "put", revision: 2 });
     assert(machine.isFull);
-    const [problem] = internalsOf(machine).problems?.() ?? [];
-    assertEquals(problem?.code, "storeFull");
-    assertMentions(problem?.message ?? "", machine.bytes, 1_500);
     const refused: KvCommand[] = [
       put("c"),
       { type: "grant", ttlMs: 1_000 },
@@ -80,8 +84,8 @@ describe("KvMachine with maxBytes", () => {
   });
 
   it("gives the same results on members with different limits", () => {
-    const leader = new KvMachine({ maxBytes: 2_000 });
-    const others = [new KvMachine({ maxBytes: 100 }), new KvMachine()];
+    const leader = withQuota(2_000);
+    const others = [withQuota(100), new KvMachine()];
     for (const key of ["a", "b", "c", "d", "e"]) {
       run(put(key), leader, ...others);
     }
@@ -98,26 +102,34 @@ describe("KvMachine with maxBytes", () => {
   });
 
   it("reports the same size after a restore, and stays full", async () => {
-    const machine = new KvMachine({ maxBytes: 2_000 });
+    const machine = withQuota(2_000);
     const empty = machine.bytes;
     run(put("a", 10), machine);
     const small = machine.bytes;
     run(put("a", 1_000), machine);
-    assertEquals(machine.bytes, small + 990);
+    assertEquals(machine.bytes, small + 990 + LONG_VALUE_BYTES);
     run({ type: "delete", key: "a" }, machine);
     assertEquals(machine.bytes, empty);
     run({ type: "grant", ttlMs: 1_000 }, machine);
     run({ type: "put", key: "b", value: utf8("x"), lease: 1 }, machine);
     run(put("c", 2_000), machine);
-    const restored = new KvMachine({ maxBytes: 2_000 });
+    const restored = withQuota(2_000);
     await restored.restore(machine.snapshot().chunks());
     assertEquals([restored.bytes, restored.isFull], [machine.bytes, true]);
     assertEquals(run(put("d"), restored), { type: "full" });
   });
 
-  it("rejects a non-positive limit", () => {
-    for (const maxBytes of [0, -1, NaN]) {
-      assertThrows(() => new KvMachine({ maxBytes }), RangeError, "maxBytes");
-    }
+  it("keeps the history of overwritten values below half of the quota", () => {
+    const machine = withQuota(10_000);
+    for (let count = 0; count < 100; count++) run(put("a"), machine);
+    const kept = machine.revision - machine.oldestRevision;
+    assert(kept > 0 && kept * 500 <= 5_000, `${kept} changes`);
+  });
+
+  it('counts a "manual" history, and does not limit it', () => {
+    const machine = withQuota(10_000, { history: "manual" });
+    run({ type: "compact", revision: 0 }, machine);
+    for (let count = 0; count < 100; count++) run(put("a"), machine);
+    assertEquals([machine.isFull, machine.oldestRevision], [true, 0]);
   });
 });

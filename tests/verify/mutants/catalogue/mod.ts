@@ -22,6 +22,7 @@ import { KV_STORAGE_BUGS } from "./kv_storage.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
+import { QUOTAS } from "./quotas.ts";
 import { RECOVERY_BUGS } from "./recovery.ts";
 import { REPAIRS } from "./repairs.ts";
 import { REPLICATION_MUTANTS } from "./replication.ts";
@@ -51,6 +52,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FEED_BUGS,
   ...TABLES,
   ...REPAIRS,
+  ...QUOTAS,
   ...CALLS,
   ...BATCH_BUGS,
   ...HOSTS,

@@ -35,7 +35,6 @@ const DEFAULTS = {
   "snapshot-trailing": 10_000,
   history: 10_000,
   "history-bytes": 2 ** 28,
-  "max-store-bytes": 2 ** 31,
   "etcd-max-request-bytes": REQUEST_LIMIT.default,
   "etcd-progress-ms": 5_000,
   "segment-bytes": 64 << 20,

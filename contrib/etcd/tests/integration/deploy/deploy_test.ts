@@ -100,20 +100,6 @@ it("the deployment pages show no unsafe commands", () => {
   }
 });
 
-const memory = {
-  "compose.yaml": /mem_limit: (\d+)g/,
-  "kubernetes.yaml": /limits:\s+memory: (\d+)Gi/,
-};
-
-for (const [name, limit] of Object.entries(memory)) {
-  it(`contrib/etcd/deploy/${name} limits the store to a third of the memory`, () => {
-    const text = readFileSync(`contrib/etcd/deploy/${name}`, "utf8");
-    const bytes = Number(limit.exec(text)?.[1]) * 2 ** 30;
-    const maxStoreBytes = configIn(text, OWN)["max-store-bytes"];
-    assert(3 * maxStoreBytes <= bytes, `${maxStoreBytes} of ${bytes}`);
-  });
-}
-
 it("contrib/etcd/deploy/kubernetes.yaml expects all replicas at the name of its headless service", () => {
   const text = readFileSync("contrib/etcd/deploy/kubernetes.yaml", "utf8");
   const service = /serviceName: (\S+)/.exec(text)?.[1];

@@ -64,7 +64,7 @@ describe("the health checks on the port for etcd clients", () => {
       assertMatch(await get(member, "/health?exclude=NOSPACE"), /^200 /);
       member.group.drain();
       assertMatch(await get(member, "/readyz"), /^503 [^]*server stopped/);
-    }, { maxBytes: 10_000 }),
+    }, { maxStateBytes: 10_000 }),
   );
 });
 

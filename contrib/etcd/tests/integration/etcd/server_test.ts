@@ -112,7 +112,7 @@ describe("EtcdServer", () => {
       await client.call(deleteRange, ALL);
       await write();
       assertEquals((await client.call(alarm, {})).alarms, []);
-    }, { maxBytes: 2_000 }),
+    }, { maxStateBytes: 2_000 }),
   );
 
   it(

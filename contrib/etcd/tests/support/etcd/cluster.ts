@@ -39,7 +39,8 @@ export async function withMembers(
   work: (...members: readonly EtcdMember[]) => Promise<void>,
   options:
     & Partial<EtcdServerOptions>
-    & Pick<KvOptions, "history" | "maxBytes"> = {},
+    & Pick<KvOptions, "history">
+    & { readonly maxStateBytes?: number } = {},
 ): Promise<void> {
   const network = new MemoryNetwork();
   const addresses = Array.from({ length: size }, (_, at) => ({
@@ -48,14 +49,14 @@ export async function withMembers(
   }));
   const members = await Promise.all(addresses.map(async ({ address, id }) => {
     const host = await startHost(network, address);
-    const { history, maxBytes } = options;
-    const machine = new KvMachine({ history, maxBytes });
+    const { history, maxStateBytes = 1 << 30 } = options;
+    const machine = new KvMachine({ history });
     const group = await host.startGroup({
       group: 1,
       id,
       members: addresses,
       machine,
-      limits: { maxEntryBytes: MAX_ENTRY_BYTES },
+      limits: { maxEntryBytes: MAX_ENTRY_BYTES, maxStateBytes },
     });
     const server = await EtcdServer.listen({
       group,

@@ -185,10 +185,12 @@ describe("serve", () => {
     for (const url of [`http://127.0.0.1:${http}`, await etcdUrl(server)]) {
       const metrics = await (await fetch(`${url}/metrics`)).text();
       const read = (name: string) =>
-        Number(new RegExp(`^balsa_kv_${name} (\\d+)$`, "m").exec(metrics)?.[1]);
-      assertEquals(read("store_limit_bytes"), 1 << 20);
-      assert(read("store_bytes") >= 1 << 20, metrics);
-      assert(read("http_connections") >= 1, metrics);
+        Number(
+          new RegExp(`^balsa_${name}(?:{.*})? (\\d+)$`, "m").exec(metrics)?.[1],
+        );
+      assertEquals(read("raft_state_quota_bytes"), 1 << 20);
+      assert(read("raft_state_bytes") >= 1 << 20, metrics);
+      assert(read("kv_http_connections") >= 1, metrics);
       assertMatch(metrics, /^balsa_kv_etcd_calls_total\{method="Put"/m);
     }
   });

@@ -1,0 +1,54 @@
+/**
+ * Checks how a defined machine counts its state and enforces its quota.
+ *
+ * @module
+ */
+import type { CallOutcome } from "../../codec/batch.ts";
+import { internalsOf } from "../../contracts/machine_internals.ts";
+import { parseEffect } from "../../machines/define/calls.ts";
+import type { TableMachine } from "../../machines/define/machine.ts";
+import { describeData } from "../../util/describe_data.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+
+/** A quota that no run reaches. */
+export const AMPLE_QUOTA = 1 << 30;
+
+/**
+ * Called before `machine` applies an effect.
+ *
+ * @param quota That of the leader that has executed the effect.
+ * @param outcomes Those of the effect's calls.
+ */
+export function checkQuota(
+  machine: TableMachine,
+  quota: number,
+  { effect, outcomes }: {
+    readonly effect: unknown;
+    readonly outcomes: readonly CallOutcome[];
+  },
+  marks: MarkCounter,
+): void {
+  if (quota >= AMPLE_QUOTA) return;
+  const counted = internalsOf(machine).stateBytes?.();
+  const bytes = machine.recountBytes();
+  if (counted !== bytes) {
+    fail(
+      "stateMachineSafety",
+      `A machine counts ${counted} bytes, but its rows have ${bytes}`,
+    );
+  }
+  const [, writes, events] = parseEffect(effect);
+  if (bytes >= quota && writes.length > 0) marks.hit("fullStoreWritten");
+  const refused = outcomes.filter(({ declined }) => declined === "storeFull");
+  if (refused.length === 0) return;
+  marks.hit("storeFull");
+  if (refused.length < outcomes.length) return marks.hit("batchPartlyRefused");
+  if (writes.length + events.length === 0) return;
+  fail(
+    "stateMachineSafety",
+    `Commands that failed with storeFull have the effect ${
+      describeData(effect)
+    }`,
+  );
+}
