@@ -20,7 +20,7 @@ interface Runtime {
     getBuiltinModule(id: "node:os"): { totalmem(): number };
     getBuiltinModule(
       id: "node:v8",
-    ): { getHeapStatistics(): { readonly heap_size_limit: number } };
+    ): { getHeapStatistics(): { readonly "heap_size_limit": number } };
   };
 }
 

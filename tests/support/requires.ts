@@ -6,6 +6,7 @@
 import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import process from "node:process";
+import { canLimitMemory } from "./memory_cgroup.ts";
 
 /** Arguments of `unshare` that create a network and a mount namespace. */
 export const NEW_SANDBOX: readonly string[] = [
@@ -53,6 +54,11 @@ const PREREQUISITES = {
     isMet: () =>
       succeeds("unshare", "--mount", "mount", "-t", "tmpfs", "probe", "/tmp"),
     remedy: "run this check as root on Linux, with CAP_SYS_ADMIN",
+  },
+  "memory limits": {
+    isMet: canLimitMemory,
+    remedy:
+      "run this check as root on Linux, with a writable memory cgroup (v1), or in the root cgroup (v2)",
   },
   namespaces: {
     isMet: () => hasQdisc("htb"),

@@ -389,7 +389,7 @@ describe("A client", () => {
       await member.commands.add("x".repeat(900));
       await member.commands.add("y".repeat(900));
       const app = rpcApp(member, {
-        commands: ["add", "clear"],
+        expose: ["add", "clear"],
         authorize: () => "ada",
       });
       const statuses: number[] = [];
