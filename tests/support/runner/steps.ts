@@ -169,6 +169,13 @@ export const STEPS: readonly Step[] = [
     ],
   }),
   campaign({
+    name: "overload",
+    description: "Overload a service through its API without an election",
+    requires: ["linux"],
+    program: "tests/verify/overload/main.ts",
+    runs: (seed) => RUNTIMES.map((it) => `--seed ${seed} --runtime ${it}`),
+  }),
+  campaign({
     name: "etcd",
     description: "Compare responses with a real etcd, and run etcdctl",
     requires: ["etcd"],

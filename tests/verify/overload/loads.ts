@@ -1,0 +1,521 @@
+/**
+ * The loads. Each asks for a few seconds of work at most, so a member that shares
+ * its thread fairly has no reason to refuse the innocent client.
+ *
+ * @module
+ */
+import { sleep } from "../../support/waiting.ts";
+import {
+  ANONYMOUS,
+  atOnce,
+  type Attacker,
+  MALLORY,
+  OPERATOR,
+  requestText,
+  sustain,
+  SUSTAIN_MS,
+} from "./attacker.ts";
+
+export interface Load {
+  run(attacker: Attacker): Promise<unknown>;
+  /**
+   * Patterns that must each match an outcome, so that a load which misses its
+   * target fails. Default: `ok`.
+   */
+  readonly expects?: readonly string[];
+  /** The code of a problem that a member must list at some time. */
+  readonly problem?: string;
+  /** True if a handler never returns, so that its member may be deposed. */
+  readonly isRunaway?: boolean;
+  /** Replaces the default `limits` of the members. */
+  readonly limits?: object;
+}
+
+const STALE = { consistency: "stale" };
+const LEVELS = ["linearizable", "lease", "stale"];
+const CHUNKED = { "transfer-encoding": "chunked" };
+const LAST_EVENT = "the end";
+const REFUSED = "tooLarge|invalidCommand|badRequest";
+const STOPPED = "handlerStopped";
+
+function listOf(count: number, item: string): string {
+  return `[${Array(count).fill(item)}]`;
+}
+
+/** JSON that is within the limits of `rpcApp`, but costly for its size. */
+function costlyInput(it: Attacker): string {
+  const keys = (count: number) =>
+    Array.from({ length: count }, (_, at) => `"k${it.about(1e6)}${at}":0`);
+  return it.pick([
+    () => listOf(4_900, "{}"),
+    () => `{${keys(9_900)}}`,
+    () => `[${keys(4_900).map((key) => `{${key}}`)}]`,
+    () => listOf(50, "[".repeat(190) + "]".repeat(190)),
+    () => listOf(100, `{"$bigint":"${"9".repeat(10_000)}"}`),
+    () => listOf(4_900, `{"$date":"2030-01-31T12:00:00Z"}`),
+    () => listOf(3_000, `{"$set":[]}`),
+    () => `{"$bytes":"${"A".repeat(1e6)}"}`,
+    () => `"${"\\u00e9".repeat(170_000)}"`,
+    () => `0.${"1".repeat(1e6)}`,
+  ])();
+}
+
+/** JSON that fits in `bytes`, but has far too many values or levels. */
+function excessiveInput(it: Attacker, bytes: number): string {
+  return it.pick([
+    () => listOf(Math.floor(bytes / 3), "{}"),
+    () => listOf(Math.floor(bytes / 12), `{"$set":[]}`),
+    () => "[".repeat(bytes / 2) + "]".repeat(bytes / 2),
+  ])();
+}
+
+/** Sends the inputs to a command and a query that accept anything. */
+function sendInputs(it: Attacker, headers: typeof MALLORY, inputs: string[]) {
+  return sustain(it.about(24), () => {
+    const path = it.pick(["/commands/accept", "/queries/inspect"]);
+    const body = `{"input":${it.pick(inputs)}}`;
+    return it.send(it.leader.rpc + path, headers, body);
+  });
+}
+
+async function sendTinyChunks(
+  it: Attacker,
+  address: string,
+  path: string,
+  headers: object,
+): Promise<void> {
+  const body = `${"1\r\n \r\n".repeat(it.about(480_000))}0\r\n\r\n`;
+  const text = requestText(path, { ...headers, ...CHUNKED }, body);
+  await it.receive(await it.open(address, 2, () => text), "HTTP/1.1 ");
+}
+
+/** Sends requests without waiting for responses, and reads what comes back. */
+async function pipeline(
+  it: Attacker,
+  address: string,
+  request: string,
+): Promise<void> {
+  const text = request.repeat(it.about(2_000));
+  const sockets = await it.open(address, it.about(16), () => text);
+  await Promise.all(sockets.map(async (socket) => {
+    await it.receive([socket], "HTTP/1.1 ");
+    socket.resume();
+  }));
+  await sleep(SUSTAIN_MS);
+}
+
+async function startFeeds(it: Attacker, count: number) {
+  const feeds = await it.openFeeds(count, await it.cursor());
+  await it.receive(feeds, "event: start");
+  return feeds;
+}
+
+/** Writes `count` rows, in commands that stay within the time budget. */
+async function fill(it: Attacker, count: number, bytes?: number) {
+  const step = bytes === undefined ? 2_000 : Math.ceil(1e6 / bytes);
+  for (let from = 0; from < count; from += step) {
+    await it.command("fill", { from, count: step, bytes });
+  }
+}
+
+function requireOk(outcome: string, action: string): void {
+  if (outcome !== "ok") throw new Error(`Cannot ${action}: ${outcome}`);
+}
+
+/** Schedules timers, and waits for another one that is due just after them. */
+async function fireTimers(it: Attacker, timers: object, commands = 1) {
+  const feeds = await it.openFeeds(1, await it.cursor());
+  await atOnce(commands, () => it.command("schedule", timers));
+  await it.receive(feeds, "fired");
+}
+
+/** `group:part` also runs when only the group is named. */
+export const LOADS: Readonly<Record<string, Load>> = {
+  "commands:cheap": {
+    run: (it) => sustain(it.about(256), () => it.command("add")),
+  },
+  "commands:keyed": {
+    run: (it) =>
+      sustain(it.about(128), () => {
+        const idempotencyKey = `${it.about(2_000)}`;
+        return it.command("produce", { count: 200 }, { idempotencyKey });
+      }),
+  },
+  "commands:slow": {
+    run: (it) =>
+      Promise.all([
+        atOnce(it.about(50), () => it.command("work", 20)),
+        atOnce(6, () => it.command("work", 150)),
+      ]),
+  },
+  "commands:forwarded": {
+    run: (it) =>
+      sustain(
+        it.about(200),
+        () =>
+          it.command("work", it.pick([0, 1, 10]), {}, it.pick(it.followers)),
+      ),
+  },
+  "commands:failing": {
+    expects: ["no", "internal"],
+    problem: "handlerBug",
+    run: (it) =>
+      sustain(128, () => it.command("fail", it.pick(["refusal", "bug"]))),
+  },
+  "commands:effects": {
+    run: (it) =>
+      atOnce(it.about(24), () => {
+        const shape = it.pick([{ count: 2_000 }, { count: 2, bytes: 1e6 }]);
+        return it.command("fill", { from: 0, ...shape });
+      }),
+  },
+  "commands:results": {
+    run: (it) =>
+      atOnce(it.about(24), () => {
+        const shape = it.pick([{ count: 10_000 }, { count: 1, bytes: 2e6 }]);
+        const to = it.pick(it.members);
+        return it.command("produce", shape, {}, to);
+      }),
+  },
+  "timers:many": {
+    expects: ["ok", "received"],
+    async run(it) {
+      await fireTimers(
+        it,
+        { count: it.about(1e3), name: "work", input: 0 },
+        10,
+      );
+      await sleep(SUSTAIN_MS);
+    },
+  },
+  "timers:slow": {
+    expects: ["ok", "received"],
+    run: (it) =>
+      fireTimers(it, { count: it.about(30), name: "work", input: 50 }),
+  },
+  "queries:cheap": {
+    run: (it) =>
+      sustain(it.about(256), () => {
+        const to = it.pick([it.leader, ...it.members]);
+        const consistency = it.pick(LEVELS);
+        return it.query("note", undefined, { consistency }, to);
+      }),
+  },
+  "queries:stale": {
+    run: (it) => atOnce(it.about(100), () => it.query("think", 20, STALE)),
+  },
+  "queries:lease": {
+    run: (it) =>
+      atOnce(
+        it.about(40),
+        () => it.query("think", 40, { consistency: "lease" }),
+      ),
+  },
+  "queries:linearizable": {
+    run: (it) => atOnce(it.about(8), () => it.query("think", 150)),
+  },
+  "answers:many": {
+    async run(it) {
+      await fill(it, 10_000);
+      await atOnce(it.about(40), () => {
+        const fields = { consistency: it.pick(LEVELS) };
+        return it.pick([
+          () => it.query("scan", 10_000, fields),
+          () => it.query("list", { count: 1, bytes: 4e6 }, fields),
+        ])();
+      });
+    },
+  },
+  "answers:wide": {
+    expects: ["ok", "tooLarge|tooSlow"],
+    run: (it) =>
+      atOnce(6, (at) => it.query("list", { count: it.about(10_000 << at) })),
+  },
+  "answers:unread": {
+    expects: ["opened"],
+    async run(it) {
+      const body = JSON.stringify({ input: { count: 1, bytes: 6e6 } });
+      const text = requestText("/queries/list", MALLORY, body);
+      await it.open(it.leader.rpc, it.about(200), () => text);
+      await sleep(2 * SUSTAIN_MS);
+    },
+  },
+  "local:commands": {
+    run: (it) =>
+      Promise.all(
+        [it.leader, it.pick(it.followers)].map((to) =>
+          it.callLocally(
+            { name: "add", callers: it.about(4_000), rounds: 5 },
+            to,
+          )
+        ),
+      ),
+  },
+  "local:queries": {
+    run: (it) =>
+      Promise.all(LEVELS.map((consistency) =>
+        it.callLocally({
+          name: "think",
+          input: 20,
+          options: { consistency },
+          callers: it.about(30),
+        })
+      )),
+  },
+  "local:loop": {
+    run: (it) =>
+      it.callLocally({
+        name: "think",
+        input: 0.01,
+        options: STALE,
+        callers: 1,
+        rounds: it.about(80_000),
+      }),
+  },
+  "local:import": {
+    expects: ["ok|tooLarge|tooSlow"],
+    async run(it) {
+      for (const count of [it.about(200), 100, 50, 25, 10]) {
+        for (const to of [it.leader, it.pick(it.followers)]) {
+          const orders = { count, lines: { count: 1_000 } };
+          await it.callLocally(
+            { name: "importOrders", orders, callers: 1 },
+            to,
+          );
+        }
+      }
+    },
+  },
+  "feeds:many": {
+    expects: ["ok", "received"],
+    async run(it) {
+      const feeds = await startFeeds(it, it.about(500));
+      await it.command("publish", { count: it.about(200) });
+      await it.command("announce", LAST_EVENT);
+      await it.receive(feeds, LAST_EVENT);
+    },
+  },
+  "feeds:unread": {
+    expects: ["ok", "received"],
+    async run(it) {
+      await startFeeds(it, it.about(2_000));
+      await it.command("publish", { count: 1, bytes: 1e6 });
+      await sleep(2 * SUSTAIN_MS);
+    },
+  },
+  "feeds:resuming": {
+    expects: ["ok", "received"],
+    async run(it) {
+      const cursors = [];
+      for (let round = 0; round < 20; round++) {
+        cursors.push(await it.cursor());
+        await it.command("publish", { count: it.about(200) });
+      }
+      await it.command("announce", LAST_EVENT);
+      await Promise.all(cursors.map(async (after) => {
+        await it.receive(await it.openFeeds(10, after), LAST_EVENT);
+      }));
+    },
+  },
+  "feeds:local": {
+    async run(it) {
+      const after = await it.cursor();
+      const watchers = it.watchLocally(it.about(1_000), after, LAST_EVENT);
+      await atOnce(3, () => it.command("publish", { count: it.about(200) }));
+      await it.command("publish", { count: 1, bytes: 1e6 });
+      await it.command("announce", LAST_EVENT);
+      await watchers;
+    },
+  },
+  "inputs:costly": {
+    run: (it) =>
+      sendInputs(it, MALLORY, Array.from(Array(20), () => costlyInput(it))),
+  },
+  "inputs:excessive": {
+    expects: [REFUSED],
+    run: (it) =>
+      sendInputs(
+        it,
+        MALLORY,
+        Array.from(Array(6), () => excessiveInput(it, 1e6)),
+      ),
+  },
+  "inputs:invalid": {
+    expects: ["invalidCommand"],
+    run: (it) =>
+      atOnce(
+        it.about(50),
+        () => it.command("importOrders", Array(4_900).fill({})),
+      ),
+  },
+  "inputs:chunks": {
+    expects: ["opened"],
+    run: (it) => sendTinyChunks(it, it.leader.rpc, "/commands/add", MALLORY),
+  },
+  "inputs:unfinished": {
+    expects: ["opened"],
+    async run(it) {
+      const text = requestText("/commands/accept", MALLORY, " ".repeat(1e6));
+      const bytes = new TextEncoder().encode(text.slice(0, -1));
+      await it.open(it.leader.rpc, it.about(800), () => bytes);
+      await sleep(SUSTAIN_MS);
+    },
+  },
+  "inputs:waiting": {
+    expects: ["opened"],
+    // Complete requests pile up behind slow queries.
+    async run(it) {
+      const body = JSON.stringify({ input: "x".repeat(1e6) });
+      const text = requestText("/queries/inspect", MALLORY, body);
+      const bytes = new TextEncoder().encode(text);
+      const slow = atOnce(150, () => it.query("think", 20));
+      await it.open(it.leader.rpc, it.about(800), () => bytes);
+      await slow;
+    },
+  },
+  "anonymous:inputs": {
+    expects: ["forbidden"],
+    run: (it) =>
+      sendInputs(it, ANONYMOUS, Array.from(Array(20), () => costlyInput(it))),
+  },
+  "anonymous:chunks": {
+    expects: ["opened"],
+    run: (it) =>
+      Promise.all([
+        sendTinyChunks(it, it.leader.rpc, "/commands/add", ANONYMOUS),
+        sendTinyChunks(it, it.leader.admin, "/data/call", ANONYMOUS),
+      ]),
+  },
+  "anonymous:pages": {
+    expects: ["ok", "forbidden", "unauthorized"],
+    run(it) {
+      const { admin, rpc } = it.leader;
+      const urls = [
+        ...["/openapi.json", "/watch"].map((path) => rpc + path),
+        ...["/", "/openapi.json", "/readyz", "/data"].map((it) => admin + it),
+      ];
+      return sustain(it.about(150), () => it.send(it.pick(urls), ANONYMOUS));
+    },
+  },
+  "connections:many": {
+    expects: ["opened"],
+    run: (it) =>
+      Promise.all(
+        [it.leader.rpc, it.leader.admin].map((address) =>
+          it.open(address, it.about(3_000), () => "GET / HTTP/1.1\r\nhost")
+        ),
+      ),
+  },
+  "pipelined:calls": {
+    expects: ["received"],
+    run(it) {
+      const body = JSON.stringify(STALE);
+      const text = requestText("/queries/note", MALLORY, body);
+      return pipeline(it, it.leader.rpc, text);
+    },
+  },
+  "pipelined:document": {
+    expects: ["received"],
+    run: (it) =>
+      pipeline(it, it.leader.rpc, requestText("/openapi.json", ANONYMOUS)),
+  },
+  "pipelined:admin": {
+    expects: ["received"],
+    run: (it) =>
+      pipeline(it, it.leader.admin, requestText("/livez", ANONYMOUS)),
+  },
+  "admin:status": {
+    run(it) {
+      const paths = "/status /metrics /explain /members /groups /restart-plan";
+      return sustain(
+        it.about(180),
+        () => it.operate(it.pick(paths.split(" "))),
+      );
+    },
+  },
+  "admin:dashboards": {
+    expects: ["received"],
+    async run(it) {
+      const text = requestText("/dashboard/stream", OPERATOR);
+      const streams = await it.open(it.leader.admin, it.about(200), () => text);
+      await it.receive(streams, "data:");
+      await sleep(SUSTAIN_MS);
+    },
+  },
+  "admin:tables": {
+    async run(it) {
+      await fill(it, 10_000);
+      await it.command("fill", { from: 0, count: 4, bytes: 1e6 });
+      await sustain(it.about(50), () => {
+        const key = it.pick(["", "&key=1", "&after=", "&prefix=5"]);
+        return it.operate(`/data/rows?table=rows&limit=100000${key}`);
+      });
+    },
+  },
+  "admin:inputs": {
+    expects: ["ok", REFUSED],
+    run: (it) =>
+      atOnce(it.about(12), (at) => {
+        const input = at % 2 ? costlyInput(it) : excessiveInput(it, 4e6);
+        const row = `"table":"rows","key":1,"etag":""`;
+        return at % 4 === 0
+          ? it.operate(
+            "/data/repair",
+            `{"action":"set",${row},"value":${input}}`,
+          )
+          : it.operate("/data/call", `{"name":"accept","input":${input}}`);
+      }),
+  },
+  "admin:backups": {
+    async run(it) {
+      await fill(it, 20_000, 1_000);
+      await sustain(
+        it.about(16),
+        (caller) =>
+          caller % 4 === 0
+            ? it.operate("/snapshot", "{}")
+            : it.operate("/backup"),
+      );
+    },
+  },
+  "store:full": {
+    limits: { maxStateBytes: 16 << 20 },
+    expects: ["storeFull"],
+    problem: "storeFull",
+    async run(it) {
+      await fill(it, it.about(20_000), 1_000);
+      await sustain(it.about(16), () => {
+        const rows = { from: it.about(1e6), count: 100, bytes: 1_000 };
+        return it.command("fill", rows, {}, it.pick(it.members));
+      });
+      requireOk(await it.operate("/backup"), "back up a full store");
+      requireOk(await it.command("clear"), "clear a full store");
+      requireOk(await it.command("fill", { from: 0, count: 9 }), "write again");
+    },
+  },
+  "runaway:query": {
+    isRunaway: true,
+    expects: ["tooSlow"],
+    problem: STOPPED,
+    // Like a client that fails over.
+    async run(it) {
+      for (const to of it.members) {
+        await it.query("search", 0, { consistency: it.pick(LEVELS) }, to);
+      }
+    },
+  },
+  "runaway:command": {
+    isRunaway: true,
+    expects: ["tooSlow"],
+    problem: STOPPED,
+    run: (it) => it.command("loop", 0, {}, it.pick(it.members)),
+  },
+  "runaway:timer": {
+    isRunaway: true,
+    problem: STOPPED,
+    async run(it) {
+      await it.command("schedule", { count: 1, name: "loop", input: 0 });
+      await sleep(3 * SUSTAIN_MS);
+    },
+  },
+};

@@ -1,0 +1,108 @@
+/**
+ * `deno task verify overload`: checks that whatever callers send and handlers do,
+ * a group keeps serving and its members' memory stays bounded. Exits with 1 if
+ * any load breaks this rule.
+ *
+ * @module
+ */
+import process from "node:process";
+import { parseArgs } from "node:util";
+import { bundleOf } from "../../../tools/programs.ts";
+import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
+import { drawFrom } from "../../support/random.ts";
+import { LOADS } from "./loads.ts";
+import { type Result, runLoads } from "./overload.ts";
+
+const MIXTURES = 3;
+const LOADS_PER_MIXTURE = 3;
+
+const USAGE = `deno task verify overload -- [--runtime deno|bun|node|mixed]
+  [--seed N] [--only KIND]...
+
+KIND is a load, a group such as feeds, or loads joined by + to run them at once.
+The loads: ${Object.keys(LOADS).join(", ")}, mixtures.`;
+
+/** Leaves out the loads that excuse an election or make other calls fail. */
+function drawMixtures(seed: number): string[][] {
+  const draw = drawFrom(seed);
+  const names = Object.entries(LOADS)
+    .filter(([, { isRunaway, limits }]) => !isRunaway && limits === undefined)
+    .map(([name]) => name);
+  const take = () => names.splice(draw(names.length), 1);
+  return Array.from(
+    { length: MIXTURES },
+    () => Array.from({ length: LOADS_PER_MIXTURE }, take).flat(),
+  );
+}
+
+/** Returns the loads of each run, or no runs if the kind is unknown. */
+function runsOf(kind: string, seed: number): string[][] {
+  if (kind === "mixtures") return drawMixtures(seed);
+  const names = kind.split("+");
+  if (names.every((name) => Object.hasOwn(LOADS, name))) return [names];
+  return Object.keys(LOADS).filter((name) => name.startsWith(`${kind}:`))
+    .map((name) => [name]);
+}
+
+function describe(result: Result): string {
+  const { outcomes, peakBytes, slowestMs, turns } = result;
+  const counts = outcomes.map((it) =>
+    Object.entries(it).map(([outcome, count]) => `${count} ${outcome}`)
+      .join(", ")
+  );
+  const ms = (value: number) => `${value.toFixed(0).padStart(4)} ms`;
+  return [
+    `turn ${ms(turns.cpuMs)} CPU`,
+    `gap ${ms(turns.gapMs)} (${ms(turns.starvedMs)} starved)`,
+    `${(peakBytes / 2 ** 20).toFixed(0)} MiB`,
+    `slowest call ${ms(slowestMs)}`,
+    counts.join(" + "),
+  ].join("  ");
+}
+
+async function main(): Promise<number> {
+  const { values } = parseArgs({
+    options: {
+      runtime: { type: "string", default: "deno" },
+      seed: { type: "string", default: `${Date.now() % 1_000_000}` },
+      only: { type: "string", multiple: true },
+      help: { type: "boolean", default: false },
+    },
+  });
+  const seed = Number(values.seed);
+  const runtimes = RUNTIMES.filter((it) =>
+    values.runtime === it || values.runtime === "mixed"
+  );
+  const kinds = (values.only ?? [...Object.keys(LOADS), "mixtures"])
+    .map((kind) => runsOf(kind, seed));
+  const isValid = Number.isSafeInteger(seed) && runtimes.length > 0 &&
+    kinds.every((runs) => runs.length > 0);
+  if (values.help || !isValid) {
+    console.error(USAGE);
+    return values.help ? 0 : 2;
+  }
+  console.log(`runtime ${values.runtime}, seed ${seed}`);
+  const member = bundleOf("tests/verify/overload/member.ts");
+  const programs = {
+    members: runtimes.map((it) => commandFor(it, member)),
+    attacker: commandFor("deno", bundleOf("tests/verify/overload/attack.ts")),
+  };
+  const failed: string[] = [];
+  for (const names of kinds.flat()) {
+    const kind = names.join("+");
+    // This throws, with the member's output, if a member has exited.
+    const { summary, violations } = await runLoads(programs, names, seed).then(
+      (result) => ({ ...result, summary: describe(result) }),
+      (error) => ({ violations: [`${error}`], summary: "" }),
+    );
+    const verdict = violations.length === 0 ? "ok    " : "FAILED";
+    console.log(`${verdict} ${kind.padEnd(21)} ${summary}`);
+    for (const it of violations) console.log(`  violation: ${it}`);
+    if (violations.length > 0) failed.push(kind);
+  }
+  if (failed.length === 0) return 0;
+  console.error(`These loads failed: ${failed.join(", ")}`);
+  return 1;
+}
+
+process.exit(await main());
