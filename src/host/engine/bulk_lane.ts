@@ -6,6 +6,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { SnapshotTransfer, Transport } from "../../contracts/transport.ts";
 import type { TimerClock } from "../../util/clock.ts";
+import { sleep } from "../../util/timers.ts";
 import { SnapshotSlots } from "./snapshot_slots.ts";
 
 /**
@@ -24,9 +25,14 @@ const MAX_PER_HOST = 2;
  * responds to pings.
  */
 const MAX_IDLE_MS = 60_000;
+/**
+ * How long a transfer keeps its slot after its last chunk. From then on, it
+ * waits for the receiver's state machine, whose `restore` may hang.
+ */
+const RESTORE_MS = 5_000;
 
-/** A transfer that waits for its start. */
-interface Waiting {
+/** A transfer's claim to a slot. */
+interface Claim {
   readonly address: string;
   readonly enter: () => void;
 }
@@ -37,10 +43,10 @@ export class BulkLane {
   readonly slots: SnapshotSlots;
   readonly #transport: Pick<Transport, "sendSnapshot">;
   readonly #clock: TimerClock;
-  /** The address of each running transfer. */
-  readonly #running: string[] = [];
+  /** The transfers that have a slot. */
+  readonly #running = new Set<Claim>();
   /** Transfers that cannot start yet. */
-  #waiting: Waiting[] = [];
+  #waiting: Claim[] = [];
 
   constructor(
     transport: Pick<Transport, "sendSnapshot">,
@@ -65,7 +71,7 @@ export class BulkLane {
     controller: AbortController,
   ): Promise<void> {
     const { signal } = controller;
-    await this.#acquire(address, signal);
+    const release = await this.#acquire(address, signal);
     const clock = this.#clock;
     let readAt = clock.now();
     const check = () => {
@@ -74,11 +80,13 @@ export class BulkLane {
       else controller.abort(idleError(address));
     };
     let timer = clock.setTimer(check, MAX_IDLE_MS);
+    const ended = new AbortController();
     const chunks = async function* (fromOffset?: number) {
       for await (const chunk of transfer.chunks(fromOffset)) {
         readAt = clock.now();
         yield chunk;
       }
+      void sleep(RESTORE_MS, { clock, signal: ended.signal }).then(release);
     };
     try {
       if (signal.aborted) throw signal.reason;
@@ -86,11 +94,13 @@ export class BulkLane {
       await this.#transport.sendSnapshot(address, watched, signal);
     } finally {
       clock.clearTimer(timer);
-      this.#release(address);
+      ended.abort();
+      release();
     }
   }
 
-  #acquire(address: string, signal: AbortSignal): Promise<void> {
+  /** Resolves with a function that frees the slot, and may be called again. */
+  #acquire(address: string, signal: AbortSignal): Promise<() => void> {
     return new Promise((resolve, reject) => {
       const leave = () => {
         this.#waiting = this.#waiting.filter((other) => other !== waiting);
@@ -98,7 +108,7 @@ export class BulkLane {
       };
       const enter = () => {
         signal.removeEventListener("abort", leave);
-        resolve();
+        resolve(() => this.#running.delete(waiting) && this.#admit());
       };
       const waiting = { address, enter };
       this.#waiting.push(waiting);
@@ -108,22 +118,17 @@ export class BulkLane {
     });
   }
 
-  #release(address: string): void {
-    this.#running.splice(this.#running.indexOf(address), 1);
-    this.#admit();
-  }
-
   /** Starts as many of the waiting transfers as the limits allow, in order. */
   #admit(): void {
     const countRunning = (address: string) =>
-      this.#running.filter((other) => other === address).length;
-    while (this.#running.length < MAX_SENDING) {
+      [...this.#running].filter((other) => other.address === address).length;
+    while (this.#running.size < MAX_SENDING) {
       const next = this.#waiting.find(({ address }) =>
         countRunning(address) < MAX_PER_HOST
       );
       if (next === undefined) return;
       this.#waiting = this.#waiting.filter((other) => other !== next);
-      this.#running.push(next.address);
+      this.#running.add(next);
       next.enter();
     }
   }

@@ -38,6 +38,11 @@ const LARGE_BYTES = 4 << 20;
  * milliseconds. The machine or the disk may hang.
  */
 const MAX_IDLE_MS = 60_000;
+/**
+ * A snapshot gives up its slot if its machine returns no data for this many
+ * milliseconds. The slots protect the disk, which is idle meanwhile.
+ */
+const MACHINE_IDLE_MS = 2_000;
 
 /** A captured state of the machine with its metadata. */
 export interface Capture {
@@ -72,6 +77,8 @@ interface Run {
   readonly end: () => void;
   /** Time of the last progress, or of the last report of a stall. */
   progressAt: number;
+  /** True while the snapshot waits for the machine instead of the disk. */
+  isReading: boolean;
   /** Fires when the snapshot may have made no progress for too long. */
   timer: number;
 }
@@ -191,6 +198,7 @@ export class SnapshotTaker {
       ended,
       end,
       progressAt: this.#context.clock.now(),
+      isReading: false,
       timer: 0,
     };
     this.#run = run;
@@ -345,9 +353,12 @@ export class SnapshotTaker {
   #watch(run: Run): void {
     const { clock, engine: { bulk } } = this.#context;
     const now = clock.now();
-    if (now - run.progressAt >= MAX_IDLE_MS) {
-      // Release the slot, so that a stalled snapshot does not block others.
+    const idleMs = now - run.progressAt;
+    // Release the slot, so that a stalled snapshot does not block others.
+    if (idleMs >= (run.isReading ? MACHINE_IDLE_MS : MAX_IDLE_MS)) {
       bulk.slots.end(this.#wake);
+    }
+    if (idleMs >= MAX_IDLE_MS) {
       // Repeat the report after another `MAX_IDLE_MS`.
       run.progressAt = now;
       const { index } = run.capture.meta;
@@ -355,8 +366,7 @@ export class SnapshotTaker {
         this.#context.announcer.snapshotFailed(index, stalled(index))
       );
     }
-    const leftMs = run.progressAt + MAX_IDLE_MS - now;
-    run.timer = clock.setTimer(() => this.#watch(run), leftMs);
+    run.timer = clock.setTimer(() => this.#watch(run), MACHINE_IDLE_MS);
   }
 
   /** Stores the snapshot, reports it and frees the writer, in this order. */
@@ -388,11 +398,15 @@ export class SnapshotTaker {
           this.#context,
         );
         let bytes = 0;
+        run.isReading = true;
         for await (const chunk of chunks) {
+          run.isReading = false;
           await writer.write(chunk);
+          run.isReading = true;
           bytes += chunk.length;
           run.progressAt = clock.now();
         }
+        run.isReading = false;
         await writer.commit();
         return bytes;
       } finally {

@@ -112,6 +112,26 @@ describe("BulkLane", () => {
     assertEquals(clock.timerCount, 0);
   });
 
+  it("frees the slot of a transfer whose receiver hangs in `restore`", async () => {
+    let begunCount = 0;
+    const clock = new ManualClock();
+    const lane = new BulkLane({
+      async sendSnapshot(_address, transfer) {
+        begunCount++;
+        for await (const _ of transfer.chunks());
+        await new Promise(() => {});
+      },
+    }, clock);
+    for (let count = 0; count < 5; count++) {
+      watch(lane.send("1", transferTo(1), new AbortController()));
+    }
+    await microtasks();
+    assertEquals(begunCount, 2);
+    while (clock.fireNext(5_000));
+    await microtasks();
+    assertEquals(begunCount, 4);
+  });
+
   it("removes an aborted transfer from the queue", async () => {
     const line = new FakeTransport();
     const lane = new BulkLane(line, new ManualClock());

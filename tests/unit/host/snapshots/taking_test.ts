@@ -442,6 +442,25 @@ describe("the snapshots of many groups", () => {
       assertEquals(new Set(typesOf(snapshots)), new Set(["resolved"]));
     }));
 
+  it("do not wait for machines that return no data", () =>
+    withWorld(1, async (world) => {
+      const hanging = { next: () => new Promise<never>(() => {}) };
+      const chunks = () => ({ [Symbol.asyncIterator]: () => hanging });
+      const snapshots = [];
+      for (let group = 1; group <= 4; group++) {
+        const machine = new Journal();
+        if (group < 4) machine.snapshot = () => ({ chunks });
+        const member = await world.member(1, machine, { group });
+        await world.leader([member]);
+        snapshots.push(watch(member.snapshot()));
+      }
+      await world.advance(2_100);
+      assertEquals(typesOf(snapshots), [
+        ...Array(3).fill("pending"),
+        "resolved",
+      ]);
+    }));
+
   it("do not wait for a group whose machine is busy", () => {
     const clock = new ManualClock();
     const slots = new SnapshotSlots(clock);
