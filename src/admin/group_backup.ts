@@ -11,40 +11,79 @@ import type { HostView, ListedGroup } from "./host_view.ts";
 
 /** Number of groups that are woken and captured at the same time. */
 const MAX_PARALLEL = 16;
-/**
- * Maximum attempts to capture the first group while the list keeps changing.
- */
-const ATTEMPTS = 5;
-/** Polling interval while a new group starts. */
+/** Maximum attempts to capture the groups while their list keeps changing. */
+const ATTEMPTS = 20;
+/** Polling interval while a group starts or is being deleted. */
 const POLL_MS = 50;
 
 /** The options apply to each group. */
 type Options = BackupOptions & { readonly timeoutMs: number };
 
 /**
- * Captures the first group, and exactly the groups listed at that moment.
+ * Captures the first group, and exactly the groups listed at that moment. They
+ * must match, because the first group may store that list. So if a group is
+ * deleted before its capture, the first group is captured again.
  *
- * @throws {RaftError} If a group cannot be captured.
+ * @throws {RaftError} If a group that still exists cannot be captured.
  */
 export async function backUpGroups(
   view: HostView,
   options: Options,
 ): Promise<GroupBackup> {
-  const { backup, listed } = await captureList(view, options);
-  const backups = [backup];
+  const captured = new Map<number, GroupBackup>();
+  const listNumbers = () => view.list().map(({ group }) => group);
+  try {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+      const before = listNumbers();
+      // One read barrier is enough, and the list could change during each.
+      const first = await view.get().backup(
+        attempt === 0 ? options : { ...options, consistency: "stale" },
+      );
+      const listed = view.list();
+      const numbers = new Set(listed.map(({ group }) => group));
+      for (const [group, backup] of captured) {
+        if (group !== view.first && numbers.has(group)) continue;
+        captured.delete(group);
+        backup.release();
+      }
+      captured.set(view.first, first);
+      if (`${[...numbers]}` !== `${before}`) continue;
+      const missing = listed.filter(({ group }) => !captured.has(group));
+      await captureAll(view, missing, options, captured);
+      // A capture that overlaps a deletion may have lost its machine.
+      const remaining = new Set(listNumbers());
+      const isIntact = ({ group }: ListedGroup) =>
+        captured.has(group) && remaining.has(group);
+      if (!missing.every(isIntact)) continue;
+      return combineBackups(
+        [...captured.values()]
+          .sort((one, other) => one.manifest.group - other.manifest.group),
+      );
+    }
+    const message = "Cannot back up the groups: their list keeps changing";
+    throw new RaftError("overloaded", message);
+  } catch (error) {
+    for (const backup of captured.values()) backup.release();
+    throw error;
+  }
+}
+
+/** Adds the groups to `captured`, except for those that are deleted first. */
+async function captureAll(
+  view: HostView,
+  groups: readonly ListedGroup[],
+  options: Options,
+  captured: Map<number, GroupBackup>,
+): Promise<void> {
   const errors: unknown[] = [];
-  await inParallel(listed, MAX_PARALLEL, async (one) => {
+  await inParallel(groups, MAX_PARALLEL, async (one) => {
     if (errors.length > 0) return;
     await capture(view, one, options).then(
-      (captured) => backups.push(captured),
-      (error) => errors.push(error),
+      (backup) => captured.set(one.group, backup),
+      (error) => isListed(view, one.group) && errors.push(error),
     );
   });
-  backups.sort((one, other) => one.manifest.group - other.manifest.group);
-  const all = combineBackups(backups);
-  if (errors.length === 0) return all;
-  all.release();
-  throw errors[0];
+  if (errors.length > 0) throw errors[0];
 }
 
 async function capture(
@@ -55,11 +94,20 @@ async function capture(
   const deadline = performance.now() + options.timeoutMs;
   try {
     for (;; await view.pause(POLL_MS)) {
-      const member = view.find(group);
-      if (member !== undefined) return await member.backup(options);
-      if (performance.now() >= deadline) break;
+      let failure: unknown;
+      const backup = await view.find(group)?.backup(options).catch((error) => {
+        // A group can be fenced or stopped before its deletion shows in the list.
+        if (!isRaftError(error, "stopped")) throw error;
+        failure = error;
+      });
+      if (backup) return backup;
+      // A catalog keeps a member that has stopped, and does not restart it.
+      const isHopeless = performance.now() >= deadline || view.isEnding ||
+        Boolean(view.find(group)?.status().stopped);
+      if (!isHopeless && isListed(view, group)) continue;
+      throw failure ??
+        new RaftError("overloaded", "Its member does not run on this host");
     }
-    throw new RaftError("overloaded", "Its member does not run on this host");
   } catch (cause) {
     if (!isRaftError(cause)) throw cause;
     const action = `Cannot back up group ${JSON.stringify(name ?? group)}`;
@@ -67,22 +115,6 @@ async function capture(
   }
 }
 
-/**
- * Captures the first group together with the list of groups. They must match,
- * because the first group may store that list.
- */
-async function captureList(
-  view: HostView,
-  options: Options,
-): Promise<{ backup: GroupBackup; listed: readonly ListedGroup[] }> {
-  const toKey = (all: readonly ListedGroup[]) => `${all.map((it) => it.group)}`;
-  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-    const before = view.list().slice(1);
-    const backup = await view.get().backup(options);
-    const listed = view.list().slice(1);
-    if (toKey(listed) === toKey(before)) return { backup, listed };
-    backup.release();
-  }
-  const message = "Cannot back up the groups: their list keeps changing";
-  throw new RaftError("overloaded", message);
+function isListed(view: HostView, group: number): boolean {
+  return view.list().some((one) => one.group === group);
 }

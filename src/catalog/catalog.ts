@@ -58,7 +58,7 @@ import type {
 } from "./types.ts";
 import { CATCH_UP_MS, LIST, toPage } from "./witness_list.ts";
 
-/** Asks a host for the latest list revision that it has reconciled. */
+/** Asks a host for the latest list revision that it has reconciled for a name. */
 const FOLLOWED = "balsa.catalog.followed";
 /** How long a host may take to respond before it counts as down. */
 const RESPONSE_MS = 1_000;
@@ -203,7 +203,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     this.#timeoutMs = timeoutMs;
     const groups = this.#groups = new LocalGroups(options);
     const stops = [
-      this.#host.respond(FOLLOWED, () => groups.followed),
+      this.#host.respond(FOLLOWED, (name) => groups.followedFor(String(name))),
       this.#host.respond(
         START_FAILED,
         (group) => groups.hasFailedToStart(Number(group)),
@@ -269,7 +269,7 @@ class LocalCatalog<C, R, Q, A, E, M>
       const message = `${wait.action}: it was created, and deleted later`;
       throw new RaftError("conflict", message, { outcome });
     }
-    await this.#untilFollowed(revision, { ...wait, outcome });
+    await this.#untilFollowed(name, revision, { ...wait, outcome });
     return member;
   }
 
@@ -311,7 +311,7 @@ class LocalCatalog<C, R, Q, A, E, M>
       if (isForced) await this.#abandon(entry, wait);
       await this.#untilGone(entry, wait);
     }
-    await this.#untilFollowed(this.#groups.entries.revision, wait);
+    await this.#untilFollowed(name, this.#groups.entries.revision, wait);
     return succeeded;
   }
 
@@ -501,15 +501,16 @@ class LocalCatalog<C, R, Q, A, E, M>
     const now = this.#findEntry(entry.name);
     if (now?.stage !== "abandoned" || now.created !== entry.created) return;
     // A host that joins from now on never starts the group.
-    await this.#untilFollowed(now.revision, wait, { needsAll: true });
+    await this.#untilFollowed(now.name, now.revision, wait, { needsAll: true });
     await propose(removal(now));
   }
 
   /**
-   * Waits until all responsive hosts have reconciled a revision, or until the
-   * deadline. With `needsAll`, fails unless every host has done so.
+   * Waits until all responsive hosts have reconciled a revision for one name, or
+   * until the deadline. With `needsAll`, fails unless every host has done so.
    */
   async #untilFollowed(
+    name: string,
     revision: number,
     wait: Wait,
     { needsAll = false } = {},
@@ -526,7 +527,7 @@ class LocalCatalog<C, R, Q, A, E, M>
         const followed = await this.#host.request(
           host.address,
           FOLLOWED,
-          null,
+          name,
           {
             signal,
             timeoutMs: RESPONSE_MS,

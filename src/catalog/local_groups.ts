@@ -9,7 +9,7 @@
  *
  * @module
  */
-import { isRaftError, messageOf } from "../contracts/errors.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupId, MemberAddress } from "../core/types.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
@@ -17,7 +17,7 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import { logOf } from "../util/log.ts";
-import { inParallel, noop } from "../util/tasks.ts";
+import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { campaignsFirst, nextStep } from "./bootstrap.ts";
 import {
@@ -29,6 +29,7 @@ import {
   ISSUED_ABOVE,
   removal,
 } from "./entries.ts";
+import { GroupSteps, type Step } from "./group_steps.ts";
 import { GroupMembers, isRemoved } from "./members.ts";
 import { askForOverview, type Overview } from "./removed_host.ts";
 import { StartFailures } from "./start_failures.ts";
@@ -41,8 +42,13 @@ import type {
 import type { Problem } from "../contracts/problems.ts";
 import { followList, type GroupList } from "./witness_list.ts";
 
-/** Maximum number of groups starting or stopping concurrently. */
-const MAX_PARALLEL = 16;
+/** A start or deletion that takes longer is listed as a problem. */
+const STEP_MS = 5_000;
+/**
+ * The same for a start without data. It leaves `create` the time to bootstrap
+ * the group without this host.
+ */
+const EMPTY_START_MS = 2_000;
 /**
  * Maximum number of peers remembered, for queries after this host's removal.
  */
@@ -82,12 +88,13 @@ interface Running<Member, Machine>
 export class LocalGroups<C, R, Q, A, E, M> {
   readonly entries: Entries;
   /**
-   * The latest reconciled revision, or `null` until the list is known to be
-   * current and has been reconciled.
+   * The latest revision whose steps have begun, or `null` until the list is
+   * known to be current.
    */
   followed: number | null = null;
   readonly #options: LocalGroupsOptions<C, R, Q, A, E, M>;
   readonly #running = new Map<GroupId, Running<RaftGroup<C, R, Q, A, E>, M>>();
+  readonly #steps: GroupSteps;
   readonly #members: GroupMembers;
   readonly #startFailures: StartFailures;
   readonly #ending = new AbortController();
@@ -95,8 +102,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #waking = new AbortController();
   /** True if the list is at least as new as it was before the restart. */
   #isCurrent = false;
-  /** True if a deletion has failed once and is about to be retried. */
-  #isDeleting = false;
+  /** The names that had a step when the list became current, and still do. */
+  #unready: (string | undefined)[] | undefined;
   /** When to next reconcile each group's membership with the catalog's. */
   #membersAt = 0;
   /** Known peers, which this host asks for an overview after its removal. */
@@ -109,8 +116,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   readonly #starting = new Set<GroupId>();
   /** When this host last failed to start each group. */
   readonly #unstarted = new Map<GroupId, number>();
-  /** Groups whose data could not be deleted completely. */
-  readonly #undeleted = new Set<GroupId>();
+  /** When this host last failed to delete each group's data. */
+  readonly #undeleted = new Map<GroupId, number>();
   /** Names of the groups whose members differ from the catalog's. */
   #unsettled = new Set<string>();
   /** The latest failure of each step, and whether it still matters. */
@@ -122,6 +129,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Call {@linkcode run} to start the groups. */
   constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
     this.#options = options;
+    this.#steps = new GroupSteps(options.host.clock, this.ended, (step) => {
+      if (step.state === "overdue") this.#reportOverdue(step);
+      this.#waking.abort();
+    });
     this.#startFailures = new StartFailures(options.host, options.catalog);
     options.host.problems.add(() =>
       this.#listProblems().concat(this.#startFailures.problems())
@@ -171,7 +182,19 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   hasFailedToStart(group: GroupId): boolean {
-    return this.#unstarted.has(group);
+    return this.#unstarted.has(group) ||
+      this.#steps.all.get(group)?.state === "overdue";
+  }
+
+  /** Returns `followed`, or 0 while this host still acts on it for a name. */
+  followedFor(name: string): number | null {
+    const isForced = this.entries.all.get(name)?.stage === "abandoned";
+    const isBusy = [...this.#steps.all.values()].some((step) =>
+      (step.name ?? name) === name &&
+      // Without a fence, the group may accept writes until it has stopped.
+      (step.state !== "overdue" || isForced && step.action === "delete")
+    );
+    return isBusy ? this.followed && 0 : this.followed;
   }
 
   /** Returns the name or number of a group that may need this removed host. */
@@ -209,9 +232,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /**
    * Follows the catalog until the host stops or the catalog's member fails.
    *
-   * @param onFollowed Called whenever `followed` is set.
+   * @param onReady Called once the first current list has been acted on, and
+   * possibly again later.
    */
-  async run(onFollowed: () => void): Promise<void> {
+  async run(onReady: () => void): Promise<void> {
     const { host: { clock }, machine } = this.#options;
     const { ended } = this;
     void this.#watchHost();
@@ -227,17 +251,21 @@ export class LocalGroups<C, R, Q, A, E, M> {
       const isCurrent = this.#isCurrent;
       if (isDue || all !== checked) {
         checked = all;
-        const waitMs = await this.#reconcile(
+        const waitMs = this.#reconcile(
           this.#witnessList ?? { entries: [...all.values()], isCurrent },
         );
         nextAt = clock.now() + waitMs;
       }
       const follow = (revision: number) => {
-        if (!isCurrent || this.#isDeleting || ended.aborted) return;
-        this.followed = revision;
-        onFollowed();
+        if (isCurrent && !ended.aborted) this.followed = revision;
       };
       follow(revision);
+      if (this.followed !== null) {
+        const busy = this.#steps.busyNames;
+        this.#unready = (this.#unready ?? [...busy])
+          .filter((name) => busy.has(name));
+        if (this.#unready.length === 0) onReady();
+      }
       if (machine.revision === revision) {
         const limit = new AbortController();
         await Promise.race([
@@ -252,9 +280,14 @@ export class LocalGroups<C, R, Q, A, E, M> {
       }
       await sleep(PAUSE_MS, { clock, signal: ended });
     }
-    const running = [...this.#running.values()];
+    for (const { member } of this.#running.values()) {
+      this.#stopWithCatalog(member);
+    }
+  }
+
+  #stopWithCatalog(member: RaftGroup<C, R, Q, A, E>): void {
     if (this.#options.catalog.status().stopped?.code !== "stopped") return;
-    await Promise.allSettled(running.map(({ member }) => member.stop()));
+    member.stop().catch(noop);
   }
 
   /**
@@ -338,29 +371,14 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /**
    * Reconciles one version of the list. Returns the delay until the next pass.
    */
-  async #reconcile({ entries, isCurrent }: GroupList): Promise<number> {
-    const { catalog, host } = this.#options;
-    // Delete first, so that the program never has two groups with one name.
-    this.#isDeleting = false;
-    const deleted = this.#findDeleted(entries, isCurrent);
-    await inParallel(deleted, MAX_PARALLEL, (one) => this.#delete(one));
-    const stored = new Set(host.groups());
-    const unstarted = entries.filter((entry) => "group" in entry).filter(
-      (entry) => {
-        if (this.#running.has(entry.group)) return false;
-        if (isInUse(entry)) return isCurrent || stored.has(entry.group);
-        return isCurrent && entry.members.some(({ id }) => id === catalog.id);
-      },
-    );
-    await inParallel(unstarted, MAX_PARALLEL, (entry) => this.#start(entry));
-    await inParallel(
-      this.#unresumed(),
-      MAX_PARALLEL,
-      (one) => this.#start(one),
-    );
-    if (this.ended.aborted) return 0;
-    const hasFailed = this.#isDeleting || this.#unstarted.size > 0;
-    const untilNext = hasFailed ? RETRY_MS : CHECK_MS;
+  #reconcile({ entries, isCurrent }: GroupList): number {
+    const { catalog } = this.#options;
+    this.#steps.dropFinished();
+    // Delete first, so that the program has two groups with one name only if
+    // the older one hangs.
+    this.#steps.begin(this.#planDeletions(entries, isCurrent));
+    this.#steps.begin(this.#planStarts(entries, isCurrent));
+    const untilNext = this.#unstarted.size > 0 ? RETRY_MS : CHECK_MS;
     if (this.#witnessList !== undefined) return untilNext;
     for (const entry of entries) this.#announce(entry);
     const untilMembers = this.#reconcileMembers(isCurrent);
@@ -372,6 +390,48 @@ export class LocalGroups<C, R, Q, A, E, M> {
       return POLL_MS;
     }
     return Math.min(untilMembers, untilNext);
+  }
+
+  #planStarts(entries: readonly Entry[], isCurrent: boolean): Step[] {
+    const { catalog, host } = this.#options;
+    const stored = new Set(host.groups());
+    const busy = this.#steps.busyNames;
+    const unstarted = entries.filter((entry) => "group" in entry).filter(
+      (entry) => {
+        if (this.#running.has(entry.group)) return false;
+        if (isInUse(entry)) return isCurrent || stored.has(entry.group);
+        return isCurrent && entry.members.some(({ id }) => id === catalog.id);
+      },
+    );
+    // The overview of a removed host may repeat its own list.
+    const all = [...this.#unresumed(), ...unstarted];
+    return [...new Map(all.map((one) => [one.group, one])).values()]
+      .filter(({ group, name }) =>
+        !busy.has(name) && this.#isDue(this.#unstarted.get(group), RETRY_MS)
+      )
+      .map((one) => ({
+        action: "start",
+        group: one.group,
+        name: one.name,
+        limitMs: stored.has(one.group) ? STEP_MS : EMPTY_START_MS,
+        run: () => this.#start(one),
+      }));
+  }
+
+  #planDeletions(entries: readonly Entry[], isCurrent: boolean): Step[] {
+    return this.#findDeleted(entries, isCurrent)
+      .filter((group) => this.#isDue(this.#undeleted.get(group), CHECK_MS))
+      .map((group) => ({
+        action: "delete",
+        group,
+        name: logOf(this.#options.host).groupNames.get(group),
+        limitMs: STEP_MS,
+        run: () => this.#delete(group),
+      }));
+  }
+
+  #isDue(failedAt: number | undefined, pauseMs: number): boolean {
+    return failedAt === undefined || this.#now - failedAt >= pauseMs;
   }
 
   /**
@@ -407,27 +467,27 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   async #delete(group: GroupId): Promise<void> {
-    const running = this.#running.get(group);
+    const { host } = this.#options;
+    const { announced, member, name } = this.#running.get(group) ?? {};
     this.#running.delete(group);
-    running?.announced?.abort();
+    announced?.abort();
     try {
+      if (member instanceof LocalGroup) await member.untilClosable();
       // The member has stopped even if its machine fails to close.
-      await running?.member.stop().catch(noop);
+      await member?.stop().catch(noop);
       await this.#options.host.destroyGroup(group, { wholeGroup: true });
       this.#undeleted.delete(group);
-      logOf(this.#options.host).groupNames.delete(group);
+      logOf(host).groupNames.delete(group);
     } catch (error) {
       // Some files can never be removed, so only the first failure is reported
       // and retried promptly. Later retries wait for the periodic pass.
-      if (this.#undeleted.has(group)) return;
-      this.#undeleted.add(group);
-      this.#isDeleting = true;
-      this.#reportFailure(
-        "delete",
-        running?.name ?? group,
-        error,
-        () => this.#undeleted.has(group),
-      );
+      const isFirst = !this.#undeleted.has(group);
+      this.#undeleted.set(group, this.#now);
+      if (!isFirst) return;
+      const lasts = () => this.#undeleted.has(group);
+      this.#reportFailure("delete", name ?? group, error, lasts);
+      await sleep(RETRY_MS, { clock: host.clock, signal: this.ended });
+      if (!this.ended.aborted) await this.#delete(group);
     }
   }
 
@@ -438,9 +498,6 @@ export class LocalGroups<C, R, Q, A, E, M> {
     readonly members?: readonly MemberAddress[];
   }): Promise<void> {
     const { catalog, groupOptions, host, moved, newMachine } = this.#options;
-    if (this.ended.aborted) return;
-    const failedAt = this.#unstarted.get(group) ?? -Infinity;
-    if (host.clock.now() - failedAt < RETRY_MS) return;
     // Never bootstrap an active group again: it would start empty.
     const first = members === undefined
       ? { join: true, members: moved }
@@ -456,6 +513,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       });
       this.#running.set(group, { name, member, machine });
       this.#unstarted.delete(group);
+      if (this.ended.aborted) return this.#stopWithCatalog(member);
       const isNew = members !== undefined && member instanceof LocalGroup;
       if (isNew && campaignsFirst(member.status())) member.campaign();
     } catch (error) {
@@ -553,6 +611,18 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const name = typeof group === "string" ? group : null;
     const message = `Cannot ${step}: ${messageOf(cause)}`;
     this.#report(step, { name, message, cause }, lasts);
+  }
+
+  #reportOverdue(step: Step): void {
+    const { action, group, limitMs, name = null } = step;
+    const message = `Cannot ${action} group ${
+      JSON.stringify(name ?? group)
+    }: it has not finished after ${limitMs} ms, and continues in the background`;
+    this.#report(
+      `${action} group ${group} in time`,
+      { name, message, cause: new RaftError("timeout", message) },
+      () => step.state === "overdue",
+    );
   }
 
   #listProblems(): Problem[] {

@@ -10,7 +10,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import { CATALOG_GROUP, type Entry } from "./entries.ts";
 
-/** Asks a host whether its latest start of a group has failed. */
+/** Asks a host whether its latest start of a group has failed or is overdue. */
 export const START_FAILED = "balsa.catalog.startFailed";
 /** Most groups are active before the first question. */
 const ASK_MS = 1_000;

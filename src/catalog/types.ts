@@ -59,6 +59,9 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
    * Called when this host cannot start, change or delete a group. The catalog
    * retries the step, and does not repeat the call while the problem lasts.
    * Meanwhile, `problems()` of the host's members lists it.
+   *
+   * Also called when a start or deletion has not finished after 5 seconds, or
+   * the start of an empty member after 2. The `cause` then has the code `timeout`.
    */
   readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
   /**
@@ -148,8 +151,9 @@ export interface Catalog<Member> {
 
   /**
    * Resolves once this host has caught up with the list of groups after
-   * startup, as confirmed by a quorum, and has acted on it. Rejects if the
-   * catalog stops first.
+   * startup, as confirmed by a quorum, and has acted on it. It does not wait
+   * for a group that `onProblem` has reported. Rejects if the catalog stops
+   * first.
    */
   readonly ready: Promise<void>;
 
@@ -169,8 +173,9 @@ export interface Catalog<Member> {
 
   /**
    * Returns this host's member of a group without waiting. Returns `undefined`
-   * if the group does not run here, and before the catalog is `ready`. A
-   * partitioned host may miss the latest creations and deletions.
+   * if the group does not run here, and until this host has caught up with the
+   * list after startup. A partitioned host may miss the latest creations and
+   * deletions.
    */
   get(name: string): Member | undefined;
 
@@ -192,8 +197,9 @@ export interface Catalog<Member> {
   /**
    * Deletes a group. Resolves when a quorum of the group has agreed to accept
    * no more writes, and its data is gone from all hosts that respond. The other
-   * hosts delete their data when they return. A new group with the same name
-   * starts empty.
+   * hosts delete their data when they return. A host that needs more than 5
+   * seconds finishes in the background. A new group with the same name starts
+   * empty.
    *
    * @returns False if the group did not exist, or another call has deleted it.
    * @throws {RaftError} `tooLarge` if the catalog's machine is full. The codes

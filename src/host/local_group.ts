@@ -22,6 +22,7 @@ import type {
   StopReason,
 } from "../contracts/status.ts";
 import { LOG, type Log, type LogOwner } from "../util/log.ts";
+import { noop, Tasks } from "../util/tasks.ts";
 import {
   type Admission,
   admittedId,
@@ -108,6 +109,8 @@ export class LocalGroup<C, R, Q, A, E>
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
+  /** One task for each unreleased backup of a machine that has `close`. */
+  readonly #backups = new Tasks(noop);
   #sessions: SessionContext<C, R> | undefined;
   #ready: Promise<void> | undefined;
   #closed: Promise<StopReason> | undefined;
@@ -385,7 +388,17 @@ export class LocalGroup<C, R, Q, A, E>
     this.#assertNotStopped();
     const capture = await member.snapshots.taker.capture(wait);
     const { deployment, engine: { clock } } = this.#options;
-    return createBackup(capture, { clock, deployment, group: member.group });
+    let onRelease = noop;
+    if (member.runner.mustClose) {
+      this.#backups.start(new Promise((resolve) => onRelease = resolve));
+    }
+    const { group } = member;
+    return createBackup(capture, { clock, deployment, group, onRelease });
+  }
+
+  /** Resolves when closing the machine can no longer break a running backup. */
+  async untilClosable(): Promise<void> {
+    await Promise.race([this.#backups.idle(), this.#member.ended]);
   }
 
   async changeMembership(

@@ -60,12 +60,13 @@ export interface BackupContext {
   readonly deployment: string;
   readonly group: number;
   readonly clock: Clock;
+  readonly onRelease?: () => void;
 }
 
 /** Turns a captured state into a backup. */
 export function createBackup(
   { meta, source }: Capture,
-  { deployment, group, clock }: BackupContext,
+  { deployment, group, clock, onRelease }: BackupContext,
 ): GroupBackup {
   const { index, term, conf } = meta;
   const takenAtMs = Math.round(clock.wallNow());
@@ -75,6 +76,7 @@ export function createBackup(
   const release = () => {
     if (isReleased) return;
     isReleased = true;
+    onRelease?.();
     source.release?.();
   };
   async function* chunks(): AsyncGenerator<Uint8Array, void, undefined> {

@@ -166,6 +166,39 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "catalog-waits-for-other-groups",
+    tests: ["tests/unit/catalog/isolation_test.ts"],
+    hazard: "§6.4",
+    what: "a creation waits for the hanging start of another group",
+    patches: [{
+      file: GROUPS,
+      find: `(step.name ?? name) === name &&`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-forces-a-running-group",
+    tests: ["tests/unit/catalog/isolation_test.ts"],
+    hazard: "§6.4",
+    what: "a host confirms a forced deletion before its member has stopped",
+    patches: [{
+      file: GROUPS,
+      find: ` || isForced && step.action === "delete"`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-backup-lacks-a-group",
+    tests: ["tests/integration/admin/group_backup_test.ts"],
+    hazard: "§6.4",
+    what: "a backup lists a deleted group that it does not contain",
+    patches: [{
+      file: "src/admin/group_backup.ts",
+      find: `if (!missing.every(isIntact)) continue;`,
+      replace: ``,
+    }],
+  },
+  {
     id: "catalog-open-is-stale",
     hazard: "§6.4",
     what: "`open` does not ask a quorum",
