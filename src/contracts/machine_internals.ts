@@ -103,8 +103,18 @@ export interface MachineInternals {
    * fork and `dueCommands` may act on it, and never `apply`.
    */
   readonly limitState?: ((quota: () => number) => void) | undefined;
+  /** Called once per start, for a machine that has readers of its own. */
+  readonly shareBudget?: ((budget: ReaderBudget) => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
+}
+
+/** Lets many readers take turns with Raft. See `TurnBudget`. */
+export interface ReaderBudget {
+  /** If it is false, a reader must await `resume` before its next item. */
+  readonly hasTime: boolean;
+  /** Runs `work` now or in a later turn. A reader awaits this after each wait. */
+  resume<T>(work: () => T, weight?: number): Promise<Awaited<T>>;
 }
 
 /**

@@ -294,8 +294,9 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      * entries, so the writes that share an entry with an event count too.
      *
      * While a reader has not yet received them, the history may exceed both
-     * limits by the entries that the member has applied in one go, so a single
-     * large entry or batch causes no gap.
+     * limits by the entries that the member has applied in one go, or by about
+     * 16 MiB while readers wait for their turn. So a single large entry or batch
+     * causes no gap.
      *
      * @default {4 MiB}
      */

@@ -6,8 +6,6 @@
  */
 import * as z from "zod/mini";
 import { sha256 } from "../codec/checksum.ts";
-import { formatCursor, parseCursor } from "../codec/cursor.ts";
-import { toJson } from "../codec/json.ts";
 import { callback, parseOptions } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
@@ -24,14 +22,11 @@ import {
 } from "../contracts/state_machine.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { MemberContext } from "../host/context/context.ts";
+import type { Feed } from "../host/feed/feed.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { Committed } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { unlessAborted } from "../util/aborts.ts";
-import { noop } from "../util/tasks.ts";
-import { sleep, within } from "../util/timers.ts";
 import {
-  describeError,
   describeReply,
   type Fields,
   invalid,
@@ -40,8 +35,9 @@ import {
   respondToError,
   reviveInput,
 } from "./bodies.ts";
-import { asRetryable, type Operation, runCall } from "./calls.ts";
-import { PING_MS, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+import { type Operation, runCall } from "./calls.ts";
+import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
+import { type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
 import { Uploads } from "./uploads.ts";
 
 /** What `authorize` decides on. */
@@ -85,17 +81,6 @@ export interface Exposed {
   readonly schema?: object;
 }
 
-type FeedWriter = Pick<
-  WritableStreamDefaultWriter<Uint8Array>,
-  "close" | "closed" | "write"
->;
-
-/** A `TransformStream`, or a simulated one whose timing is the same on all runtimes. */
-export interface FeedPipe {
-  readonly readable: ReadableStream<Uint8Array>;
-  readonly writable: { getWriter(): FeedWriter };
-}
-
 const ACTION = "Cannot create the RPC app";
 const OPTIONS = z.strictObject({
   expose: z.array(z.string()),
@@ -103,9 +88,6 @@ const OPTIONS = z.strictObject({
 });
 
 const WATCH = "$watch";
-/** A feed ends after this time, so its reader must show current credentials. */
-const FEED_MS = 60_000;
-export const MAX_READERS = 4_096;
 
 const utf8 = new TextEncoder();
 
@@ -115,21 +97,22 @@ export class RpcServer {
   readonly #context: MemberContext;
   readonly #authorize: RpcOptions["authorize"];
   readonly #uploads: Uploads;
-  readonly #readersByCaller = new Map<string, number>();
-  #readerCount = 0;
+  readonly #feed: Feed;
 
   constructor(member: AnyGroup, options: RpcOptions) {
     const { authorize, expose } = parseOptions(ACTION, OPTIONS, options);
-    const context = LocalGroup.memberOf(member)?.context;
-    const names = context?.runner.internals.names;
-    if (context === undefined || names === undefined) {
+    const local = LocalGroup.memberOf(member);
+    const names = local?.context.runner.internals.names;
+    if (local === undefined || names === undefined) {
       throw new TypeError(
         `${ACTION}: expected a member that runs a machine from defineMachine in this thread`,
       );
     }
+    const { context, feed } = local;
     this.exposed = new Map(expose.map((it) => [it, resolveName(names, it)]));
     this.#member = member;
     this.#context = context;
+    this.#feed = feed;
     this.#authorize = authorize;
     this.#uploads = new Uploads(context.clock);
   }
@@ -168,50 +151,15 @@ export class RpcServer {
 
   /** Responds with server-sent events. Rejects like `call`. */
   async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
-    const after = request.headers.get("last-event-id") ??
-      new URL(request.url).searchParams.get("after");
-    let caller: string;
+    const [group, context, feed] = [this.#member, this.#context, this.#feed];
     try {
-      caller = await this.#admit(request, "watch", WATCH);
-      if (after !== null && parseCursor(after) === undefined) {
-        throw invalid("after is not the cursor of an event or a query");
-      }
-      // No caller may hold more than remains free.
-      const held = this.#readersByCaller.get(caller) ?? 0;
-      if (held >= MAX_READERS - this.#readerCount) {
-        throw new RaftError("overloaded", "Cannot watch: too many readers");
-      }
+      const caller = await this.#admit(request, "watch", WATCH);
+      return RemoteFeeds.of(context.engine)
+        .open({ context, feed, group }, request, caller, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);
     }
-    const headers = {
-      "content-type": "text/event-stream",
-      "cache-control": "no-store, no-transform",
-      // Otherwise, nginx holds events back.
-      "x-accel-buffering": "no",
-    };
-    if (request.method === "HEAD") return new Response(null, { headers });
-    let drop = noop;
-    const { readable, writable } = pipe ?? new TransformStream({
-      start: (stream) =>
-        void (drop = () => stream.error("The reader of a feed has stalled")),
-    });
-    const writer = writable.getWriter();
-    const { clock } = this.#context;
-    this.#countReader(caller, 1);
-    void this.#stream(writer, after)
-      .then(() => within(writer.close(), PING_MS, { clock }))
-      .catch(drop)
-      .finally(() => this.#countReader(caller, -1));
-    return new Response(readable, { headers });
-  }
-
-  #countReader(caller: string, change: 1 | -1): void {
-    const held = (this.#readersByCaller.get(caller) ?? 0) + change;
-    if (held === 0) this.#readersByCaller.delete(caller);
-    else this.#readersByCaller.set(caller, held);
-    this.#readerCount += change;
   }
 
   /** Returns the identity of the caller. */
@@ -288,53 +236,6 @@ export class RpcServer {
       options: { sequence: 0, afterIndex: once.afterIndex },
     });
     return { index, ...describeReply(result) };
-  }
-
-  /** Waits for each write, so a slow reader has no queue. Never rejects. */
-  async #stream(
-    writer: FeedWriter,
-    given: string | null,
-  ): Promise<void> {
-    const [member, { clock, runner }] = [this.#member, this.#context];
-    const ending = new AbortController();
-    const { signal } = ending;
-    const end = () => ending.abort();
-    const send = (head: string, data: unknown) => {
-      const text = `${head}\ndata: ${JSON.stringify(toJson(data))}\n\n`;
-      return unlessAborted(writer.write(utf8.encode(text)), signal);
-    };
-    // A partitioned member would otherwise look like an idle group.
-    const confirm = () => member.barrier({ signal, timeoutMs: PING_MS });
-    const ping = async () => {
-      // An open feed would hold up the shutdown of the HTTP server.
-      while (!member.status().draining) {
-        await sleep(PING_MS, { clock, signal });
-        await confirm();
-        // A stalled reader must not keep this loop from noticing a shutdown.
-        send("event: ping", null).catch(noop);
-      }
-    };
-    const forward = async (after: string) => {
-      for await (const { cursor, event } of member.watch({ after, signal })) {
-        await send(`id: ${cursor}`, event);
-      }
-    };
-    const timer = clock.setTimer(end, FEED_MS);
-    writer.closed.catch(end);
-    try {
-      await confirm();
-      const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
-      await send(`event: start\nid: ${after}`, null);
-      await Promise.race([forward(after), ping()]);
-    } catch (thrown) {
-      const error = member.status().stopped ? asRetryable(thrown) : thrown;
-      if (isRaftError(error)) {
-        send("event: failure", describeError(error)).catch(noop);
-      }
-    } finally {
-      clock.clearTimer(timer);
-      end();
-    }
   }
 }
 

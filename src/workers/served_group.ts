@@ -79,12 +79,6 @@ const OWN_METHODS: ReadonlySet<string> = new Set([
   "readFeed",
 ]);
 
-/**
- * Size of one feed page, measured by its log entries. Larger pages would save
- * little time, and each reader holds one in memory.
- */
-const PAGE_BYTES = 64 * 1024;
-
 export interface ServedGroupOptions {
   readonly rpc: RpcChannel;
   /** Returns the time on the clock of the other thread. */
@@ -174,7 +168,7 @@ export class ServedGroup {
   readFeed(from: FeedPosition): number {
     const left = new AbortController();
     return this.#options.rpc.sources.add({
-      chunks: () => this.group.feed.pages(from, left.signal, PAGE_BYTES),
+      chunks: () => this.group.feed.pages(from, left.signal),
       release: () => left.abort(),
     });
   }

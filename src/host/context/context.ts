@@ -85,6 +85,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.runner = runner;
     // The other half is for encoding the effect, and for the next heartbeat.
     runner.internals.limitCallTime?.(this.electionMs / 2);
+    runner.internals.shareBudget?.(engine.budget);
     engine.budget.allowForHeartbeats(settings.core.heartbeatTicks);
     this.applier = new Applier(runner, engine.clock);
     const { electionTicks, maxEntryBytes } = settings.core;

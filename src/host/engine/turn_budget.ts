@@ -16,6 +16,8 @@ import type { Clock } from "../../util/clock.ts";
 export const TURN_MS = 10;
 /** A rest lasts a multiple of this, in which the sockets are served. */
 const REST_MS = 5;
+/** Calls of `resume` per turn. Their continuations run before any is timed. */
+export const MAX_RESUMED_PER_TURN = 64;
 
 /** A source of work, such as a member's proposals. Only its identity matters. */
 export type Lane = object;
@@ -45,6 +47,8 @@ export class TurnBudget {
   #current: Lane | undefined;
   /** The deferred work of {@linkcode run}, oldest first. */
   readonly #jobs = new Map<Lane, (() => void)[]>();
+  /** The lane of {@linkcode resume}, with its number of items in this turn. */
+  readonly #resumed = { count: 0 };
   #isClosed = false;
 
   constructor(clock: Clock, tickMs: number, requestTurn: () => void) {
@@ -73,9 +77,13 @@ export class TurnBudget {
     const now = this.#clock.now();
     const isNext = this.#owed.size === 0 || this.#owed.has(lane) ||
       lane === this.#current;
+    const isFull = lane === this.#resumed &&
+      this.#resumed.count >= MAX_RESUMED_PER_TURN;
     // Only a turn proves that the event loop has turned.
     if (this.#turnStartedAt === undefined) this.#requestTurn();
-    if (!isNext || now >= this.#endsAt || this.#restTimer !== undefined) {
+    if (
+      !isNext || isFull || now >= this.#endsAt || this.#restTimer !== undefined
+    ) {
       this.#refused.add(lane);
       return false;
     }
@@ -109,6 +117,20 @@ export class TurnBudget {
     });
   }
 
+  /**
+   * Like {@linkcode run}, for one of many readers that a single change can wake.
+   * Most of a reader's cost comes after `work`, such as a write to a socket, so
+   * only a few continue per turn. A long continuation should check `hasTime`.
+   *
+   * @param weight How many ordinary readers the continuation counts as.
+   */
+  resume<T>(work: () => T, weight = 1): Promise<Awaited<T>> {
+    return this.run(() => {
+      this.#resumed.count += weight;
+      return work();
+    }, this.#resumed);
+  }
+
   /** Makes each rest long enough for a heartbeat that takes several ticks. */
   allowForHeartbeats(heartbeatTicks: number): void {
     this.#heartbeatTicks = Math.max(this.#heartbeatTicks, heartbeatTicks);
@@ -130,6 +152,7 @@ export class TurnBudget {
     this.#turnStartedAt = now;
     this.#endsAt = Infinity;
     this.#current = undefined;
+    this.#resumed.count = 0;
     if (this.#refused.size === 0 && this.#owed.size === 0) return;
     const stillOwed = [...this.#owed].filter((lane) => this.#refused.has(lane));
     this.#owed = stillOwed.length > 0 ? new Set(stillOwed) : this.#refused;
@@ -140,7 +163,8 @@ export class TurnBudget {
     this.#runJobs();
     // A spent window stays open, so that the turn's continuations find it spent.
     const isSpent = this.#endsAt !== Infinity && !this.hasTime;
-    if (isSpent || this.#refused.size > 0) this.#requestTurn();
+    const hasMore = this.#refused.size > 0 || this.#resumed.count > 0;
+    if (isSpent || hasMore) this.#requestTurn();
     else this.#endsAt = Infinity;
     this.#turnStartedAt = undefined;
   }

@@ -186,6 +186,8 @@ export class HostEngine implements TransportHandler {
   /** Sends snapshots. */
   readonly bulk: BulkLane;
   observer: HostObserver | undefined;
+  /** The `RemoteFeeds` that all RPC apps of this host share, once one has readers. */
+  remoteFeeds: object | undefined;
   /** Some of the counters of `HostStatus`. */
   readonly counters = { turnCount: 0, ignoredCount: 0, refusedCount: 0 };
   /** The error with which the storage failed, or `null`. */

@@ -8,6 +8,14 @@ import type { LogIndex } from "../../core/types.ts";
 /** All empty rings share this buffer, because a host may have thousands. */
 const NO_BYTES = new Uint8Array(0);
 
+interface RingEntry {
+  readonly index: LogIndex;
+  /** In bytes. */
+  readonly size: number;
+  /** Returns a copy of the data. Valid until the ring changes. */
+  copy(): Uint8Array;
+}
+
 /**
  * Keeps copies of entries in a circular buffer, because the data of an entry can
  * be a small view that keeps a whole frame in memory. It creates no object per
@@ -86,10 +94,8 @@ export class EntryRing {
     if (this.capacity > usual && this.bytes <= usual) this.#resize(usual);
   }
 
-  /** Returns a copy of the first entry after `index`, if there is one. */
-  after(
-    index: LogIndex,
-  ): { readonly index: LogIndex; readonly data: Uint8Array } | undefined {
+  /** Returns the first entry after `index`, if there is one. */
+  after(index: LogIndex): RingEntry | undefined {
     let [low, high] = [this.#head, this.#indexes.length];
     while (low < high) {
       const middle = (low + high) >>> 1;
@@ -99,7 +105,8 @@ export class EntryRing {
     const [found, end] = [this.#indexes[low], this.#ends[low]];
     if (found === undefined || end === undefined) return undefined;
     const start = this.#ends[low - 1] ?? this.#start;
-    return { index: found, data: this.#read(start, end - start) };
+    const size = end - start;
+    return { index: found, size, copy: () => this.#read(start, size) };
   }
 
   #resize(capacity: number): void {

@@ -4,6 +4,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
+import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
 import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
 import { outdatedError } from "../../rsm/versions.ts";
@@ -16,6 +17,33 @@ import { type FeedPosition, toFeedItems } from "./watch.ts";
 
 const RESYNC =
   "Query the current state together with its cursor, and watch after that cursor";
+
+/**
+ * Size of the log entries in a page, unless it has only one. Larger pages would
+ * save little time, and each reader holds one in memory.
+ */
+const PAGE_BYTES = 16 << 10;
+/** A burst that has reached this size no longer grows for delayed readers. */
+const MAX_BURST_BYTES = 16 << 20;
+
+/** An entry with events, as a reader finds it in the history. */
+export interface FeedEntry {
+  readonly historyId: string | null;
+  readonly index: LogIndex;
+  /** In bytes. */
+  readonly size: number;
+  /** Number of its events that the reader has already received. */
+  readonly skipped: number;
+  /** Returns new copies of all its events. Valid only during `read`. */
+  readonly decode: () => readonly unknown[];
+}
+
+/** How a reader wants its events. */
+export interface FeedFormat<T> {
+  read(entry: FeedEntry): readonly T[];
+  /** Called when the reader has caught up. Its next page waits for the result. */
+  rest?(): Promise<void> | undefined;
+}
 
 /** The subset of `StateChecks` that the feed uses. */
 interface StateHealth {
@@ -41,16 +69,23 @@ interface Amount {
 /**
  * The history of the applied entries that have events, and its readers.
  *
- * No reader can run while a turn applies entries, so one large entry or one
- * large batch could push unread events out of the history. For as long as a
- * reader needs them, the history may therefore exceed its limits by one such
- * *burst*.
+ * No reader can run while a turn applies entries or while the member delays it,
+ * so the entries of that time could push unread events out of the history. For
+ * as long as a reader needs them, the history may therefore exceed its limits by
+ * one such *burst*.
  */
 export class Feed implements FeedObserver {
+  /** The host's budget, which also notes that a reader is delayed. */
+  readonly budget: ReaderBudget;
   readonly #context: MemberContext;
   readonly #checks: StateHealth;
   #history: EntryRing;
   readonly #readers = new Set<Reader>();
+  /** Readers that want to continue, but have to wait for their turn. */
+  #delayedCount = 0;
+  /** False while waking the readers would only cost time. */
+  #hasNews = false;
+  #isTrimDue = false;
   /** The last entry that the log had when this member started. */
   readonly #lastStored: EntryId;
   /** Index of the last entry replayed from the stored log. */
@@ -58,7 +93,9 @@ export class Feed implements FeedObserver {
   /** Index of the newest event that is missing from the history. */
   #droppedIndex: LogIndex;
   /** The entries that were added since readers could last run. */
-  #burst: Amount | undefined;
+  #burst: Amount = { count: 0, bytes: 0 };
+  /** True until the microtasks after the latest entry, in which readers run. */
+  #isApplying = false;
   /** The largest burst since the history was last within its limits. */
   readonly #excess: Amount = { count: 0, bytes: 0 };
 
@@ -66,6 +103,13 @@ export class Feed implements FeedObserver {
     const { core, runner, settings } = context;
     this.#context = context;
     this.#checks = checks;
+    const { budget } = context.engine;
+    this.budget = {
+      get hasTime() {
+        return budget.hasTime;
+      },
+      resume: (work, weight) => this.#delay(budget.resume(work, weight)),
+    };
     this.#history = new EntryRing(settings.maxFeedBytes);
     const index = core.lastIndex;
     this.#lastStored = { index, term: core.termAt(index) ?? 0 };
@@ -81,36 +125,50 @@ export class Feed implements FeedObserver {
     );
   }
 
-  /**
-   * See `FeedSource`.
-   *
-   * @param pageBytes A page ends with the entry that exceeds this size.
-   */
-  async *pages(
+  /** See `FeedSource`. Each reader decodes its own events, so it may change them. */
+  pages(
     from: FeedPosition,
     signal: AbortSignal,
-    pageBytes = 0,
   ): AsyncGenerator<FeedItem<unknown>[], void, undefined> {
+    return this.read(from, signal, {
+      read: ({ decode, historyId, index, skipped }) =>
+        toFeedItems(historyId, index, decode(), skipped),
+    });
+  }
+
+  /** Like {@linkcode pages}, with the items that `format` makes of the entries. */
+  async *read<T>(
+    from: FeedPosition,
+    signal: AbortSignal,
+    format: FeedFormat<T>,
+  ): AsyncGenerator<T[], void, undefined> {
     const reader: Reader = { index: from.index, from, wake: noop };
     const leave = () => {
       removeOnAbort(signal, leave);
       this.#readers.delete(reader);
-      this.#trim();
+      this.#trimSoon();
       reader.wake();
+    };
+    const take = () => {
+      const items: T[] = [];
+      const hasMore = !signal.aborted && this.#fill(items, reader, format);
+      // Begin to wait now, so as to notice what happens during the `yield`.
+      const woken = hasMore
+        ? undefined
+        : new Promise<void>((resolve) => reader.wake = resolve);
+      return { items, woken };
     };
     this.#readers.add(reader);
     addOnAbort(signal, leave);
     try {
       while (!signal.aborted) {
-        const page = this.#nextPage(reader, pageBytes);
-        if (page.length > 0) {
-          yield page;
-          continue;
-        }
-        // Trim the history now, since an idle group applies no entry that would
-        // trigger it.
-        if (this.#isOverLimits(0, 0)) this.#trim();
-        await new Promise<void>((resolve) => reader.wake = resolve);
+        const { items, woken } = await this.budget.resume(take);
+        if (items.length > 0) yield items;
+        if (woken === undefined || signal.aborted) continue;
+        this.#trimSoon();
+        const rest = items.length > 0 ? format.rest?.() : undefined;
+        if (rest !== undefined) await this.#delay(rest);
+        await woken;
       }
     } finally {
       leave();
@@ -119,6 +177,7 @@ export class Feed implements FeedObserver {
 
   applied(entries: readonly EventEntry[]): void {
     if (this.#context.isStopped) return;
+    this.#hasNews ||= entries.length > 0;
     const stored = this.#lastStored;
     for (const { index, term } of entries) {
       // A later leader may have replaced the end of the stored log.
@@ -139,45 +198,57 @@ export class Feed implements FeedObserver {
   skipped(index: LogIndex): void {
     this.#history = new EntryRing(this.#context.settings.maxFeedBytes);
     this.#droppedIndex = index;
+    this.#hasNews = true;
   }
 
-  /** Wakes blocked readers. */
+  /** Wakes blocked readers, if anything has happened that concerns them. */
   wake(): void {
+    if (this.#readers.size === 0) return;
+    if (!this.#hasNews && this.#findObstacle() === undefined) return;
+    this.#hasNews = false;
     for (const reader of this.#readers) reader.wake();
   }
 
   /** Frees the history. The readers get the member's stop error. */
   stop(): void {
     this.#history = new EntryRing(0);
+    this.#hasNews = true;
     this.wake();
   }
 
   /**
-   * Returns the next events of a reader, and moves it past them.
+   * Adds the next items of a reader to a page, and moves it past them. Returns
+   * true if further entries did not fit.
    *
    * @throws {RaftError} If the reader cannot continue.
    */
-  #nextPage(reader: Reader, pageBytes: number): FeedItem<unknown>[] {
+  #fill<T>(page: T[], reader: Reader, format: FeedFormat<T>): boolean {
     if (this.#context.isStopped) throw this.#context.stopError();
     // The member stops soon, and the reader then learns why.
-    if (this.#checks.hasDiverged) return [];
-    this.#assertReadable();
+    if (this.#checks.hasDiverged) return false;
+    this.#checks.assertConfirmed();
+    const obstacle = this.#findObstacle();
+    if (obstacle !== undefined) throw obstacle;
     const { from } = reader;
-    if (!this.#sharesHistory(from)) return [];
+    if (!this.#sharesHistory(from)) {
+      // An entry without events may settle which history this is.
+      this.#hasNews = true;
+      return false;
+    }
     this.#assertRetained(reader);
     const { historyId } = this.#context.runner;
-    const page: FeedItem<unknown>[] = [];
-    for (let bytes = 0; bytes <= pageBytes || page.length === 0;) {
+    for (let bytes = 0;;) {
       const entry = this.#history.after(this.#position(reader));
-      if (entry === undefined) break;
-      const { data, index } = entry;
-      const items = toFeedItems(historyId, index, this.#eventsIn(data, index));
+      if (entry === undefined) return false;
+      const { index, size } = entry;
+      if (bytes > 0 && bytes + size > PAGE_BYTES) return true;
       const skipped = index === from.index + 1 ? from.eventCount : 0;
-      for (const item of items.slice(skipped)) page.push(item);
+      const decode = () => this.#eventsIn(entry.copy(), index);
+      const items = format.read({ historyId, index, size, skipped, decode });
+      for (const item of items) page.push(item);
       reader.index = index;
-      bytes += data.length;
+      bytes += size;
     }
-    return page;
   }
 
   #eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {
@@ -189,18 +260,16 @@ export class Feed implements FeedObserver {
     }
   }
 
-  #assertReadable(): void {
+  #findObstacle(): RaftError | undefined {
     const { core: { conf, leader }, id, runner } = this.#context;
-    this.#checks.assertConfirmed();
     if (runner.lacksCommands || conf.witnesses.includes(id)) {
-      throw new RaftError(
+      return new RaftError(
         "unsupported",
         `Cannot watch: member ${id} is a witness and keeps no data`,
         { leader },
       );
     }
-    const outdated = outdatedError("watch", runner.versions, { leader });
-    if (outdated !== undefined) throw outdated;
+    return outdatedError("watch", runner.versions, { leader });
   }
 
   /**
@@ -250,17 +319,42 @@ export class Feed implements FeedObserver {
     return lowest;
   }
 
+  async #delay<T>(turn: Promise<T>): Promise<T> {
+    this.#delayedCount++;
+    try {
+      return await turn;
+    } finally {
+      this.#delayedCount--;
+    }
+  }
+
   #countInBurst(count: number, bytes: number): void {
-    if (this.#burst === undefined) {
-      this.#burst = { count: 0, bytes: 0 };
-      Promise.resolve().then(() => this.#burst = undefined);
+    if (!this.#isApplying) {
+      if (this.#delayedCount === 0 || this.#burst.bytes >= MAX_BURST_BYTES) {
+        this.#burst = { count: 0, bytes: 0 };
+      }
+      this.#isApplying = true;
+      Promise.resolve().then(() => this.#isApplying = false);
     }
     const [burst, excess] = [this.#burst, this.#excess];
     excess.count = Math.max(excess.count, burst.count += count);
     excess.bytes = Math.max(excess.bytes, burst.bytes += bytes);
   }
 
-  #trim(readIndex: LogIndex = this.#readIndex): void {
+  /**
+   * An idle group applies no entry that would trim the history. Trimming looks at
+   * all readers, so those that catch up or leave together share one pass.
+   */
+  #trimSoon(): void {
+    if (this.#isTrimDue || !this.#isOverLimits(0, 0)) return;
+    this.#isTrimDue = true;
+    Promise.resolve().then(() => {
+      this.#isTrimDue = false;
+      this.#trim(this.#readIndex);
+    });
+  }
+
+  #trim(readIndex: LogIndex): void {
     if (!this.#makeRoom(0, 0, readIndex)) return;
     this.#excess.count = this.#excess.bytes = 0;
     this.#history.shrink();

@@ -12,6 +12,7 @@ import {
   checkOptions,
 } from "../../codec/options.ts";
 import { isRaftError } from "../../contracts/errors.ts";
+import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { interruptible, unlessAborted } from "../../util/aborts.ts";
 import { describeFound } from "../../util/describe_value.ts";
@@ -26,6 +27,8 @@ export interface FeedPosition extends Cursor {
 
 /** The feed of a member in this thread or in another one. */
 export interface FeedSource<E> {
+  /** Absent if the member runs in another thread, which readers cannot block. */
+  readonly budget?: ReaderBudget;
   /**
    * Returns the position of a watch that begins now, by default the current one.
    *
@@ -66,6 +69,9 @@ export function watchFeed<E>(
       from = await unlessAborted(opened, signal);
       for await (const page of source.pages(from, signal)) {
         for (const item of page) {
+          if (source.budget?.hasTime === false) {
+            await source.budget.resume(noop);
+          }
           if (signal.aborted) return;
           yield item;
         }
@@ -80,18 +86,20 @@ export function watchFeed<E>(
   return { [Symbol.asyncIterator]: () => interruptible(items, callerSignal) };
 }
 
-/** Returns the items for the events of the entry at `index`. */
+/** Returns the items for a range of the events of the entry at `index`. */
 export function toFeedItems<E>(
   historyId: string | null,
   index: LogIndex,
   events: readonly E[],
+  start: number,
+  end?: number,
 ): FeedItem<E>[] {
-  return events.map((event, at) => ({
+  return events.slice(start, end).map((event, at) => ({
     event,
     // After its last event, a reader no longer needs the entry in the history.
-    cursor: at === events.length - 1
+    cursor: start + at === events.length - 1
       ? formatCursor(historyId, index)
-      : formatCursor(historyId, index - 1, at + 1),
+      : formatCursor(historyId, index - 1, start + at + 1),
   }));
 }
 

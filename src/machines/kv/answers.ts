@@ -4,6 +4,8 @@
  *
  * @module
  */
+import type { ReaderBudget } from "../../contracts/machine_internals.ts";
+import { noop } from "../../util/tasks.ts";
 import {
   contains,
   fromSortKey,
@@ -26,6 +28,10 @@ import type {
 } from "./types.ts";
 
 const LOCKS = prefixRange(lockKey(""));
+/** Approximate size of a change without its value. */
+const CHANGE_BYTES = 256;
+/** A larger revision counts as several readers in the host's budget. */
+const ORDINARY_BYTES = 16 << 10;
 
 /**
  * Returns an item with a copy of the value, which the caller may change. With
@@ -105,11 +111,13 @@ interface WatchedMachine {
 export async function* watchMachine(
   machine: WatchedMachine,
   { after, signal, ...filter }: KvWatchOptions & { readonly after: number },
+  budget: () => ReaderBudget | undefined,
 ): AsyncGenerator<KvRevision | { readonly compacted: number }, void> {
   const isOver = () => signal?.aborted === true;
   const watcher = { last: after };
   machine.watchers.add(watcher);
   try {
+    await budget()?.resume(noop);
     while (!isOver()) {
       const revisions = machine.changesAfter(watcher.last, filter);
       if (revisions === null) {
@@ -118,6 +126,11 @@ export async function* watchMachine(
       }
       watcher.last = Math.max(watcher.last, machine.revision);
       for (const revision of revisions) {
+        const weight = revision.changes.reduce(addWeight, 0);
+        if (weight > 1 || budget()?.hasTime === false) {
+          await budget()?.resume(noop, Math.ceil(weight));
+          if (isOver()) return;
+        }
         yield revision;
         if (isOver()) return;
       }
@@ -126,6 +139,12 @@ export async function* watchMachine(
   } finally {
     machine.watchers.delete(watcher);
   }
+}
+
+/** Estimates what a change costs a reader, who may encode it for a client. */
+function addWeight(sum: number, change: KvChange): number {
+  const bytes = change.type === "put" ? change.item.value.length : 0;
+  return sum + (CHANGE_BYTES + bytes) / ORDINARY_BYTES;
 }
 
 /** Returns a lease with its sorted keys, omitting reserved ones. */

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { KvLeaseId } from "./queries.ts";
 
 /** A key as a sort key (see `key_order.ts`), or the id of a lease. */
@@ -27,14 +28,14 @@ export class Waiters {
       if (signal?.aborted === true) return resolve();
       const end = () => {
         for (const subject of subjects) this.#remove(subject, end);
-        signal?.removeEventListener("abort", end);
+        if (signal !== undefined) removeOnAbort(signal, end);
         resolve();
       };
       for (const subject of subjects) {
         const callbacks = this.#callbacks.get(subject) ?? new Set();
         this.#callbacks.set(subject, callbacks.add(end));
       }
-      signal?.addEventListener("abort", end);
+      if (signal !== undefined) addOnAbort(signal, end);
     });
   }
 

@@ -20,7 +20,7 @@ import {
   RaftError,
 } from "../../../src/rpc/client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { MAX_READERS } from "../../../src/rpc/server.ts";
+import { MAX_READERS } from "../../../src/rpc/feeds.ts";
 import { startCustomMember } from "../../../src/service/start_member.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";

@@ -14,7 +14,11 @@ describe("EntryRing", () => {
       ring.push(index, data, index % 7);
       list.push({ index, data });
       const from = index - random.below(20);
-      assertEquals(ring.after(from), list.find((one) => one.index > from));
+      const found = ring.after(from);
+      assertEquals(
+        found && { index: found.index, data: found.copy() },
+        list.find((one) => one.index > from),
+      );
       if (random.chance(0.5)) continue;
       while (ring.bytes > 100) {
         assertEquals(ring.oldest, list.shift()?.index);
@@ -34,8 +38,8 @@ describe("EntryRing", () => {
     const frame = new Uint8Array(100_000).fill(7);
     ring.push(1, frame.subarray(10, 13), 1);
     frame.fill(0);
-    ring.after(0)?.data.fill(0);
-    assertEquals(ring.after(0)?.data, Uint8Array.of(7, 7, 7));
+    ring.after(0)?.copy().fill(0);
+    assertEquals(ring.after(0)?.copy(), Uint8Array.of(7, 7, 7));
     assertEquals(ring.capacity, 3);
   });
 });

@@ -54,8 +54,41 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: "src/host/feed/watch.ts",
-      find: `formatCursor(historyId, index - 1, at + 1)`,
+      find: `formatCursor(historyId, index - 1, start + at + 1)`,
       replace: `formatCursor(historyId, index)`,
+    }],
+  },
+  {
+    id: "feed-wakes-all-at-once",
+    hazard: "H110",
+    what: "all readers of a feed continue in the same turn",
+    tests: ["tests/unit/host/feed/many_readers_test.ts"],
+    patches: [{
+      file: "src/host/engine/turn_budget.ts",
+      find: `this.#resumed.count += weight;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "feed-drops-delayed-readers",
+    hazard: "H110",
+    what: "a reader loses the events that arrive while it waits for its turn",
+    tests: ["tests/integration/rpc/feeds_test.ts"],
+    patches: [{
+      file: FEED,
+      find: `this.#delayedCount === 0 ||`,
+      replace: `true ||`,
+    }],
+  },
+  {
+    id: "feed-pings-within-an-event",
+    hazard: "H110",
+    what: "a ping damages an event that is sent in several chunks",
+    tests: ["tests/integration/rpc/feeds_test.ts"],
+    patches: [{
+      file: "src/rpc/feeds.ts",
+      find: `isInPage = true;`,
+      replace: ``,
     }],
   },
   {
@@ -76,8 +109,8 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: "src/host/feed/feed.ts",
-      find: `if (!this.#sharesHistory(from)) return [];`,
-      replace: ``,
+      find: `if (!this.#sharesHistory(from)) {`,
+      replace: `if (false) {`,
     }],
   },
   {

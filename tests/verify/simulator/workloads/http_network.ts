@@ -9,7 +9,8 @@
 import { fromJson } from "../../../../src/codec/json.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
-import { type FeedPipe, RpcServer } from "../../../../src/rpc/server.ts";
+import type { FeedPipe } from "../../../../src/rpc/feeds.ts";
+import { RpcServer } from "../../../../src/rpc/server.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";

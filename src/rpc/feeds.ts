@@ -1,0 +1,211 @@
+/**
+ * Streams change feeds to authorized callers as server-sent events.
+ *
+ * @module
+ */
+import { type Cursor, formatCursor, parseCursor } from "../codec/cursor.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { MemberContext } from "../host/context/context.ts";
+import type { HostEngine } from "../host/engine/turns.ts";
+import type { Feed, FeedEntry } from "../host/feed/feed.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { unlessAborted } from "../util/aborts.ts";
+import { joinBytes } from "../util/bytes.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep, within } from "../util/timers.ts";
+import { describeError, invalid } from "./bodies.ts";
+import { asRetryable } from "./calls.ts";
+import { CHUNK_BYTES, EventCache, formatEvent } from "./event_cache.ts";
+import { PING_MS } from "./protocol.ts";
+
+type FeedWriter = Pick<
+  WritableStreamDefaultWriter<Uint8Array>,
+  "close" | "closed" | "write"
+>;
+
+/** A `TransformStream`, or a simulated one whose timing is the same on all runtimes. */
+export interface FeedPipe {
+  readonly readable: ReadableStream<Uint8Array>;
+  readonly writable: { getWriter(): FeedWriter };
+}
+
+/** A member, as its callers and as its host see it. */
+interface FeedMember {
+  readonly context: MemberContext;
+  readonly feed: Feed;
+  readonly group: AnyGroup;
+}
+
+/** A feed ends after this time, so its reader must show current credentials. */
+const FEED_MS = 60_000;
+export const MAX_READERS = 4_096;
+/**
+ * Readers that have caught up get one write per this interval, all together. A
+ * write to a socket costs as much as hundreds of events in it.
+ */
+const WRITE_MS = 0.1;
+/** A shorter rest is not worth a timer. */
+const MIN_REST_MS = 5;
+
+const HEADERS = {
+  "content-type": "text/event-stream",
+  "cache-control": "no-store, no-transform",
+  // Otherwise, nginx holds events back.
+  "x-accel-buffering": "no",
+};
+
+const utf8 = new TextEncoder();
+
+/**
+ * The feeds of all apps and groups of a host. Their memory is the shared cache,
+ * plus the chunks that are being written to at most `MAX_READERS` sockets.
+ */
+export class RemoteFeeds {
+  readonly #engine: HostEngine;
+  readonly #cache = new EventCache();
+  readonly #readersByCaller = new Map<string, number>();
+  #readerCount = 0;
+  /** When the last resting reader continues. */
+  #restEndsAt = -Infinity;
+
+  static of(engine: HostEngine): RemoteFeeds {
+    return engine.remoteFeeds instanceof RemoteFeeds
+      ? engine.remoteFeeds
+      : engine.remoteFeeds = new RemoteFeeds(engine);
+  }
+
+  private constructor(engine: HostEngine) {
+    this.#engine = engine;
+  }
+
+  /** @throws {RaftError} If the cursor is invalid, or there are too many readers. */
+  open(
+    member: FeedMember,
+    request: Request,
+    caller: string,
+    pipe?: FeedPipe,
+  ): Response {
+    const after = request.headers.get("last-event-id") ??
+      new URL(request.url).searchParams.get("after");
+    if (after !== null && parseCursor(after) === undefined) {
+      throw invalid("after is not the cursor of an event or a query");
+    }
+    // No caller may hold more than remains free.
+    const held = this.#readersByCaller.get(caller) ?? 0;
+    if (held >= MAX_READERS - this.#readerCount) {
+      throw new RaftError("overloaded", "Cannot watch: too many readers");
+    }
+    const headers = { ...HEADERS };
+    if (request.method === "HEAD") return new Response(null, { headers });
+    let drop = noop;
+    const { readable, writable } = pipe ?? new TransformStream({
+      start: (stream) =>
+        void (drop = () => stream.error("The reader of a feed has stalled")),
+    });
+    const writer = writable.getWriter();
+    const { clock } = this.#engine;
+    this.#countReader(caller, 1);
+    void this.#stream(member, writer, after)
+      .then(() => within(writer.close(), PING_MS, { clock }))
+      .catch(drop)
+      .finally(() => this.#countReader(caller, -1));
+    return new Response(readable, { headers });
+  }
+
+  #countReader(caller: string, change: 1 | -1): void {
+    const held = (this.#readersByCaller.get(caller) ?? 0) + change;
+    if (held === 0) this.#readersByCaller.delete(caller);
+    else this.#readersByCaller.set(caller, held);
+    this.#readerCount += change;
+    if (this.#readerCount === 0) this.#cache.clear();
+  }
+
+  /** Waits for each write, so a slow reader has no queue. Never rejects. */
+  async #stream(
+    { context: { runner }, feed, group }: FeedMember,
+    writer: FeedWriter,
+    given: string | null,
+  ): Promise<void> {
+    const [{ budget }, { clock }] = [feed, this.#engine];
+    const ending = new AbortController();
+    const { signal } = ending;
+    const end = () => ending.abort();
+    // A chunk may end within an event, which nothing must interrupt.
+    let isInPage = false;
+    const notify = async (head: string, data: unknown) => {
+      if (!isInPage) await writer.write(utf8.encode(formatEvent(head, data)));
+    };
+    // A partitioned member would otherwise look like an idle group.
+    const confirm = () => group.barrier({ signal, timeoutMs: PING_MS });
+    const ping = async () => {
+      // An open feed would hold up the shutdown of the HTTP server.
+      while (!group.status().draining) {
+        await sleep(PING_MS, { clock, signal });
+        await confirm();
+        // A stalled reader must not keep this loop from noticing a shutdown.
+        notify("event: ping", null).catch(noop);
+      }
+    };
+    const forward = async (after: string) => {
+      const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
+      const read = (entry: FeedEntry) => [this.#cache.read(feed, entry)];
+      const rest = () => this.#rest(signal);
+      for await (const page of feed.read(from, signal, { read, rest })) {
+        isInPage = true;
+        const chunks = coalesce(page);
+        const next = () => chunks.next().value;
+        for (let chunk; (chunk = await budget.resume(next)) !== undefined;) {
+          if (signal.aborted) return;
+          await writer.write(chunk);
+        }
+        isInPage = false;
+      }
+    };
+    const timer = clock.setTimer(end, FEED_MS);
+    writer.closed.catch(end);
+    try {
+      await confirm();
+      const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
+      await unlessAborted(notify(`event: start\nid: ${after}`, null), signal);
+      await Promise.race([forward(after), ping()]);
+    } catch (thrown) {
+      const error = group.status().stopped ? asRetryable(thrown) : thrown;
+      if (isRaftError(error)) {
+        notify("event: failure", describeError(error)).catch(noop);
+      }
+    } finally {
+      clock.clearTimer(timer);
+      end();
+    }
+  }
+
+  /** Lets events accumulate for a reader's next write while many are busy. */
+  #rest(signal: AbortSignal): Promise<void> | undefined {
+    const { clock } = this.#engine;
+    const now = clock.now();
+    this.#restEndsAt = Math.max(this.#restEndsAt, now) + WRITE_MS;
+    const ms = this.#restEndsAt - now;
+    return ms < MIN_REST_MS ? undefined : sleep(ms, { clock, signal });
+  }
+}
+
+/** Joins small chunks. A full one stays shared with the other readers. */
+function* coalesce(
+  page: readonly Iterable<Uint8Array>[],
+): Generator<Uint8Array, undefined> {
+  let chunks: Uint8Array[] = [];
+  let bytes = 0;
+  const take = () => {
+    const taken = chunks;
+    [chunks, bytes] = [[], 0];
+    return taken.length === 1 ? taken[0] as Uint8Array : joinBytes(taken);
+  };
+  for (const entry of page) {
+    for (const chunk of entry) {
+      if (bytes + chunk.length > CHUNK_BYTES) yield take();
+      chunks.push(chunk);
+      bytes += chunk.length;
+    }
+  }
+  if (bytes > 0) yield take();
+}
