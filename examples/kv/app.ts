@@ -1,10 +1,9 @@
 /** The HTTP interface of a member. Any member accepts any request. */
-import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
+import { adminApp, limitBodies, refuseForeignPages } from "@balsa/raft/admin";
 import type { Catalog } from "@balsa/raft/catalog";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import { type Context, Hono, type MiddlewareHandler } from "hono";
 import { bearerAuth } from "hono/bearer-auth";
-import { bodyLimit } from "hono/body-limit";
 import { methodNotAllowed } from "hono/method-not-allowed";
 import { Refusal, respondToError } from "./errors.ts";
 import { clusterRoutes } from "./routes/clusters.ts";
@@ -63,11 +62,13 @@ export function createApp(parts: AppParts): Hono {
   if (adminToken) app.post("/clusters", bearerAuth({ token: adminToken }));
   app.use(checkRequest, methodNotAllowed({ app, onMethodNotAllowed }));
 
-  app.route("/", keyRoutes(store));
-  app.route("/", transactionRoutes(store));
+  // No body, however large or fragmented, may delay the heartbeats.
+  const bodies = limitBodies(store, MAX_BODY_BYTES);
+  app.route("/", keyRoutes(store, bodies));
+  app.route("/", transactionRoutes(store, bodies));
   app.route("/", watchRoutes(store, machine, closing));
-  app.route("/", leaseRoutes(store));
-  app.route("/", clusterRoutes(catalog));
+  app.route("/", leaseRoutes(store, bodies));
+  app.route("/", clusterRoutes(catalog, bodies));
 
   app.notFound((c) => {
     const message = `There is no route ${c.req.path}`;
@@ -86,24 +87,8 @@ const checkRequest: MiddlewareHandler = (c, next) => {
   } catch {
     throw new Refusal(400, "badRequest", "Expected percent-encoded UTF-8");
   }
-  // Counting a body's bytes costs more than a small write, so it is the fallback.
-  const length = c.req.header("content-length");
-  if (Number(length) > MAX_BODY_BYTES) refuseBody();
-  const isKnown = length !== undefined && !c.req.header("transfer-encoding");
-  return isKnown || c.req.method === "GET" ? next() : countBody(c, next);
+  return next();
 };
-
-const countBody = bodyLimit({
-  maxSize: MAX_BODY_BYTES,
-  onError(c) {
-    c.header("connection", "close"); // The rest of the body stays unread.
-    refuseBody();
-  },
-});
-
-function refuseBody(): never {
-  throw new Refusal(413, "tooLarge", "The body is larger than 1 MiB");
-}
 
 function onMethodNotAllowed(c: Context, methods: string[]): Response {
   const allow = methods.join(", ");

@@ -1,9 +1,7 @@
 /** How keys, values and numbers look in URLs and in JSON. */
 import { Buffer } from "node:buffer";
 import type { KvItem } from "@balsa/raft/machines/kv";
-import type { Context } from "hono";
 import * as z from "zod";
-import { Refusal } from "./errors.ts";
 
 export const key = z.string().refine(
   (text) =>
@@ -17,16 +15,6 @@ export const base64 = z.base64().transform((it) => Buffer.from(it, "base64"));
 export const decimal = z.string()
   .regex(/^\d{1,15}$/, "Expected a whole number")
   .transform(Number);
-
-/** Unlike `c.req.json()`, refuses invalid UTF-8 instead of altering it. */
-export async function readJson(c: Context): Promise<unknown> {
-  const bytes = await c.req.arrayBuffer();
-  try {
-    return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
-  } catch (error) {
-    throw new Refusal(400, "badRequest", `Expected a JSON body: ${error}`);
-  }
-}
 
 export function toJson({ key, revision, value }: KvItem): object {
   return { key, value: Buffer.from(value).toString("base64"), revision };

@@ -20,6 +20,7 @@ import {
 import {
   json,
   NO_PARAMETERS,
+  post,
   refuseInvalid,
   returns,
   route,
@@ -27,6 +28,7 @@ import {
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
+import type { BodyReader } from "../host/body_reader.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import { isJoining } from "../host/member/status.ts";
 import { noSuchGroup, Problem } from "./problem.ts";
@@ -44,6 +46,7 @@ import {
 
 /** The dependencies of the route handlers. */
 export interface Parts {
+  readonly bodies: BodyReader;
   readonly view: HostView;
   readonly guard: Guard;
   readonly operations: Operations;
@@ -129,9 +132,9 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
 }
 
 function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
-  const { guard, operations, view } = parts;
+  const { operations, view } = parts;
   app.openapi({
-    ...route("post", "/members", guard, "operate"),
+    ...post("/members", parts),
     summary: "Changes the membership",
     request: { ...NO_PARAMETERS, body: json(changeSchema, "The change") },
     responses: returns(changedSchema),
@@ -144,7 +147,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   });
   const successor = z.strictObject({ to: z.int().min(1).optional() });
   app.openapi({
-    ...route("post", "/leader", guard, "operate"),
+    ...post("/leader", parts),
     summary:
       "Transfers leadership. Without `to`, the leader chooses its successor",
     request: {
@@ -163,7 +166,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
     return c.json({ leader, tookMs }, 200);
   });
   app.openapi({
-    ...route("post", "/snapshot", guard, "operate"),
+    ...post("/snapshot", parts),
     summary: "Takes a snapshot, by default on this member",
     request: {
       query: z.strictObject({ member: z.string().regex(NUMBER).optional() }),

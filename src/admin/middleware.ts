@@ -7,6 +7,8 @@ import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
 import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
+import { isRaftError } from "../contracts/errors.ts";
+import { type BodyReader, checkValueCount } from "../host/body_reader.ts";
 import type { Access, Guard } from "./guard.ts";
 import { describeFailure, NOT_CACHED, Problem } from "./problem.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
@@ -49,6 +51,14 @@ export const NO_PARAMETERS: {
   query: z.ZodObject<Record<never, never>, z.core.$strict>;
 } = { query: z.strictObject({}) };
 
+interface Route<Method, Path> {
+  method: Method;
+  path: Path;
+  middleware: MiddlewareHandler;
+  security: Record<string, string[]>[];
+  "x-access": Access;
+}
+
 /**
  * Returns a route's method, path and access control. The middleware is per
  * route, because a wildcard one would also run for the parent app's routes.
@@ -58,14 +68,7 @@ export function route<const Method extends string, const Path extends string>(
   path: Path,
   guard: Guard,
   access: Access,
-  maxBodyBytes: number | "unread" = MAX_BODY_BYTES,
-): {
-  method: Method;
-  path: Path;
-  middleware: MiddlewareHandler;
-  security: Record<string, string[]>[];
-  "x-access": Access;
-} {
+): Route<Method, Path> {
   return {
     method,
     path,
@@ -73,11 +76,6 @@ export function route<const Method extends string, const Path extends string>(
     "x-access": access,
     async middleware(context, next) {
       guard.check(context.req, access);
-      if (context.req.method === "POST" && maxBodyBytes !== "unread") {
-        await readAsJson(context, maxBodyBytes);
-        // The client may have held back the body until its token was revoked.
-        guard.check(context.req, access);
-      }
       context.header("cache-control", NOT_CACHED);
       await next();
       const { headers } = context.res;
@@ -90,47 +88,42 @@ export function route<const Method extends string, const Path extends string>(
 }
 
 /**
- * Limits the size of a body, and lets the validator accept it with any content
- * type, because `curl -d` labels it as a form. An empty body counts as `{}`.
+ * Returns an operator's route that takes JSON. It accepts any content type,
+ * because `curl -d` labels JSON as a form. An empty body counts as `{}`.
  */
-async function readAsJson(
-  { req: request }: Context,
-  maxBytes: number,
-): Promise<void> {
-  const headers = { ...request.header(), "content-type": "application/json" };
-  const body = await readText(request.raw, maxBytes) || "{}";
-  request.raw = new Request(request.url, { method: "POST", headers, body });
+export function post<const Path extends string>(
+  path: Path,
+  { bodies, guard }: { readonly bodies: BodyReader; readonly guard: Guard },
+  maxBytes: number = MAX_BODY_BYTES,
+): Route<"post", Path> {
+  const { middleware, ...rest } = route("post", path, guard, "operate");
+  const readAsJson = async ({ req }: Context) => {
+    const headers = { ...req.header(), "content-type": "application/json" };
+    const body = await readText(bodies, req.raw, maxBytes) || "{}";
+    // The client may have held back the body until its token was revoked.
+    guard.check(req, "operate");
+    await bodies.admit(() => checkValueCount(body));
+    req.raw = new Request(req.url, { method: "POST", headers, body });
+  };
+  return {
+    ...rest,
+    middleware: (c, next) => middleware(c, () => readAsJson(c).then(next)),
+  };
 }
 
-/** @throws {Problem} 413 if the body is too large, and 400 if it is not UTF-8. */
-export async function readText(
-  { body }: Request,
+/** Fails with 413 if the body is too large, and with 400 if it is not UTF-8. */
+export function readText(
+  bodies: BodyReader,
+  request: Request,
   maxBytes: number,
 ): Promise<string> {
-  const decoder = new TextDecoder("utf-8", { fatal: true });
-  const decode = (chunk?: Uint8Array) => {
-    try {
-      return decoder.decode(chunk, { stream: chunk !== undefined });
-    } catch {
-      throw new Problem(
-        400,
-        "badRequest",
-        "Cannot read the body: it is not UTF-8",
-      );
-    }
-  };
-  let text = "";
-  let size = 0;
-  // Cancelling would close the connection before the client has its 413.
-  for await (const chunk of body?.values({ preventCancel: true }) ?? []) {
-    if ((size += chunk.length) > maxBytes) {
-      const message =
-        `Cannot read the body: it has more than ${maxBytes} bytes`;
-      throw new Problem(413, "tooLarge", message);
-    }
-    text += decode(chunk);
-  }
-  return text + decode();
+  // The listener evicts a client whose body stalls when it needs the room.
+  return bodies.text(request, { maxBytes, timeoutMs: Infinity }).catch(
+    (error) => {
+      if (!isRaftError(error, "invalidCommand")) throw error;
+      throw new Problem(400, "badRequest", error.message);
+    },
+  );
 }
 
 /** What an error message calls the parts of a request and their items. */

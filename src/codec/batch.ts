@@ -9,6 +9,7 @@
  * @module
  */
 import { decodeOwnCbor } from "./cbor.ts";
+import { hasTooManyItems } from "./cbor_scan.ts";
 import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 
@@ -60,7 +61,9 @@ export function decodeBatch(input: unknown): Batch<unknown> {
   const [sender, sequence, isChained, bytes] = Array.isArray(input)
     ? input
     : [];
-  const items = bytes instanceof Uint8Array ? decodeOwnCbor(bytes) : undefined;
+  const items = bytes instanceof Uint8Array && !hasTooManyItems(bytes)
+    ? decodeOwnCbor(bytes)
+    : undefined;
   if (
     Number.isSafeInteger(sender) && Number.isSafeInteger(sequence) &&
     typeof isChained === "boolean" && Array.isArray(items) &&

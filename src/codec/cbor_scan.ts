@@ -5,6 +5,8 @@
  * @module
  */
 import { viewOf } from "../util/bytes.ts";
+import { LONG_BIGINT_TAG } from "./cbor_writer.ts";
+import { MAX_VALUES } from "./value_size.ts";
 
 /** Limits for an untrusted CBOR item. */
 export interface CborLimits {
@@ -81,6 +83,29 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): void {
     remaining = value;
     open.push(remaining);
   }
+}
+
+/**
+ * Returns true if CBOR with an application's values would cost more to decode
+ * than any command that a member accepts. Does not check that it is well-formed.
+ */
+export function hasTooManyItems(bytes: Uint8Array): boolean {
+  // A value can have a key, and a command has an envelope.
+  let left = 2 * MAX_VALUES + 64;
+  if (bytes.length <= left) return false;
+  let tag = 0;
+  for (let at = 0; at < bytes.length && left >= 0;) {
+    const head = bytes[at] ?? 0;
+    const major = head >> 5;
+    const width = headBytes(head) || 1;
+    const value = width === 1 ? head & 31 : argument(bytes, at, width);
+    at += major === 2 || major === 3 ? width + value : width;
+    // Balsa never tags a tag.
+    if (major !== 6 || tag !== 0) left--;
+    if (tag === LONG_BIGINT_TAG) left -= value / 2;
+    tag = major === 6 ? value || 1 : 0;
+  }
+  return left < 0;
 }
 
 /** cbor-x writes integers of 2^32 and above as floats, without loss. */

@@ -14,6 +14,8 @@ export const RUN_BLOCKS = 64;
 export const SNAPSHOT_FORMAT = "balsa-sqlite-1";
 /** Unchanged gaps shorter than this are cheaper to include than to skip. */
 const MIN_GAP_BYTES = 8;
+/** A block with more is sent whole, which keeps a part within `MAX_VALUES`. */
+const MAX_RANGES = 100;
 
 /** The changed ranges of a block, each with its offset in the block. */
 export type Patch = [block: number, ranges: [number, Uint8Array][]];
@@ -98,7 +100,7 @@ export function changedRanges(old: Uint8Array, block: Uint8Array): Patch[1] {
     ranges.push([start, block.subarray(start, last + 1)]);
     at = last;
   }
-  return ranges;
+  return ranges.length > MAX_RANGES ? [[0, block]] : ranges;
 }
 
 /**

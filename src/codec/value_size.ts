@@ -3,12 +3,27 @@
  * Shared references can make a tiny value enormous: 60 levels of `[x, x]` have
  * 2^60 items for an encoder, a recursive schema or a deep copy.
  *
+ * Bytes alone do not bound the cost: a byte of CBOR can be an object, on which
+ * the codec and a schema spend microseconds without being interruptible. So the
+ * number of *values* is limited too. Each array item, property, and key or value
+ * of a collection is one, and a bigint counts once more for every 16 bits.
+ *
  * @module
  */
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 
-/** The limit where `maxEntryBytes` does not apply, as for a query's answer. */
+/** The limit where `maxEntryBytes` does not apply. */
 export const MAX_VALUE_BYTES: number = 64 << 20;
+/**
+ * The most values in a command, a row, a query's answer, or all that one call
+ * produces. Encoding, decoding and validating them takes about 100 ms.
+ */
+export const MAX_VALUES = 50_000;
+/**
+ * The most values in the input of a named call or in a JSON request. It is lower
+ * because a schema spends ten times as long on a wrong value as on a right one.
+ */
+export const MAX_INPUT_VALUES = 10_000;
 
 /** Smaller parts are cheaper to measure again than to remember. */
 const MIN_REMEMBERED_BYTES = 16_384;
@@ -17,72 +32,98 @@ export class TooLargeError extends RangeError {
   override readonly name = "TooLargeError";
   /** The part of the message that follows "has". */
   readonly excess: string;
+  /** Like `excess`, where the limit in bytes is that of an entry. */
+  readonly entryExcess: string;
 
-  constructor(bytes: number, maxBytes: number) {
-    const excess = `at least ${bytes} bytes, expected at most ${maxBytes}`;
+  constructor(found: number, most: number, unit: "bytes" | "values" = "bytes") {
+    const excess = unit === "bytes"
+      ? `at least ${found} bytes, expected at most ${most}`
+      : `more than ${most} values. Split the work into smaller calls`;
     super(`The value has ${excess}`);
     this.excess = excess;
+    this.entryExcess = unit === "bytes" ? `${excess} (maxEntryBytes)` : excess;
   }
 }
 
-interface Walk {
-  bytes: number;
-  readonly maxBytes: number;
-  sizes: Map<object, number> | undefined;
+/** Adds up the sizes of values that share their limits. */
+export class SizeMeter {
+  /** A lower bound of the encoded size. */
+  bytes = 0;
+  #values = 0;
+  readonly #maxBytes: number;
+  readonly #maxValues: number;
+  #sizes: Map<object, number> | undefined;
+
+  constructor(maxBytes: number, maxValues: number) {
+    this.#maxBytes = maxBytes;
+    this.#maxValues = maxValues;
+  }
+
+  /** @throws See {@linkcode checkSize}. */
+  add(value: unknown, depth = 0): void {
+    this.bytes += 1;
+    this.#values += 1;
+    if (typeof value === "string") this.bytes += value.length;
+    else if (typeof value === "bigint") {
+      const bytes = value.toString(16).length >> 1;
+      this.bytes += bytes;
+      this.#values += bytes >> 1;
+    } else if (typeof value === "object" && value !== null) {
+      const known = this.#sizes?.get(value);
+      if (known === undefined) this.#addContent(value, depth + 1);
+      else this.bytes += known;
+    }
+    if (this.bytes > this.#maxBytes) {
+      throw new TooLargeError(this.bytes, this.#maxBytes);
+    }
+    if (this.#values > this.#maxValues) {
+      throw new TooLargeError(this.#values, this.#maxValues, "values");
+    }
+  }
+
+  #addContent(value: object, depth: number): void {
+    if (depth > MAX_DEPTH) throw tooDeepError(MAX_DEPTH);
+    const start = this.bytes;
+    if (ArrayBuffer.isView(value)) {
+      this.bytes += value.byteLength;
+    } else if (Array.isArray(value)) {
+      for (const item of value) this.add(item, depth);
+    } else if (isRecord(value)) {
+      for (const key of Object.keys(value)) {
+        this.bytes += key.length;
+        this.add(value[key], depth);
+      }
+    } else if (value instanceof Map || value instanceof Set) {
+      for (const [key, item] of value.entries()) {
+        if (value instanceof Map) this.add(key, depth);
+        this.add(item, depth);
+      }
+    } else if (value instanceof ArrayBuffer) {
+      this.bytes += value.byteLength;
+    }
+    const bytes = this.bytes - start;
+    // A limit on the values ends the walk early enough, and needs them counted.
+    if (bytes >= MIN_REMEMBERED_BYTES && this.#maxValues === Infinity) {
+      (this.#sizes ??= new Map()).set(value, bytes);
+    }
+  }
 }
 
 /**
  * Returns a lower bound of the encoded size. Does not look into instances of
  * classes, which a schema may still convert to plain data.
  *
- * @throws {TooLargeError} As soon as the bound exceeds `maxBytes`.
+ * @throws {TooLargeError} As soon as a limit is exceeded.
  * @throws {NotPlainError} If the value is nested too deeply or is cyclic.
  */
-export function checkSize(value: unknown, maxBytes: number): number {
-  const walk: Walk = { bytes: 0, maxBytes, sizes: undefined };
-  addValue(walk, value, 0);
-  return walk.bytes;
-}
-
-function addValue(walk: Walk, value: unknown, depth: number): void {
-  walk.bytes += 1;
-  if (typeof value === "string") walk.bytes += value.length;
-  else if (typeof value === "bigint") {
-    walk.bytes += value.toString(16).length >> 1;
-  } else if (typeof value === "object" && value !== null) {
-    const known = walk.sizes?.get(value);
-    if (known === undefined) addContent(walk, value, depth + 1);
-    else walk.bytes += known;
-  }
-  if (walk.bytes > walk.maxBytes) {
-    throw new TooLargeError(walk.bytes, walk.maxBytes);
-  }
-}
-
-function addContent(walk: Walk, value: object, depth: number): void {
-  if (depth > MAX_DEPTH) throw tooDeepError(MAX_DEPTH);
-  const start = walk.bytes;
-  if (ArrayBuffer.isView(value)) {
-    walk.bytes += value.byteLength;
-  } else if (Array.isArray(value)) {
-    for (const item of value) addValue(walk, item, depth);
-  } else if (isRecord(value)) {
-    for (const key of Object.keys(value)) {
-      walk.bytes += key.length;
-      addValue(walk, value[key], depth);
-    }
-  } else if (value instanceof Map || value instanceof Set) {
-    for (const [key, item] of value.entries()) {
-      if (value instanceof Map) addValue(walk, key, depth);
-      addValue(walk, item, depth);
-    }
-  } else if (value instanceof ArrayBuffer) {
-    walk.bytes += value.byteLength;
-  }
-  const bytes = walk.bytes - start;
-  if (bytes >= MIN_REMEMBERED_BYTES) {
-    (walk.sizes ??= new Map()).set(value, bytes);
-  }
+export function checkSize(
+  value: unknown,
+  maxBytes: number,
+  maxValues = Infinity,
+): number {
+  const meter = new SizeMeter(maxBytes, maxValues);
+  meter.add(value);
+  return meter.bytes;
 }
 
 function isRecord(value: object): value is Readonly<Record<string, unknown>> {

@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { checkSize, MAX_VALUES } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { CallNames } from "../contracts/named_calls.ts";
 import type { GroupStatus } from "../contracts/status.ts";
@@ -84,7 +85,8 @@ function copyInput(
   if (names !== undefined && `${Object(input).name}`.startsWith("$")) {
     throw new TypeError('Names that start with "$" are reserved');
   }
-  return decodeOwnCbor(encodeCborBriefly(input, maxBytes));
+  checkSize(input, maxBytes, MAX_VALUES);
+  return decodeOwnCbor(encodeCborBriefly(input, Infinity));
 }
 
 export function createDurableClient<C, R, Q, A>(

@@ -15,6 +15,7 @@ import {
 } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
+import { parseJson } from "../host/body_reader.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { ResponseBody } from "./protocol.ts";
 
@@ -33,8 +34,6 @@ export interface Fields extends Pick<ReadOptions, "consistency" | "timeoutMs"> {
 }
 
 const ACTION = "Cannot read the request";
-/** A schema spends microseconds on each wrong value, and cannot be interrupted. */
-const MAX_VALUES = 10_000;
 const SHARED = {
   input: z.optional(z.unknown()),
   timeoutMs: z.optional(z.number().check(z.positive())),
@@ -65,24 +64,22 @@ const EXPLAINED: readonly RaftErrorCode[] = [
   "unknownCommand",
 ];
 
+/** Other sites cannot send JSON without a CORS preflight, which stops CSRF. */
+export function checkContentType({ headers }: Request): void {
+  const type = headers.get("content-type") ?? "";
+  if (/^application\/json\s*(?:;[^,]*)?$/i.test(type)) return;
+  throw invalid("expected the content type application/json");
+}
+
 /** @throws {RaftError} If the body is too large or malformed. */
 export function parseFields(
   { headers }: Request,
   body: string,
   type: "command" | "query",
 ): Fields {
-  // Other sites cannot send this type without a CORS preflight, which stops CSRF.
-  if (
-    !/^application\/json\s*(?:;[^,]*)?$/i.test(
-      headers.get("content-type") ?? "",
-    )
-  ) {
-    throw invalid("expected the content type application/json");
-  }
-  if (body.length > MAX_VALUES) checkValueCount(body);
+  const json = parseJson(body);
   let fields: Fields;
   try {
-    const json = JSON.parse(body || "{}");
     fields = FIELDS[type].safeParse(json).data ??
       parseOptions(`expected { "input": … }`, FIELDS[type], json);
   } catch (error) {
@@ -100,23 +97,6 @@ export function parseFields(
     return { ...fields, idempotencyKey };
   }
   throw invalid("expected a non-empty Idempotency-Key header");
-}
-
-/** Works on the text, because even `JSON.parse` would take too long. */
-function checkValueCount(json: string): void {
-  let [count, isInString] = [0, false];
-  for (let at = 0; at < json.length && count <= MAX_VALUES; at++) {
-    const char = json[at];
-    if (char === "\\") at++;
-    else if (char === '"') isInString = !isInString;
-    else if (isInString) continue;
-    else if (char === "," || char === "[" || char === "{") count++;
-  }
-  if (count <= MAX_VALUES) return;
-  throw new RaftError(
-    "tooLarge",
-    `${ACTION}: it has more than ${MAX_VALUES} values`,
-  );
 }
 
 /** Returns a new copy. Tags are costly, so a denied request should not get here. */

@@ -21,12 +21,14 @@ import {
   toParser,
 } from "../contracts/state_machine.ts";
 import type { LogIndex } from "../core/types.ts";
+import { BodyReader } from "../host/body_reader.ts";
 import type { MemberContext } from "../host/context/context.ts";
 import type { Feed } from "../host/feed/feed.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { Committed } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import {
+  checkContentType,
   describeReply,
   type Fields,
   invalid,
@@ -37,8 +39,7 @@ import {
 } from "./bodies.ts";
 import { type Operation, runCall } from "./calls.ts";
 import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
-import { type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
-import { Uploads } from "./uploads.ts";
+import { MAX_BODY_BYTES, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
 
 /** What `authorize` decides on. */
 export interface RpcCall<Name extends string = string> {
@@ -49,8 +50,9 @@ export interface RpcCall<Name extends string = string> {
   /** One of the names in `expose`. */
   readonly name: Name | "$watch";
   /**
-   * The input as the handler will see it. The first access runs the schema, and
-   * fails the call with `invalidCommand` if the input is wrong.
+   * The input as the handler will see it. The first access parses the body and
+   * runs the schema, and fails the call if the input is wrong. So check the
+   * credentials first.
    */
   readonly input: unknown;
 }
@@ -87,6 +89,10 @@ const OPTIONS = z.strictObject({
   authorize: callback<RpcOptions["authorize"]>(),
 });
 
+const BODY_LIMITS = { maxBytes: MAX_BODY_BYTES, timeoutMs: TIMEOUT_MS };
+/** For all incomplete bodies together. */
+const MAX_UPLOAD_BYTES = 32 << 20;
+
 const WATCH = "$watch";
 
 const utf8 = new TextEncoder();
@@ -96,7 +102,7 @@ export class RpcServer {
   readonly #member: AnyGroup;
   readonly #context: MemberContext;
   readonly #authorize: RpcOptions["authorize"];
-  readonly #uploads: Uploads;
+  readonly #bodies: BodyReader;
   readonly #feed: Feed;
 
   constructor(member: AnyGroup, options: RpcOptions) {
@@ -114,7 +120,12 @@ export class RpcServer {
     this.#context = context;
     this.#feed = feed;
     this.#authorize = authorize;
-    this.#uploads = new Uploads(context.clock);
+    // Anyone can cause this work, so it has a lane apart from admitted calls.
+    this.#bodies = new BodyReader(
+      context.clock,
+      (work) => context.engine.budget.run(work, this.#bodies),
+      MAX_UPLOAD_BYTES,
+    );
   }
 
   /** Rejects if `authorize` throws, which the application's `onError` handles. */
@@ -123,25 +134,35 @@ export class RpcServer {
     type: "command" | "query",
     name: string,
   ): Promise<Response> {
-    const { core } = this.#context;
+    const { core, engine: { budget } } = this.#context;
     const isWrite = type === "command";
     let hasStarted = false;
     try {
       // This comes first, because an unread body costs the connection.
-      const text = await this.#uploads.read(request);
-      const fields = parseFields(request, text, type);
-      const { idempotencyKey, input: json } = fields;
-      const caller = await this.#admit(request, type, name, json);
-      const input = reviveInput(json);
-      hasStarted = true;
-      const call = { name, input, caller, idempotencyKey };
-      const body = await this.#run(type, call, fields);
+      const text = await this.#bodies.text(request, BODY_LIMITS);
+      checkContentType(request);
+      // The body of a caller who is denied is parsed only if `authorize` asks.
+      let parsed: Fields | undefined;
+      const parse = () => parsed ??= parseFields(request, text, type);
+      const caller = await this.#bodies.admit(() =>
+        this.#admit(request, type, name, () => parse().input)
+      );
+      const body = await budget.run(() => {
+        const { idempotencyKey, input: json } = parse();
+        if (json !== undefined && !this.exposed.get(name)?.schema) {
+          throw invalid(`${name} has no input schema, so it takes no input`);
+        }
+        const call = { name, input: reviveInput(json), caller, idempotencyKey };
+        hasStarted = true;
+        return this.#run(type, call, parse());
+      });
       const status = body.error === undefined
         ? 200
         : body.error.handler === "refused"
         ? 422
         : 500;
-      return respond(status, { isLeader: core.role === "leader", ...body });
+      const isLeader = core.role === "leader";
+      return await budget.run(() => respond(status, { isLeader, ...body }));
     } catch (error) {
       if (!isRaftError(error)) throw error;
       const outcome = hasStarted ? error.outcome ?? "unknown" : "notAppended";
@@ -167,7 +188,7 @@ export class RpcServer {
     request: Request,
     type: RpcCall["type"],
     name: string,
-    json?: unknown,
+    readJson?: () => unknown,
   ): Promise<string> {
     const exposed = this.exposed.get(name);
     if (exposed?.type !== type) {
@@ -187,7 +208,7 @@ export class RpcServer {
       name,
       get input() {
         return parsed ??= schema &&
-          guardCall?.(name, () => previewInput(schema, json));
+          guardCall?.(name, () => previewInput(schema, readJson?.()));
       },
     });
     if (typeof caller !== "string" || caller === "") {
@@ -198,9 +219,6 @@ export class RpcServer {
         "forbidden",
         `Cannot call ${name}: authorize returned an identity of more than ${MAX_CALLER_LENGTH} characters`,
       );
-    }
-    if (schema === undefined && json !== undefined) {
-      throw invalid(`${name} has no input schema, so it takes no input`);
     }
     return caller;
   }

@@ -27,6 +27,7 @@ import {
   toParser,
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
@@ -55,6 +56,7 @@ import {
 import {
   checkSize,
   MAX_VALUE_BYTES,
+  MAX_VALUES,
   TooLargeError,
 } from "../codec/value_size.ts";
 
@@ -98,10 +100,13 @@ export class CommandCodec<C> {
   readonly #isSharing: boolean;
   /** True if the schema must also accept the commands in the log. */
   readonly #checksLog: boolean;
+  /** True if the schema has a lower limit, which is the one to report. */
+  readonly #limitsInput: boolean;
 
   constructor(machine: { readonly command: Schema<C> }) {
-    const { checksCommands, copiesBytes, fork } = internalsOf(machine);
+    const { checksCommands, copiesBytes, fork, names } = internalsOf(machine);
     this.#parse = toParser(machine.command);
+    this.#limitsInput = names !== undefined;
     this.#isSharing = copiesBytes === true;
     this.#checksLog = fork === undefined && checksCommands !== true;
   }
@@ -113,7 +118,7 @@ export class CommandCodec<C> {
    * @throws {RaftError} `invalidCommand` with outcome `notAppended`, if the
    * schema refuses the command or its own output, if the session is malformed, or
    * if the parsed command is not plain data and would change in transit.
-   * `tooLarge` if it cannot fit in `maxBytes`.
+   * `tooLarge` if it cannot fit in `maxBytes`, or has too many values.
    */
   encode(
     command: C,
@@ -122,9 +127,10 @@ export class CommandCodec<C> {
   ): Uint8Array {
     let data: Uint8Array;
     try {
-      checkSize(command, maxBytes);
+      if (!this.#limitsInput) checkSize(command, maxBytes, MAX_VALUES);
       const checked = this.#parse(command);
-      data = this.#encoded.copy(encodeCborBriefly([checked], maxBytes));
+      checkSize(checked, maxBytes, MAX_VALUES);
+      data = this.#encoded.copy(encodeCborBriefly([checked], Infinity));
     } catch (cause) {
       throw toCommandError(cause);
     }
@@ -325,7 +331,7 @@ const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
 /**
  * Returns true if a correct member could have forwarded an entry to the leader.
  * The leader must not append any other entry: an entry that no member can decode
- * would stop all of them.
+ * would stop all of them, and one with too many items would block them.
  *
  * Does not check the command against the schema. During an upgrade, the schema
  * of a correct sender may accept more than the schema of the leader.
@@ -335,6 +341,7 @@ export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   // request.
   if ((readRequestHeader(data)?.member ?? from) !== from) return false;
   try {
+    if (hasTooManyItems(withoutRequestHeader(data))) return false;
     const { control, executed } = decodeEntry(data);
     if (control === undefined) return executed === undefined;
     // A member reports only the checksum of its own state.
@@ -373,7 +380,7 @@ function toCommandError(cause: unknown): RaftError {
   if (cause instanceof TooLargeError) {
     return new RaftError(
       "tooLarge",
-      `Cannot propose: the command has ${cause.excess} (maxEntryBytes)`,
+      `Cannot propose: the command has ${cause.entryExcess}`,
       { outcome: "notAppended" },
     );
   }

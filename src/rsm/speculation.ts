@@ -136,7 +136,7 @@ export class Speculation<C> {
       if (error instanceof TooLargeError) {
         return this.#abandon(
           "tooLarge",
-          `its entry has ${error.excess} (maxEntryBytes)`,
+          `its entry has ${error.entryExcess}`,
         );
       }
       return this.#abandon("machineFailed", messageOf(error));

@@ -6,6 +6,8 @@
  * @module
  */
 import { splitSql } from "../codec/sql_text.ts";
+import { MAX_VALUES } from "../codec/value_size.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
 import { describeFound } from "../util/describe_value.ts";
@@ -75,6 +77,13 @@ export function bind(
   }
   const named: Record<string, SqlValue> = {};
   const list: readonly unknown[] = Array.isArray(values) ? values : [];
+  if (list.length > MAX_VALUES) {
+    throw new RaftError(
+      "tooLarge",
+      `${ACTION}: it has ${list.length} values. Split it into smaller statements`,
+      { outcome: "notAppended" },
+    );
+  }
   let count = 0;
   for (const token of tokens) {
     if (token[0] === "?") {

@@ -110,9 +110,13 @@ function requireSafe(value: number): number {
 
 export function toBase64(bytes: Uint8Array): string {
   let text = "";
-  // The number of arguments is limited.
+  // The number of arguments is limited, and spreading them is ten times slower.
   for (let at = 0; at < bytes.length; at += 8_192) {
-    text += String.fromCharCode(...bytes.subarray(at, at + 8_192));
+    text += Reflect.apply(
+      String.fromCharCode,
+      null,
+      bytes.subarray(at, at + 8_192),
+    );
   }
   return btoa(text);
 }

@@ -37,10 +37,10 @@ export function within<T>(
   return new Promise((resolve, reject) => {
     const expire = () =>
       fail(new Error(`No response for ${Math.round(ms) / 1000} s`));
-    const timer = clock.setTimer(expire, ms);
+    const timer = ms < Infinity ? clock.setTimer(expire, ms) : undefined;
     const abort = () => fail(signal?.reason);
     const end = () => {
-      clock.clearTimer(timer);
+      if (timer !== undefined) clock.clearTimer(timer);
       if (signal !== undefined) removeOnAbort(signal, abort);
     };
     const fail = (reason: unknown) => {

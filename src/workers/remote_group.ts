@@ -81,6 +81,7 @@ import {
   checkSize,
   classifyRefusal,
   MAX_VALUE_BYTES,
+  MAX_VALUES,
 } from "../codec/value_size.ts";
 import type { Problem } from "../contracts/problems.ts";
 import {
@@ -507,7 +508,7 @@ function checkArguments(
   outcome: ProposalOutcome | undefined,
 ): number {
   try {
-    return checkSize(args, maxBytes);
+    return checkSize(args, maxBytes, MAX_VALUES);
   } catch (cause) {
     throw new RaftError(
       classifyRefusal(cause),

@@ -4,11 +4,12 @@
  * follow the demo of another Raft library, which calls a group a "cluster".
  */
 import { Buffer } from "node:buffer";
+import type { LimitedBodies } from "@balsa/raft/admin";
 import type { Catalog } from "@balsa/raft/catalog";
 import { Hono } from "hono";
 import * as z from "zod";
 import { Refusal } from "../errors.ts";
-import { decimal, key, readJson } from "../schemas.ts";
+import { decimal, key } from "../schemas.ts";
 import { read, type Store, write } from "../store.ts";
 
 const createBody = z.object({ clusterId: z.int().min(1).lt(1e15) });
@@ -18,7 +19,10 @@ const putQuery = z.object({
   value: z.string().transform((text) => Buffer.from(text)),
 });
 
-export function clusterRoutes(catalog: Catalog<Store>): Hono {
+export function clusterRoutes(
+  catalog: Catalog<Store>,
+  bodies: LimitedBodies,
+): Hono {
   const app = new Hono();
 
   async function open(param: string): Promise<Store> {
@@ -29,7 +33,7 @@ export function clusterRoutes(catalog: Catalog<Store>): Hono {
   }
 
   app.post("/clusters", async (c) => {
-    const { clusterId: id } = createBody.parse(await readJson(c));
+    const { clusterId: id } = await bodies.json(c.req.raw, createBody.parse);
     if (id !== 1) await catalog.create(`${id}`, { ifMissing: true });
     return c.text(`cluster_id: ${id}, node_id: ${catalog.member.id}`);
   });

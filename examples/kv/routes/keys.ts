@@ -1,4 +1,5 @@
 /** Get, put, delete and list. A key's ETag is the revision of its last write. */
+import type { LimitedBodies } from "@balsa/raft/admin";
 import type { KvExpectation } from "@balsa/raft/machines/kv";
 import { type Context, Hono } from "hono";
 import * as z from "zod";
@@ -16,7 +17,7 @@ const listQuery = z.object({
   limit: decimal.optional(),
 });
 
-export function keyRoutes(store: Store): Hono {
+export function keyRoutes(store: Store, bodies: LimitedBodies): Hono {
   const app = new Hono();
 
   app.get("/kv", async (c) => {
@@ -41,7 +42,7 @@ export function keyRoutes(store: Store): Hono {
       key: parseKey(c),
       expect: parsePrecondition(c),
       lease: putQuery.parse(c.req.query()).lease,
-      value: new Uint8Array(await c.req.arrayBuffer()),
+      value: await bodies.bytes(c.req.raw),
     }, "put");
     return c.json({ revision }, 200, { etag: `"${revision}"` });
   });

@@ -2,18 +2,19 @@
  * A lease deletes its keys unless it is renewed. Clocks differ, so the leader
  * alone tracks expiry, and records it in the log like any other command.
  */
+import type { LimitedBodies } from "@balsa/raft/admin";
 import { Hono } from "hono";
 import * as z from "zod";
-import { decimal, readJson } from "../schemas.ts";
+import { decimal } from "../schemas.ts";
 import { type Store, write } from "../store.ts";
 
 const grantBody = z.strictObject({ ttlMs: z.int() });
 
-export function leaseRoutes(store: Store): Hono {
+export function leaseRoutes(store: Store, bodies: LimitedBodies): Hono {
   const app = new Hono();
 
   app.post("/leases", async (c) => {
-    const { ttlMs } = grantBody.parse(await readJson(c));
+    const { ttlMs } = await bodies.json(c.req.raw, grantBody.parse);
     const { lease } = await write(c, store, { type: "grant", ttlMs }, "lease");
     return c.json({ lease, ttlMs }, 201);
   });

@@ -1,8 +1,9 @@
 /** A transaction is a single command, so no other write can interleave with it. */
+import type { LimitedBodies } from "@balsa/raft/admin";
 import { KV_LIMITS, type KvOperationResult } from "@balsa/raft/machines/kv";
 import { Hono } from "hono";
 import * as z from "zod";
-import { base64, key, readJson, toJson } from "../schemas.ts";
+import { base64, key, toJson } from "../schemas.ts";
 import { type Store, write } from "../store.ts";
 
 const condition = z.strictObject({
@@ -27,9 +28,9 @@ const transaction = z.strictObject({
   else: steps(operation),
 });
 
-export function transactionRoutes(store: Store): Hono {
+export function transactionRoutes(store: Store, bodies: LimitedBodies): Hono {
   return new Hono().post("/txn", async (c) => {
-    const body = transaction.parse(await readJson(c));
+    const body = await bodies.json(c.req.raw, transaction.parse);
     const result = await write(c, store, { type: "txn", ...body }, "txn");
     const { results, revision, succeeded } = result;
     return c.json({ succeeded, revision, results: results.map(resultToJson) });

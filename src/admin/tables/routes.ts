@@ -24,6 +24,7 @@ import { type Parts, resolveGroup } from "../member_routes.ts";
 import {
   json,
   NO_PARAMETERS,
+  post,
   readText,
   returns,
   route,
@@ -40,7 +41,7 @@ import { readSqlTables } from "./sql_tables.ts";
 
 /** Fits a row of the default `maxEntryBytes`, which grows as JSON. */
 const MAX_BODY_BYTES = 4 << 20;
-const MAX_SQL_BYTES = 128 << 20;
+export const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
 
 const pageQuery = z.strictObject({
@@ -80,7 +81,7 @@ function findMember(context: Context, view: HostView): AnyGroup {
 }
 
 function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
-  const { guard, settings: { timeoutMs }, view } = parts;
+  const { bodies, guard, settings: { timeoutMs }, view } = parts;
   const openReader = (context: Context): TableReader => {
     const db = findDatabase(view.get(resolveGroup(context, view)));
     if (db !== undefined) return readSqlTables(db, timeoutMs);
@@ -111,14 +112,15 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     request: { query: pageQuery },
     responses: returns(pageSchema),
   }, async (c) => {
-    return c.json(await openReader(c).page(c.req.valid("query")), 200);
+    const page = await openReader(c).page(c.req.valid("query"));
+    return await bodies.admit(() => c.json(page, 200));
   });
 }
 
 function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
-  const { guard, settings: { timeoutMs }, view } = parts;
+  const { bodies, settings: { timeoutMs }, view } = parts;
   app.openapi({
-    ...route("post", "/data/repair", guard, "operate", MAX_BODY_BYTES),
+    ...post("/data/repair", parts, MAX_BODY_BYTES),
     summary:
       "Sets or deletes a row if it still has this `etag`, or retries or cancels a timer",
     request: { ...NO_PARAMETERS, body: json(repairSchema, "The repair") },
@@ -126,7 +128,9 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const member = findMember(c, view);
     const repair = c.req.valid("json");
-    const input = parseOrRefuse(() => fromJson(repair));
+    const input = await bodies.admit(() =>
+      parseOrRefuse(() => fromJson(repair))
+    );
     const target = "id" in repair
       ? `timer ${repair.id}`
       : `state.${repair.table}[${JSON.stringify(repair.key)}]`;
@@ -146,31 +150,39 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     return c.json({ index }, 200);
   });
   app.openapi({
-    ...route("post", "/data/call", guard, "operate", MAX_BODY_BYTES),
+    ...post("/data/call", parts, MAX_BODY_BYTES),
     summary: "Runs a command or query. `kind` is needed if both have the name",
     request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
     responses: returns(z.object({ result: z.unknown().optional() })),
   }, async (c) => {
     const member = findMember(c, view);
     const call = c.req.valid("json");
-    const input = parseOrRefuse(() => fromJson(call.input));
+    const input = await bodies.admit(() =>
+      parseOrRefuse(() => fromJson(call.input))
+    );
     const methods = findMethods(member, call);
     const run = (): Promise<unknown> =>
-      Reflect.get(methods, call.name)(input, { timeoutMs }).catch(refuseCall);
+      bodies.admit(() => Reflect.get(methods, call.name)(input, { timeoutMs }))
+        .catch(refuseCall);
     const result = methods === member.queries
       ? await run()
       : await audit(c, member, `call ${call.name}`, run);
-    return c.json(
-      result === undefined ? {} : { result: toExactJson(result) },
-      200,
+    return await bodies.admit(() =>
+      c.json(
+        result === undefined ? {} : { result: toExactJson(result) },
+        200,
+      )
     );
   });
 }
 
-function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
+function addSqlRoute(
+  app: OpenAPIHono,
+  { bodies, guard, settings, view }: Parts,
+): void {
   app.openapi({
     // Parsing a large script as JSON would block the member.
-    ...route("post", "/sql", guard, "operate", "unread"),
+    ...route("post", "/sql", guard, "operate"),
     summary: "Runs the body, which is plain SQL, as one transaction",
     request: NO_PARAMETERS,
     responses: returns(sqlOutputSchema),
@@ -182,7 +194,7 @@ function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
         `Cannot run SQL: group ${member.group} is not from openDatabase()`;
       throw new Problem(404, "noTables", message);
     }
-    const sql = await readText(c.req.raw, MAX_SQL_BYTES);
+    const sql = await readText(bodies, c.req.raw, MAX_SQL_BYTES);
     // The client may have held back the body until its token was revoked.
     guard.check(c.req, "operate");
     const write = async () => {
@@ -191,7 +203,9 @@ function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
     };
     const output = await db.query(sql, settings.timeoutMs).catch(refuseSql) ??
       await audit(c, member, `run ${sql.length} characters of SQL`, write);
-    return c.json(toExactJson(output) as SqlOutput, 200);
+    return await bodies.admit(() =>
+      c.json(toExactJson(output) as SqlOutput, 200)
+    );
   });
 }
 

@@ -17,7 +17,11 @@ import { describeFound } from "../../util/describe_value.ts";
 import type { MachineProblems } from "./problems.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
-import { checkSize, classifyRefusal } from "../../codec/value_size.ts";
+import {
+  checkSize,
+  classifyRefusal,
+  MAX_INPUT_VALUES,
+} from "../../codec/value_size.ts";
 import { copyValue } from "./values.ts";
 
 /** What the log contains in place of a command. */
@@ -83,6 +87,7 @@ function parseText(name: string, value: unknown, most = Infinity): string {
 /** Refuses batches, because the leader trusts the CBOR inside them. */
 export function parseProposedCall(proposed: unknown): NamedCall {
   const call = parseCall(proposed);
+  checkSize(call.input, Infinity, MAX_INPUT_VALUES);
   if (call.name !== BATCH) return call;
   throw new TypeError(
     `The name ${BATCH} is reserved, expected a command's name`,
@@ -90,26 +95,35 @@ export function parseProposedCall(proposed: unknown): NamedCall {
 }
 
 /**
- * @param maxBytes Omitted for decoded input, which has no shared references.
- * @throws {RaftError} `tooLarge`, or `invalidCommand` if the schema refuses it.
+ * Bounds the cost of an input before a digest or a schema walks it.
+ *
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is nested too deeply.
+ */
+export function checkInput({ input, name }: NamedCall, maxBytes: number): void {
+  try {
+    checkSize(input, maxBytes, MAX_INPUT_VALUES);
+  } catch (cause) {
+    const message = `Cannot call ${name}: ${messageOf(cause)}`;
+    throw new RaftError(classifyRefusal(cause), message, { cause });
+  }
+}
+
+/**
+ * @throws {RaftError} `invalidCommand` if the schema refuses the input.
  * A bug in the schema is `machineFailed`, whose message no remote caller sees.
  */
 export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
   problems?: MachineProblems,
-  maxBytes?: number,
 ): unknown {
-  let schema: unknown;
   try {
-    if (maxBytes !== undefined) checkSize(input, maxBytes);
-    schema = handler.input;
     return handler.parse(input);
   } catch (cause) {
-    const isBug = isSchemaBug(schema, cause);
+    const isBug = isSchemaBug(handler.input, cause);
     if (isBug) problems?.handlerThrew(name, cause);
     throw new RaftError(
-      isBug ? "machineFailed" : classifyRefusal(cause),
+      isBug ? "machineFailed" : "invalidCommand",
       `Cannot call ${name}: ${describeRefusal(cause)}`,
       { cause },
     );

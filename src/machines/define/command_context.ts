@@ -11,7 +11,13 @@ import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
-import { checkSize } from "../../codec/value_size.ts";
+import type { TimeBudget } from "./time_budget.ts";
+import {
+  checkSize,
+  MAX_INPUT_VALUES,
+  MAX_VALUES,
+  SizeMeter,
+} from "../../codec/value_size.ts";
 
 /** Where a call runs, and how large its effect may be. */
 export interface Place {
@@ -24,11 +30,14 @@ export interface Place {
 /** Collects the events and timers of one call of a handler. */
 export class CallContext {
   readonly events: unknown[] = [];
+  /** Limits the events and writes together, which every member has to apply. */
+  readonly effect: SizeMeter;
+  readonly maxBytes: number;
   /** Its methods are bound, so that a handler can destructure it. */
   readonly ctx: CommandContext<unknown, unknown>;
   readonly #release: Release;
   readonly #timers: Timers;
-  readonly #maxBytes: number;
+  readonly #budget: TimeBudget;
   readonly #maxInputBytes: number;
   #timerCount = 0;
   #isOver = false;
@@ -38,8 +47,11 @@ export class CallContext {
     timers: Timers,
     { id, maxBytes, term }: Place,
     caller: string | undefined,
+    budget: TimeBudget,
   ) {
-    this.#maxBytes = maxBytes;
+    this.effect = new SizeMeter(maxBytes, MAX_VALUES);
+    this.#budget = budget;
+    this.maxBytes = maxBytes;
     // Leave headroom: rescheduling a failed timer rewrites its input, and that
     // effect must fit in an entry.
     this.#maxInputBytes = Math.floor(maxBytes / 2);
@@ -66,7 +78,7 @@ export class CallContext {
 
   #emit(event: unknown): void {
     this.#assertRunning("emit an event");
-    checkSize(event, this.#maxBytes);
+    this.#budget.countAccess(checkSize(event, this.maxBytes, MAX_VALUES));
     let checked: unknown;
     try {
       checked = this.#release.parseEvent(event);
@@ -75,7 +87,8 @@ export class CallContext {
         cause,
       });
     }
-    this.events.push(copyValue(checked, "the event", this.#maxBytes));
+    this.effect.add(checked);
+    this.events.push(copyValue(checked, "the event", this.maxBytes));
   }
 
   #after(
@@ -104,8 +117,10 @@ export class CallContext {
     const bytes = encodeBriefly(
       input,
       () => "the input of the timer",
-      this.#maxBytes,
+      this.maxBytes,
+      MAX_INPUT_VALUES,
     );
+    this.#budget.countAccess(bytes.length);
     if (bytes.length > this.#maxInputBytes) {
       throw new RangeError(
         `Cannot start a timer: its input has ${bytes.length} bytes, expected at most ${this.#maxInputBytes} (half of maxEntryBytes). Keep the data in a table, and pass its key`,

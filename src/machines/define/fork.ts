@@ -25,6 +25,7 @@ import { copyBytes } from "../../util/bytes.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import {
   ATTEMPT,
+  checkInput,
   type Effect,
   EXPIRE,
   FIRE,
@@ -316,6 +317,8 @@ export class Fork implements MachineFork {
   }
 
   #call(store: Tables, call: NamedCall, place: Place): Executed {
+    // The sender may run a release with other limits.
+    checkInput(call, Infinity);
     const effect = call.idempotencyKey === undefined
       ? this.#handle(store, call, place)
       : this.#handleOnce(store, call, place);
@@ -457,13 +460,14 @@ export class Fork implements MachineFork {
     const { budgetMs, release, view } = this.#source;
     const { run } = this.#handler(name);
     const timers = new Timers(transaction);
-    const context = new CallContext(release, timers, place, caller);
+    const budget = new TimeBudget(name, budgetMs);
+    const context = new CallContext(release, timers, place, caller, budget);
     try {
       return view.run(transaction, (): Effect => {
         const result = withoutPromise(run(view.state, input, context.ctx));
         const value = copyValue(result, "the result", maxResultBytes);
-        return [{ value }, transaction.writes(place.maxBytes), context.events];
-      }, new TimeBudget(name, budgetMs));
+        return [{ value }, transaction.writes(context), context.events];
+      }, budget);
     } finally {
       context.end();
     }
@@ -545,9 +549,9 @@ function dropOverwritten(writes: Write[]): Write[] {
   }).reverse();
 }
 
-function tooLarge(name: string, { excess }: TooLargeError): RaftError {
+function tooLarge(name: string, { entryExcess }: TooLargeError): RaftError {
   return new RaftError(
     "tooLarge",
-    `Cannot commit ${name}: its writes, events and result have ${excess} (maxEntryBytes)`,
+    `Cannot commit ${name}: its writes, events and result have ${entryExcess}`,
   );
 }

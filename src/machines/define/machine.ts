@@ -27,6 +27,7 @@ import {
   scanTable,
 } from "./browse.ts";
 import {
+  checkInput,
   EXPIRE,
   MIGRATE,
   parseCall,
@@ -50,10 +51,12 @@ import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { MachineProblems } from "./problems.ts";
-import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
+import { TooLargeError } from "../../codec/value_size.ts";
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
+/** Copying an answer, and encoding it as JSON, cannot be interrupted. */
+const MAX_ANSWER_BYTES = 16 << 20;
 /** Backoff after a failed migration, which needs a repair or a new release. */
 const MIGRATION_RETRY_MS = 60_000;
 
@@ -184,13 +187,14 @@ export class TableMachine
         `Cannot call ${call.name}: this release has no query with this name`,
       );
     }
-    const input = parseInput(handler, call, problems, MAX_QUERY_BYTES);
+    checkInput(call, MAX_QUERY_BYTES);
+    const input = parseInput(handler, call, problems);
     const transaction = this.#beginRead();
     const ctx = { cursor: at.cursor, caller: call.caller };
     try {
       return view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, ctx));
-        return { value: copyValue(answer, "the answer", MAX_VALUE_BYTES) };
+        return { value: copyValue(answer, "the answer", MAX_ANSWER_BYTES) };
       }, new TimeBudget(call.name, this.#own.budgetMs));
     } catch (error) {
       if (isRaftError(error, "tooSlow")) throw error;

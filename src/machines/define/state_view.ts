@@ -50,7 +50,7 @@ export class StateView {
     const outer = this.#transaction;
     const outerBudget = this.#budget;
     this.#transaction = transaction;
-    this.#budget = budget;
+    this.#budget = transaction.budget = budget;
     try {
       return withoutPromise(work());
     } finally {

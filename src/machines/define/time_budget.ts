@@ -7,6 +7,8 @@ import { RaftError } from "../../contracts/errors.ts";
 
 /** Keeps the clock off the path of small handlers. */
 const ACCESSES_PER_READING = 8;
+/** Decoding or encoding this much can take as long as several accesses. */
+const BYTES_PER_ACCESS = 256;
 
 /**
  * The time that one call may take. The longest gap between two clock readings is
@@ -25,10 +27,15 @@ export class TimeBudget {
     this.#limitMs = limitMs;
   }
 
-  /** @throws {RaftError} `tooSlow`. */
-  countAccess(): void {
+  /**
+   * @param bytes What the access has decoded or encoded.
+   * @throws {RaftError} `tooSlow`.
+   */
+  countAccess(bytes = 0): void {
     if (this.#limitMs === Infinity) return;
-    if (++this.#accessCount % ACCESSES_PER_READING === 0) {
+    this.#accessCount += 1 + Math.floor(bytes / BYTES_PER_ACCESS);
+    if (this.#accessCount >= ACCESSES_PER_READING) {
+      this.#accessCount = 0;
       const now = performance.now();
       const gapMs = now - (this.#readAt ?? now);
       this.#readAt = now;

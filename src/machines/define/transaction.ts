@@ -21,7 +21,13 @@ import {
   type Write,
 } from "./store.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
-import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
+import {
+  checkSize,
+  MAX_VALUE_BYTES,
+  MAX_VALUES,
+  type SizeMeter,
+} from "../../codec/value_size.ts";
+import type { TimeBudget } from "./time_budget.ts";
 
 /** Converts the rows of a table to `version`. */
 export interface RowMigration {
@@ -62,6 +68,8 @@ export interface TransactionOptions {
 /** One call's view of all tables. */
 export class Transaction {
   readonly isReadOnly: boolean;
+  /** Pays for decoding, validating and encoding the rows. */
+  budget: TimeBudget | undefined;
   readonly #store: Tables;
   readonly #options: TransactionOptions;
   readonly #tables = new Map<string, Rows>();
@@ -76,18 +84,24 @@ export class Transaction {
   rows(table: string): Rows {
     let rows = this.#tables.get(table);
     if (rows === undefined) {
-      rows = new Rows(table, this.#store, this.#options);
+      rows = new Rows(table, this.#store, this.#options, this);
       this.#tables.set(table, rows);
     }
     return rows;
   }
 
-  /** @throws {TypeError} If a changed row is invalid or not plain data. */
-  writes(maxRowBytes: number = MAX_VALUE_BYTES): Write[] {
+  /**
+   * @param limits Of each row, and of all writes together.
+   * @throws {TypeError} If a changed row is invalid or not plain data.
+   */
+  writes(limits?: { maxBytes: number; effect: SizeMeter }): Write[] {
+    const { effect, maxBytes = MAX_VALUE_BYTES } = limits ?? {};
     const writes: Write[] = [];
-    for (const rows of this.#tables.values()) {
-      rows.addWrites(writes, maxRowBytes);
-    }
+    const add = (write: Write) => {
+      effect?.add(write);
+      writes.push(write);
+    };
+    for (const rows of this.#tables.values()) rows.addWrites(add, maxBytes);
     return writes;
   }
 }
@@ -97,6 +111,7 @@ export class Rows {
   readonly #name: string;
   readonly #store: Tables;
   readonly #options: TransactionOptions;
+  readonly #call: Pick<Transaction, "budget"> | undefined;
   readonly #copies = new Map<string, Copy>();
   readonly #deletedRanges: Bounds[] = [];
   /**
@@ -107,7 +122,13 @@ export class Rows {
   /** Keys that were set or deleted, but not yet in `#forked`. */
   #unordered: string[] = [];
 
-  constructor(name: string, store: Tables, options: TransactionOptions) {
+  constructor(
+    name: string,
+    store: Tables,
+    options: TransactionOptions,
+    call?: Pick<Transaction, "budget">,
+  ) {
+    this.#call = call;
     this.#name = name;
     this.#store = store;
     this.#options = options;
@@ -127,6 +148,7 @@ export class Rows {
     const record = this.#find(key);
     if (record === undefined) return undefined;
     const bytes = record.value;
+    this.#call?.budget?.countAccess(bytes.length);
     const steps = this.pendingMigrations(record);
     let value = decodeOwnCbor(bytes);
     if (steps.length > 0) value = this.migrate(key, value, steps);
@@ -190,26 +212,29 @@ export class Rows {
   }
 
   /** See {@linkcode Transaction.writes}. */
-  addWrites(writes: Write[], maxRowBytes: number): void {
+  addWrites(add: (write: Write) => void, maxRowBytes: number): void {
     const name = this.#name;
     const validate = this.#options.validators?.get(name);
     for (const { from, to } of this.#deletedRanges) {
-      writes.push([name, from, to]);
+      add([name, from, to]);
     }
     for (const [key, copy] of this.#copies) {
       if (copy === DELETED) {
-        writes.push([name, key]);
+        add([name, key]);
         continue;
       }
       // A row that was stored under a higher limit must remain readable.
-      const maxBytes = Math.max(maxRowBytes, copy.bytes?.length ?? 0);
+      const storedBytes = copy.bytes?.length ?? 0;
       const bytes = encodeBriefly(
         copy.value,
         () => describeRecord(name, key),
-        maxBytes,
+        Math.max(maxRowBytes, storedBytes),
+        Math.max(MAX_VALUES, storedBytes),
       );
+      this.#call?.budget?.countAccess(bytes.length);
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
-      writes.push([name, key, this.#options.version, WRITTEN.copy(bytes)]);
+      add([name, key, this.#options.version, WRITTEN.copy(bytes)]);
+      if (storedBytes > MAX_VALUES) checkSize(copy.value, Infinity, MAX_VALUES);
       // After encoding, which bounds the size and rules out cycles.
       validate?.(key, copy.value);
     }

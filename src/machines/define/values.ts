@@ -5,6 +5,7 @@
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { NotPlainError } from "../../codec/cbor_writer.ts";
+import { checkSize, MAX_VALUES } from "../../codec/value_size.ts";
 
 /** Below the encoder's own limit, because effects and entries wrap the values. */
 const MAX_VALUE_DEPTH = 200;
@@ -13,16 +14,18 @@ const MAX_VALUE_DEPTH = 200;
  * Encodes plain data. The result is valid only until the next encoding.
  *
  * @param describe Names the value for an error, such as "the result".
- * @throws {TooLargeError} If the value cannot fit in `maxBytes`.
+ * @throws {TooLargeError} If the value exceeds a limit.
  * @throws {TypeError} If the value is not plain data.
  */
 export function encodeBriefly(
   value: unknown,
   describe: () => string,
   maxBytes: number,
+  maxValues: number = MAX_VALUES,
 ): Uint8Array {
   try {
-    return encodeCborBriefly(value, maxBytes, MAX_VALUE_DEPTH);
+    checkSize(value, maxBytes, maxValues);
+    return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
   } catch (cause) {
     if (!(cause instanceof NotPlainError)) throw cause;
     const { path, what } = cause;
@@ -37,7 +40,7 @@ export function encodeBriefly(
 /**
  * Returns a deep copy of plain data.
  *
- * @throws {TooLargeError} If the value cannot fit in `maxBytes`.
+ * @throws {TooLargeError} If the value exceeds `maxBytes` or `MAX_VALUES`.
  * @throws {TypeError} If the value is not plain data.
  */
 export function copyValue(
@@ -47,6 +50,9 @@ export function copyValue(
 ): unknown {
   const type = typeof value;
   if (type !== "object" && type !== "function" && type !== "symbol") {
+    if (type === "string" || type === "bigint") {
+      checkSize(value, maxBytes, MAX_VALUES);
+    }
     return value;
   }
   return decodeOwnCbor(encodeBriefly(value, () => name, maxBytes));

@@ -135,7 +135,7 @@ describe("The routes that need the leader", () => {
     const post = (body: unknown) => call(app, "POST /members", body);
     const add = (id: unknown, address: string) => ({ add: [{ id, address }] });
     const addresses = ["", "abc", "a:b", "a:0", "a:70000", "a b:1", "a\nb:1"];
-    const notChanges = ["", "{", "[]", "{}", "null", "[".repeat(100_000)];
+    const notChanges = ["", "{", "[]", "{}", "null", "[".repeat(5_000)];
     const bodies = [
       ...notChanges,
       ...[0, -1, 1.5, 2 ** 60, "4", null].map((id) => add(id, "a:1")),
@@ -151,6 +151,7 @@ describe("The routes that need the leader", () => {
       assertRefused(await post(body), 400, "badChange");
     }
     assertRefused(await post(" ".repeat(1 << 20)), 413, "tooLarge");
+    assertRefused(await post("[".repeat(100_000)), 413, "tooLarge");
   });
 });
 
@@ -201,7 +202,8 @@ describe("POST /members", () => {
       machine: new Journal(),
     });
     assertEquals((await add(4)).json.voters, [1, 2, 3, 4]);
-    assertEquals((await post({ remove: [4] })).json.voters, [1, 2, 3]);
+    const { json, text } = await post({ remove: [4] });
+    assertEquals(json.voters, [1, 2, 3], text);
     assertRefused(await add(4), 409, "removedMember");
   });
 

@@ -213,7 +213,7 @@ const hostOrder: readonly (readonly string[])[] = [
   ["feed/", "snapshots/"],
   ["calls/"],
   ["context/"],
-  ["options.ts", "settings.ts", "initial_members.ts"],
+  ["options.ts", "settings.ts", "initial_members.ts", "body_reader.ts"],
   ["engine/"],
 ];
 

@@ -245,11 +245,7 @@ describe("The example's errors", () => {
         ["PUT /kv/a", { headers: { "if-none-match": '"1"' } }],
         ["PUT /kv/a", { headers: { "if-match": '"1"', "if-none-match": "*" } }],
         ["PUT /kv/a", { headers: { "idempotency-key": "no-sequence" } }],
-        ["POST /txn", { body: "{" }],
         ["POST /txn", asJson({ then: [{ put: "\udc00reserved", value: "" }] })],
-        ["POST /txn", {
-          body: Buffer.from('{"then":[{"get":"\xff"}]}', "latin1"),
-        }],
         ["POST /txn", asJson({ than: [] })],
         ["POST /txn", asJson({ then: [{ put: "a", value: "not base64" }] })],
         ["POST /txn", asJson({ then: Array(129).fill({ get: "a" }) })],
@@ -261,6 +257,12 @@ describe("The example's errors", () => {
         const outcome = await assertError(call(line, init), 400, "badRequest");
         assertEquals(outcome, "notAppended", line);
       }
+      const notUtf8 = Buffer.from('{"then":[{"get":"\xff"}]}', "latin1");
+      for (const body of ["{", notUtf8]) {
+        await assertError(call("POST /txn", { body }), 400, "invalidCommand");
+      }
+      const body = "[".repeat(1_000_000);
+      await assertError(call("POST /txn", { body }), 413, "tooLarge");
       assertEquals(member(1).machine.revision, 0);
     }),
   );

@@ -10,10 +10,18 @@ import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
 import { Hono } from "hono";
 import type { HttpServer } from "../../../../src/admin/listener/listen.ts";
+import { admitBy } from "../../../../src/admin/bodies.ts";
+import { BodyReader } from "../../../../src/host/body_reader.ts";
+import { systemClock } from "../../../../src/util/clock.ts";
 import { readText, respondToError } from "../../../../src/admin/middleware.ts";
 import { Problem } from "../../../../src/admin/problem.ts";
 import { exchange, RawClient, type RawTarget } from "../../raw_client.ts";
 
+const bodies = new BodyReader(
+  systemClock(),
+  admitBy(() => undefined),
+  Infinity,
+);
 const LIMIT = 1 << 20;
 
 /** Emits `begin` and `abort` for the requests to `/waiting`. */
@@ -36,7 +44,9 @@ const { fetch: echo } = new Hono()
     if (req.method === "HEAD") {
       return new Response(null, { headers: { "content-length": "5" } });
     }
-    const body = req.method === "PUT" ? await readText(req.raw, LIMIT) : "";
+    const body = req.method === "PUT"
+      ? await readText(bodies, req.raw, LIMIT)
+      : "";
     return Response.json({ key: req.param("key"), bytes: body.length });
   })
   .options("*", () => new Response(null, { status: 204 }))

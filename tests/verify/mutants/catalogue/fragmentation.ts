@@ -18,7 +18,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
       replace: `(request, env) => app.fetch(request, env),`,
     }, {
       file: "examples/kv/routes/keys.ts",
-      find: `new Uint8Array(await c.req.arrayBuffer())`,
+      find: `await bodies.bytes(c.req.raw)`,
       replace: `await (async ({ incoming }) => {
         if (Number(c.req.header("content-length")) <= 65_536) {
           await Promise.resolve();
@@ -33,12 +33,12 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
   {
     id: "rpc-decodes-each-chunk-alone",
     hazard: "–",
-    what: "a character that spans two chunks of a call is replaced",
+    what: "a character that spans two chunks of a call is refused",
     tests: ["tests/integration/rpc/fragmentation_test.ts"],
     patches: [{
-      file: "src/rpc/uploads.ts",
-      find: `decoder.decode(value, { stream: true })`,
-      replace: `decoder.decode(value)`,
+      file: "src/host/body_reader.ts",
+      find: `{ stream: chunk !== undefined }`,
+      replace: `{ stream: false }`,
     }],
   },
   {
@@ -58,7 +58,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     what: "a body is refused if a character spans two of its chunks",
     tests: ["tests/integration/admin/fragmentation_test.ts"],
     patches: [{
-      file: "src/admin/middleware.ts",
+      file: "src/host/body_reader.ts",
       find: `{ stream: chunk !== undefined }`,
       replace: `{ stream: false }`,
     }],

@@ -1,0 +1,189 @@
+/**
+ * Reads the bodies of HTTP requests, which may come from a caller who has no
+ * credentials, and bounds what that costs in memory and time.
+ *
+ * A chunk costs as much as hundreds of bytes, and a sender can pack thousands
+ * into one packet. But a network can fragment an honest request too, so tiny
+ * chunks are throttled instead of refused.
+ *
+ * @module
+ */
+import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { TimerClock } from "../util/clock.ts";
+import { sleep, within } from "../util/timers.ts";
+
+const ACTION = "Cannot read the request";
+/** A connection can hold as much in its headers. */
+const UNCOUNTED_BYTES = 16 << 10;
+/** Less than the smallest TCP segment that networks use. */
+export const BYTES_PER_CHUNK = 512;
+const FREE_CHUNKS = 16;
+/** All bodies together get one further chunk per interval, after a burst. */
+const CHUNK_INTERVAL_MS = 1;
+const BURST_MS = 250;
+
+export interface BodyLimits {
+  readonly maxBytes: number;
+  readonly timeoutMs: number;
+}
+
+/** Runs work when the host's budget admits it. */
+export type Admit = <T>(work: () => T) => Promise<Awaited<T>>;
+
+export class BodyReader {
+  readonly admit: Admit;
+  readonly #clock: TimerClock;
+  readonly #maxTotalBytes: number;
+  /** The bytes of each unfinished body, oldest first. */
+  readonly #sizes = new Map<AbortController, number>();
+  #totalBytes = 0;
+  #nextChunkAt = -Infinity;
+
+  constructor(clock: TimerClock, admit: Admit, maxTotalBytes: number) {
+    this.#maxTotalBytes = maxTotalBytes;
+    this.#clock = clock;
+    this.admit = admit;
+  }
+
+  /** @throws {RaftError} Like {@linkcode read}, or if the body is not UTF-8. */
+  async text(request: Request, limits: BodyLimits): Promise<string> {
+    const decoder = new TextDecoder("utf-8", { fatal: true });
+    let text = "";
+    const decode = (chunk?: Uint8Array) => {
+      try {
+        text += decoder.decode(chunk, { stream: chunk !== undefined });
+      } catch {
+        throw refusal("invalidCommand", "it is not UTF-8");
+      }
+    };
+    await this.read(request, limits, decode);
+    decode();
+    return text;
+  }
+
+  /** @throws {RaftError} If the body is too large or too slow. */
+  async read(
+    request: Request,
+    limits: BodyLimits,
+    take: (chunk: Uint8Array) => void,
+  ): Promise<void> {
+    const { bodyUsed, headers } = request;
+    if (bodyUsed) {
+      throw new TypeError(`${ACTION}: a middleware has consumed its body`);
+    }
+    const length = Number(headers.get("content-length") ?? NaN);
+    checkLength(length, limits);
+    try {
+      // The HTTP server enforces a declared length, and streams are slow.
+      if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
+        const whole = request.arrayBuffer();
+        const clock = this.#clock;
+        take(new Uint8Array(await within(whole, limits.timeoutMs, { clock })));
+      } else await this.#readChunks(request, limits, take);
+    } catch (cause) {
+      if (isRaftError(cause)) throw cause;
+      throw new RaftError("timeout", ACTION, { cause, outcome: "notAppended" });
+    }
+  }
+
+  async #readChunks(
+    { body }: Request,
+    limits: BodyLimits,
+    take: (chunk: Uint8Array) => void,
+  ): Promise<void> {
+    if (body === null) return;
+    // Cancelling it would close the connection before the client has its error.
+    const reader = body.getReader();
+    const upload = new AbortController();
+    const wait = { clock: this.#clock, signal: upload.signal };
+    const deadline = this.#clock.now() + limits.timeoutMs;
+    let credit = FREE_CHUNKS;
+    const next = async () => {
+      if (credit >= 1) credit--;
+      else await this.#throttle(upload.signal);
+      return await this.admit(() => reader.read());
+    };
+    try {
+      for (;;) {
+        const leftMs = deadline - this.#clock.now();
+        if (leftMs <= 0) throw refusal("timeout", "it arrives too slowly");
+        const { done, value } = await within(next(), leftMs, wait);
+        if (done) return;
+        credit += value.length / BYTES_PER_CHUNK;
+        this.#grow(upload, value.length, limits);
+        take(value);
+      }
+    } finally {
+      this.#release(upload);
+      upload.abort();
+    }
+  }
+
+  async #throttle(signal: AbortSignal): Promise<void> {
+    const now = this.#clock.now();
+    const at = Math.max(this.#nextChunkAt, now - BURST_MS);
+    this.#nextChunkAt = at + CHUNK_INTERVAL_MS;
+    if (at > now) await sleep(at - now, { clock: this.#clock, signal });
+  }
+
+  /** Drops the oldest bodies, because refusing new ones would be a lockout. */
+  #grow(upload: AbortController, bytes: number, limits: BodyLimits): void {
+    const size = (this.#sizes.get(upload) ?? 0) + bytes;
+    checkLength(size, limits);
+    this.#sizes.set(upload, size);
+    this.#totalBytes += bytes;
+    for (const oldest of this.#sizes.keys()) {
+      if (this.#totalBytes <= this.#maxTotalBytes) return;
+      this.#release(oldest);
+      oldest.abort(refusal("overloaded", "too many bodies are incomplete"));
+    }
+  }
+
+  #release(upload: AbortController): void {
+    this.#totalBytes -= this.#sizes.get(upload) ?? 0;
+    this.#sizes.delete(upload);
+  }
+}
+
+/**
+ * Parses untrusted JSON. An empty text counts as `{}`.
+ *
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed.
+ */
+export function parseJson(text: string): unknown {
+  checkValueCount(text);
+  try {
+    return JSON.parse(text || "{}");
+  } catch (error) {
+    throw refusal("invalidCommand", messageOf(error));
+  }
+}
+
+/** Works on the text, because even `JSON.parse` would take too long. */
+export function checkValueCount(json: string): void {
+  if (json.length <= MAX_INPUT_VALUES) return;
+  let [count, isInString] = [0, false];
+  for (let at = 0; at < json.length && count <= MAX_INPUT_VALUES; at++) {
+    const char = json[at];
+    if (char === "\\") at++;
+    else if (char === '"') isInString = !isInString;
+    else if (isInString) continue;
+    else if (char === "," || char === "[" || char === "{") count++;
+  }
+  if (count <= MAX_INPUT_VALUES) return;
+  throw refusal(
+    "tooLarge",
+    `it has more than ${MAX_INPUT_VALUES} values. Split the work into smaller calls`,
+  );
+}
+
+function checkLength(bytes: number, { maxBytes }: BodyLimits): void {
+  if (bytes > maxBytes) {
+    throw refusal("tooLarge", `it has more than ${maxBytes} bytes`);
+  }
+}
+
+function refusal(code: RaftError["code"], why: string): RaftError {
+  return new RaftError(code, `${ACTION}: ${why}`, { outcome: "notAppended" });
+}
