@@ -115,7 +115,6 @@ export function openPort(
     maxConnections,
     maxWaiting,
     admitsHealthChecks: false,
-    maxPipelined: 100,
     // As in etcd, a member refuses clients until it has joined its group. Until
     // then, it could offer only stale data or "no leader" errors.
     isReady: () => api.hasJoined(),

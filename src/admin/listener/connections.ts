@@ -22,7 +22,7 @@ export interface ConnectionLimits {
   readonly maxReserved: number;
   /**
    * Maximum number of pipelined requests across all connections. They are cheap
-   * for a client to send, but take memory on the server.
+   * for a client to send, but take the server memory to queue and time to abort.
    */
   readonly maxPipelined: number;
   /** Time limit for the headers of the first request, in milliseconds. */
@@ -36,7 +36,7 @@ export interface ConnectionLimits {
 const DEFAULT_LIMITS: ConnectionLimits = {
   maxConnections: 10_000,
   maxReserved: 16,
-  maxPipelined: 4_000,
+  maxPipelined: 100,
   headMs: 10_000,
   idleMs: 75_000,
   responseMs: 30_000,

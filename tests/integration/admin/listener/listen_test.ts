@@ -1,10 +1,14 @@
 /** Tests how the listener speaks HTTP/1.1 on this runtime. */
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { Connections } from "../../../../src/admin/listener/connections.ts";
-import { startListener } from "../../../../src/admin/listener/listen.ts";
+import {
+  createHttpServer,
+  runListener,
+  startListener,
+} from "../../../../src/admin/listener/listen.ts";
 import { describeHttp1 } from "../../../support/admin/listener/http1_suite.ts";
 import {
   listen,
@@ -127,6 +131,28 @@ it("The listener yields to the event loop between pipelined requests", async () 
   await client.end();
   await server.close(0);
   assertEquals(most, 1);
+});
+
+it("The listener parses the pipeline of only one refused client per turn (H110)", async () => {
+  const [clientCount, length] = [12, 300];
+  let [inTurn, most] = [0, 0];
+  const count = () => {
+    if (inTurn++ === 0) setImmediate(() => inTurn = 0);
+    most = Math.max(most, inTurn);
+  };
+  const connections = new Connections({ maxPipelined: 100 });
+  const server = createHttpServer(() => new Promise(() => {}), connections)
+    .on("connection", (socket) => connections.add(socket))
+    .on("request", count);
+  const local = { host: "127.0.0.1", port: 0 };
+  const listener = await runListener(server, local, connections);
+  const clients = Array.from(Array(clientCount), () => new RawClient(listener));
+  await until(() => connections.open === clientCount);
+  const pipeline = "GET / HTTP/1.1\r\nHost: x\r\n\r\n".repeat(length);
+  for (const client of clients) client.send(pipeline);
+  await Promise.all(clients.map(({ closed }) => closed));
+  await listener.close(0);
+  assertLess(most, 2 * length);
 });
 
 it("The listener rejects if the address is in use", () =>
