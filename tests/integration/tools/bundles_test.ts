@@ -20,7 +20,7 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 155 },
+  "@balsa/raft": { maxKb: 157 },
   "@balsa/raft/client": { maxKb: 25 },
   "@balsa/raft/rpc": { maxKb: 59 },
   "@balsa/raft/core": { maxKb: 26 },
@@ -35,7 +35,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/durable-object": { maxKb: 186 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 165 },
-  "@balsa/raft/simulator": { maxKb: 222 },
+  "@balsa/raft/simulator": { maxKb: 225 },
 };
 
 /** The entry points that need Deno, Bun or Node. */

@@ -9,7 +9,6 @@ import {
   RaftError,
 } from "../../../../mod.ts";
 import { unwrapReply } from "../../../../src/contracts/named_calls.ts";
-import { groupSettings } from "../../../../src/edge/settings.ts";
 import {
   accepting,
   assertCode,
@@ -196,24 +195,18 @@ describe("idempotency keys", () => {
     }
   });
 
-  it("get less room in a Durable Object, unless the definition sets it", () => {
-    const env = { MEMBER: { idFromName: String } };
-    const input = "x".repeat(17 << 20);
+  it("get a quarter of the state's quota, unless the definition sets their room", () => {
     const store = (maxBytes?: number) => {
-      const machine = defineMachine({
+      const leader = new Leader(defineMachine({
         state: {},
         idempotency: { maxBytes },
-        commands: { sell: { run: () => input } },
-      });
-      const options = { machine, members: ["weur"], binding: "MEMBER" };
-      const leader = new Leader(
-        groupSettings(options, env).machine as typeof machine,
-      );
-      leader.maxBytes = 64 << 20;
+        commands: { sell: { run: () => "x".repeat(2_000) } },
+      }));
+      hooksOf(leader.machine).limitState(() => 8_000);
       leader.execute({ name: "sell", idempotencyKey: "k" });
     };
     assertCode(assertThrows(store), "tooManyKeys", "maxBytes");
-    store(32 << 20);
+    store(4_000);
   });
 
   it("leave room for other callers, and expire in slices without a trace", () =>

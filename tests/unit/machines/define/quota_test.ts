@@ -2,7 +2,10 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
+import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
+import { REPAIR } from "../../../../src/machines/define/calls.ts";
+import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import { Random } from "../../../support/random.ts";
@@ -163,7 +166,7 @@ describe("the quota of a defined machine", () => {
     assert(!isAccepted(fullLeader(), steps));
   });
 
-  it("runs a delete with an idempotency key and a large result, and forgets the key of a refused call", () => {
+  it("runs a delete with an idempotency key, and forgets the key of a refused call", () => {
     const leader = fullLeader();
     const keyed = (idempotencyKey: string, ...input: Step[]) => {
       leader.execute({ name: "edit", input, idempotencyKey });
@@ -177,17 +180,6 @@ describe("the quota of a defined machine", () => {
     leader.call("edit", [["clear", 0, ROW_COUNT]]);
     insert();
     assertEquals(leader.ask("size"), 1);
-  });
-
-  it("limits idempotency keys to a quarter of the quota", () => {
-    const leader = new Leader(release());
-    setQuota(leader, 8_000);
-    const error = assertThrows(() => {
-      for (let key = 0; key < 9; key++) {
-        leader.execute({ name: "edit", input: [], idempotencyKey: `${key}` });
-      }
-    });
-    assertCode(error, "tooManyKeys");
   });
 
   it("refuses new timers, and postpones those that grow the state until there is room", () =>
@@ -226,6 +218,15 @@ describe("the quota of a defined machine", () => {
         assertEquals(leader.events.length, appends ? 0 : 120);
       }));
   }
+
+  it("lets an operator enlarge a row", () => {
+    const leader = fullLeader();
+    const value = "x".repeat(100);
+    const etag = computeEtag({ revision: 1, value: encodeCbor(value) });
+    const row = { table: "rows", key: 0, etag, value: value + value };
+    leader.call(REPAIR, { action: "set", ...row });
+    assertEquals(leader.ask("length", 0), 200);
+  });
 
   it("pauses a migration that grows the rows, and finishes one that shrinks them", async () => {
     for (const padding of [10, -10]) {
