@@ -25,8 +25,10 @@ export function respondToError(error: Error, c: Context): Response {
   const { code, message, outcome, status } = describe(error);
   if (status === 401) c.header("www-authenticate", "Bearer");
   if (status === 503) c.header("retry-after", "1");
-  // The rest of the body is unread, and tiny chunks are costly even to skip.
-  if (c.req.header("transfer-encoding")) c.header("connection", "close");
+  // The rest of the body stays unread.
+  if (status === 413 && c.req.header("transfer-encoding")) {
+    c.header("connection", "close");
+  }
   const isRead = c.req.method === "GET" || c.req.method === "HEAD";
   // A route can still fail after its write has succeeded.
   const result = { outcome: c.get("hasWritten") ? "unknown" : outcome };

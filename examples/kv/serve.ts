@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import process from "node:process";
 import { RaftHost } from "@balsa/raft";
+import { limitChunks } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { shutDownOnSignal } from "@balsa/raft/member";
@@ -27,6 +28,7 @@ export async function serve(settings: Settings): Promise<void> {
     { errorHandler: respondToUnreadable },
   );
   const server = createServer((request, response) => {
+    limitChunks(request);
     // A pipelined request gets the socket, and may run, after the previous one.
     if (response.socket !== null) handle(request, response);
     else response.once("socket", () => handle(request, response));

@@ -17,11 +17,13 @@ const ACTION = "Cannot read the request";
 /** A connection can hold as much in its headers. */
 const UNCOUNTED_BYTES = 16 << 10;
 /** Less than the smallest TCP segment that networks use. */
-export const BYTES_PER_CHUNK = 512;
+const BYTES_PER_CHUNK = 512;
 const FREE_CHUNKS = 16;
 /** All bodies together get one further chunk per interval, after a burst. */
-const CHUNK_INTERVAL_MS = 1;
-const BURST_MS = 250;
+const CHUNK_INTERVAL_MS = 5;
+const BURST_MS = 2_500;
+/** The throttle would take more than 10 s for this many. */
+const MAX_WAITING_CHUNKS = 2_500;
 
 export interface BodyLimits {
   readonly maxBytes: number;
@@ -144,6 +146,43 @@ export class BodyReader {
     this.#totalBytes -= this.#sizes.get(upload) ?? 0;
     this.#sizes.delete(upload);
   }
+}
+
+/** The parts of an `IncomingMessage` of `node:http` that Balsa uses. */
+export interface NodeRequest {
+  /** The headers, with names in lower case. */
+  readonly headers: Readonly<Record<string, unknown>>;
+  /** The connection. */
+  readonly socket: { destroy(): unknown };
+  /** Gets each chunk of the body. */
+  push(chunk: Uint8Array | null): boolean;
+}
+
+/**
+ * Closes the connection of a `node:http` request if its client sends thousands
+ * of tiny chunks at once. `node:http` buffers tens of thousands of them even if
+ * no route reads the body, which blocks the thread long enough for an election.
+ * A network that fragments a request with a `Content-Length` has no effect.
+ *
+ * Call it in your server's request listener. The admin server and `rpcApp` do so
+ * themselves.
+ */
+export function limitChunks(request: NodeRequest): void {
+  if (request.headers["transfer-encoding"] === undefined) return;
+  const push = request.push.bind(request);
+  let credit = MAX_WAITING_CHUNKS;
+  let refilledAt = performance.now();
+  request.push = (chunk) => {
+    if (credit < 0) return false;
+    const now = performance.now();
+    const earned = (now - refilledAt) / CHUNK_INTERVAL_MS +
+      (chunk?.length ?? 0) / BYTES_PER_CHUNK;
+    refilledAt = now;
+    credit = Math.min(credit + earned, MAX_WAITING_CHUNKS) - 1;
+    if (credit >= 0) return push(chunk);
+    request.socket.destroy();
+    return false;
+  };
 }
 
 /**

@@ -31,7 +31,8 @@
  *
  * @module
  */
-import { Hono } from "hono";
+import { type Context, Hono } from "hono";
+import { limitChunks } from "../host/body_reader.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { describeRoutes } from "./openapi.ts";
 import { type RpcOptions, RpcServer } from "./server.ts";
@@ -104,15 +105,14 @@ export function rpcApp<
 export function rpcApp(member: object, options: RpcOptions): HonoApp {
   const server = new RpcServer(member as AnyGroup, options); // It checks this.
   let document: object | undefined;
+  const call = (type: "command" | "query", { env, req }: Context) => {
+    // `@hono/node-server` provides this.
+    if (env?.incoming?.push !== undefined) limitChunks(env.incoming);
+    return server.call(req.raw, type, req.param("name") ?? "");
+  };
   return new Hono()
-    .post(
-      "/commands/:name",
-      ({ req }) => server.call(req.raw, "command", req.param("name")),
-    )
-    .post(
-      "/queries/:name",
-      ({ req }) => server.call(req.raw, "query", req.param("name")),
-    )
+    .post("/commands/:name", (c) => call("command", c))
+    .post("/queries/:name", (c) => call("query", c))
     .get("/watch", ({ req }) => server.watch(req.raw))
     .get("/openapi.json", (c) => {
       document ??= describeRoutes(server.exposed);

@@ -1,8 +1,10 @@
 /** What a request costs each kind of route is bounded before it is paid. */
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Hono } from "hono";
-import { adminApp, limitBodies } from "../../../src/admin/mod.ts";
+import { adminApp, limitBodies, limitChunks } from "../../../src/admin/mod.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { defineMachine } from "../../../mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
@@ -10,6 +12,7 @@ import { startCustomMember } from "../../../src/service/start_member.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { accepting } from "../../support/machines/define/support.ts";
+import { RawClient } from "../../support/raw_client.ts";
 import { times } from "../../support/shapes.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -138,7 +141,7 @@ describe("a request", () => {
         const posts = bodies.map(({ stream }) => post(route, stream));
         await sleep(100);
         const count = bodies.reduce((sum, { count }) => sum + count, 0);
-        assert(count < 500, `${count} chunks were read`);
+        assert(count < 700, `${count} chunks were read`);
         assertEquals(await Promise.all(posts), times(5, () => 200));
       }));
   }
@@ -163,6 +166,39 @@ describe("a request", () => {
         bodies.map(({ stream }) => post("/rpc/commands/take", stream, "wrong")),
       );
       assertEquals(statuses, [503, 503]);
-      for (const { count } of bodies) assert(count < 6_000, `${count} chunks`);
+      for (const { count } of bodies) assert(count < 2_000, `${count} chunks`);
     }));
+});
+
+describe("limitChunks()", () => {
+  /** Returns how many chunks the request got, and whether it was completed. */
+  async function receive(chunkCount: number): Promise<[number, boolean]> {
+    const server = createServer();
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const result = new Promise<[number, boolean]>((resolve) =>
+      server.on("request", (request) => {
+        let count = 0;
+        limitChunks(request);
+        request.on("data", () => count++).on("error", () => {});
+        request.on("end", () => resolve([count, true]));
+        request.socket.on("close", () => resolve([count, false]));
+      })
+    );
+    const { port } = Object(server.address());
+    const client = new RawClient({ address: { host: "127.0.0.1", port } });
+    client.send(
+      "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n" +
+        `${"1\r\na\r\n".repeat(chunkCount)}0\r\n\r\n`,
+    );
+    const received = await result;
+    server.closeAllConnections();
+    await Promise.all([client.closed, once(server.close(), "close")]);
+    return received;
+  }
+
+  it("lets a few thousand one-byte chunks pass, but not 480,000", async () => {
+    assertEquals((await receive(2_000))[1], true);
+    const [count, isComplete] = await receive(480_000);
+    assert(!isComplete && count < 10_000, `${count} chunks were buffered`);
+  });
 });
