@@ -73,6 +73,9 @@ export async function runLiveness(
   await awaitCalls(world);
   await awaitDefinedMachines(world);
   for (const { changes } of groups) changes.check();
+  await until(world, () => !world.readers.some((it) => it.isDelayed), {
+    describe: () => "a reader of the change feed never gets its turn",
+  });
   for (const reader of world.readers) reader.check();
 }
 

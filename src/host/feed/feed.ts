@@ -116,6 +116,11 @@ export class Feed implements FeedObserver {
     this.#droppedIndex = runner.eventIndex;
   }
 
+  /** True while a reader waits for its turn. */
+  get isDelaying(): boolean {
+    return this.#delayedCount > 0;
+  }
+
   /** See `FeedSource`. */
   open(after: FeedPosition | undefined): Promise<FeedPosition> {
     const { isStopped, runner: { stateIndex: index } } = this.#context;
@@ -330,7 +335,7 @@ export class Feed implements FeedObserver {
 
   #countInBurst(count: number, bytes: number): void {
     if (!this.#isApplying) {
-      if (this.#delayedCount === 0 || this.#burst.bytes >= MAX_BURST_BYTES) {
+      if (!this.isDelaying || this.#burst.bytes >= MAX_BURST_BYTES) {
         this.#burst = { count: 0, bytes: 0 };
       }
       this.#isApplying = true;

@@ -5,6 +5,7 @@
  */
 import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError } from "../../contracts/errors.ts";
+import { LocalGroup } from "../../host/local_group.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
@@ -52,6 +53,13 @@ export class FeedReader {
       this.#move();
       if (!this.#group.world.isCalm) this.start();
     });
+  }
+
+  /** True while its member's budget may be holding events back. */
+  get isDelayed(): boolean {
+    const handle = this.#visit?.member.handle;
+    return handle !== undefined &&
+      LocalGroup.memberOf(handle)?.feed.isDelaying === true;
   }
 
   /**

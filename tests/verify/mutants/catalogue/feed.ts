@@ -76,7 +76,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/feeds_test.ts"],
     patches: [{
       file: FEED,
-      find: `this.#delayedCount === 0 ||`,
+      find: `!this.isDelaying ||`,
       replace: `true ||`,
     }],
   },

@@ -142,6 +142,7 @@ class SimulatedStore {
       decided: (command, term) => this.#decisions.push({ id, term, command }),
     });
     this.#machines.set(id, machine);
+    this.#watches.observe(machine);
     return machine;
   }
 

@@ -4,6 +4,10 @@
  * @module
  */
 import { setImmediate } from "node:timers";
+import {
+  internalsOf,
+  setInternals,
+} from "../../../../src/contracts/machine_internals.ts";
 import { describeBoth } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import {
@@ -49,6 +53,10 @@ export class WatchClients {
   /** A machine that has applied all commands and keeps all changes. */
   readonly #reference: KvMachine;
   readonly #clients: readonly WatchClient[];
+  /** For each machine, how many watches wait for its host's budget. */
+  readonly #delayed = new WeakMap<KvMachine, { count: number }>();
+  /** True once the hosts no longer run turns. */
+  #isFinishing = false;
   /** Number of resumed watches. */
   resumedCount = 0;
 
@@ -80,6 +88,27 @@ export class WatchClients {
     return first?.isComplete === true ? first.received : undefined;
   }
 
+  /** Must be called before a host starts the machine. */
+  observe(machine: KvMachine): void {
+    const internals = internalsOf(machine);
+    const delayed = { count: 0 };
+    this.#delayed.set(machine, delayed);
+    setInternals(machine, {
+      ...internals,
+      shareBudget: (budget) =>
+        internals.shareBudget?.({
+          get hasTime() {
+            return budget.hasTime;
+          },
+          resume: (work, weight) => {
+            if (this.#isFinishing) return Promise.resolve(work());
+            delayed.count++;
+            return budget.resume(work, weight).finally(() => delayed.count--);
+          },
+        }),
+    });
+  }
+
   /** Checks the changes that clients have received during the last event. */
   check(): void {
     if (this.#machines.size === 0) return;
@@ -97,6 +126,7 @@ export class WatchClients {
 
   /** Lets all clients read the remaining changes from a member. */
   async finish(id: MemberId): Promise<void> {
+    this.#isFinishing = true;
     for (const client of this.#clients) {
       this.#connect(client, id);
       // If changes were compacted, the client must connect a second time.
@@ -157,6 +187,8 @@ export class WatchClients {
       client.received.push(one);
     }
     if (machine.revision <= client.through) return;
+    const isDelayed = this.#delayed.get(machine)?.count !== 0;
+    if (isDelayed && !this.#isFinishing) return;
     const [missing] = this.#reference.changesAfter(client.through, filter) ??
       [];
     if (missing !== undefined && missing.revision <= machine.revision) {
