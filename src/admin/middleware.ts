@@ -75,7 +75,7 @@ export function route<const Method extends string, const Path extends string>(
     security: access === "open" ? [] : [{ token: [] }],
     "x-access": access,
     async middleware(context, next) {
-      guard.check(context.req, access);
+      await guard.enter(context.req, access);
       context.header("cache-control", NOT_CACHED);
       await next();
       const { headers } = context.res;

@@ -135,14 +135,18 @@ export function respondToError(
   outcome?: ProposalOutcome,
 ): Response {
   const status = error.code === "unknownCommand" ? 404 : error.httpStatus;
-  return respond(status, describeError(error, outcome));
+  return respond(status, encodeBody(describeError(error, outcome)));
 }
 
-export function respond(status: number, body: ResponseBody): Response {
+export function encodeBody(body: ResponseBody): string {
+  return JSON.stringify(toJson(body));
+}
+
+export function respond(status: number, body: BodyInit): Response {
   const headers: Record<string, string> = {
     "content-type": "application/json",
   };
   if (status !== 200) headers["cache-control"] = "no-store";
   if (status === 503) headers["retry-after"] = "1";
-  return new Response(JSON.stringify(toJson(body)), { status, headers });
+  return new Response(body, { status, headers });
 }

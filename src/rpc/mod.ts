@@ -114,9 +114,10 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
     .post("/commands/:name", (c) => call("command", c))
     .post("/queries/:name", (c) => call("query", c))
     .get("/watch", ({ req }) => server.watch(req.raw))
-    .get("/openapi.json", (c) => {
-      document ??= describeRoutes(server.exposed);
-      const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
-      return c.json({ ...document, servers: [{ url }] });
-    });
+    .get("/openapi.json", (c) =>
+      server.runUnauthorized(() => {
+        document ??= describeRoutes(server.exposed);
+        const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
+        return c.json({ ...document, servers: [{ url }] });
+      }));
 }

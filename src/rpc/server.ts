@@ -39,6 +39,7 @@ import {
 } from "./bodies.ts";
 import { type Operation, runCall } from "./calls.ts";
 import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
+import { LargeBodies } from "./large_bodies.ts";
 import { MAX_BODY_BYTES, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
 
 /** What `authorize` decides on. */
@@ -103,6 +104,7 @@ export class RpcServer {
   readonly #context: MemberContext;
   readonly #authorize: RpcOptions["authorize"];
   readonly #bodies: BodyReader;
+  readonly #large: LargeBodies;
   readonly #feed: Feed;
 
   constructor(member: AnyGroup, options: RpcOptions) {
@@ -120,6 +122,7 @@ export class RpcServer {
     this.#context = context;
     this.#feed = feed;
     this.#authorize = authorize;
+    this.#large = new LargeBodies(context.clock);
     // Anyone can cause this work, so it has a lane apart from admitted calls.
     this.#bodies = new BodyReader(
       context.clock,
@@ -137,14 +140,16 @@ export class RpcServer {
     const { core, engine: { budget } } = this.#context;
     const isWrite = type === "command";
     let hasStarted = false;
+    let release: (() => void) | undefined;
     try {
       // This comes first, because an unread body costs the connection.
       const text = await this.#bodies.text(request, BODY_LIMITS);
       checkContentType(request);
+      release = this.#large.holdRequest(text);
       // The body of a caller who is denied is parsed only if `authorize` asks.
       let parsed: Fields | undefined;
       const parse = () => parsed ??= parseFields(request, text, type);
-      const caller = await this.#bodies.admit(() =>
+      const caller = await this.runUnauthorized(() =>
         this.#admit(request, type, name, () => parse().input)
       );
       const body = await budget.run(() => {
@@ -162,19 +167,30 @@ export class RpcServer {
         ? 422
         : 500;
       const isLeader = core.role === "leader";
-      return await budget.run(() => respond(status, { isLeader, ...body }));
+      return await budget.run(() =>
+        respond(status, this.#large.encodeResponse({ isLeader, ...body }))
+      );
     } catch (error) {
       if (!isRaftError(error)) throw error;
       const outcome = hasStarted ? error.outcome ?? "unknown" : "notAppended";
       return respondToError(error, isWrite ? outcome : undefined);
+    } finally {
+      release?.();
     }
+  }
+
+  /** Runs work that needs no credentials, when the host's budget admits it. */
+  runUnauthorized<T>(work: () => T): Promise<Awaited<T>> {
+    return this.#bodies.admit(work);
   }
 
   /** Responds with server-sent events. Rejects like `call`. */
   async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
     const [group, context, feed] = [this.#member, this.#context, this.#feed];
     try {
-      const caller = await this.#admit(request, "watch", WATCH);
+      const caller = await this.runUnauthorized(() =>
+        this.#admit(request, "watch", WATCH)
+      );
       return RemoteFeeds.of(context.engine)
         .open({ context, feed, group }, request, caller, pipe);
     } catch (error) {

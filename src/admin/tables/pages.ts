@@ -7,6 +7,7 @@ import { Buffer } from "node:buffer";
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { fromJson, toExactJson } from "../../codec/json.ts";
 import { messageOf } from "../../contracts/errors.ts";
+import type { Admit } from "../../host/body_reader.ts";
 import {
   MAX_PAGE_ROWS,
   type PageRange,
@@ -70,6 +71,7 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
 export async function readPage(
   source: TableSource,
   query: PageQuery,
+  admit: Admit = async (work) => await work(),
 ): Promise<PageBody> {
   const { after = "", limit = MAX_PAGE_ROWS, table } = query;
   requireTable((await source.list()).map(({ name }) => name), table);
@@ -82,8 +84,10 @@ export async function readPage(
   const last = Buffer.from(rows.at(-1)?.[0] ?? "", "utf16le");
   return {
     ...layout,
-    rows: rows.map(([key, row]) =>
-      describe(decodeKey(key), decodeOwnCbor(row.value), row)
+    rows: await admit(() =>
+      rows.map(([key, row]) =>
+        describe(decodeKey(key), decodeOwnCbor(row.value), row)
+      )
     ),
     remaining,
     next: remaining > 0 ? last.toString("base64url") : undefined,

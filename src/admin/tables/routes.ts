@@ -90,7 +90,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
       unwrapReply(await member.read({ name, input }, { timeoutMs })) as T;
     const list: TableReader["list"] = () => ask(LIST_TABLES);
     const source: TableSource = { list, scan: (it) => ask(SCAN_TABLE, it) };
-    return { list, page: (query) => readPage(source, query) };
+    return { list, page: (query) => readPage(source, query, bodies.admit) };
   };
   app.openapi({
     ...route("get", "/data", guard, "operate"),

@@ -22,7 +22,7 @@ interface Portable {
 const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft": { maxKb: 157 },
   "@balsa/raft/client": { maxKb: 25 },
-  "@balsa/raft/rpc": { maxKb: 59 },
+  "@balsa/raft/rpc": { maxKb: 60 },
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": { maxKb: 156 },
   "@balsa/raft/machines/kv": { maxKb: 43 },

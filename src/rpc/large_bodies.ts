@@ -1,0 +1,102 @@
+/**
+ * Bounds the memory that calls hold between their upload and the end of their
+ * download. It would otherwise grow with the number of callers.
+ *
+ * @module
+ */
+import { checkSize } from "../codec/value_size.ts";
+import { RaftError } from "../contracts/errors.ts";
+import type { Clock } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
+import { encodeBody } from "./bodies.ts";
+import type { ResponseBody } from "./protocol.ts";
+
+/** A socket buffers as much anyway. Also the size of one write. */
+const SMALL_BYTES = 64 << 10;
+/** Applies to requests and to responses. The last one may exceed it. */
+export const MAX_HELD_BYTES: number = 32 << 20;
+/** After this long without progress, a download must make room for another. */
+export const STALLED_MS = 1_000;
+
+interface Download {
+  readAt: number;
+  abort: () => void;
+}
+
+const utf8 = new TextEncoder();
+
+/** Small bodies are neither counted nor refused. */
+export class LargeBodies {
+  readonly #clock: Clock;
+  readonly #downloads = new Set<Download>();
+  #requestBytes = 0;
+  #responseBytes = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Counts a request until the returned function is called.
+   *
+   * @throws {RaftError} `overloaded`
+   */
+  holdRequest({ length }: string): () => void {
+    const bytes = length > SMALL_BYTES ? length : 0;
+    if (bytes > 0 && this.#requestBytes >= MAX_HELD_BYTES) throw overloaded();
+    this.#requestBytes += bytes;
+    return () => this.#requestBytes -= bytes;
+  }
+
+  /** @throws {RaftError} `overloaded`, before the body has been encoded in vain. */
+  encodeResponse(body: ResponseBody): BodyInit {
+    if (!this.#makeRoom() && checkSize(body, Infinity) > SMALL_BYTES) {
+      throw overloaded();
+    }
+    const text = encodeBody(body);
+    return text.length > SMALL_BYTES ? this.#stream(utf8.encode(text)) : text;
+  }
+
+  /** Spares downloads that progress, or under load none would ever finish. */
+  #makeRoom(): boolean {
+    for (const { abort, readAt } of this.#downloads) {
+      if (this.#responseBytes < MAX_HELD_BYTES) break;
+      if (this.#clock.now() - readAt >= STALLED_MS) abort();
+    }
+    return this.#responseBytes < MAX_HELD_BYTES;
+  }
+
+  /** Only a stream reveals how much of a response the HTTP server still holds. */
+  #stream(rest: Uint8Array): ReadableStream<Uint8Array> {
+    const { length } = rest;
+    const download = { readAt: this.#clock.now(), abort: noop };
+    const release = () => {
+      if (this.#downloads.delete(download)) this.#responseBytes -= length;
+      rest = new Uint8Array();
+    };
+    this.#downloads.add(download);
+    this.#responseBytes += length;
+    return new ReadableStream({
+      start(stream) {
+        download.abort = () => {
+          release();
+          stream.error("The reader of a response has stalled");
+        };
+      },
+      pull: (stream) => {
+        download.readAt = this.#clock.now();
+        // A view would keep the whole response alive in the server's buffer.
+        stream.enqueue(rest.slice(0, SMALL_BYTES));
+        rest = rest.subarray(SMALL_BYTES);
+        if (rest.length > 0) return;
+        release();
+        stream.close();
+      },
+      cancel: release,
+    }, { highWaterMark: 0 });
+  }
+}
+
+function overloaded(): RaftError {
+  return new RaftError("overloaded", "Cannot hold another large body");
+}
