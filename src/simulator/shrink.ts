@@ -175,6 +175,7 @@ const DIMENSIONS: readonly Dimension[] = [
   () => [{ protocol: { kinds: [] } }],
   () => [{ host: { hibernateMs: 0 } }, { host: { idleMs: 0 } }],
   () => [{ host: { witnessCount: 0 } }],
+  () => [{ host: { hasSmallQuotas: false } }],
   () => [{ tail: "all" }],
   () => [{ flags: [] }],
   ({ clients }) =>

@@ -64,6 +64,7 @@ export function drawOptions(seed: number): SimOptions {
     host: {
       ...drawHost(random),
       witnessCount: drawWitnessCount(new SimRandom(seed).fork("witnesses")),
+      hasSmallQuotas: false,
     },
     clock: {
       ...drawClock(random, members),
@@ -236,7 +237,9 @@ function drawDisk(random: SimRandom): DiskOptions {
   };
 }
 
-function drawHost(random: SimRandom): Omit<HostOptions, "witnessCount"> {
+function drawHost(
+  random: SimRandom,
+): Omit<HostOptions, "hasSmallQuotas" | "witnessCount"> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),

@@ -155,6 +155,11 @@ export interface HostOptions {
    * highest ids, and are limited to fewer than half of the members.
    */
   readonly witnessCount: number;
+  /**
+   * Gives the members of a defined machine quotas of a few kilobytes until the
+   * faults end, so that commands fail with `storeFull`. False unless overridden.
+   */
+  readonly hasSmallQuotas: boolean;
 }
 
 /**

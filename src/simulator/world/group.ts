@@ -67,8 +67,7 @@ import { SimMember } from "./member.ts";
 import { Releases } from "./releases.ts";
 import { WrongStates } from "./wrong_states.ts";
 
-/** Fraction of groups whose defined machine may fill up. */
-const SMALL_QUOTA_RATE = 0.25;
+/** See the option `hasSmallQuotas`. */
 const SMALL_QUOTAS = [1_000, 2_000, 4_000, 8_000, AMPLE_QUOTA];
 
 /** Upper bound on the duration of a membership change request. */
@@ -130,8 +129,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly #messages: MessageChecks;
   /** Draws the feed's history size whenever a member starts. */
   readonly #feedRandom: SimRandom;
-  /** Set if the group's members have quotas that the run can reach. */
-  readonly #quotaRandom: SimRandom | undefined;
+  readonly #quotaRandom: SimRandom;
   readonly #handlerRandom: SimRandom;
   /** The newest configuration that any member has applied. */
   #newestConf: ConfState = EMPTY_CONF;
@@ -175,8 +173,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const own = new SimRandom(options.seed).fork(`states ${group}`);
     this.states = new WrongStates(this, own);
     this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
-    const quotaRandom = new SimRandom(options.seed).fork(`quota ${group}`);
-    if (quotaRandom.chance(SMALL_QUOTA_RATE)) this.#quotaRandom = quotaRandom;
+    this.#quotaRandom = new SimRandom(options.seed).fork(`quota ${group}`);
     const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
     this.releases = new Releases(world, this.executions, forReleases);
     this.#handlerRandom = new SimRandom(options.seed).fork(`handlers ${group}`);
@@ -567,7 +564,9 @@ export class SimGroup implements GroupContext, MemberProgram {
   #drawQuota({ isDefined, machine }: Handlers): number | undefined {
     if (internalsOf(machine).stateBytes === undefined) return undefined;
     // The default would make the run depend on the computer's memory.
-    return isDefined && this.#quotaRandom?.pick(SMALL_QUOTAS) || AMPLE_QUOTA;
+    return isDefined && this.options.host.hasSmallQuotas
+      ? this.#quotaRandom.pick(SMALL_QUOTAS)
+      : AMPLE_QUOTA;
   }
 
   /** Creates a new machine whenever a member starts. */

@@ -54,10 +54,13 @@ export function resolveOptions(
   { overrides = {}, seed }: BuiltinRun,
 ): BuiltinOptions {
   const drawn = drawOptions(seed);
+  const definedMachine = new SimRandom(seed).fork("bank").chance(0.2);
   const host = {
     ...drawn.host,
     forkingMachine: new SimRandom(seed).fork("effects").chance(0.4),
-    definedMachine: new SimRandom(seed).fork("bank").chance(0.2),
+    definedMachine,
+    hasSmallQuotas: definedMachine &&
+      new SimRandom(seed).fork("quotas").chance(0.3),
     releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
   };
   const core = { ...drawn.core };

@@ -108,10 +108,12 @@ describe("The simulated bank", () => {
   });
 
   it("refuses to grow a full store, and still changes it", async () => {
+    const host = { definedMachine: true, hasSmallQuotas: true };
+    const overrides = { ...busyBank(1), ticks: 200, host };
     await reachMarks(
-      20,
+      8,
       ["storeFull", "fullStoreWritten", "batchPartlyRefused"],
-      (seed) => runBuiltin({ seed, overrides: busyBank(1) }),
+      (seed) => runBuiltin({ seed, overrides }),
     );
   });
 
