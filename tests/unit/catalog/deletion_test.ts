@@ -41,6 +41,14 @@ async function cutOffGroup(hosts: Hosts) {
 }
 
 describe("a deletion", () => {
+  it("cannot be blocked by full groups, as the catalog does not share their quota", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const { maxStateBytes } = catalog.member.status();
+      await put(await catalog.create("a"), "key");
+      assertEquals(catalog.member.status().maxStateBytes, maxStateBytes);
+    }));
+
   it("keeps the name reserved during a partition, and completes afterwards", () =>
     withHosts(1, async (hosts) => {
       const { catalog, old } = await cutOffGroup(hosts);

@@ -22,6 +22,7 @@ import type { LocalHost } from "../../../../src/host/raft_host.ts";
 import { KvMachine } from "../../../../src/machines/kv/machine.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
+import { AMPLE_QUOTA } from "../../../../src/simulator/checks/quota_checks.ts";
 import type { CatalogChecks } from "./catalog_checks.ts";
 import type { Deployment, Server } from "./deployment.ts";
 
@@ -129,7 +130,11 @@ export class CatalogHosts {
       tuning,
       ...this.#identityOf(server),
       newMachine: () => new KvMachine(),
-      groupOptions: () => ({ snapshots, tuning }),
+      groupOptions: () => ({
+        limits: { maxStateBytes: AMPLE_QUOTA },
+        snapshots,
+        tuning,
+      }),
       onStart: ({ member, name }) => {
         if (process.isOver) return;
         if (!isReady && groupOf(this.entries.all.get(name)) !== member.group) {
