@@ -31,10 +31,13 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "rpc-decodes-each-chunk-alone",
+    id: "server-decodes-each-chunk-alone",
     hazard: "–",
-    what: "a character that spans two chunks of a call is refused",
-    tests: ["tests/integration/rpc/fragmentation_test.ts"],
+    what: "a character that spans two chunks of a body is refused",
+    tests: [
+      "tests/integration/rpc/fragmentation_test.ts",
+      "tests/integration/admin/fragmentation_test.ts",
+    ],
     patches: [{
       file: "src/host/body_reader.ts",
       find: `{ stream: chunk !== undefined }`,
@@ -50,17 +53,6 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
       file: "src/rpc/http_client.ts",
       find: `decoder.decode(value, { stream: true })`,
       replace: `decoder.decode(value)`,
-    }],
-  },
-  {
-    id: "admin-decodes-each-chunk-alone",
-    hazard: "–",
-    what: "a body is refused if a character spans two of its chunks",
-    tests: ["tests/integration/admin/fragmentation_test.ts"],
-    patches: [{
-      file: "src/host/body_reader.ts",
-      find: `{ stream: chunk !== undefined }`,
-      replace: `{ stream: false }`,
     }],
   },
 ];
