@@ -22,14 +22,14 @@ const MAX_SLICE_COUNT = 256;
 /** Slice size after an idle period, when earlier timings are unreliable. */
 const FIRST_SLICE_COUNT = 64;
 /**
- * Effects are also limited by size, because one entry can hold thousands of
- * writes.
+ * Slices are also limited by size, because one entry can hold thousands of
+ * values or writes.
  */
-const EFFECT_SLICE_BYTES = 128 << 10;
+const MAX_SLICE_BYTES = 128 << 10;
 
 type Runner<R> = Pick<
   MachineRunner<unknown, R, unknown, unknown>,
-  "apply" | "canFork"
+  "apply"
 >;
 
 /**
@@ -127,7 +127,7 @@ export class Applier<R> {
     const first = this.#batches[0] ?? [];
     const from = this.#taken;
     const end = Math.min(first.length, from + maxCount);
-    const through = this.#runner.canFork ? endOfEffects(first, from, end) : end;
+    const through = endOfSlice(first, from, end);
     if (through === first.length) {
       this.#batches.shift();
       this.#taken = 0;
@@ -151,14 +151,14 @@ export class Applier<R> {
   }
 }
 
-/** Returns the end of a slice of effects, in the range (`from`, `end`]. */
-function endOfEffects(
+/** Returns the end of a slice, in the range (`from`, `end`]. */
+function endOfSlice(
   entries: readonly Entry[],
   from: number,
   end: number,
 ): number {
   let at = from;
-  for (let bytes = 0; at < end && bytes < EFFECT_SLICE_BYTES; at++) {
+  for (let bytes = 0; at < end && bytes < MAX_SLICE_BYTES; at++) {
     const entry = entries[at];
     if (entry?.type === "command") bytes += entry.data.length;
   }
