@@ -86,7 +86,7 @@ export class Guard {
     // During a probation, the limit depends on the call.
     const isShared = !this.#isActive && (this.#stopped.size === 0 ||
       performance.now() >= this.#lastProbationEndsAt);
-    return isShared ? this.#watch(work, undo, false) : void work();
+    return isShared ? this.#watch(work, undo) : void work();
   }
 
   /** A stop stays listed until the restart, which alone repairs its damage. */
@@ -121,7 +121,7 @@ export class Guard {
   #watch(
     work: () => void,
     undo: (() => void) | undefined,
-    isOnProbation: boolean,
+    isOnProbation = false,
   ): RaftError | undefined {
     const { watchdog } = this;
     if (watchdog === null || this.budgetMs === Infinity) return void work();

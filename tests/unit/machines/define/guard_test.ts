@@ -208,21 +208,25 @@ describe("the guard", () => {
     const [newMachine, machines] = collect(stepper());
     const clocks = () => [Date, Date.now, performance.now];
     const before = clocks();
-    await using cluster = await startTestCluster(newMachine, { size: 1 });
-    for (const machine of machines) hasten(machine);
-    const member = cluster.member(1);
-    const app = rpcApp(member, {
-      expose: ["walk"],
-      authorize: ({ input }) => `caller ${input}`,
-    });
-    const response = await app.request("/queries/walk", {
-      method: "POST",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ input: -1 }),
-    });
-    assertMentions(await response.text(), "tooSlow");
-    assertCode(await member.commands.step(0).catch((it) => it), "tooSlow");
-    assertEquals(clocks(), before);
+    const cluster = await startTestCluster(newMachine, { size: 1 });
+    try {
+      for (const machine of machines) hasten(machine);
+      const member = cluster.member(1);
+      const app = rpcApp(member, {
+        expose: ["walk"],
+        authorize: ({ input }) => `caller ${input}`,
+      });
+      const response = await app.request("/queries/walk", {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ input: -1 }),
+      });
+      assertMentions(await response.text(), "tooSlow");
+      assertCode(await member.commands.step(0).catch((it) => it), "tooSlow");
+      assertEquals(clocks(), before);
+    } finally {
+      await cluster.stop();
+    }
   });
 
   it("lists a runtime that should have a watchdog, but lacks one", () => {
@@ -397,30 +401,34 @@ describe("interruptions at generated points", () => {
         return isGuilty;
       });
     }
-    using _ = onStoreAccess(() => {
+    const restore = onStoreAccess(() => {
       if (!isGuarded || isLooping || !hangsAt?.has(++accessCount)) return;
       isInjected = true;
       loop();
     });
     const seen: unknown[] = [];
-    for (let round = 0; round < 12; round++) {
-      const calls: NamedCall[] = Array.from({ length: 1 + below(4) }, draw);
-      const at = below(12);
-      if (hangsAt && at <= calls.length) {
-        calls.splice(at, 0, { name: "poison" });
+    try {
+      for (let round = 0; round < 12; round++) {
+        const calls: NamedCall[] = Array.from({ length: 1 + below(4) }, draw);
+        const at = below(12);
+        if (hangsAt && at <= calls.length) {
+          calls.splice(at, 0, { name: "poison" });
+        }
+        const outcomes = runBatch(leader, calls);
+        seen.push(outcomes.filter((_, at) => calls[at]?.name !== "poison"));
+        leader.execute(draw());
+        if (below(3) > 0) continue;
+        seen.push(leader.apply().at(-1), leader.ask("all"));
       }
-      const outcomes = runBatch(leader, calls);
-      seen.push(outcomes.filter((_, at) => calls[at]?.name !== "poison"));
-      leader.execute(draw());
-      if (below(3) > 0) continue;
-      seen.push(leader.apply().at(-1), leader.ask("all"));
+    } finally {
+      restore();
     }
     leader.apply();
     const { events, machine } = leader;
     return { seen, events, checksum: machine.checksum() };
   }
 
-  function onStoreAccess(listener: () => void): Disposable {
+  function onStoreAccess(listener: () => void): () => void {
     const methods = [
       [Store.prototype, "tree"],
       [Store.prototype, "write"],
@@ -434,7 +442,7 @@ describe("interruptions at generated points", () => {
       });
       return () => Reflect.set(owner, name, original);
     });
-    return { [Symbol.dispose]: () => restorers.forEach((undo) => undo()) };
+    return () => restorers.forEach((undo) => undo());
   }
 
   it("change no result, event or checksum", () =>

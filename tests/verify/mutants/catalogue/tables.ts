@@ -10,6 +10,7 @@ const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/unit/machines/define/model_test.ts"];
 const HARM_TESTS = ["tests/unit/machines/define/harmful_handlers_test.ts"];
+const GUARD_TESTS = ["tests/unit/machines/define/guard_test.ts"];
 const TIMER_TESTS = ["tests/unit/machines/define/timers_test.ts"];
 const CHECK_TESTS = ["tests/unit/machines/define/release_check_test.ts"];
 const MIGRATION_TESTS = ["tests/unit/machines/define/migrations_test.ts"];
@@ -125,6 +126,50 @@ export const TABLES: readonly Mutant[] = [
       file: `${DEFINE}/state_view.ts`,
       find: `budget?.assertKept();`,
       replace: ``,
+    }],
+  },
+  {
+    id: "no-rebuild-after-a-stop",
+    hazard: "–",
+    what: "a leader keeps a staged store that an interruption has torn",
+    tests: GUARD_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `this.#rebuild();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "interrupted-call-keeps-its-input",
+    hazard: "–",
+    what: "a call that runs again sees what its first attempt did to the input",
+    tests: GUARD_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `({ calls } = decodeBatch(input));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "stop-breaks-the-codec",
+    hazard: "–",
+    what: "a stop leaves the CBOR codec in the middle of a value",
+    tests: GUARD_TESTS,
+    patches: [{
+      file: `${DEFINE}/watchdog.ts`,
+      find: `resetCbor();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "starved-call-is-stopped",
+    hazard: "–",
+    what: "wall time convicts a call on a starved host",
+    tests: GUARD_TESTS,
+    patches: [{
+      file: `${DEFINE}/guard.ts`,
+      find: `cpuMs >= allowedCpuMs`,
+      replace: `limitMs >= allowedCpuMs`,
     }],
   },
   {
