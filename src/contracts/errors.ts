@@ -39,8 +39,8 @@ export type RaftErrorCode =
    */
   | "tooLarge"
   /**
-   * A handler or query ran for more than half the election timeout, and had no
-   * effect. Split the work into smaller calls.
+   * A handler or query ran for more than half the election timeout or never
+   * returned, and had no effect. Split the work into smaller calls.
    */
   | "tooSlow"
   /**
