@@ -133,6 +133,8 @@ export interface AnyWorkload
     | undefined;
   /** True to let one timer block or crash its leaders near the end of a run. */
   readonly hasHarmfulTimer?: boolean | undefined;
+  /** True to stop some handlers halfway, as if they had never returned. */
+  readonly hasStoppedHandlers?: boolean | undefined;
   /** If set, an operator repairs data, and may delete the rows of this table. */
   readonly spareTable?: string | undefined;
   /** The command whose timers that operator may cancel. */

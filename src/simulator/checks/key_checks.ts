@@ -50,6 +50,8 @@ export class KeyChecks {
   applied(call: NamedCall, outcome: CallOutcome): boolean {
     const id = digestKey(call);
     const first = this.#stored.get(id);
+    // A call can be stopped even while its key is looked up.
+    if (outcome.declined === "tooSlow") return false;
     if (first === undefined) {
       this.#add(id, call, outcome);
       return false;

@@ -34,6 +34,7 @@ const DECLINED: readonly string[] = [
   "keyReused",
   "tooManyKeys",
   "storeFull",
+  "tooSlow",
 ];
 
 interface CallLimits {

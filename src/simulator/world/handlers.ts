@@ -16,10 +16,16 @@ import type {
   MachineVersions,
 } from "../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
-import { EXPIRE, FIRE, parseEffect } from "../../machines/define/calls.ts";
+import {
+  type Effect,
+  EXPIRE,
+  FIRE,
+  parseEffect,
+} from "../../machines/define/calls.ts";
 import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
+import { FIELDS, META } from "../../machines/define/store.ts";
 import { isUnfit } from "../../rsm/versions.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
@@ -30,12 +36,14 @@ import { fail, Violation } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
 import {
   keepFirst,
+  omitStopped,
   removeTags,
   splitReply,
   type Untagged,
 } from "../checks/tagged_requests.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
 import { AMPLE_QUOTA, checkQuota } from "../checks/quota_checks.ts";
+import { HandlerStops, RewindableRandom } from "../faults/handler_stops.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import { isRecord } from "../base/records.ts";
@@ -71,6 +79,8 @@ interface RunningCall extends HandlerInputs {
 interface Execution extends HandlerInputs, Untagged {
   readonly place: Parameters<MachineFork["execute"]>[1];
   readonly release: number;
+  /** True if a handler was stopped. */
+  readonly hasStop: boolean;
   isRepeated: boolean;
 }
 
@@ -168,6 +178,7 @@ export class Handlers {
   readonly #own: AnyMachine;
   readonly #internals: MachineInternals;
   readonly #parts: HandlersParts;
+  readonly #stops: HandlerStops | undefined;
   /** Set while a request is executed. */
   #call: RunningCall | undefined;
   /** Time that slow batches have taken. Only `performance.now()` shows it. */
@@ -190,12 +201,19 @@ export class Handlers {
       },
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
-    const { fork, limitState } = this.#internals;
+    const { fork, guardQueries, limitState, names } = this.#internals;
     limitState?.(() => this.#quota());
+    if (isDefined(own) && names && parts.world.workload.hasStoppedHandlers) {
+      const { random, world } = parts;
+      const all = [...names.commands, ...names.queries];
+      this.#stops = new HandlerStops(own.guard, all, world, random);
+    }
     this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
       ...this.#internals,
       fork: fork && (() => this.#recording(fork())),
       limitState: limitState && ((quota) => this.#ownQuota = quota),
+      // The host would catch a simulated stop, so each query guards itself.
+      guardQueries: guardQueries && ((work) => void work()),
     });
   }
 
@@ -250,6 +268,9 @@ export class Handlers {
     const execution = executions.at(entry);
     if (execution?.release !== this.release || execution.isRepeated) return;
     execution.isRepeated = true;
+    if (execution.hasStop && execution.batch === undefined) {
+      return this.#checkStoppedTimer(parseEffect(effect), entry.index);
+    }
     const machine = withVirtualGlobals(this.#own, {
       wallNow: () => execution.wallNow,
       now: () => execution.now,
@@ -260,11 +281,22 @@ export class Handlers {
       checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
     }
     this.#leaderQuota = execution.quota;
-    const expected = internalsOf(machine).fork?.().execute(
+    if (this.#stops) this.#stops.isSuspended = true;
+    let expected = internalsOf(machine).fork?.().execute(
       execution.request,
       execution.place,
     );
+    if (this.#stops) this.#stops.isSuspended = false;
     this.#leaderQuota = undefined;
+    if (execution.hasStop) {
+      // The stopped calls have not run this time, and differ only in their errors.
+      const [reply, ...changes] = parseEffect(expected);
+      const found = splitReply(execution, parseEffect(effect)[0]);
+      const value = splitReply(execution, reply).map((outcome, at) =>
+        found[at]?.declined === "tooSlow" ? found[at] : outcome
+      );
+      expected = [{ value }, ...changes];
+    }
     world.marks.hit("effectRepeated");
     if (isSame(expected, effect)) return;
     const [found, wanted] = describeBoth(effect, expected);
@@ -273,6 +305,21 @@ export class Handlers {
       `The effect of ${
         describeRequest(execution)
       } at index ${entry.index} is ${found}, but the state before this entry gives ${wanted}`,
+    );
+  }
+
+  /** Only Balsa's own tables may change, unless the effect carries an upgrade. */
+  #checkStoppedTimer([, writes, events]: Effect, index: LogIndex): void {
+    this.#parts.world.marks.hit("timerStopped");
+    const tables = writes.map(([table]) => table);
+    const isUnchanged = tables.includes(META) ||
+      tables.every((table) => table.startsWith("$") && table !== FIELDS);
+    if (isUnchanged && events.length === 0) return;
+    fail(
+      "stateMachineSafety",
+      `The timer at index ${index} was stopped, but has the effect ${
+        describeData([writes, events])
+      }`,
     );
   }
 
@@ -385,14 +432,21 @@ export class Handlers {
         };
         const isSlow = untagged.batch !== undefined && random.chance(SLOW_RATE);
         const stepMs = isSlow ? random.between(1, BATCH_MS) : 0;
-        this.#call = { ...inputs, random: seededRandom(seed), stepMs };
+        const numbers = new RewindableRandom(seededRandom(seed));
+        this.#call = { ...inputs, random: numbers.next, stepMs };
+        const stops = this.#stops;
+        const stopCount = stops?.count;
+        if (stops) stops.numbers = numbers;
         try {
           const effect = fork.execute(untagged.request, place);
           if (untagged.batch === undefined) executions.countCall();
           else {
             const outcomes = splitReply(untagged, parseEffect(effect)[0]);
             this.#recordBatch(untagged.batch, outcomes, place.term, stepMs);
-            untagged = keepFirst(untagged, outcomes.length);
+            untagged = omitStopped(
+              keepFirst(untagged, outcomes.length),
+              outcomes,
+            );
           }
           return effect;
         } catch (error) {
@@ -401,8 +455,10 @@ export class Handlers {
         } finally {
           this.#collectProblems();
           this.#call = undefined;
+          if (stops) stops.numbers = undefined;
+          const own = { place, release, hasStop: stops?.count !== stopCount };
           executions.add(
-            { ...inputs, ...untagged, place, release, isRepeated: false },
+            { ...inputs, ...untagged, ...own, isRepeated: false },
             isRepair ? 0 : this.versions?.own ?? 0,
           );
         }
@@ -423,7 +479,8 @@ export class Handlers {
     if (executions.addBatch(batch, term)) marks.hit("batchRetriedInNewTerm");
     const { length } = outcomes;
     if (length > 1) marks.hit("commandsInOneEntry");
-    if (length === batch.calls.length) return;
+    const isStopped = outcomes.at(-1)?.declined === "tooSlow";
+    if (length === batch.calls.length || isStopped) return;
     if (length === 0) marks.hit("batchChainBroken");
     else if (length * stepMs >= BATCH_MS) marks.hit("batchCutForTime");
     else marks.hit("batchCutForSize");

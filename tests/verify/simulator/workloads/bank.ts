@@ -113,6 +113,7 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
     releaseCount,
     isRepeatable: true,
     hasHarmfulTimer: true,
+    hasStoppedHandlers: true,
     spareTable: "notes",
     spareTimer: "note",
     idempotency: IDEMPOTENCY,
