@@ -102,9 +102,7 @@ export class Coordinator {
   /** Resolves with true when it is this member's turn, or with false to try again. */
   async claimTurn(turnMs: number): Promise<boolean> {
     const member = this.#group.id;
-    if (this.isLeader) {
-      return await this.#turns.claim(member, turnMs) === "granted";
-    }
+    if (this.isLeader) return await this.#grant(member, turnMs) !== null;
     return await this.#ask({ member, turnMs }, () => false);
   }
 
@@ -149,6 +147,11 @@ export class Coordinator {
   }
 
   async #grant(member: number, turnMs: number): Promise<number | null> {
+    // A follower can apply its write before the leader does. Its next claim
+    // would then start another member's turn at the older version.
+    const { appliedIndex, commitIndex } = this.#group.status();
+    if (appliedIndex < commitIndex) await this.#group.barrier().catch(noop);
+    if (!this.isLeader) return null;
     const isGranted = await this.#turns.claim(member, turnMs) === "granted";
     return isGranted ? this.#machine.summary.version : null;
   }
