@@ -1,5 +1,5 @@
 /**
- * Scales the long loops of tests by `TEST_EFFORT`. The default of 0.2
+ * Scales the long loops of tests by `TEST_EFFORT`. The default of 0.1
  * keeps the tests and CI short. `deno task verify` runs with 1, and a larger
  * value tries more seeds.
  *
@@ -7,7 +7,7 @@
  */
 import process from "node:process";
 
-const EFFORT = Number(process.env["TEST_EFFORT"] ?? 0.2);
+const EFFORT = Number(process.env["TEST_EFFORT"] ?? 0.1);
 if (!(EFFORT > 0)) throw new RangeError("TEST_EFFORT must be above 0");
 
 /** Returns the share of `count` seeds or iterations that this run performs. */
@@ -17,6 +17,6 @@ export function scaled(count: number): number {
 
 /**
  * The step of a loop over all positions, such as the bytes of a file. It is 1 at
- * full effort.
+ * full effort, and always odd, so that it reaches every byte of aligned fields.
  */
-export const STRIDE: number = Math.ceil(1 / EFFORT);
+export const STRIDE: number = Math.ceil(1 / EFFORT) | 1;

@@ -424,11 +424,11 @@ async function checkReader(
   for (const offset of [0, 70_001, bytes]) {
     let at = offset;
     for await (const chunk of reader.chunks(offset)) {
-      for (const byte of chunk) {
-        const wanted = meta.index + Math.floor(at / CHUNK_BYTES);
-        check(byte === wanted, `byte ${at} of the snapshot is wrong`);
-        at++;
-      }
+      const wrong = chunk.findIndex((byte, position) =>
+        byte !== meta.index + Math.floor((at + position) / CHUNK_BYTES)
+      );
+      check(wrong < 0, `byte ${at + wrong} of the snapshot is wrong`);
+      at += chunk.length;
     }
     checkSame(at, bytes, "the snapshot is incomplete");
   }

@@ -226,7 +226,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
 
   async "ends a lease without a call, and then hibernates"() {
     await using edge = new Workerd(script, { MODE: "kv" });
-    const ttlMs = scaled(300_000);
+    const ttlMs = Math.max(60_000, scaled(300_000));
     await call(edge, "propose", { type: "grant", lease: 7, ttlMs }, PATIENT);
     await sleep(ttlMs / 2);
     assertEquals(await edge.json("/leases/7"), 3);

@@ -189,7 +189,7 @@ export class FakeNetwork {
 
   #isCut(from: string, to: string): boolean {
     return this.#cut.has(from) || this.#cut.has(to) ||
-      this.#broken.has(`${from} ${to}`);
+      this.#broken.size > 0 && this.#broken.has(`${from} ${to}`);
   }
 
   #reconnect(from: string, to: string): void {

@@ -82,11 +82,11 @@ export class ManualClock implements Clock {
    * Fires the next timer that is due by `limit`. Returns true if there was one.
    */
   fireNext(limit: number): boolean {
-    const [next] = [...this.#timers.values()].filter((timer) =>
-      timer.at <= limit
-    ).sort(
-      (a, b) => a.at - b.at || a.id - b.id,
-    );
+    let next: Timer | undefined;
+    // Of timers with the same time, the oldest one comes first in the map.
+    for (const timer of this.#timers.values()) {
+      if (next ? timer.at < next.at : timer.at <= limit) next = timer;
+    }
     if (next === undefined) {
       this.#now = Math.max(this.#now, limit);
       return false;

@@ -88,6 +88,14 @@ const DENO_ONLY: readonly RegExp[] = [
 const BATCH_FOLDER =
   /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/engine)|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
 
+/** Small batches that run the same code, and so compile it only once together. */
+const JOINED_BATCHES = [
+  ["catalog", "edge", "service"],
+  ["codec", "contracts", "core", "util"],
+  ["machines/define", "machines/kv", "machines/tree", "rsm"],
+  ["storage/common", "storage/kv", "storage/memory_test.ts"],
+];
+
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
   return /^tests\/\w+\/(?:golden\/|storage\/kv\/|simulator\/)?sqlite/
@@ -131,14 +139,17 @@ export function dependsOnRuntime(file: string): boolean {
   return RUNTIME_DEPENDENT.some((prefix) => file.startsWith(prefix));
 }
 
-/** Returns the path whose test files share a process with this one. */
+/** Returns the paths whose test files share a process with this one. */
 export function findBatch(file: string): string {
   const folder = BATCH_FOLDER.exec(file)?.[0];
   // Node 24 would otherwise run the neighbors of such a file too.
   if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
     return file;
   }
-  return folder;
+  const joined = JOINED_BATCHES.find((names) =>
+    names.some((name) => folder === `tests/unit/${name}`)
+  );
+  return joined === undefined ? folder : `tests/unit/{${joined}}`;
 }
 
 /**

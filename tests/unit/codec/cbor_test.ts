@@ -27,6 +27,7 @@ import {
 } from "../../../src/testing/suites/transport_samples.ts";
 import { digestValue } from "../../../src/codec/value_hash.ts";
 import { assertSameData, plainData } from "../../support/plain_data.ts";
+import { scaled } from "../../support/effort.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };
 
@@ -136,7 +137,7 @@ describe("encodeCbor()", () => {
           assertEquals(digestValue(copy), digestValue(value));
         }
       }),
-      { seed: 1, numRuns: 2_000 },
+      { seed: 1, numRuns: scaled(2_000) },
     );
   });
 

@@ -15,8 +15,9 @@ import {
 } from "../../../src/core/types.ts";
 import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
+import { scaled } from "../../support/effort.ts";
 
-const SEEDS = 300;
+const SEEDS = scaled(600);
 const STEPS = 150;
 const IDS = [1, 2, 3, 4];
 

@@ -27,6 +27,7 @@ import {
   assertMentions,
   type Fact,
 } from "../../support/messages.ts";
+import { scaled } from "../../support/effort.ts";
 
 const GONE_MS = 10_000;
 /** Time after which the autopilot has certainly seen that a member is gone. */
@@ -496,7 +497,7 @@ describe("runAutopilot() when a member's downtime is unknown", () => {
 });
 
 describe("runAutopilot() during random faults", () => {
-  for (const seed of [1, 2]) {
+  for (let seed = 1; seed <= scaled(4); seed++) {
     it(`removes only members that are gone, and keeps 3 voters (seed ${seed})`, () =>
       withWorld(5, async (world) => {
         const { clock } = world;

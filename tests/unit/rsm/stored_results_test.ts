@@ -23,6 +23,7 @@ import {
 } from "../../support/rsm/runner_support.ts";
 import { commandEntry, inChunks, metaAt } from "../../support/rsm/support.ts";
 import { below, seededRandom } from "../../support/random.ts";
+import { scaled } from "../../support/effort.ts";
 
 /** Returns a command whose result takes `size` bytes, 26 to 257. */
 function sized(size: number, session: string): Spec {
@@ -123,19 +124,22 @@ describe("The size limit of session results", () => {
 
   it("removes the same results for all batch sizes, after a restored snapshot and after a replay (H103)", async () => {
     let removedCount = 0;
-    for (let seed = 1; seed <= 10; seed++) {
+    for (let seed = 1; seed <= scaled(20); seed++) {
       removedCount += await compareWithModel(seed);
     }
-    assert(removedCount > 100, `only ${removedCount} results were removed`);
+    assert(
+      removedCount > scaled(200),
+      `only ${removedCount} results were removed`,
+    );
   });
 
   it("does not change the table or a result if a machine with its own disk restarts (H57, H103)", async () => {
     let restoredCount = 0;
-    for (let seed = 1; seed <= 10; seed++) {
+    for (let seed = 1; seed <= scaled(20); seed++) {
       restoredCount += await compareRestarts(seed);
     }
     assert(
-      restoredCount > 20,
+      restoredCount > scaled(40),
       `only ${restoredCount} results were returned again`,
     );
   });

@@ -91,7 +91,11 @@ export class SystemError extends Error {
   readonly code: string;
 
   constructor(code: string, message: string) {
+    // Each opening probes for missing files, and stack traces are expensive.
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = 0;
     super(`${code}: ${message}`);
+    Error.stackTraceLimit = stackTraceLimit;
     this.code = code;
   }
 }

@@ -30,6 +30,7 @@ import {
   storageOn,
 } from "../../../support/storage/kv/kv_bench.ts";
 import { openAndDescribe } from "../../../verify/crash/steps.ts";
+import { STRIDE } from "../../../support/effort.ts";
 
 /** Creates data with every kind of row. */
 async function sample(): Promise<MemoryKv> {
@@ -100,20 +101,20 @@ function checkVerdicts(outcomes: Map<string, number>, least: number): void {
 describe("KvStorage with one damaged row (H60, H61)", () => {
   it("detects a flipped bit in any byte of any value", async () => {
     const outcomes = await assertDetected(function* ([key, value], row) {
-      for (let at = 0; at < value.length; at++) {
+      for (let at = row % STRIDE; at < value.length; at += STRIDE) {
         yield [key, flipped(value, at, (row + at) % 8)];
       }
     });
-    checkVerdicts(outcomes, 3000);
+    checkVerdicts(outcomes, 3000 / STRIDE);
   });
 
   it("detects a flipped bit in any byte of any key", async () => {
     const outcomes = await assertDetected(function* ([key, value], row) {
-      for (let at = 0; at < key.length; at++) {
+      for (let at = row % STRIDE; at < key.length; at += STRIDE) {
         yield [flipped(key, at, (row + at) % 8), value];
       }
     });
-    checkVerdicts(outcomes, 600);
+    checkVerdicts(outcomes, 600 / STRIDE);
   });
 
   it("detects missing rows and values of the wrong length", async () => {

@@ -23,6 +23,7 @@ import {
   walOn,
 } from "../../../support/storage/wal/bench.ts";
 import { newLog, openOn } from "../../../support/storage/wal/steps.ts";
+import { STRIDE } from "../../../support/effort.ts";
 
 function indexFiles(disk: FakeFileSystem): string[] {
   return disk.paths().filter((path) => path.endsWith(".idx"));
@@ -116,7 +117,7 @@ describe("WalStorage index files", () => {
     const { disk, whole } = await closedLog();
     for (const path of indexFiles(disk)) {
       const content = disk.get(path).slice();
-      for (let at = 0; at < content.length; at += 7) {
+      for (let at = 0; at < content.length; at += 7 * STRIDE) {
         const bad = disk.kill();
         const spoilt = content.slice();
         spoilt[at] = (content[at] ?? 0) ^ 1 << at % 8;

@@ -281,7 +281,8 @@ describe("WalStorage on a failing disk", () => {
     for (const [code, types] of Object.entries(CODES)) {
       it(`loses no acknowledged data after ${code} (flush: ${flush})`, () => {
         const lengthAt = (at: number) => at % 2 === 0 ? Infinity : 1;
-        return failEach({ code, flush, lengthAt, stride: 5, types });
+        const stride = Math.max(5, STRIDE);
+        return failEach({ code, flush, lengthAt, stride, types });
       });
     }
   }
