@@ -74,9 +74,13 @@ it("a group becomes active only when all its initial members have data", () =>
 it("a new group elects its leader without an election timeout", () =>
   withHosts(3, async (hosts) => {
     // The election timeout is longer than the timeout of the call.
-    const groupOptions = () => ({ tuning: { electionTicks: 10_000 } });
+    const groupOptions = () => ({ tuning: { electionTicks: 200 } });
     const [{ catalog }] = await hosts.startAll(() => ({ groupOptions }));
-    for (const name of ["a", "b", "c"]) await catalog.create(name);
+    await catalog.ready;
+    for (const name of ["a", "b", "c"]) {
+      // An election timeout takes at least 2 s.
+      await catalog.create(name, { timeoutMs: 1_500 });
+    }
   }));
 
 it("a host that cannot start a new group joins it later, even if it leads the catalog", () =>
