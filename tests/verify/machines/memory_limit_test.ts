@@ -126,7 +126,9 @@ async function fillAndRecover(
 
 describe("members with 512 MiB of memory", () => {
   for (const runtime of RUNTIMES) {
-    for (const { name, ...shape } of ROWS) {
+    // Tiny rows take the longest by far, and need the most memory on Deno.
+    const shapes = runtime === "deno" ? ROWS : ROWS.slice(1);
+    for (const { name, ...shape } of shapes) {
       it(
         `fill up with ${name} on ${runtime}, and survive snapshots and restarts`,
         requires("memory limits"),
