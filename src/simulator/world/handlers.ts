@@ -43,7 +43,7 @@ import {
 } from "../checks/tagged_requests.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
 import { AMPLE_QUOTA, checkQuota } from "../checks/quota_checks.ts";
-import { HandlerStops, RewindableRandom } from "../faults/handler_stops.ts";
+import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import { isRecord } from "../base/records.ts";

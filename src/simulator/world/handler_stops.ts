@@ -8,7 +8,7 @@ import type { Guard } from "../../machines/define/guard.ts";
 import { StagedStore } from "../../machines/define/staged_store.ts";
 import { Store } from "../../machines/define/store.ts";
 import type { SimRandom } from "../base/prng.ts";
-import type { RunContext } from "../world/context.ts";
+import type { RunContext } from "./context.ts";
 
 /** Fraction of requests that are interrupted, if they last long enough. */
 const REQUEST_RATE = 0.1;
