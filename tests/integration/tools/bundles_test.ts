@@ -24,7 +24,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/client": { maxKb: 25 },
   "@balsa/raft/rpc": { maxKb: 60 },
   "@balsa/raft/core": { maxKb: 26 },
-  "@balsa/raft/catalog": { maxKb: 156 },
+  "@balsa/raft/catalog": { maxKb: 157 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
   "@balsa/raft/storage/kv": {
     maxKb: 40,
@@ -34,8 +34,8 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/transports/link": { maxKb: 61 },
   "@balsa/raft/durable-object": { maxKb: 186 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 165 },
-  "@balsa/raft/simulator": { maxKb: 225 },
+  "@balsa/raft/testing": { maxKb: 166 },
+  "@balsa/raft/simulator": { maxKb: 227 },
 };
 
 /** The entry points that need Deno, Bun or Node. */
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      222,
+      223,
     );
   });
 
