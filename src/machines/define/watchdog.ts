@@ -42,8 +42,13 @@ export const EXPECTS_WATCHDOG: boolean =
   process?.versions?.node !== undefined &&
   navigator?.userAgent !== "Cloudflare-Workers";
 
+const IS_DENO = "Deno" in globalThis;
+
 /** Reading the CPU time costs more than a small call, so a reading is reused. */
 const READING_MS = 5;
+/** See {@linkcode awaitInterruption}. */
+const MAX_MARGIN_MS = 100;
+const MAX_OVERDUE_MS = 1_000;
 /** Test clusters replace the global method. */
 const now = performance.now.bind(performance);
 
@@ -65,7 +70,8 @@ function createWatchdog(vm: Vm): Watchdog {
   return (work, limitMs) => {
     // A call from inside a handler is part of that handler.
     if (job !== undefined) return work();
-    if (now() - start.at > READING_MS) start = { at: now(), ...readCpu() };
+    const startedAt = now();
+    if (startedAt - start.at > READING_MS) start = { at: now(), ...readCpu() };
     let end: { readonly error?: unknown } | undefined;
     job = () => {
       try {
@@ -74,6 +80,7 @@ function createWatchdog(vm: Vm): Watchdog {
       } catch (error) {
         end = { error };
       }
+      if (IS_DENO) awaitInterruption(startedAt, limitMs);
     };
     try {
       script.runInContext(context, { timeout: Math.ceil(limitMs) });
@@ -82,7 +89,7 @@ function createWatchdog(vm: Vm): Watchdog {
     } finally {
       job = undefined;
     }
-    // Node and Bun can report a timeout although the work has ended.
+    // The work may have ended before the interruption.
     if (end !== undefined && "error" in end) throw end.error;
     if (end !== undefined) return;
     resetCbor();
@@ -90,6 +97,19 @@ function createWatchdog(vm: Vm): Watchdog {
     const { processMs, threadMs } = readCpu();
     return Math.min(processMs - start.processMs, threadMs - start.threadMs);
   };
+}
+
+/**
+ * Deno does not wait for its watchdog thread, so an interruption that is on its
+ * way when the work ends would hit the caller and end the process. Work that ends
+ * near its limit, or after a pause of the process, therefore waits to be hit.
+ */
+function awaitInterruption(startedAt: number, limitMs: number): void {
+  const endedAt = now();
+  const marginMs = Math.min(limitMs / 2, MAX_MARGIN_MS);
+  if (endedAt < startedAt + limitMs - marginMs) return;
+  // If Deno's thread pool is busy, the watchdog may not even have started.
+  while (now() < endedAt + marginMs + MAX_OVERDUE_MS);
 }
 
 function readCpu(): { processMs: number; threadMs: number } {

@@ -470,3 +470,18 @@ describe("interruptions at generated points", () => {
     }
   });
 });
+
+describe("the watchdog", () => {
+  it("never interrupts its caller, even if the work ends just at the limit", () => {
+    let endedCount = 0;
+    for (let count = 0; count < 100; count++) {
+      const endsAt = performance.now() + 1.8 + count / 200;
+      watchdog(() => {
+        while (performance.now() < endsAt);
+      }, 2);
+      // An escaped interruption would end the process here.
+      endedCount++;
+    }
+    assertEquals(endedCount, 100);
+  });
+});
