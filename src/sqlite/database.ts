@@ -8,7 +8,6 @@ import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
-import { assertInvariant } from "../core/invariant.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import { sleep } from "../util/timers.ts";
 import type { Result } from "./connection.ts";
@@ -65,10 +64,9 @@ export function createDatabase(
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
   const budget = LocalGroup.memberOf(group)?.context.engine.budget;
-  assertInvariant(
-    budget !== undefined,
-    "a database runs in its member's thread",
-  );
+  if (budget === undefined) {
+    throw new TypeError("A database must run in the thread of its member");
+  }
   const writer = new Writer(group, machine, budget, settings);
   const context = { ...settings, group, machine, budget, writer };
   machine.sqlAccess = createSqlAccess(context);
