@@ -45,7 +45,7 @@ export class TurnBudget {
   #owed = new Set<Lane>();
   /** The lane that was admitted last. It may use the rest of the window. */
   #current: Lane | undefined;
-  /** The deferred work of {@linkcode run}, oldest first. */
+  /** Starts the deferred calls of {@linkcode run}, oldest first. */
   readonly #jobs = new Map<Lane, (() => void)[]>();
   /** The lane of {@linkcode resume}, with its number of items in this turn. */
   readonly #resumed = { count: 0 };
@@ -100,21 +100,25 @@ export class TurnBudget {
   /**
    * Runs synchronous work now, or in a later turn after its lane's earlier work.
    * It takes the work itself because awaiting a permit would not do: all waiters
-   * would see time left before the first one has begun.
+   * would see time left before the first one has begun. The work runs in the
+   * caller's asynchronous context.
    */
   async run<T>(work: () => T, lane: Lane = this): Promise<Awaited<T>> {
     if (!this.#jobs.has(lane) && this.admit(lane)) return await work();
-    return await new Promise<T>((resolve, reject) => {
-      const jobs = this.#jobs.get(lane) ?? [];
-      this.#jobs.set(lane, jobs);
-      jobs.push(() => {
-        try {
-          resolve(work());
-        } catch (error) {
-          reject(error);
-        }
-      });
-    });
+    const jobs = this.#jobs.get(lane) ?? [];
+    this.#jobs.set(lane, jobs);
+    // A callback would see the `AsyncLocalStorage` of whoever requested the turn.
+    await new Promise<void>((start) => jobs.push(start));
+    let result: T;
+    try {
+      result = work();
+    } finally {
+      jobs.shift();
+      if (jobs.length === 0) this.#jobs.delete(lane);
+      if (jobs.length > 0 && this.admit(lane)) jobs[0]?.();
+      else this.#startJob();
+    }
+    return await result;
   }
 
   /**
@@ -160,11 +164,11 @@ export class TurnBudget {
   }
 
   endTurn(): void {
-    this.#runJobs();
-    // A spent window stays open, so that the turn's continuations find it spent.
+    // A window stays open for the jobs, and a spent one for other continuations.
+    const hasJob = this.#startJob();
     const isSpent = this.#endsAt !== Infinity && !this.hasTime;
     const hasMore = this.#refused.size > 0 || this.#resumed.count > 0;
-    if (isSpent || hasMore) this.#requestTurn();
+    if (hasJob || isSpent || hasMore) this.#requestTurn();
     else this.#endsAt = Infinity;
     this.#turnStartedAt = undefined;
   }
@@ -174,16 +178,17 @@ export class TurnBudget {
     this.#isClosed = true;
     this.#endsAt = Infinity;
     if (this.#restTimer !== undefined) this.#clock.clearTimer(this.#restTimer);
-    this.#runJobs();
+    this.#startJob();
   }
 
-  #runJobs(): void {
-    for (const [lane, jobs] of this.#jobs) {
-      let count = 0;
-      while (count < jobs.length && this.admit(lane)) jobs[count++]?.();
-      if (count === jobs.length) this.#jobs.delete(lane);
-      else jobs.splice(0, count);
+  /** Starts at most one job, which starts the next when its work is done. */
+  #startJob(): boolean {
+    for (const [lane, [start]] of this.#jobs) {
+      if (!this.admit(lane)) continue;
+      start?.();
+      return true;
     }
+    return false;
   }
 
   /**

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { setInternals } from "../../../../src/contracts/machine_internals.ts";
@@ -230,6 +231,19 @@ describe("TurnBudget.run", () => {
     budget.endTurn();
     await assertRejects(() => failed, SyntaxError);
     assertEquals([await Promise.all(results), order], [[1, 2, 3], [1, 2, 3]]);
+  });
+
+  it("runs deferred work in the context of its own caller", async () => {
+    const budget = spentBudget();
+    const user = new AsyncLocalStorage<string>();
+    const seen = ["ada", "bob"].map((name) =>
+      user.run(name, () => budget.run(() => user.getStore()))
+    );
+    user.run("eve", () => {
+      budget.startTurn(TURN_MS, true);
+      budget.endTurn();
+    });
+    assertEquals(await Promise.all(seen), ["ada", "bob"]);
   });
 
   it("runs waiting and later work when the host has stopped", async () => {
