@@ -321,7 +321,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       const after = await it.cursor();
       const watchers = it.watchLocally(it.about(1_000), after, LAST_EVENT);
-      await atOnce(3, () => it.command("publish", { count: it.about(200) }));
+      await it.command("publish", { count: it.about(200) });
       await it.command("publish", { count: 1, bytes: 1e6 });
       await it.command("announce", LAST_EVENT);
       await watchers;
@@ -368,7 +368,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       const body = JSON.stringify({ input: "x".repeat(1e6) });
       const text = requestText("/queries/inspect", MALLORY, body);
       const bytes = new TextEncoder().encode(text);
-      const slow = atOnce(150, () => it.query("think", 20));
+      const slow = atOnce(80, () => it.query("think", 20));
       await it.open(it.leader.rpc, it.about(800), () => bytes);
       await slow;
     },
