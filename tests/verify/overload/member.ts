@@ -92,8 +92,10 @@ await serveNatively(address, app);
 await member.ready;
 
 const takeTurns = measureTurns();
-void serveCalls((): MemberReport => {
+await serveCalls((): MemberReport => {
   const { leader, term } = member.status();
   const problems = member.problems().map(({ code }) => code);
   return { leader, term, problems, turns: takeTurns() };
 });
+// The supervisor is gone.
+process.exit(0);
