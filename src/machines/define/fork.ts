@@ -212,7 +212,6 @@ export class Fork implements MachineFork {
     const finished = this.#finished;
     const maxBytes = Math.max(0, place.maxBytes - ENVELOPE_BYTES);
     const maxSharedBytes = Math.min(maxBytes, MAX_SHARED_BYTES);
-    const endsAt = performance.now() + BATCH_MS;
     const { guard } = this.#source.view;
     const undo = () => {
       this.#rebuild();
@@ -229,6 +228,8 @@ export class Fork implements MachineFork {
       // The batch is out of time, but it must make progress.
       if (isResumed && finished.length > 0) return;
       isResumed = true;
+      // Entering the guard can take as long on a busy host, since Node starts a thread.
+      const endsAt = performance.now() + BATCH_MS;
       let bytes = 0;
       for (const call of calls) {
         let one: Executed<CallOutcome>;

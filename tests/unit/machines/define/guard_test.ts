@@ -9,6 +9,7 @@ import { defineMachine, Table } from "../../../../mod.ts";
 import { type CallOutcome, encodeBatch } from "../../../../src/codec/batch.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import type { NamedCall } from "../../../../src/contracts/named_calls.ts";
+import { BATCH_MS } from "../../../../src/machines/define/fork.ts";
 import type { TableMachine } from "../../../../src/machines/define/machine.ts";
 import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { StagedStore } from "../../../../src/machines/define/staged_store.ts";
@@ -119,6 +120,18 @@ function stepper(onStep = (step: number) => void (step === 0 && loop())) {
 }
 
 describe("the guard", () => {
+  it("does not cut a batch by being slow to enter", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(stepper());
+      hooksOf(leader.machine).limitCallTime(250);
+      leader.machine.guard.watchdog = (work) => {
+        clock.now += BATCH_MS;
+        return void work();
+      };
+      runBatch(leader, Array(5).fill({ name: "step", input: 1 }));
+      assertEquals(leader.log.length, 1);
+    }));
+
   for (
     const [what, name, input] of [
       ["a command", "step", 0],
