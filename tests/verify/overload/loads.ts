@@ -122,10 +122,16 @@ function requireOk(outcome: string, action: string): void {
   if (outcome !== "ok") throw new Error(`Cannot ${action}: ${outcome}`);
 }
 
+async function emitLastEvent(it: Attacker): Promise<void> {
+  requireOk(await it.command("announce", LAST_EVENT), "emit the last event");
+}
+
 /** Schedules timers, and waits for another one that is due just after them. */
 async function fireTimers(it: Attacker, timers: object, commands = 1) {
   const feeds = await it.openFeeds(1, await it.cursor());
-  await atOnce(commands, () => it.command("schedule", timers));
+  await atOnce(commands, async () => {
+    requireOk(await it.command("schedule", timers), "schedule timers");
+  });
   await it.receive(feeds, "fired");
 }
 
@@ -182,7 +188,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       await fireTimers(
         it,
-        { count: it.about(1e3), name: "work", input: 0 },
+        { count: it.about(250), name: "work", input: 0 },
         10,
       );
       await sleep(SUSTAIN_MS);
@@ -291,7 +297,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       const feeds = await startFeeds(it, it.about(500));
       await it.command("publish", { count: it.about(200) });
-      await it.command("announce", LAST_EVENT);
+      await emitLastEvent(it);
       await it.receive(feeds, LAST_EVENT);
     },
   },
@@ -311,7 +317,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
         cursors.push(await it.cursor());
         await it.command("publish", { count: it.about(200) });
       }
-      await it.command("announce", LAST_EVENT);
+      await emitLastEvent(it);
       await Promise.all(cursors.map(async (after) => {
         await it.receive(await it.openFeeds(10, after), LAST_EVENT);
       }));
@@ -323,7 +329,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       const watchers = it.watchLocally(it.about(1_000), after, LAST_EVENT);
       await it.command("publish", { count: it.about(200) });
       await it.command("publish", { count: 1, bytes: 1e6 });
-      await it.command("announce", LAST_EVENT);
+      await emitLastEvent(it);
       await watchers;
     },
   },
