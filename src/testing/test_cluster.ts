@@ -376,8 +376,10 @@ class Cluster<NewMachine extends () => unknown>
       const { lastIndex } = leader.group.status();
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
       return this.#reachedBy(leader).every(({ group }) => {
-        const { appliedIndex, versions } = group.status();
-        return appliedIndex >= wanted && versions?.checkedPercent === undefined;
+        const { appliedIndex, leader: known, versions } = group.status();
+        // A restarted member may have the whole log before it hears of the leader.
+        return appliedIndex >= wanted && known === leader.group.id &&
+          versions?.checkedPercent === undefined;
       }) || undefined;
     });
   }
