@@ -25,7 +25,7 @@ const BURST_MS = 2_500;
 /** The throttle would take more than 10 s for this many. */
 const MAX_WAITING_CHUNKS = 2_500;
 
-export interface BodyLimits {
+interface BodyLimits {
   readonly maxBytes: number;
   readonly timeoutMs: number;
 }

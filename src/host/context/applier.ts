@@ -27,10 +27,7 @@ const FIRST_SLICE_COUNT = 64;
  */
 const MAX_SLICE_BYTES = 128 << 10;
 
-type Runner<R> = Pick<
-  MachineRunner<unknown, R, unknown, unknown>,
-  "apply"
->;
+type Runner<R> = Pick<MachineRunner<unknown, R, unknown, unknown>, "apply">;
 
 /**
  * Queues committed entries and applies them in small slices, so that one group

@@ -98,17 +98,13 @@ export class Executor {
 
   /**
    * Calls `append` with the entries for all `requests`. If the budget ends first,
-   * returns false, and the next call must pass the same requests. Only allowed
-   * while {@linkcode isWaiting} is false.
+   * returns false, and the next call must pass the same requests. Requires
+   * {@linkcode isActive} to be true, and {@linkcode isWaiting} to be false.
    */
   submitAll(
     requests: readonly Uint8Array[],
     append: (entries: readonly Uint8Array[]) => void,
   ): boolean {
-    if (!this.isActive) {
-      append(requests);
-      return true;
-    }
     const chunk = this.#execute(requests);
     const isComplete = chunk.entries.length === requests.length;
     this.#paused = isComplete ? undefined : chunk;

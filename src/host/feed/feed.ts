@@ -39,7 +39,7 @@ export interface FeedEntry {
 }
 
 /** How a reader wants its events. */
-export interface FeedFormat<T> {
+interface FeedFormat<T> {
   read(entry: FeedEntry): readonly T[];
   /** Called when the reader has caught up. Its next page waits for the result. */
   rest?(): Promise<void> | undefined;

@@ -19,14 +19,13 @@ function step(applier: Applier<null>): void {
 
 describe("Applier", () => {
   /** @param costOf Returns how long a slice of this length takes, in ms. */
-  function applier(costOf: (length: number) => number, canFork = false) {
+  function applier(costOf: (length: number) => number) {
     const clock = new ManualClock();
     /** The indexes of the applied entries. */
     const applied: number[] = [];
     /** The lengths of the slices. */
     const slices: number[] = [];
     const made = new Applier<null>({
-      canFork,
       apply: (slice) => {
         applied.push(...slice.map(({ index }) => index));
         slices.push(slice.length);
@@ -72,8 +71,8 @@ describe("Applier", () => {
     assertEquals(slices, [64, 128, 208]);
   });
 
-  it("applies large effects in small slices, but at least one at a time", () => {
-    const { applier: made, slices } = applier(() => 0, true);
+  it("applies large entries in small slices, but at least one at a time", () => {
+    const { applier: made, slices } = applier(() => 0);
     made.push([50, 50, 50, 50, 500, 500, 1, 1].map((kib, at) => ({
       type: "command",
       index: at + 1,
