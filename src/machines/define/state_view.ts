@@ -21,11 +21,8 @@ export class StateView {
   readonly state: object;
   readonly tables: Readonly<Record<string, Table>>;
   /** All user code runs under it. */
-  readonly guard: Guard = new Guard(() => {
-    this.#transaction = this.#budget = undefined;
-  });
+  readonly guard: Guard = new Guard(() => this.#transaction = undefined);
   #transaction: Transaction | undefined;
-  #budget: TimeBudget | undefined;
 
   constructor({ defaults, tables }: {
     readonly defaults: ReadonlyMap<string, Uint8Array>;
@@ -48,14 +45,12 @@ export class StateView {
    */
   run<T>(transaction: Transaction, work: () => T, budget?: TimeBudget): T {
     const outer = this.#transaction;
-    const outerBudget = this.#budget;
     this.#transaction = transaction;
-    this.#budget = transaction.budget = budget;
+    transaction.budget = budget;
     try {
       return withoutPromise(work());
     } finally {
       this.#transaction = outer;
-      this.#budget = outerBudget;
       // The handler may have caught the error, or replaced it with its own.
       budget?.assertKept();
     }
@@ -106,7 +101,7 @@ export class StateView {
         `Cannot write state.${name} in a query: use a command`,
       );
     }
-    this.#budget?.countAccess();
+    transaction.budget?.countAccess();
     return transaction;
   }
 }

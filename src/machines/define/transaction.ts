@@ -68,7 +68,7 @@ export interface TransactionOptions {
 /** One call's view of all tables. */
 export class Transaction {
   readonly isReadOnly: boolean;
-  /** Pays for decoding, validating and encoding the rows. */
+  /** Counts accesses to the state, and the decoding and encoding of rows. */
   budget: TimeBudget | undefined;
   readonly #store: Tables;
   readonly #options: TransactionOptions;
