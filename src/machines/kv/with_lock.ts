@@ -436,7 +436,7 @@ function refusalError({ type }: KvResult, action: string): RaftError {
   return type === "full"
     ? new RaftError(
       "storeFull",
-      `Cannot ${action}: the store has reached maxBytes; delete some keys first`,
+      `Cannot ${action}: the store has reached its quota (limits.maxStateBytes); delete some keys first`,
       { outcome: "notAppended" },
     )
     : new RaftError(
