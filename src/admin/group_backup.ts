@@ -102,9 +102,9 @@ async function capture(
       });
       if (backup) return backup;
       // A catalog keeps a member that has stopped, and does not restart it.
-      const isHopeless = performance.now() >= deadline || view.isEnding ||
+      const isFinal = performance.now() >= deadline || view.isEnding ||
         Boolean(view.find(group)?.status().stopped);
-      if (!isHopeless && isListed(view, group)) continue;
+      if (!isFinal && isListed(view, group)) continue;
       throw failure ??
         new RaftError("overloaded", "Its member does not run on this host");
     }

@@ -194,7 +194,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       // Without a fence, the group may accept writes until it has stopped.
       (step.state !== "overdue" || isForced && step.action === "delete")
     );
-    return isBusy ? this.followed && 0 : this.followed;
+    return isBusy && this.followed !== null ? 0 : this.followed;
   }
 
   /** Returns the name or number of a group that may need this removed host. */

@@ -142,7 +142,7 @@ export interface MachineFork {
    * @param entry The effect's position in the log if it commits, and its largest
    * size as CBOR. A larger effect fails the call with `tooLarge`.
    * `isInherited` is true if the request dates from before the fork, so that it
-   * may be what cost the previous leader its office.
+   * may be what blocked the previous leader.
    */
   execute(
     request: unknown,

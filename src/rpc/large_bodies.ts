@@ -48,7 +48,7 @@ export class LargeBodies {
     return () => this.#requestBytes -= bytes;
   }
 
-  /** @throws {RaftError} `overloaded`, before the body has been encoded in vain. */
+  /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
   encodeResponse(body: ResponseBody): BodyInit {
     if (!this.#makeRoom() && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();

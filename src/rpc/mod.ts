@@ -115,7 +115,7 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
     .post("/queries/:name", (c) => call("query", c))
     .get("/watch", ({ req }) => server.watch(req.raw))
     .get("/openapi.json", (c) =>
-      server.runUnauthorized(() => {
+      server.runBeforeAuthorization(() => {
         document ??= describeRoutes(server.exposed);
         const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
         return c.json({ ...document, servers: [{ url }] });

@@ -149,7 +149,7 @@ export class RpcServer {
       // The body of a caller who is denied is parsed only if `authorize` asks.
       let parsed: Fields | undefined;
       const parse = () => parsed ??= parseFields(request, text, type);
-      const caller = await this.runUnauthorized(() =>
+      const caller = await this.runBeforeAuthorization(() =>
         this.#admit(request, type, name, () => parse().input)
       );
       const body = await budget.run(() => {
@@ -180,7 +180,7 @@ export class RpcServer {
   }
 
   /** Runs work that needs no credentials, when the host's budget admits it. */
-  runUnauthorized<T>(work: () => T): Promise<Awaited<T>> {
+  runBeforeAuthorization<T>(work: () => T): Promise<Awaited<T>> {
     return this.#bodies.admit(work);
   }
 
@@ -188,7 +188,7 @@ export class RpcServer {
   async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
     const [group, context, feed] = [this.#member, this.#context, this.#feed];
     try {
-      const caller = await this.runUnauthorized(() =>
+      const caller = await this.runBeforeAuthorization(() =>
         this.#admit(request, "watch", WATCH)
       );
       return RemoteFeeds.of(context.engine)

@@ -188,7 +188,7 @@ class Output {
   }
 }
 
-/** Visits the items within the turns' budget. */
+/** Visits each item when the turn's budget admits it. */
 async function forEach<T>(
   budget: TurnBudget,
   items: Iterable<T>,

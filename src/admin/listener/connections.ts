@@ -22,7 +22,7 @@ export interface ConnectionLimits {
   readonly maxReserved: number;
   /**
    * Maximum number of pipelined requests across all connections. They are cheap
-   * for a client to send, but take the server memory to queue and time to abort.
+   * for a client to send, but cost the server memory to queue and time to abort.
    */
   readonly maxPipelined: number;
   /** Time limit for the headers of the first request, in milliseconds. */

@@ -25,7 +25,7 @@ const PEAK_FACTOR = 4;
 const MIN_BYTES = 16 * MIB;
 /** An isolate has 128 MB, and uses smaller buffers than a process. */
 const WORKERD_BYTES = 24 * MIB;
-/** Applies if the runtime does not tell. */
+/** Applies if the runtime does not report its memory. */
 const ASSUMED_MEMORY = 1_024 * MIB;
 /** Reserved in equal parts, so that one group cannot starve all others. */
 const RESERVED_RATIO = 1 / 8;

@@ -209,7 +209,7 @@ export class Feed implements FeedObserver {
   /** Wakes blocked readers, if anything has happened that concerns them. */
   wake(): void {
     if (this.#readers.size === 0) return;
-    if (!this.#hasNews && this.#findObstacle() === undefined) return;
+    if (!this.#hasNews && this.#findReadError() === undefined) return;
     this.#hasNews = false;
     for (const reader of this.#readers) reader.wake();
   }
@@ -232,8 +232,8 @@ export class Feed implements FeedObserver {
     // The member stops soon, and the reader then learns why.
     if (this.#checks.hasDiverged) return false;
     this.#checks.assertConfirmed();
-    const obstacle = this.#findObstacle();
-    if (obstacle !== undefined) throw obstacle;
+    const error = this.#findReadError();
+    if (error !== undefined) throw error;
     const { from } = reader;
     if (!this.#sharesHistory(from)) {
       // An entry without events may settle which history this is.
@@ -265,7 +265,7 @@ export class Feed implements FeedObserver {
     }
   }
 
-  #findObstacle(): RaftError | undefined {
+  #findReadError(): RaftError | undefined {
     const { core: { conf, leader }, id, runner } = this.#context;
     if (runner.lacksCommands || conf.witnesses.includes(id)) {
       return new RaftError(

@@ -265,7 +265,7 @@ export class Fork implements MachineFork {
     return guard.run(name, () => work(this.#staged), this.#rebuild);
   }
 
-  /** Even reading changes the staged store, so an interruption may have torn it. */
+  /** Even reading changes the staged store, so an interruption can corrupt it. */
   readonly #rebuild = (): void => {
     this.#rebase();
     const writes = this.#finished.flatMap((one) => one.writes);
@@ -274,7 +274,7 @@ export class Fork implements MachineFork {
     for (const write of this.#upgrade.concat(writes)) this.#staged.write(write);
   };
 
-  /** Only for requests other than repairs, which are preceded by the upgrade. */
+  /** Set by the upgrade, which precedes every request except a repair. */
   get #staged(): StagedStore {
     return this.#store as StagedStore;
   }

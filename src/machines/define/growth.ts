@@ -3,7 +3,7 @@
  *
  * Only the application's own data counts here: rows, fields and the commands of
  * timers. The library's records of keys, retries and migrations have limits of
- * their own, and must neither block a delete nor pay for an insert.
+ * their own, and must neither block a delete nor offset an insert.
  *
  * @module
  */

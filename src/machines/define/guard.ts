@@ -3,8 +3,8 @@
  * `TimeBudget`, which ends a call at a safe point: a stop can hit any line, and
  * so can damage the application's objects and libraries.
  *
- * The watchdog measures wall time, but only CPU time convicts a call. One that a
- * paused or starved process could not finish runs again, with twice the time.
+ * The watchdog measures wall time, but a call fails only for its CPU time. One that
+ * a paused or starved process could not finish runs again, with twice the time.
  *
  * @module
  */
@@ -14,7 +14,7 @@ import { EXPECTS_WATCHDOG, getWatchdog, type Watchdog } from "./watchdog.ts";
 
 /** A short election timeout must not make stops common. */
 const MIN_BUDGET_MS = 250;
-/** The limit in time budgets. A stop this late costs a leader its office. */
+/** The limit, as a multiple of the time budget. It is long enough for an election. */
 const FULL_LIMIT = 4;
 /**
  * The limit once a member, or possibly its predecessor, has been frozen. It is
@@ -89,7 +89,7 @@ export class Guard {
     return isShared ? this.#watch(work, undo) : void work();
   }
 
-  /** A stop stays listed until the restart, which alone repairs its damage. */
+  /** A stop stays listed until the restart, since nothing else repairs its damage. */
   *problems(): Generator<Problem, void> {
     if (this.watchdog === null && EXPECTS_WATCHDOG) {
       yield {

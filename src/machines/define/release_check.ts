@@ -36,7 +36,7 @@ interface Scan {
 interface BadRow {
   readonly id: RowId;
   readonly problem: string;
-  /** Set if its check was stopped, which must not recur after every write. */
+  /** The value whose check was stopped. It is not checked again until it changes. */
   readonly stoppedAt: Uint8Array | undefined;
 }
 

@@ -63,7 +63,7 @@ export class HandlerStops {
   /** The call that was running when the current work was interrupted. */
   #interrupted: { readonly name: string | undefined } | undefined;
   #callStart = 0;
-  /** Repeated interruptions would convict a call that was only starved. */
+  /** Repeated interruptions would fail a call that was only starved. */
   #isRetry = false;
 
   constructor(

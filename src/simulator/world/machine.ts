@@ -43,7 +43,7 @@ import type { GroupContext } from "./context.ts";
 import type { Flaw } from "./flaw.ts";
 import type { Handlers } from "./handlers.ts";
 
-/** One in this many requests uses up the leader's time slice. */
+/** One in this many requests uses up the budget of the leader's turn. */
 const SLOW_EVERY = 5;
 
 export interface MachinePlace {

@@ -294,7 +294,7 @@ describe("the limit of the guard", () => {
     return limits;
   }
 
-  it("doubles while the process is starved, until CPU time convicts the call", () => {
+  it("doubles while the process is starved, until the call has used up its CPU time", () => {
     assertEquals(attempts(0.25), [1]);
     assertEquals(attempts(0.01), [1, 2, 4, 8, 16, 32]);
   });

@@ -164,7 +164,7 @@ export const TABLES: readonly Mutant[] = [
   {
     id: "starved-call-is-stopped",
     hazard: "–",
-    what: "wall time convicts a call on a starved host",
+    what: "wall time alone fails a call on a starved host",
     tests: GUARD_TESTS,
     patches: [{
       file: `${DEFINE}/guard.ts`,
