@@ -44,8 +44,8 @@ export const MAX_READERS = 4_096;
  * write to a socket costs as much as hundreds of events in it.
  */
 const WRITE_MS = 0.1;
-/** A shorter rest is not worth a timer. */
-const MIN_REST_MS = 5;
+/** A shorter pause is not worth a timer. */
+const MIN_PAUSE_MS = 5;
 
 const HEADERS = {
   "content-type": "text/event-stream",
@@ -65,8 +65,8 @@ export class RemoteFeeds {
   readonly #cache = new EventCache();
   readonly #readersByCaller = new Map<string, number>();
   #readerCount = 0;
-  /** When the last resting reader continues. */
-  #restEndsAt = -Infinity;
+  /** When the last paused reader continues. */
+  #pauseEndsAt = -Infinity;
 
   static of(engine: HostEngine): RemoteFeeds {
     return engine.remoteFeeds instanceof RemoteFeeds
@@ -149,8 +149,8 @@ export class RemoteFeeds {
     const forward = async (after: string) => {
       const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
       const read = (entry: FeedEntry) => [this.#cache.read(feed, entry)];
-      const rest = () => this.#rest(signal);
-      for await (const page of feed.read(from, signal, { read, rest })) {
+      const pause = () => this.#pause(signal);
+      for await (const page of feed.read(from, signal, { read, pause })) {
         isInPage = true;
         const chunks = coalesce(page);
         const next = () => chunks.next().value;
@@ -180,12 +180,12 @@ export class RemoteFeeds {
   }
 
   /** Lets events accumulate for a reader's next write while many are busy. */
-  #rest(signal: AbortSignal): Promise<void> | undefined {
+  #pause(signal: AbortSignal): Promise<void> | undefined {
     const { clock } = this.#engine;
     const now = clock.now();
-    this.#restEndsAt = Math.max(this.#restEndsAt, now) + WRITE_MS;
-    const ms = this.#restEndsAt - now;
-    return ms < MIN_REST_MS ? undefined : sleep(ms, { clock, signal });
+    this.#pauseEndsAt = Math.max(this.#pauseEndsAt, now) + WRITE_MS;
+    const ms = this.#pauseEndsAt - now;
+    return ms < MIN_PAUSE_MS ? undefined : sleep(ms, { clock, signal });
   }
 }
 

@@ -14,8 +14,8 @@ import type { Clock } from "../../util/clock.ts";
 
 /** After this much work, no item begins until the event loop has turned. */
 export const TURN_MS = 10;
-/** A rest lasts a multiple of this, in which the sockets are served. */
-const REST_MS = 5;
+/** A cooldown lasts a multiple of this, during which the sockets are served. */
+const COOLDOWN_STEP_MS = 5;
 /** Calls of `resume` per turn. Their continuations run before any is timed. */
 export const MAX_RESUMED_PER_TURN = 64;
 
@@ -32,10 +32,10 @@ export class TurnBudget {
   /** `undefined` between turns. */
   #turnStartedAt: number | undefined;
   #heartbeatTicks = 1;
-  /** The ticks that must run before the rest may end. */
-  #restTicks = 0;
-  #restBeganAt = 0;
-  #restTimer: number | undefined;
+  /** The ticks that must run before the cooldown may end. */
+  #cooldownTicks = 0;
+  #cooldownBeganAt = 0;
+  #cooldownTimer: number | undefined;
   /** Lanes that were refused since the turn began. */
   #refused = new Set<Lane>();
   /**
@@ -63,8 +63,9 @@ export class TurnBudget {
   }
 
   /** True if this turn must not request the next one, because a timer will. */
-  get isResting(): boolean {
-    return this.#restTimer !== undefined && this.#turnStartedAt !== undefined;
+  get isCoolingDown(): boolean {
+    return this.#cooldownTimer !== undefined &&
+      this.#turnStartedAt !== undefined;
   }
 
   /**
@@ -82,7 +83,8 @@ export class TurnBudget {
     // Only a turn proves that the event loop has turned.
     if (this.#turnStartedAt === undefined) this.#requestTurn();
     if (
-      !isNext || isFull || now >= this.#endsAt || this.#restTimer !== undefined
+      !isNext || isFull || now >= this.#endsAt ||
+      this.#cooldownTimer !== undefined
     ) {
       this.#refused.add(lane);
       return false;
@@ -135,24 +137,26 @@ export class TurnBudget {
     }, this.#resumed);
   }
 
-  /** Makes each rest long enough for a heartbeat that takes several ticks. */
+  /** Makes each cooldown long enough for a heartbeat that takes several ticks. */
   allowForHeartbeats(heartbeatTicks: number): void {
     this.#heartbeatTicks = Math.max(this.#heartbeatTicks, heartbeatTicks);
   }
 
   /** Called when a tick has reached all members. */
   ticked(beganAt: number): void {
-    if (this.#restTicks > 0 && beganAt >= this.#restBeganAt) this.#restTicks--;
+    if (this.#cooldownTicks > 0 && beganAt >= this.#cooldownBeganAt) {
+      this.#cooldownTicks--;
+    }
   }
 
   /** @param isTicking False if all members are quiesced, so that no tick comes. */
   startTurn(now: number, isTicking: boolean): void {
     if (now - this.#endsAt > this.#tickMs) {
-      this.#restTicks = this.#heartbeatTicks;
-      this.#restBeganAt = now;
-      this.#rest();
+      this.#cooldownTicks = this.#heartbeatTicks;
+      this.#cooldownBeganAt = now;
+      this.#coolDown();
     }
-    if (!isTicking) this.#restTicks = 0;
+    if (!isTicking) this.#cooldownTicks = 0;
     this.#turnStartedAt = now;
     this.#endsAt = Infinity;
     this.#current = undefined;
@@ -177,7 +181,9 @@ export class TurnBudget {
   close(): void {
     this.#isClosed = true;
     this.#endsAt = Infinity;
-    if (this.#restTimer !== undefined) this.#clock.clearTimer(this.#restTimer);
+    if (this.#cooldownTimer !== undefined) {
+      this.#clock.clearTimer(this.#cooldownTimer);
+    }
     this.#startJob();
   }
 
@@ -195,11 +201,11 @@ export class TurnBudget {
    * After an item that was longer than a tick, only Raft runs until heartbeats are
    * out. Turns can precede timers, so the next item might otherwise come first.
    */
-  #rest(): void {
-    this.#restTimer = this.#clock.setTimer(() => {
-      if (this.#restTicks > 0) this.#rest();
-      else this.#restTimer = undefined;
+  #coolDown(): void {
+    this.#cooldownTimer = this.#clock.setTimer(() => {
+      if (this.#cooldownTicks > 0) this.#coolDown();
+      else this.#cooldownTimer = undefined;
       this.#requestTurn();
-    }, REST_MS);
+    }, COOLDOWN_STEP_MS);
   }
 }

@@ -513,7 +513,9 @@ export class HostEngine implements TransportHandler {
   // Steps of a turn.
 
   #requestTurn(): void {
-    if (this.#turnScheduled || this.#closed || this.budget.isResting) return;
+    if (this.#turnScheduled || this.#closed || this.budget.isCoolingDown) {
+      return;
+    }
     this.#turnScheduled = true;
     this.clock.schedule(() => this.#turn());
   }

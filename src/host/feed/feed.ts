@@ -42,7 +42,7 @@ export interface FeedEntry {
 interface FeedFormat<T> {
   read(entry: FeedEntry): readonly T[];
   /** Called when the reader has caught up. Its next page waits for the result. */
-  rest?(): Promise<void> | undefined;
+  pause?(): Promise<void> | undefined;
 }
 
 /** The subset of `StateChecks` that the feed uses. */
@@ -171,8 +171,8 @@ export class Feed implements FeedObserver {
         if (items.length > 0) yield items;
         if (woken === undefined || signal.aborted) continue;
         this.#trimSoon();
-        const rest = items.length > 0 ? format.rest?.() : undefined;
-        if (rest !== undefined) await this.#delay(rest);
+        const pause = items.length > 0 ? format.pause?.() : undefined;
+        if (pause !== undefined) await this.#delay(pause);
         await woken;
       }
     } finally {

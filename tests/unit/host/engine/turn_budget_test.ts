@@ -127,7 +127,7 @@ function assertKeepsLeading(
     await world.advance(heartbeatTicks * TICK_MS);
     assertEquals(all().type, "resolved");
     assertEquals(terms(), termsBefore);
-    // Calls that are shorter than a tick cause no rest, and can precede a long one.
+    // Calls that are shorter than a tick cause no cooldown, and can precede a long one.
     const limitMs = Math.max(...bursts.map(({ costMs }) => costMs)) +
       (heartbeatTicks + 1) * TICK_MS + 2 * TURN_MS;
     assert(longestGapMs <= limitMs, `no heartbeat for ${longestGapMs} ms`);

@@ -22,14 +22,14 @@ const TURNS = "src/host/engine/turns.ts";
 /** Storage writes, ticks and suspended clocks. */
 const ENGINE_MUTANTS: readonly Mutant[] = [
   {
-    id: "rest-ends-before-the-tick",
+    id: "cooldown-ends-before-the-tick",
     hazard: "H110",
     what: "a second long call can begin before the overdue tick",
     tests: ["tests/unit/host/engine/turn_budget_test.ts"],
     patches: [{
       file: TURN_BUDGET,
-      find: `if (this.#restTicks > 0) this.#rest();`,
-      replace: `if (this.#restTicks < 0) this.#rest();`,
+      find: `if (this.#cooldownTicks > 0) this.#coolDown();`,
+      replace: `if (this.#cooldownTicks < 0) this.#coolDown();`,
     }],
   },
   {
