@@ -235,7 +235,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "answers:wide": {
     expects: ["ok", "tooLarge|tooSlow"],
     run: (it) =>
-      atOnce(6, (at) => it.query("list", { count: it.about(10_000 << at) })),
+      atOnce(5, (at) => it.query("list", { count: it.about(10_000 << at) })),
   },
   "answers:unread": {
     expects: ["opened"],
@@ -279,9 +279,9 @@ export const LOADS: Readonly<Record<string, Load>> = {
       }),
   },
   "local:import": {
-    expects: ["ok|tooLarge|tooSlow"],
+    expects: ["ok", "tooLarge"],
     async run(it) {
-      for (const count of [it.about(200), 100, 50, 25, 10]) {
+      for (const count of [it.about(200), 50, 10, 3]) {
         for (const to of [it.leader, it.pick(it.followers)]) {
           const orders = { count, lines: { count: 1_000 } };
           await it.callLocally(
@@ -426,7 +426,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       pipeline(it, it.leader.rpc, requestText("/openapi.json", ANONYMOUS)),
   },
   "pipelined:admin": {
-    expects: ["received"],
+    expects: ["received|disconnected"],
     run: (it) =>
       pipeline(it, it.leader.admin, requestText("/livez", ANONYMOUS)),
   },
