@@ -182,8 +182,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   hasFailedToStart(group: GroupId): boolean {
+    const { action, state } = this.#steps.all.get(group) ?? {};
     return this.#unstarted.has(group) ||
-      this.#steps.all.get(group)?.state === "overdue";
+      action === "start" && state === "overdue";
   }
 
   /** Returns `followed`, or 0 while this host still acts on it for a name. */

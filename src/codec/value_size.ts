@@ -34,6 +34,8 @@ export class TooLargeError extends RangeError {
   readonly excess: string;
   /** Like `excess`, where the limit in bytes is that of an entry. */
   readonly entryExcess: string;
+  /** Names the value, such as `state.jobs[7]`, if it is too large by itself. */
+  subject: string | undefined;
 
   constructor(found: number, most: number, unit: "bytes" | "values" = "bytes") {
     const excess = unit === "bytes"

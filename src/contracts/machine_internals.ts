@@ -100,9 +100,13 @@ export interface MachineInternals {
   /**
    * Called once per start. From `quota()` bytes on, the machine must refuse to
    * grow. The quota varies over time and among members, so only the leader's
-   * fork and `dueCommands` may act on it, and never `apply`.
+   * fork and `dueCommands` may act on it, and never `apply`. Memory that
+   * `stateBytes` leaves out must be sized by `evenShare()`, because the quota of
+   * each group includes all that is free on the host.
    */
-  readonly limitState?: ((quota: () => number) => void) | undefined;
+  readonly limitState?:
+    | ((quota: () => number, evenShare: () => number) => void)
+    | undefined;
   /** Called once per start, for a machine that has readers of its own. */
   readonly shareBudget?: ((budget: ReaderBudget) => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */

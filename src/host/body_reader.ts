@@ -22,6 +22,7 @@ const FREE_CHUNKS = 16;
 /** All bodies together get one further chunk per interval, after a burst. */
 const CHUNK_INTERVAL_MS = 5;
 const BURST_MS = 2_500;
+const MAX_WAIT_MS = 1_000;
 /** The throttle would take more than 10 s for this many. */
 const MAX_WAITING_CHUNKS = 2_500;
 
@@ -125,6 +126,10 @@ export class BodyReader {
   async #throttle(signal: AbortSignal): Promise<void> {
     const now = this.#clock.now();
     const at = Math.max(this.#nextChunkAt, now - BURST_MS);
+    // Otherwise, abandoned requests would leave a debt that others must wait for.
+    if (at - now > MAX_WAIT_MS) {
+      throw refusal("overloaded", "too many bodies arrive in tiny chunks");
+    }
     this.#nextChunkAt = at + CHUNK_INTERVAL_MS;
     if (at > now) await sleep(at - now, { clock: this.#clock, signal });
   }

@@ -61,6 +61,7 @@ const EXPLAINED: readonly RaftErrorCode[] = [
   "storeFull",
   "tooLarge",
   "tooManyKeys",
+  "tooSlow",
   "unknownCommand",
 ];
 

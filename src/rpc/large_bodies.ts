@@ -19,6 +19,8 @@ export const MAX_HELD_BYTES: number = 32 << 20;
 export const STALLED_MS = 1_000;
 
 interface Download {
+  readonly caller: string;
+  readonly bytes: number;
   readAt: number;
   abort: () => void;
 }
@@ -49,33 +51,46 @@ export class LargeBodies {
   }
 
   /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
-  encodeResponse(body: ResponseBody): BodyInit {
-    if (!this.#makeRoom() && checkSize(body, Infinity) > SMALL_BYTES) {
+  encodeResponse(body: ResponseBody, caller: string): BodyInit {
+    if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();
     }
     const text = encodeBody(body);
-    return text.length > SMALL_BYTES ? this.#stream(utf8.encode(text)) : text;
+    return text.length > SMALL_BYTES
+      ? this.#stream(utf8.encode(text), caller)
+      : text;
   }
 
   /** Spares downloads that progress, or under load none would ever finish. */
-  #makeRoom(): boolean {
+  #makeRoom(caller: string): boolean {
+    if (this.#hasRoom(caller)) return true;
     for (const { abort, readAt } of this.#downloads) {
-      if (this.#responseBytes < MAX_HELD_BYTES) break;
-      if (this.#clock.now() - readAt >= STALLED_MS) abort();
+      if (this.#clock.now() - readAt < STALLED_MS) continue;
+      abort();
+      if (this.#hasRoom(caller)) return true;
     }
-    return this.#responseBytes < MAX_HELD_BYTES;
+    return false;
+  }
+
+  /** No caller may hold more than remains free, or slow reads would be a lockout. */
+  #hasRoom(caller: string): boolean {
+    let heldBytes = 0;
+    for (const download of this.#downloads) {
+      if (download.caller === caller) heldBytes += download.bytes;
+    }
+    return heldBytes < MAX_HELD_BYTES - this.#responseBytes;
   }
 
   /** Only a stream reveals how much of a response the HTTP server still holds. */
-  #stream(rest: Uint8Array): ReadableStream<Uint8Array> {
-    const { length } = rest;
-    const download = { readAt: this.#clock.now(), abort: noop };
+  #stream(rest: Uint8Array, caller: string): ReadableStream<Uint8Array> {
+    const bytes = rest.length;
+    const download = { caller, bytes, readAt: this.#clock.now(), abort: noop };
     const release = () => {
-      if (this.#downloads.delete(download)) this.#responseBytes -= length;
+      if (this.#downloads.delete(download)) this.#responseBytes -= bytes;
       rest = new Uint8Array();
     };
     this.#downloads.add(download);
-    this.#responseBytes += length;
+    this.#responseBytes += bytes;
     return new ReadableStream({
       start(stream) {
         download.abort = () => {

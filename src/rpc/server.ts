@@ -168,7 +168,10 @@ export class RpcServer {
         : 500;
       const isLeader = core.role === "leader";
       return await budget.run(() =>
-        respond(status, this.#large.encodeResponse({ isLeader, ...body }))
+        respond(
+          status,
+          this.#large.encodeResponse({ isLeader, ...body }, caller),
+        )
       );
     } catch (error) {
       if (!isRaftError(error)) throw error;

@@ -71,7 +71,7 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
 export async function readPage(
   source: TableSource,
   query: PageQuery,
-  admit: Admit = async (work) => await work(),
+  admit: Admit = (work) => Promise.resolve(work()),
 ): Promise<PageBody> {
   const { after = "", limit = MAX_PAGE_ROWS, table } = query;
   requireTable((await source.list()).map(({ name }) => name), table);

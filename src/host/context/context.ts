@@ -114,7 +114,9 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     const { limitState, stateBytes } = runner.internals;
     const quota = this.quota = stateBytes &&
       new StateQuota(engine.memory, stateBytes, settings.maxStateBytes);
-    if (quota !== undefined) limitState?.(() => quota.maxBytes);
+    if (quota !== undefined) {
+      limitState?.(() => quota.maxBytes, () => quota.evenShare);
+    }
   }
 
   /** See `historyId` of `GroupStatus`. */

@@ -134,6 +134,13 @@ export class StateQuota {
         : this.#memory.shareOf(this.#bytes));
   }
 
+  /** The quota if all groups of the host were equally large. */
+  get evenShare(): number {
+    const memory = this.#memory;
+    return this.#fixedBytes ??
+      memory.maxBytes / Math.max(1, memory.sharerCount);
+  }
+
   /** Tells the host the current size of the state. */
   update(): void {
     const bytes = this.#isClosed ? 0 : this.bytes;

@@ -36,7 +36,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
-import { grows, storeFull } from "./growth.ts";
+import { measureGrowth, storeFull } from "./growth.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
 import {
   MIGRATION,
@@ -345,9 +345,10 @@ export class Fork implements MachineFork {
       call,
       this.#source.problems,
     );
+    const transaction = this.#begin(store);
     let effect: Effect;
     try {
-      effect = this.#run(this.#begin(store), call, input, place);
+      effect = this.#run(transaction, call, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       if (isRaftError(error, "tooSlow")) throw error;
@@ -359,14 +360,18 @@ export class Fork implements MachineFork {
       // one.
       return [reply, [], []];
     }
-    if (this.#isRefused(effect[1])) throw storeFull(call.name);
+    if (this.#isRefused(effect[1], transaction)) throw storeFull(call.name);
     return effect;
   }
 
-  /** Returns true if the store is full, and the writes would grow it. */
-  #isRefused(writes: readonly Write[]): boolean {
+  /**
+   * Returns true if the store is full, and the writes would grow it. A handler
+   * is not charged for the old rows that it reads, or it could not even delete.
+   */
+  #isRefused(writes: readonly Write[], handler?: Transaction): boolean {
     const store = this.#staged;
-    return store.reaches(this.#source.quota()) && grows(store, writes);
+    return store.reaches(this.#source.quota()) &&
+      measureGrowth(store, writes) > (handler?.conversionBytes ?? 0);
   }
 
   #expire(store: Tables, place: Place): Executed {
@@ -390,15 +395,16 @@ export class Fork implements MachineFork {
     // Each postponed timer stores its reason, so this one is short.
     let failure: unknown = "storeFull";
     try {
+      let transaction: Transaction | undefined;
       const [, writes, events] = this.#guard(name, (store) => {
         // Each attempt needs a transaction and an input of its own.
-        const transaction = this.#begin(store);
+        transaction = this.#begin(store);
         const [, raw] = new Timers(transaction).takeDue(id, now) ?? [];
         const input = parseInput(this.#handler(name), { name, input: raw });
         // The result is discarded, so it need not fit in the entry.
         return this.#run(transaction, { name }, input, place, MAX_VALUE_BYTES);
       });
-      if (!this.#isRefused(writes)) {
+      if (!this.#isRefused(writes, transaction)) {
         return this.#complete([NO_VALUE, writes, events], name, place);
       }
     } catch (error) {
@@ -550,9 +556,15 @@ function dropOverwritten(writes: Write[]): Write[] {
   }).reverse();
 }
 
-function tooLarge(name: string, { entryExcess }: TooLargeError): RaftError {
+function tooLarge(
+  name: string,
+  { entryExcess, subject }: TooLargeError,
+): RaftError {
+  const what = subject
+    ? `${subject} has`
+    : "its writes, events and result have";
   return new RaftError(
     "tooLarge",
-    `Cannot commit ${name}: its writes, events and result have ${entryExcess}`,
+    `Cannot commit ${name}: ${what} ${entryExcess}`,
   );
 }

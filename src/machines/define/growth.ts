@@ -14,8 +14,8 @@ import { measureRecord } from "../tree/records.ts";
 import { FIELDS, type Tables, type Write } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 
-/** Returns true if the writes of one transaction add more than they remove. */
-export function grows(store: Tables, writes: readonly Write[]): boolean {
+/** Returns how many bytes more the writes of one transaction add than remove. */
+export function measureGrowth(store: Tables, writes: readonly Write[]): number {
   /** Ranges may overlap each other, and the rows that are written after them. */
   const trimmed = new Map<string, RecordTree | undefined>();
   let growth = 0;
@@ -33,7 +33,7 @@ export function grows(store: Tables, writes: readonly Write[]): boolean {
       : store.get(table, key);
     growth += weigh(table, key, value) - weigh(table, key, old?.value);
   }
-  return growth > 0;
+  return growth;
 }
 
 function weigh(table: string, key: string, value?: Uint8Array): number {

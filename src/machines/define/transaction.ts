@@ -5,11 +5,12 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { Slab } from "../../codec/slab.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
+import { measureRecord } from "../tree/records.ts";
 import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
 import {
@@ -80,6 +81,12 @@ export class Transaction {
     this.#options = options;
   }
 
+  /** The growth that comes from writing back old rows in their new version. */
+  get conversionBytes(): number {
+    const tables = [...this.#tables.values()];
+    return tables.reduce((sum, rows) => sum + rows.conversionBytes, 0);
+  }
+
   /** Returns the view of one table. */
   rows(table: string): Rows {
     let rows = this.#tables.get(table);
@@ -121,6 +128,8 @@ export class Rows {
   #forked: RecordTree | undefined;
   /** Keys that were set or deleted, but not yet in `#forked`. */
   #unordered: string[] = [];
+  /** By how many bytes each old row grew when it was read and converted. */
+  #conversions: Map<string, number> | undefined;
 
   constructor(
     name: string,
@@ -132,6 +141,16 @@ export class Rows {
     this.#name = name;
     this.#store = store;
     this.#options = options;
+  }
+
+  /** See {@linkcode Transaction.conversionBytes}. */
+  get conversionBytes(): number {
+    let bytes = 0;
+    for (const [key, growth] of this.#conversions ?? []) {
+      const isWritten = (this.#copies.get(key) ?? DELETED) !== DELETED;
+      if (isWritten) bytes += Math.max(0, growth);
+    }
+    return bytes;
   }
 
   has(key: string): boolean {
@@ -152,6 +171,11 @@ export class Rows {
     const steps = this.pendingMigrations(record);
     let value = decodeOwnCbor(bytes);
     if (steps.length > 0) value = this.migrate(key, value, steps);
+    if (steps.length > 0 && !this.#options.isReadOnly) {
+      const converted = encodeCborBriefly(value, Infinity);
+      const growth = measureRecord(key, converted) - measureRecord(key, bytes);
+      (this.#conversions ??= new Map()).set(key, growth);
+    }
     // Queries do not cache rows, because they may scan any number of them.
     if (!this.#options.isReadOnly || this.#name === FIELDS) {
       this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });

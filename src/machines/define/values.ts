@@ -5,7 +5,11 @@
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { NotPlainError } from "../../codec/cbor_writer.ts";
-import { checkSize, MAX_VALUES } from "../../codec/value_size.ts";
+import {
+  checkSize,
+  MAX_VALUES,
+  TooLargeError,
+} from "../../codec/value_size.ts";
 
 /** Below the encoder's own limit, because effects and entries wrap the values. */
 const MAX_VALUE_DEPTH = 200;
@@ -27,6 +31,10 @@ export function encodeBriefly(
     checkSize(value, maxBytes, maxValues);
     return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
   } catch (cause) {
+    if (cause instanceof TooLargeError) {
+      cause.subject = describe();
+      cause.message = `${cause.subject} has ${cause.excess}`;
+    }
     if (!(cause instanceof NotPlainError)) throw cause;
     const { path, what } = cause;
     const place = path.length === 0 ? "it" : path.join(".");

@@ -202,7 +202,7 @@ export class Handlers {
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
     const { fork, guardQueries, limitState, names } = this.#internals;
-    limitState?.(() => this.#quota());
+    limitState?.(() => this.#quota(), () => this.#quota());
     if (isDefined(own) && names && parts.world.workload.hasStoppedHandlers) {
       const { random, world } = parts;
       const all = [...names.commands, ...names.queries];

@@ -41,21 +41,37 @@ async function start(world: World, authorized: Promise<void> | void) {
   await world.value(member.ready);
   const rpc = rpcApp(member, {
     expose: ["length", "make", "text"],
-    authorize: async () => (await authorized, "ada"),
+    authorize: async (
+      { request },
+    ) => (await authorized, request.headers.get("user") ?? ""),
   });
   const app = new Hono().route("/rpc", rpc)
     .route("/admin", adminApp(member, { token: TOKEN }));
   const get = async (path: string) =>
     await app.request(path, { headers: HEADERS });
-  const post = async (path: string, input: unknown) => {
+  let count = 0;
+  const post = async (
+    path: string,
+    input: unknown,
+    user = `user ${++count}`,
+  ) => {
     const body = JSON.stringify({ input });
-    const init = { method: "POST", headers: HEADERS, body };
+    const init = { method: "POST", headers: { ...HEADERS, user }, body };
     return await app.request(`/rpc/${path}`, init);
   };
   return { get, post };
 }
 
 describe("large responses", () => {
+  it("of one caller leave room for the others", () =>
+    withWorld(1, async (world) => {
+      const { post } = await start(world);
+      const ask = async (user: string) =>
+        (await world.value(post("queries/text", LARGE, user))).status;
+      while (await ask("eve") === 200);
+      assertEquals(await ask("ada"), 200);
+    }));
+
   for (const path of ["queries/text", "commands/make"]) {
     it(`of ${path} share a limit, and only stalled ones make room`, () =>
       withWorld(1, async (world) => {

@@ -146,6 +146,18 @@ describe("a request", () => {
       }));
   }
 
+  it("is refused instead of queueing behind a crowd of tiny chunks", () =>
+    withRoutes(async (post) => {
+      const route = "/rpc/commands/take";
+      const statuses = await Promise.all(
+        times(
+          300,
+          () => post(route, inChunks(" ".repeat(24), 1).stream, "wrong"),
+        ),
+      );
+      assertEquals(new Set(statuses), new Set([403, 503]));
+    }));
+
   it("without credentials is not parsed", () =>
     withRoutes(async (post) => {
       const input = JSON.stringify(times(5_000, () => 0));

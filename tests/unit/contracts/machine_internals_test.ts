@@ -24,6 +24,7 @@ const HOOKS = Object.keys(
     problems: true,
     stateBytes: true,
     limitState: true,
+    shareBudget: true,
     sqlAccess: true,
     versions: true,
     watchProblems: true,

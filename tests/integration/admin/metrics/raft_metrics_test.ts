@@ -234,6 +234,8 @@ describe("RaftMetrics", () => {
     const [own, foreign] = [places[leader], places[other]];
     assert(own !== undefined && foreign !== undefined);
     const state = `balsa_raft_member_state{${labels},state="replicate"}`;
+    // The proposal needed only one of the followers.
+    await groups[other]?.barrier();
     assertEquals(valueOf(own.metrics, state), 1);
     assertEquals(valueOf(foreign.metrics, state), undefined);
     const lag = valueOf(

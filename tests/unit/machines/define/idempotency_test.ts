@@ -202,7 +202,7 @@ describe("idempotency keys", () => {
         idempotency: { maxBytes },
         commands: { sell: { run: () => "x".repeat(2_000) } },
       }));
-      hooksOf(leader.machine).limitState(() => 8_000);
+      hooksOf(leader.machine).limitState(() => 8_000, () => 8_000);
       leader.execute({ name: "sell", idempotencyKey: "k" });
     };
     assertCode(assertThrows(store), "tooManyKeys", "maxBytes");

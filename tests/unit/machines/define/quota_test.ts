@@ -21,6 +21,7 @@ import {
 
 type Step =
   | readonly ["set", key: number, length: number]
+  | readonly ["read", key: number]
   | readonly ["delete", key: number]
   | readonly ["clear", from: number, to: number]
   | readonly ["title", length: number]
@@ -44,6 +45,7 @@ function release(padding?: number) {
         run(state, steps, ctx) {
           for (const step of steps) {
             if (step[0] === "set") state.rows.set(step[1], "x".repeat(step[2]));
+            else if (step[0] === "read") state.rows.get(step[1]);
             else if (step[0] === "delete") state.rows.delete(step[1]);
             else if (step[0] === "title") state.title = "x".repeat(step[1]);
             else if (step[0] === "count") ctx.emit(`${state.rows.size}`);
@@ -83,7 +85,7 @@ function bytesOf({ machine }: Leader): number {
 }
 
 function setQuota({ machine }: Leader, bytes: number): void {
-  hooksOf(machine).limitState(() => bytes);
+  hooksOf(machine).limitState(() => bytes, () => bytes);
 }
 
 /** Returns a leader that stays full until half of its rows are deleted. */
@@ -239,6 +241,15 @@ describe("the quota of a defined machine", () => {
         assertCode(assertThrows(() => leader.runDue()), "storeFull");
         assertEquals([leader.runDue(), versions().oldest], [0, 1]);
         assertEquals([leader.ask("length", 1), leader.problems], [110, []]);
+        // A handler does not pay for converting the rows that it reads.
+        leader.call("edit", [["read", 1]]);
+        assertCode(
+          assertThrows(() =>
+            leader.call("edit", [["read", 2], ["set", 2, 111]])
+          ),
+          "storeFull",
+        );
+        leader.call("edit", [["read", 2], ["set", 2, 110]]);
         leader.call("edit", [["clear", 2, ROW_COUNT]]);
       }
       leader.runAllDue();

@@ -33,11 +33,19 @@ const put = (key: string, bytes = 500) =>
 
 function withQuota(bytes: number, options?: KvOptions): KvMachine {
   const machine = new KvMachine(options);
-  internalsOf(machine).limitState?.(() => bytes);
+  internalsOf(machine).limitState?.(() => bytes, () => bytes);
   return machine;
 }
 
 describe("KvMachine with a quota", () => {
+  it("sizes its history by an even share, because other groups have one too", () => {
+    const machine = new KvMachine();
+    internalsOf(machine).limitState?.(() => 1 << 30, () => 1 << 20);
+    const [command] = machine.dueCommands(0, 1)?.commands ?? [];
+    assert(command?.type === "setHistory");
+    assertEquals(command.bytes, 1 << 19);
+  });
+
   it("refuses new data while it is full, and recovers after a deletion", () => {
     const machine = withQuota(1_500);
     const lease = 1;
