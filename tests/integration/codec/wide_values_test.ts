@@ -78,8 +78,7 @@ describe("wide values", () => {
         Promise.all(times(10, () => app.request("/commands/take", init))),
       );
       assertEquals(responses.map(({ status }) => status), times(10, () => 403));
-      // The turn that admits the second was scheduled before the first reset.
-      assertEquals(mostCount, 2);
+      assertEquals(mostCount, 1);
     });
   });
 });

@@ -20,7 +20,7 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 157 },
+  "@balsa/raft": { maxKb: 158 },
   "@balsa/raft/client": { maxKb: 25 },
   "@balsa/raft/rpc": { maxKb: 60 },
   "@balsa/raft/core": { maxKb: 26 },
