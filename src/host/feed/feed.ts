@@ -3,12 +3,14 @@
  *
  * @module
  */
+import { deepCopy } from "../../codec/lent_copy.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
 import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
 import { outdatedError } from "../../rsm/versions.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
+import { copyBytes } from "../../util/bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { FeedItem } from "../options.ts";
@@ -86,6 +88,8 @@ export class Feed implements FeedObserver {
   /** False while waking the readers would only cost time. */
   #hasNews = false;
   #isTrimDue = false;
+  /** The events of the large entry that a local reader has decoded last. */
+  #decoded: { readonly index: LogIndex; readonly events: unknown } | undefined;
   /** The last entry that the log had when this member started. */
   readonly #lastStored: EntryId;
   /** Index of the last entry replayed from the stored log. */
@@ -130,14 +134,19 @@ export class Feed implements FeedObserver {
     );
   }
 
-  /** See `FeedSource`. Each reader decodes its own events, so it may change them. */
+  /** See `FeedSource`. Each reader gets its own events, so it may change them. */
   pages(
     from: FeedPosition,
     signal: AbortSignal,
   ): AsyncGenerator<FeedItem<unknown>[], void, undefined> {
     return this.read(from, signal, {
-      read: ({ decode, historyId, index, skipped }) =>
-        toFeedItems(historyId, index, decode(), skipped),
+      read: (entry) =>
+        toFeedItems(
+          entry.historyId,
+          entry.index,
+          this.#copyEvents(entry),
+          entry.skipped,
+        ),
     });
   }
 
@@ -151,6 +160,7 @@ export class Feed implements FeedObserver {
     const leave = () => {
       removeOnAbort(signal, leave);
       this.#readers.delete(reader);
+      if (this.#readers.size === 0) this.#decoded = undefined;
       this.#trimSoon();
       reader.wake();
     };
@@ -254,6 +264,17 @@ export class Feed implements FeedObserver {
       reader.index = index;
       bytes += size;
     }
+  }
+
+  /** Unlike decoding again, copying lets all readers share the strings. */
+  #copyEvents({ decode, index, size }: FeedEntry): readonly unknown[] {
+    // Only the events of a defined machine are known to be plain data.
+    const isPlain = this.#context.runner.internals.names !== undefined;
+    if (!isPlain || size <= PAGE_BYTES) return decode();
+    if (this.#decoded?.index !== index) {
+      this.#decoded = { index, events: decode() };
+    }
+    return deepCopy(this.#decoded.events, copyBytes) as unknown[];
   }
 
   #eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {

@@ -1,5 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import * as z from "zod";
+import { defineMachine } from "../../../../mod.ts";
 import {
   MAX_RESUMED_PER_TURN,
   TURN_MS,
@@ -15,6 +17,7 @@ import {
   type World,
   write,
 } from "../../../support/host/world.ts";
+import { withTrio } from "../../../support/machines/define/support.ts";
 import { present } from "../../../support/present.ts";
 
 const READERS = 300;
@@ -82,6 +85,36 @@ describe("many readers in the member's thread (H110)", () => {
       void member.propose({ type: "put", key: "a", value });
       assertEquals(await busiestTurn(world, () => count, () => count === 5), 1);
     }));
+
+  it("decode a large entry once, and still get copies of their own", () => {
+    const newMachine = defineMachine({
+      state: {},
+      event: z.object({ text: z.string(), bytes: z.instanceof(Uint8Array) }),
+      commands: {
+        publish: {
+          run: (_, __, ctx) =>
+            ctx.emit({ text: "x".repeat(1e5), bytes: Uint8Array.of(1) }),
+        },
+      },
+    });
+    return withTrio(newMachine, async ({ leader, world }) => {
+      const { runner } = present(LocalGroup.memberOf(leader));
+      const eventsIn = runner.eventsIn.bind(runner);
+      let count = 0;
+      runner.eventsIn = (...args) => (count++, eventsIn(...args));
+      const reads = Array.from({ length: READERS }, async () => {
+        for await (const { event } of leader.watch()) {
+          const seen = `${event.text.length} ${event.bytes}`;
+          event.text = "";
+          event.bytes.fill(0);
+          return seen;
+        }
+      });
+      await world.value(leader.commands.publish());
+      const seen = new Set(await world.value(Promise.all(reads)));
+      assertEquals([[...seen], count], [["100000 1"], 1]);
+    });
+  });
 
   it("sleep through entries without events", () =>
     withWorld(1, async (world) => {
