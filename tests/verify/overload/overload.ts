@@ -39,6 +39,8 @@ export interface Result {
 const IDS = [1, 2, 3];
 /** Includes the runtime itself and uncollected garbage. */
 const MAX_BYTES = 768 << 20;
+/** Feeds, requests and responses each have a limit, and a mixture reaches several. */
+const FURTHER_LOAD_BYTES = 128 << 20;
 /** The election timeout. A longer turn is a fault on a follower too. */
 const MAX_TURN_MS = 500;
 /** How soon the group must serve again after a handler that never returns. */
@@ -92,7 +94,8 @@ export async function runLoads(
     followers: IDS.filter((id) => id !== leader).map(victimOf),
   };
 
-  const observer = new Observer(cluster, members, term);
+  const maxBytes = MAX_BYTES + (loads.length - 1) * FURTHER_LOAD_BYTES;
+  const observer = new Observer(cluster, members, term, maxBytes);
   // The attacker must not take the cores from the members.
   await using attacker = new TestProcess([
     ...["nice", "-n", "10"],
@@ -128,12 +131,19 @@ class Observer {
   readonly #cluster: ProcessCluster;
   readonly #members: readonly RpcClient[];
   readonly #firstTerm: number;
+  readonly #maxBytes: number;
   readonly #problems = new Set<string>();
   readonly #failures = new Set<string>();
   #hasElected = false;
   #isOver = false;
 
-  constructor(cluster: ProcessCluster, members: RpcClient[], term: number) {
+  constructor(
+    cluster: ProcessCluster,
+    members: RpcClient[],
+    term: number,
+    maxBytes: number,
+  ) {
+    this.#maxBytes = maxBytes;
     this.#cluster = cluster;
     this.#members = members;
     this.#firstTerm = term;
@@ -231,8 +241,10 @@ class Observer {
       const status = readFileSync(`/proc/${pid}/status`, "utf8");
       const bytes = 1_024 * Number(/VmHWM:\s*(\d+)/.exec(status)?.[1] ?? 0);
       this.peakBytes = Math.max(this.peakBytes, bytes);
-      if (bytes <= MAX_BYTES) continue;
-      throw new Error(`member ${id} used more than ${MAX_BYTES >> 20} MiB`);
+      if (bytes <= this.#maxBytes) continue;
+      throw new Error(
+        `member ${id} used more than ${this.#maxBytes >> 20} MiB`,
+      );
     }
   }
 }
