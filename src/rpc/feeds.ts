@@ -162,7 +162,8 @@ export class RemoteFeeds {
       }
     };
     const timer = clock.setTimer(end, FEED_MS);
-    writer.closed.catch(end);
+    // Thousands of readers can disconnect at once, as when a proxy restarts.
+    writer.closed.catch(() => budget.resume(end));
     try {
       await confirm();
       const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
@@ -175,7 +176,7 @@ export class RemoteFeeds {
       }
     } finally {
       clock.clearTimer(timer);
-      end();
+      await budget.resume(end);
     }
   }
 

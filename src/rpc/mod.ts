@@ -32,8 +32,8 @@
  * @module
  */
 import { type Context, Hono } from "hono";
-import { limitChunks } from "../host/body_reader.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { NodeConnections } from "./node_connections.ts";
 import { describeRoutes } from "./openapi.ts";
 import { type RpcOptions, RpcServer } from "./server.ts";
 
@@ -105,19 +105,26 @@ export function rpcApp<
 export function rpcApp(member: object, options: RpcOptions): HonoApp {
   const server = new RpcServer(member as AnyGroup, options); // It checks this.
   let document: object | undefined;
-  const call = (type: "command" | "query", { env, req }: Context) => {
+  const connections = new NodeConnections();
+  const serve = (respond: (c: Context) => Promise<Response>) => (c: Context) =>
     // `@hono/node-server` provides this.
-    if (env?.incoming?.push !== undefined) limitChunks(env.incoming);
-    return server.call(req.raw, type, req.param("name") ?? "");
-  };
+    c.env?.incoming?.push === undefined
+      ? respond(c)
+      : connections.serve(c.env.incoming, () => respond(c));
+  const call = (type: "command" | "query") =>
+    serve(({ req }) => server.call(req.raw, type, req.param("name") ?? ""));
   return new Hono()
-    .post("/commands/:name", (c) => call("command", c))
-    .post("/queries/:name", (c) => call("query", c))
-    .get("/watch", ({ req }) => server.watch(req.raw))
-    .get("/openapi.json", (c) =>
-      server.runBeforeAuthorization(() => {
-        document ??= describeRoutes(server.exposed);
-        const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
-        return c.json({ ...document, servers: [{ url }] });
-      }));
+    .post("/commands/:name", call("command"))
+    .post("/queries/:name", call("query"))
+    .get("/watch", serve(({ req }) => server.watch(req.raw)))
+    .get(
+      "/openapi.json",
+      serve((c) =>
+        server.runBeforeAuthorization(() => {
+          document ??= describeRoutes(server.exposed);
+          const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
+          return c.json({ ...document, servers: [{ url }] });
+        })
+      ),
+    );
 }

@@ -8,6 +8,7 @@ import { adminApp } from "../../../src/admin/mod.ts";
 import { TURN_MS } from "../../../src/host/engine/turn_budget.ts";
 import { MAX_HELD_BYTES, STALLED_MS } from "../../../src/rpc/large_bodies.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
+import { MAX_PIPELINED } from "../../../src/rpc/node_connections.ts";
 import { busiestTurn } from "../../support/host/turns.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";
@@ -59,7 +60,7 @@ async function start(world: World, authorized: Promise<void> | void) {
     const init = { method: "POST", headers: { ...HEADERS, user }, body };
     return await app.request(`/rpc/${path}`, init);
   };
-  return { get, post };
+  return { app, get, post };
 }
 
 describe("large responses", () => {
@@ -162,3 +163,25 @@ describe("a flood of GET requests", () => {
       }));
   }
 });
+
+it("A connection of node:http is closed if it pipelines too many requests", () =>
+  withWorld(1, async (world) => {
+    const { app } = await start(world);
+    const closed = new Set<string>();
+    const sockets = Object.fromEntries(
+      ["eve", "ada"].map((it) => [it, { destroy: () => closed.add(it) }]),
+    );
+    const pipeline = (name: string, count: number) =>
+      times(count, async () => {
+        const socket = sockets[name];
+        const incoming = { socket, headers: {}, push() {}, destroy() {} };
+        return await app.request("/rpc/openapi.json", {}, { incoming });
+      });
+    for (let round = 0; round < 2; round++) {
+      await world.value(Promise.all([
+        ...pipeline("eve", MAX_PIPELINED + 1),
+        ...pipeline("ada", MAX_PIPELINED),
+      ]));
+    }
+    assertEquals([...closed], ["eve"]);
+  }));

@@ -272,10 +272,10 @@ export const LOADS: Readonly<Record<string, Load>> = {
     run: (it) =>
       it.callLocally({
         name: "think",
-        input: 0.01,
+        input: 0.2,
         options: STALE,
         callers: 1,
-        rounds: it.about(80_000),
+        rounds: it.about(5_000),
       }),
   },
   "local:import": {
@@ -413,7 +413,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       ),
   },
   "pipelined:calls": {
-    expects: ["received"],
+    expects: ["received|disconnected"],
     run(it) {
       const body = JSON.stringify(STALE);
       const text = requestText("/queries/note", MALLORY, body);
@@ -421,7 +421,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     },
   },
   "pipelined:document": {
-    expects: ["received"],
+    expects: ["received|disconnected"],
     run: (it) =>
       pipeline(it, it.leader.rpc, requestText("/openapi.json", ANONYMOUS)),
   },

@@ -1,0 +1,40 @@
+/**
+ * Bounds what one connection of `node:http` can have in progress. Unlike the
+ * servers of Deno and Bun, it starts all pipelined requests at once.
+ *
+ * @module
+ */
+import { limitChunks, type NodeRequest } from "../host/body_reader.ts";
+
+export const MAX_PIPELINED = 100;
+
+export class NodeConnections {
+  readonly #activeCounts = new Map<NodeRequest["socket"], number>();
+
+  /** Closes the connection instead if it has too many requests in progress. */
+  async serve(
+    request: NodeRequest & { destroy(): unknown },
+    respond: () => Promise<Response>,
+  ): Promise<Response> {
+    const { socket } = request;
+    if ((this.#activeCounts.get(socket) ?? 0) >= MAX_PIPELINED) {
+      socket.destroy();
+      // Otherwise, `node:http` destroys it later with a costly stack trace.
+      request.destroy();
+      return new Response(null, { status: 503 });
+    }
+    limitChunks(request);
+    this.#count(socket, 1);
+    try {
+      return await respond();
+    } finally {
+      this.#count(socket, -1);
+    }
+  }
+
+  #count(socket: NodeRequest["socket"], change: 1 | -1): void {
+    const count = (this.#activeCounts.get(socket) ?? 0) + change;
+    if (count === 0) this.#activeCounts.delete(socket);
+    else this.#activeCounts.set(socket, count);
+  }
+}
