@@ -25,6 +25,8 @@ const BURST_MS = 2_500;
 const MAX_WAIT_MS = 1_000;
 /** The throttle would take more than 10 s for this many. */
 const MAX_WAITING_CHUNKS = 2_500;
+/** `Bun.serve` has no backpressure, so a body counts in full from its start. */
+const BUFFERS_UNREAD = "Bun" in globalThis;
 
 interface BodyLimits {
   readonly maxBytes: number;
@@ -91,7 +93,7 @@ export class BodyReader {
   }
 
   async #readChunks(
-    { body }: Request,
+    { body, headers }: Request,
     limits: BodyLimits,
     take: (chunk: Uint8Array) => void,
   ): Promise<void> {
@@ -107,14 +109,19 @@ export class BodyReader {
       else await this.#throttle(upload.signal);
       return await this.admit(() => reader.read());
     };
+    let size = 0;
     try {
+      if (BUFFERS_UNREAD) {
+        this.#hold(upload, Number(headers.get("content-length")) || 0);
+      }
       for (;;) {
         const leftMs = deadline - this.#clock.now();
         if (leftMs <= 0) throw refusal("timeout", "it arrives too slowly");
         const { done, value } = await within(next(), leftMs, wait);
         if (done) return;
         credit += value.length / BYTES_PER_CHUNK;
-        this.#grow(upload, value.length, limits);
+        checkLength(size += value.length, limits);
+        this.#hold(upload, size);
         take(value);
       }
     } finally {
@@ -135,11 +142,11 @@ export class BodyReader {
   }
 
   /** Drops the oldest bodies, because refusing new ones would be a lockout. */
-  #grow(upload: AbortController, bytes: number, limits: BodyLimits): void {
-    const size = (this.#sizes.get(upload) ?? 0) + bytes;
-    checkLength(size, limits);
+  #hold(upload: AbortController, size: number): void {
+    const held = this.#sizes.get(upload) ?? 0;
+    if (size <= held) return;
     this.#sizes.set(upload, size);
-    this.#totalBytes += bytes;
+    this.#totalBytes += size - held;
     for (const oldest of this.#sizes.keys()) {
       if (this.#totalBytes <= this.#maxTotalBytes) return;
       this.#release(oldest);
