@@ -23,9 +23,9 @@ import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "b19de3593e716a67"],
-  [11, "5eea08568b32ee4e"],
-  [23, "af47cfc4a2d11c63"],
+  [5, "b4c9195bd8b7359f"],
+  [11, "58ead31f437ba9d9"],
+  [23, "5904f5c280c9d3eb"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

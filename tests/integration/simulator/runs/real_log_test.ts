@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "9d67b776ca3044e8",
-      "9d67b776ca3044e8",
-      "b324aedb0fee58ca",
+      "4d401f1e9c650e1b",
+      "4d401f1e9c650e1b",
+      "ad118c57d378f454",
     ]);
   });
 });

@@ -18,10 +18,10 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "61fb65fb589a73c1"],
-  [4, "9cc6809b586bb147"],
-  [5, "b0cbe348d9964db0"],
-  [124, "bc9c24023ab623b6"], // The bank, with a migration.
+  [2, "7df9da4126a2cf44"],
+  [4, "fa87a7bd9dddd2bd"],
+  [5, "195cce338fd709d5"],
+  [124, "2c6ec30a22f0a30c"], // The bank, with a migration.
 ];
 
 async function run(
