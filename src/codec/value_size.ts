@@ -21,7 +21,7 @@ export const MAX_VALUE_BYTES: number = 64 << 20;
 export const MAX_VALUES = 50_000;
 /**
  * The most values in the input of a named call or in a JSON request. It is lower
- * because a schema spends ten times as long on a wrong value as on a right one.
+ * because rejecting an invalid value costs ten times as much as accepting one.
  */
 export const MAX_INPUT_VALUES = 10_000;
 

@@ -6,7 +6,7 @@
 import { microtasks, type World } from "./world.ts";
 
 /**
- * Runs the world until `isDone`, and returns by how much `total` has grown in the
+ * Runs the world until `isDone`, and returns the increase of `total` during the
  * busiest turn, including its continuations.
  */
 export async function busiestTurn(
