@@ -23,6 +23,8 @@ export const BATCH_NONCE = 2;
  * results, which would crowd out those of other clients. Part of the format.
  */
 export const BATCH_WINDOW = 64;
+/** The load at which the leader cuts a batch. */
+export const FULL_LOAD = 100;
 
 /** The head of a CBOR array whose length follows in one byte. */
 const ARRAY_HEAD = 0x98;
@@ -41,6 +43,14 @@ export interface Batch<Call> {
 export type CallOutcome =
   | Reply & { readonly declined?: undefined }
   | { readonly declined: RaftErrorCode; readonly message: string };
+
+export type BatchReply = Reply<CallOutcome[]> & {
+  /**
+   * The percentage that the batch has used of the leader's time limit or size
+   * limit, whichever is higher. An integer up to 100.
+   */
+  readonly load?: number;
+};
 
 /** Takes calls as `CommandCodec.encode` returns them. */
 export function encodeBatch(

@@ -12,13 +12,13 @@ import type { Reply } from "../../contracts/named_calls.ts";
 import {
   BATCH_NONCE,
   BATCH_WINDOW,
-  type CallOutcome,
+  type BatchReply,
   encodeBatch,
-  MAX_BATCH_CALLS,
 } from "../../codec/batch.ts";
 import { encodeCbor } from "../../codec/cbor.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { MemberContext } from "../context/context.ts";
+import { BatchSizer } from "./batch_sizer.ts";
 import { PendingCall, PendingCalls, type StopError } from "./pending_call.ts";
 import {
   type AppendListener,
@@ -76,8 +76,7 @@ export class Batches<R> {
   #returned: BatchedCall[] = [];
   /** From the oldest unsettled batch to the newest. */
   readonly #inFlight: SentBatch<R>[] = [];
-  /** Shrinks after a cut, so that slow handlers do not cause one every time. */
-  #maxCalls = MAX_BATCH_CALLS;
+  readonly #sizer = new BatchSizer();
   /** True if a call was aborted or has expired since the last `flush`. */
   #hasAbandoned = false;
   #isCatchingUp = false;
@@ -186,12 +185,13 @@ export class Batches<R> {
   #takeBatch(): BatchedCall[] {
     const { maxEntryBytes } = this.#context.settings.core;
     let bytesLeft = Math.min(MAX_BATCH_BYTES, maxEntryBytes - ENVELOPE_BYTES);
+    const { maxCalls } = this.#sizer;
     const calls: BatchedCall[] = [];
     let takenCount = 0;
     for (const call of this.#queue) {
       if (!call.isSettled) {
         bytesLeft -= call.data.length;
-        const fits = bytesLeft >= 0 && calls.length < this.#maxCalls &&
+        const fits = bytesLeft >= 0 && calls.length < maxCalls &&
           call.forward === calls[0]?.forward;
         if (calls.length > 0 && !fits) break;
         calls.push(call);
@@ -212,7 +212,7 @@ export class Batches<R> {
     const proposal = new Proposal<R>(
       this.#encode(calls),
       wait,
-      ({ result }) => this.#replied(calls, result as Reply<CallOutcome[]>),
+      ({ result }) => this.#replied(calls, result as BatchReply),
       (error) => this.#failed(calls, error),
     );
     proposal.listener = () => {
@@ -250,13 +250,11 @@ export class Batches<R> {
 
   #replied(
     calls: readonly BatchedCall[],
-    { value: outcomes = [] }: Reply<CallOutcome[]>,
+    { load = 0, value: outcomes = [] }: BatchReply,
   ): void {
     const { length } = outcomes;
-    if (length > 0 && length < calls.length) this.#maxCalls = length;
-    else if (length === this.#maxCalls) {
-      this.#maxCalls = Math.min(MAX_BATCH_CALLS, Math.ceil(length * 1.25));
-    }
+    if (length === calls.length) this.#sizer.completed(length, load);
+    else if (length > 0) this.#sizer.cutAfter(length);
     calls.forEach((call, at) => {
       const outcome = outcomes[at];
       if (outcome === undefined) return;
@@ -271,7 +269,7 @@ export class Batches<R> {
     // The leader has a lower limit than this member, and each call may still fit.
     const canSplit = calls.length > 1 && isRaftError(error, "tooLarge") &&
       error.outcome === "notAppended";
-    if (canSplit) this.#maxCalls = 1;
+    if (canSplit) this.#sizer.cutAfter(1);
     else for (const call of calls) this.#calls.reject(call, error);
     this.#finish(calls);
   }

@@ -16,8 +16,10 @@ import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
   BATCH,
+  type BatchReply,
   type CallOutcome,
   decodeBatch,
+  FULL_LOAD,
   MAX_BATCH_CALLS,
 } from "../../codec/batch.ts";
 import { deepCopy } from "../../codec/lent_copy.ts";
@@ -103,7 +105,7 @@ const BATCH_BYTES = 128 << 10;
 const MAX_SHARED_BYTES = 1 << 20;
 const MAX_MESSAGE_LENGTH = 1_000;
 /** Upper bound of what a batch's effect adds to those of its calls. */
-const ENVELOPE_BYTES = 16;
+const ENVELOPE_BYTES = 24;
 /** Forgetting a sender only costs it a round trip. */
 const MAX_SENDERS = 1_024;
 
@@ -223,13 +225,16 @@ export class Fork implements MachineFork {
       const id = place.id + finished.length;
       return this.#call(this.#staged, call, { id, maxBytes, term });
     };
+    const fullBytes = Math.min(BATCH_BYTES, maxSharedBytes);
+    // The fraction that is used of the time or the size, whichever is higher.
+    let used = 0;
     let isResumed = false;
     const stop = guard.share(() => {
       // The batch is out of time, but it must make progress.
       if (isResumed && finished.length > 0) return;
       isResumed = true;
       // Entering the guard can take as long on a busy host, since Node starts a thread.
-      const endsAt = performance.now() + BATCH_MS;
+      const startedAt = performance.now();
       let bytes = 0;
       for (const call of calls) {
         let one: Executed<CallOutcome>;
@@ -242,7 +247,9 @@ export class Fork implements MachineFork {
         if (finished.length > 0 && bytes > maxSharedBytes) break;
         finished.push(one);
         this.#stage(one.writes);
-        if (bytes >= BATCH_BYTES || performance.now() >= endsAt) break;
+        const elapsedMs = performance.now() - startedAt;
+        used = Math.max(bytes / fullBytes, elapsedMs / BATCH_MS);
+        if (used >= 1) break;
       }
     }, undo);
     if (stop !== undefined) finished.push(decline(stop));
@@ -256,7 +263,9 @@ export class Fork implements MachineFork {
     }
     if (this.#completed.size >= MAX_SENDERS) this.#completed.clear();
     if (outcomes.length === calls.length) this.#completed.set(sender, sequence);
-    return [{ value: outcomes }, dropOverwritten(writes), events];
+    const load = Math.round(FULL_LOAD * Math.min(1, used));
+    const reply: BatchReply = { value: outcomes, load };
+    return [reply, dropOverwritten(writes), events];
   }
 
   /** Runs work that includes user code. It must stage nothing, and may run again. */

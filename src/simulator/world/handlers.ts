@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Batch, CallOutcome } from "../../codec/batch.ts";
+import type { Batch, BatchReply, CallOutcome } from "../../codec/batch.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import {
   internalsOf,
@@ -288,14 +288,17 @@ export class Handlers {
     );
     if (this.#stops) this.#stops.isSuspended = false;
     this.#leaderQuota = undefined;
-    if (execution.hasStop) {
-      // The stopped calls have not run this time, and differ only in their errors.
+    if (execution.batch !== undefined) {
+      // The load is a measurement of the leader's time, which does not repeat.
+      const { load, value: found = [] } = parseEffect(effect)[0] as BatchReply;
       const [reply, ...changes] = parseEffect(expected);
-      const found = splitReply(execution, parseEffect(effect)[0]);
+      // The stopped calls have not run this time, and differ only in their errors.
       const value = splitReply(execution, reply).map((outcome, at) =>
-        found[at]?.declined === "tooSlow" ? found[at] : outcome
+        execution.hasStop && found[at]?.declined === "tooSlow"
+          ? found[at]
+          : outcome
       );
-      expected = [{ value }, ...changes];
+      expected = [load === undefined ? { value } : { value, load }, ...changes];
     }
     world.marks.hit("effectRepeated");
     if (isSame(expected, effect)) return;

@@ -7,6 +7,7 @@ import type { Mutant } from "../mutant.ts";
 
 const BATCHES = "src/host/calls/batches.ts";
 const FORK = "src/machines/define/fork.ts";
+const SIZER = "src/host/calls/batch_sizer.ts";
 const STAGED = "src/machines/define/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];
 
@@ -67,6 +68,24 @@ export const BATCH_BUGS: readonly Mutant[] = [
       replace: `bytes += one.bytes;
       this.#stage(store, one.writes);`,
     }],
+  },
+  {
+    id: "batch-load-ignored",
+    hazard: "–",
+    what: "batches grow until the leader cuts one",
+    tests: ["tests/unit/machines/define/batch_size_test.ts"],
+    patches: [{
+      file: BATCHES,
+      find: `completed(length, load)`,
+      replace: `completed(length, 0)`,
+    }],
+  },
+  {
+    id: "batches-stay-small",
+    hazard: "–",
+    what: "batches stay small long after the calls have become cheap",
+    tests: ["tests/unit/machines/define/batch_size_test.ts"],
+    patches: [{ file: SIZER, find: `DECAY = 7 / 8`, replace: `DECAY = 1` }],
   },
   {
     id: "returned-calls-unsorted",

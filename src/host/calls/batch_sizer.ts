@@ -1,0 +1,42 @@
+/**
+ * Chooses the number of calls per batch, so that the leader rarely cuts one.
+ *
+ * A cut voids all batches in flight, which costs every caller a round trip or
+ * more. So the size is not found by growing until a cut, but follows from the
+ * load that the leader reports for each batch.
+ *
+ * @module
+ */
+import { FULL_LOAD, MAX_BATCH_CALLS } from "../../codec/batch.ts";
+
+/** Leaves room for calls that cost more than the average. */
+const TARGET_LOAD = FULL_LOAD / 3;
+/**
+ * The weight that a batch keeps with each later one. Many small batches are in
+ * flight at once, so they correct an estimate that is too high in a round trip.
+ */
+const DECAY = 7 / 8;
+
+/** Keeps a moving average of the load per call. */
+export class BatchSizer {
+  #callCount = 0;
+  #load = 0;
+
+  get maxCalls(): number {
+    if (this.#load === 0) return MAX_BATCH_CALLS;
+    const count = Math.floor(TARGET_LOAD * this.#callCount / this.#load);
+    return Math.max(1, Math.min(MAX_BATCH_CALLS, count));
+  }
+
+  /** Records a batch that has run in full. */
+  completed(callCount: number, load: number): void {
+    this.#callCount = DECAY * this.#callCount + callCount;
+    this.#load = DECAY * this.#load + load;
+  }
+
+  /** Starts over, because the average has proved too low. */
+  cutAfter(callCount: number): void {
+    this.#callCount = callCount;
+    this.#load = FULL_LOAD;
+  }
+}
