@@ -148,6 +148,7 @@ export type {
   Waiting,
 } from "./src/contracts/status.ts";
 export {
+  type InputIssue,
   isRaftError,
   type ProposalOutcome,
   RaftError,

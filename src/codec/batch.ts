@@ -6,17 +6,26 @@
  * calls. A *chained* batch therefore runs only if its predecessor has run in
  * full. This also keeps the order when a message is lost or the leader changes.
  *
+ * The shared request of a remote client is an unchained batch too.
+ *
  * @module
  */
 import { decodeOwnCbor } from "./cbor.ts";
 import { hasTooManyItems } from "./cbor_scan.ts";
-import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import {
+  type InputIssue,
+  RaftError,
+  type RaftErrorCode,
+} from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 
 export const BATCH = "$batch";
 /** Part of the format: `ctx.id` is derived from it, and users store that. */
 export const MAX_BATCH_CALLS = 100;
-/** Marks the session of a sender. */
+/**
+ * Marks the session of a sender. It never reuses a sequence, and the copies of a
+ * remote client's batch may omit different calls, so copies are not compared.
+ */
 export const BATCH_NONCE = 2;
 /**
  * The most batches that a sender has in flight. The session table keeps no older
@@ -42,7 +51,20 @@ export interface Batch<Call> {
  */
 export type CallOutcome =
   | Reply & { readonly declined?: undefined }
-  | { readonly declined: RaftErrorCode; readonly message: string };
+  | {
+    readonly declined: RaftErrorCode;
+    readonly message: string;
+    readonly issues?: readonly InputIssue[] | undefined;
+  };
+
+/** The CBOR of `[null]`, which keeps the position of an omitted call. */
+export const NO_CALL: Uint8Array = /* @__PURE__ */ Uint8Array.of(0x81, 0xf6);
+/** The outcome of {@linkcode NO_CALL}. No call is declined with this code. */
+export const OMITTED: CallOutcome = { declined: "forbidden", message: "" };
+
+export function isOmitted({ declined }: CallOutcome): boolean {
+  return declined === OMITTED.declined;
+}
 
 export type BatchReply = Reply<CallOutcome[]> & {
   /**

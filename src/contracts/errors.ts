@@ -261,6 +261,14 @@ export type RaftErrorCode =
  */
 export type ProposalOutcome = "notAppended" | "unknown";
 
+/** One reason why a schema has refused an input. */
+export interface InputIssue {
+  /** The schema's message, shortened to 200 characters. */
+  readonly message: string;
+  /** The keys that lead to the invalid value, such as `["items", 0, "name"]`. */
+  readonly path: readonly (string | number)[];
+}
+
 /** Additional data of an error. */
 export interface RaftErrorOptions {
   /** Set if and only if the error concerns a proposal. */
@@ -273,6 +281,8 @@ export interface RaftErrorOptions {
   readonly offset?: number | undefined;
   /** Index of the command that failed, see `StopReason.index`. */
   readonly index?: LogIndex | undefined;
+  /** What is wrong with the input, see {@linkcode RaftError.issues}. */
+  readonly issues?: readonly InputIssue[] | undefined;
   /** The original error. */
   readonly cause?: unknown;
 }
@@ -299,6 +309,12 @@ export class RaftError extends Error {
    * the newest event that the member lacks.
    */
   readonly index: LogIndex | undefined;
+  /**
+   * Why the `input` schema of a named command or query has refused a call, for
+   * example to mark the fields of a form. The code is then `invalidCommand`. The
+   * list is cut at about 8 kB.
+   */
+  readonly issues: readonly InputIssue[] | undefined;
 
   /** Creates an error with a code and a message. */
   constructor(
@@ -317,6 +333,7 @@ export class RaftError extends Error {
     this.file = options.file;
     this.offset = options.offset;
     this.index = options.index;
+    this.issues = options.issues;
   }
 
   /**
@@ -335,8 +352,12 @@ export class RaftError extends Error {
    * state.
    */
   get httpStatus(): 400 | 403 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
-    return HTTP_STATUS[this.code];
+    return httpStatusOf(this.code);
   }
+}
+
+export function httpStatusOf(code: RaftErrorCode): RaftError["httpStatus"] {
+  return HTTP_STATUS[code];
 }
 
 /**

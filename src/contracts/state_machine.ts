@@ -5,7 +5,8 @@
  * @module
  */
 import type { LogIndex, Term } from "../core/types.ts";
-import { messageOf } from "./errors.ts";
+import { isObject } from "../util/is_object.ts";
+import { type InputIssue, messageOf } from "./errors.ts";
 
 /** A committed command with its position in the log. */
 export interface CommittedCommand<Command> {
@@ -372,6 +373,27 @@ export function describeRefusal(cause: unknown): string {
       Array.isArray(cause.issues)
     ? cause.issues.slice(0, 3).map(describeIssue).join("; ")
     : messageOf(cause);
+}
+
+/** Returns the issues of a schema's error, as far as they fit in a log entry. */
+export function listIssues(cause: unknown): InputIssue[] | undefined {
+  const { issues } = Object(cause);
+  if (!Array.isArray(issues)) return undefined;
+  const toText = (value: unknown) => messageOf(value).slice(0, 200);
+  const listed: InputIssue[] = [];
+  let lengthLeft = 8_000;
+  for (const { message, path = [] } of issues as StandardIssue[]) {
+    const issue = {
+      message: toText(message),
+      path: Array.from(path, (part) => {
+        const key = isObject(part) ? part.key : part;
+        return Number.isSafeInteger(key) ? key as number : toText(key);
+      }),
+    };
+    if ((lengthLeft -= JSON.stringify(issue).length) < 0) break;
+    listed.push(issue);
+  }
+  return listed;
 }
 
 /** Describes one issue of a schema, with its path. */

@@ -4,19 +4,37 @@
  * @module
  */
 import * as z from "zod/mini";
+import type { CallOutcome } from "../codec/batch.ts";
 import { decodeOwnCbor, encodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { checkOptions } from "../codec/options.ts";
 import { checkSize, MAX_VALUES } from "../codec/value_size.ts";
-import { RaftError } from "../contracts/errors.ts";
-import type { CallNames } from "../contracts/named_calls.ts";
-import type { GroupStatus } from "../contracts/status.ts";
-import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
-import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
-import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
-  type ClientContext,
-  FailoverClient,
+  type CallNames,
+  type NamedCall,
+  unwrapReply,
+} from "../contracts/named_calls.ts";
+import type { GroupStatus } from "../contracts/status.ts";
+import type { LogIndex } from "../core/types.ts";
+import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
+import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
+import { declined } from "../host/calls/proposal_errors.ts";
+import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
+import type { Operation } from "../rpc/calls.ts";
+import {
+  copyInput,
   type RemoteCommandOptions,
+  SessionSource,
+  toCommand,
+} from "../rpc/client_calls.ts";
+import {
+  type Answer,
+  type Attempt,
+  type CallKind,
+  Failover,
+  type Wait,
 } from "../rpc/failover.ts";
+import type { Clock } from "../util/clock.ts";
 import { decodeResult } from "./encoding.ts";
 
 /** Options of `propose` of a {@linkcode DurableClient}. */
@@ -62,7 +80,10 @@ export interface DurableClient<C, R, Q, A> {
   removeMember(member: string, options?: WaitOptions): Promise<void>;
 }
 
-interface DurableContext extends Omit<ClientContext, "copy" | "send"> {
+interface DurableContext {
+  readonly clock: Clock;
+  readonly timeoutMs: number;
+  readonly addresses: readonly string[];
   readonly names: CallNames | undefined;
   /** Maximum size of a command or a query. */
   readonly maxInputBytes: number;
@@ -70,84 +91,170 @@ interface DurableContext extends Omit<ClientContext, "copy" | "send"> {
   readonly send: (address: string, call: Uint8Array) => Promise<Uint8Array>;
 }
 
+/** How long a committed index is used as `afterIndex`. */
+const INDEX_MS = 5_000;
+
+const { forward: _, ...QUERY_OPTIONS } = READ_OPTIONS;
 const WRITE_OPTIONS = {
   ...WAIT_OPTIONS,
   client: z.unknown(),
   sequence: z.unknown(),
 };
 
-function copyInput(
-  input: unknown,
-  names: CallNames | undefined,
-  maxBytes: number,
-): unknown {
-  // A Worker may pass on a request's JSON, which must not reach `$repair`.
-  if (names !== undefined && `${Object(input).name}`.startsWith("$")) {
-    throw new TypeError('Names that start with "$" are reserved');
-  }
-  checkSize(input, maxBytes, MAX_VALUES);
-  return decodeOwnCbor(encodeCborBriefly(input, Infinity));
+export function createDurableClient<C, R, Q, A>(
+  context: DurableContext,
+): DurableClient<C, R, Q, A> {
+  const { names } = context;
+  const { command, propose, read, removeMember, status } = new DurableCalls(
+    context,
+  );
+  return {
+    commands: bindMethods(names?.commands, command),
+    queries: bindMethods<Q, ReadOptions>(
+      names?.queries,
+      async (query, options) => unwrapReply(await read(query, options)),
+    ),
+    propose,
+    read,
+    removeMember,
+    status,
+  };
 }
 
-export function createDurableClient<C, R, Q, A>(
-  { maxInputBytes, names, send, ...context }: DurableContext,
-): DurableClient<C, R, Q, A> {
-  const failover = new FailoverClient({
-    ...context,
-    copy: (input) => copyInput(input, names, maxInputBytes),
-    send: async (address, call) =>
-      decodeResult(await send(address, encodeCbor(call))),
-  });
-  return {
-    commands: bindMethods(names?.commands, failover.command),
-    queries: bindMethods(names?.queries, failover.query),
-    read: (query, options) => failover.read(query, options),
+class DurableCalls {
+  readonly #context: DurableContext;
+  readonly #failover: Failover;
+  readonly #sessions: SessionSource;
 
-    async propose(given, options = {}) {
-      const wait = failover.toWait("Cannot propose", options, WRITE_OPTIONS);
-      const { client, sequence } = options;
-      if (client !== undefined && sequence !== undefined) {
-        const command = failover.copy(given, "notAppended");
-        return await failover.call({
-          type: "propose",
-          command,
-          client,
-          options: { sequence },
-        }, wait);
-      }
-      // Don't ignore an explicit `undefined`: it usually comes from a missing
-      // header, and a retry of that request would be applied twice.
-      if ("client" in options || "sequence" in options) {
-        throw new TypeError(
-          "Cannot propose: client or sequence is missing, expected both or neither",
-        );
-      }
-      return await failover.proposeOnce(given, wait);
-    },
+  constructor(context: DurableContext) {
+    this.#context = context;
+    this.#failover = new Failover(context.addresses, context.clock);
+    this.#sessions = new SessionSource(context.clock);
+  }
 
-    async status(options = {}): Promise<GroupStatus> {
-      const wait = failover.toWait("Cannot get the status", options);
-      return await failover.call({ type: "status" }, wait);
-    },
-
-    async removeMember(member, options = {}): Promise<void> {
-      const wait = failover.toWait("Cannot remove a member", options);
-      const { members } = await failover.call<GroupStatus>(
-        { type: "status" },
-        wait,
-        "notAppended",
-      );
-      const found = members.find(({ address }) =>
-        address === member || address.endsWith(`/${member}`)
-      );
-      if (found === undefined) {
-        throw new RaftError(
-          "unknownMember",
-          `Cannot remove "${member}": the group has no such member`,
-          { outcome: "notAppended" },
-        );
-      }
-      await failover.call({ type: "remove", id: found.id }, wait);
-    },
+  readonly command = async (
+    call: NamedCall,
+    options: RemoteCommandOptions = {},
+  ): Promise<unknown> => {
+    const calls = [this.#copy(toCommand(call, options), "notAppended")];
+    // A batch is never cut before its first call.
+    const { result: [outcome] } = await this.#writeOnce<[CallOutcome]>(
+      this.#toWait(options),
+      (client, afterIndex) => ({ type: "commands", calls, client, afterIndex }),
+    );
+    if (outcome.declined === undefined) return unwrapReply(outcome);
+    throw declined(outcome.declined, outcome);
   };
+
+  readonly propose = async <R>(
+    given: unknown,
+    options: DurableWriteOptions = {},
+  ): Promise<Committed<R>> => {
+    checkOptions("Cannot propose", options, WRITE_OPTIONS);
+    const { client, sequence } = options;
+    const wait = this.#toWait(options);
+    const command = this.#copy(given, "notAppended");
+    const write = { type: "propose", command } as const;
+    if (client !== undefined && sequence !== undefined) {
+      const operation = { ...write, client, options: { sequence } };
+      return await this.#call("write", operation, wait);
+    }
+    // Don't ignore an explicit `undefined`: it usually comes from a missing
+    // header, and a retry of that request would be applied twice.
+    if ("client" in options || "sequence" in options) {
+      throw new TypeError(
+        "Cannot propose: client or sequence is missing, expected both or neither",
+      );
+    }
+    return await this.#writeOnce(wait, (client, afterIndex) => (
+      { ...write, client, options: { sequence: 0, afterIndex } }
+    ));
+  };
+
+  readonly read = async <A>(
+    given: unknown,
+    options: ReadOptions = {},
+  ): Promise<A> => {
+    checkOptions("Cannot read", options, QUERY_OPTIONS);
+    const { consistency, minIndex } = options;
+    const query = this.#copy(given);
+    return await this.#call(
+      "read",
+      { type: "read", query, options: { consistency, minIndex } },
+      this.#toWait(options),
+    );
+  };
+
+  readonly status = async (options: WaitOptions = {}): Promise<GroupStatus> => {
+    checkOptions("Cannot get the status", options, WAIT_OPTIONS);
+    return await this.#call("read", { type: "status" }, this.#toWait(options));
+  };
+
+  readonly removeMember = async (
+    member: string,
+    options: WaitOptions = {},
+  ): Promise<void> => {
+    checkOptions("Cannot remove a member", options, WAIT_OPTIONS);
+    const wait = this.#toWait(options);
+    const { members } = await this.#call<GroupStatus>(
+      "prepare",
+      { type: "status" },
+      wait,
+    );
+    const found = members.find(({ address }) =>
+      address === member || address.endsWith(`/${member}`)
+    );
+    if (found === undefined) {
+      throw new RaftError(
+        "unknownMember",
+        `Cannot remove "${member}": the group has no such member`,
+        { outcome: "notAppended" },
+      );
+    }
+    await this.#call("write", { type: "remove", id: found.id }, wait);
+  };
+
+  /** Runs a write in a new session, which all its attempts share. */
+  async #writeOnce<R>(
+    wait: Wait,
+    toOperation: (client: string, afterIndex: LogIndex) => Operation,
+  ): Promise<Committed<R>> {
+    const sessions = this.#sessions;
+    const afterIndex = sessions.recentIndex ??
+      await this.#call<LogIndex>("prepare", { type: "commitIndex" }, wait);
+    const write = toOperation(sessions.newName(), afterIndex);
+    try {
+      const committed = await this.#call<Committed<R>>("write", write, wait);
+      sessions.observe(committed.index, INDEX_MS);
+      return committed;
+    } catch (error) {
+      if (isRaftError(error, "sessionExpired")) sessions.forget();
+      throw error;
+    }
+  }
+
+  #call<T>(kind: CallKind, operation: Operation, wait: Wait): Promise<T> {
+    const send = async ({ address, timeoutMs }: Attempt) => {
+      const call = encodeCbor({ ...operation, timeoutMs });
+      // The type of the value follows from the operation.
+      return decodeResult(await this.#context.send(address, call)) as Answer<T>;
+    };
+    return this.#failover.run({ ...wait, kind, send });
+  }
+
+  #toWait({ signal, timeoutMs = this.#context.timeoutMs }: WaitOptions): Wait {
+    return { signal, deadline: this.#context.clock.now() + timeoutMs };
+  }
+
+  #copy<T>(input: T, outcome?: "notAppended"): T {
+    const { maxInputBytes, names } = this.#context;
+    return copyInput(() => {
+      // A Worker may pass on a request's JSON, which must not reach `$repair`.
+      if (names !== undefined && `${Object(input).name}`.startsWith("$")) {
+        throw new TypeError('Names that start with "$" are reserved');
+      }
+      checkSize(input, maxInputBytes, MAX_VALUES);
+      return decodeOwnCbor(encodeCborBriefly(input, Infinity)) as T;
+    }, outcome);
+  }
 }

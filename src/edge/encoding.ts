@@ -11,7 +11,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { type Call, type CallResult, runCall } from "../rpc/calls.ts";
 
 type SentError =
-  | Pick<RaftError, "code" | "message" | "outcome" | "leader">
+  | Pick<RaftError, "code" | "message" | "outcome" | "leader" | "issues">
   | { readonly name: string; readonly message: string };
 
 /** Runs a call, and returns the encoded {@linkcode CallResult}. */
@@ -39,6 +39,7 @@ export function encodeFailure(thrown: unknown): Uint8Array {
       code: thrown.code,
       outcome: thrown.outcome,
       leader: thrown.leader,
+      issues: thrown.issues,
     }
     : { message, name: thrown instanceof Error ? thrown.name : "Error" };
   return encodeCbor({ error } satisfies CallResult<SentError>);

@@ -103,7 +103,7 @@ export class MemberObject<Group> extends DurableObject
   }
 
   async balsaCall(encoded: Uint8Array): Promise<Uint8Array> {
-    const call = decodeOwnCbor(encoded) as Call; // from `FailoverClient`
+    const call = decodeOwnCbor(encoded) as Call; // from `DurableClient`
     const clock = this.#clock;
     const deadline = clock.now() + call.timeoutMs;
     let member: AnyGroup;

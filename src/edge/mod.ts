@@ -29,7 +29,7 @@
  * @module
  */
 export type { DurableClient, DurableWriteOptions } from "./durable_client.ts";
-export type { RemoteCommandOptions } from "../rpc/failover.ts";
+export type { RemoteCommandOptions } from "../rpc/client_calls.ts";
 export type {
   DurableGroupOptions,
   DurableOptions,

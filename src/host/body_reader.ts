@@ -16,6 +16,7 @@ import { sleep, within } from "../util/timers.ts";
 const ACTION = "Cannot read the request";
 /** A connection can hold as much in its headers. */
 const UNCOUNTED_BYTES = 16 << 10;
+const MIN_BYTES_PER_MS = 2;
 /** Less than the smallest TCP segment that networks use. */
 const BYTES_PER_CHUNK = 512;
 const FREE_CHUNKS = 16;
@@ -30,6 +31,7 @@ const BUFFERS_UNREAD = "Bun" in globalThis;
 
 interface BodyLimits {
   readonly maxBytes: number;
+  /** Limits silence. A body that keeps up a minimum rate may take longer. */
   readonly timeoutMs: number;
 }
 
@@ -102,7 +104,7 @@ export class BodyReader {
     const reader = body.getReader();
     const upload = new AbortController();
     const wait = { clock: this.#clock, signal: upload.signal };
-    const deadline = this.#clock.now() + limits.timeoutMs;
+    let deadline = this.#clock.now() + limits.timeoutMs;
     let credit = FREE_CHUNKS;
     const next = async () => {
       if (credit >= 1) credit--;
@@ -117,8 +119,10 @@ export class BodyReader {
       for (;;) {
         const leftMs = deadline - this.#clock.now();
         if (leftMs <= 0) throw refusal("timeout", "it arrives too slowly");
-        const { done, value } = await within(next(), leftMs, wait);
+        const silenceMs = Math.min(leftMs, limits.timeoutMs);
+        const { done, value } = await within(next(), silenceMs, wait);
         if (done) return;
+        deadline += value.length / MIN_BYTES_PER_MS;
         credit += value.length / BYTES_PER_CHUNK;
         checkLength(size += value.length, limits);
         this.#hold(upload, size);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { CallOutcome } from "../codec/batch.ts";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import {
   type ProblemList,
@@ -31,6 +32,7 @@ import {
   retryWhileBusy,
   unusedId,
 } from "./calls/admission.ts";
+import type { Receipt } from "./calls/batches.ts";
 import {
   assertAddress,
   checkMembershipChange,
@@ -184,6 +186,26 @@ export class LocalGroup<C, R, Q, A, E>
     context.wake();
     return meter.measure((listener) =>
       batches.add(data, this.#toWait(options), listener)
+    );
+  }
+
+  /**
+   * Runs the named calls of a remote client under one receipt. Every copy of them
+   * gets the outcomes of the first one to commit. Throws synchronously.
+   */
+  commandsOnce(
+    calls: readonly (C | null)[],
+    { afterIndex, client, timeoutMs }: Receipt & WaitOptions,
+  ): Promise<Committed<CallOutcome[]>> {
+    this.#assertRunning("notAppended");
+    const { batches, context, meter } = this.#member;
+    const encoders = calls.map((call) =>
+      call === null ? null : () => this.#encode(call)
+    );
+    const wait = this.#toWait({ timeoutMs });
+    context.wake();
+    return meter.measure((listener) =>
+      batches.addOnce(encoders, { afterIndex, client }, wait, listener)
     );
   }
 

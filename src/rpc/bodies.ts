@@ -4,54 +4,59 @@
  * @module
  */
 import * as z from "zod/mini";
+import { type CallOutcome, MAX_BATCH_CALLS } from "../codec/batch.ts";
 import { IDEMPOTENCY_KEY, KEY_HEADER } from "../codec/idempotency_key.ts";
 import { fromJson, toJson } from "../codec/json.ts";
 import { parseOptions, text, wholeNumber } from "../codec/options.ts";
 import {
+  httpStatusOf,
   messageOf,
   type ProposalOutcome,
   RaftError,
   type RaftErrorCode,
 } from "../contracts/errors.ts";
-import type { Reply } from "../contracts/named_calls.ts";
-import type { LogIndex } from "../core/types.ts";
 import { parseJson } from "../host/body_reader.ts";
 import type { ReadOptions } from "../host/options.ts";
-import type { ResponseBody } from "./protocol.ts";
+import type { Once, ResponseBody, Result, SentCall } from "./protocol.ts";
 
-export interface Fields extends Pick<ReadOptions, "consistency" | "timeoutMs"> {
-  /** Still JSON, see {@linkcode reviveInput}. */
-  readonly input?: unknown;
-  readonly idempotencyKey?: string | undefined;
-  /**
-   * Deduplicates the client's own retries without using up a key. `prepare` runs
-   * nothing, and only asks for `afterIndex`.
-   */
-  readonly once?: "prepare" | {
-    readonly nonce: string;
-    readonly afterIndex: LogIndex;
-  } | undefined;
+/** The body of a request. Inputs are still JSON, see {@linkcode reviveInput}. */
+export interface Fields
+  extends
+    Omit<SentCall, "name">,
+    Pick<ReadOptions, "consistency" | "timeoutMs"> {
+  /** Replaces `input` and `idempotencyKey` in a shared request. */
+  readonly calls?: readonly (SentCall | null)[];
+  readonly once?: Once | undefined;
 }
 
+type Explanation = Pick<RaftError, "code" | "issues" | "message">;
+
 const ACTION = "Cannot read the request";
+const INPUT = { input: z.optional(z.unknown()) };
+const KEYED_INPUT = { ...INPUT, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
+const WAIT = { timeoutMs: z.optional(z.number().check(z.positive())) };
+const READ = {
+  ...WAIT,
+  consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),
+};
+const ONCE = z.union([
+  z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) }),
+  z.literal("prepare"),
+]);
+const SINGLE = {
+  command: z.strictObject({ ...KEYED_INPUT, ...WAIT, once: z.optional(ONCE) }),
+  query: z.strictObject({ ...INPUT, ...READ }),
+};
 const SHARED = {
-  input: z.optional(z.unknown()),
-  timeoutMs: z.optional(z.number().check(z.positive())),
+  command: z.strictObject({ calls: listOf(KEYED_INPUT), ...WAIT, once: ONCE }),
+  query: z.strictObject({ calls: listOf(INPUT), ...READ }),
 };
-const FIELDS = {
-  command: z.strictObject({
-    ...SHARED,
-    idempotencyKey: z.optional(IDEMPOTENCY_KEY),
-    once: z.optional(z.union([
-      z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) }),
-      z.literal("prepare"),
-    ])),
-  }),
-  query: z.strictObject({
-    ...SHARED,
-    consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),
-  }),
-};
+
+function listOf(shape: typeof INPUT) {
+  const call = z.strictObject({ name: z.string(), ...shape });
+  return z.array(z.nullable(call))
+    .check(z.minLength(1), z.maxLength(MAX_BATCH_CALLS));
+}
 
 /** The messages of other errors can contain addresses, paths or stored data. */
 const EXPLAINED: readonly RaftErrorCode[] = [
@@ -77,12 +82,14 @@ export function parseFields(
   { headers }: Request,
   body: string,
   type: "command" | "query",
+  isShared: boolean,
 ): Fields {
   const json = parseJson(body);
+  const schema: z.ZodMiniType<Fields> = (isShared ? SHARED : SINGLE)[type];
   let fields: Fields;
   try {
-    fields = FIELDS[type].safeParse(json).data ??
-      parseOptions(`expected { "input": … }`, FIELDS[type], json);
+    fields = schema.safeParse(json).data ??
+      parseOptions(`expected { "input": … }`, schema, json);
   } catch (error) {
     throw invalid(messageOf(error));
   }
@@ -109,11 +116,17 @@ export function reviveInput(json: unknown): unknown {
   }
 }
 
-export function invalid(why: string): RaftError {
-  return new RaftError("invalidCommand", `${ACTION}: ${why}`);
+export function invalid(why: string, issues?: RaftError["issues"]): RaftError {
+  return new RaftError("invalidCommand", `${ACTION}: ${why}`, { issues });
 }
 
-export function describeReply({ error, value }: Reply): ResponseBody {
+export function describeOutcome(outcome: CallOutcome): Result {
+  if (outcome.declined !== undefined) {
+    const { declined: code, issues, message } = outcome;
+    const error = explain({ code, issues, message });
+    return { error: { ...error, outcome: "notAppended", isFinal: true } };
+  }
+  const { error, value } = outcome;
   if (error === undefined) return { value };
   if (!error.isBug) return { error: { ...error, handler: "refused" } };
   const message = "The handler has failed. See the server's log";
@@ -123,20 +136,31 @@ export function describeReply({ error, value }: Reply): ResponseBody {
 export function describeError(
   error: RaftError,
   outcome?: ProposalOutcome,
-): ResponseBody {
-  const { code } = error;
-  const message = EXPLAINED.includes(code)
-    ? error.message.slice(0, 1_000)
-    : `Cannot serve the call: ${code}`;
-  return { error: { code, message, outcome } };
+): Result {
+  return { error: { ...explain(error), outcome } };
+}
+
+function explain({ code, issues, message }: Explanation): Explanation {
+  return EXPLAINED.includes(code)
+    ? { code, issues, message: message.slice(0, 1_000) }
+    : { code, issues: undefined, message: `Cannot serve the call: ${code}` };
+}
+
+export function toStatus({ error }: Result): number {
+  if (error === undefined) return 200;
+  if (error.handler !== undefined) {
+    return error.handler === "refused" ? 422 : 500;
+  }
+  const code = error.code as RaftErrorCode;
+  return code === "unknownCommand" ? 404 : httpStatusOf(code);
 }
 
 export function respondToError(
   error: RaftError,
   outcome?: ProposalOutcome,
 ): Response {
-  const status = error.code === "unknownCommand" ? 404 : error.httpStatus;
-  return respond(status, encodeBody(describeError(error, outcome)));
+  const result = describeError(error, outcome);
+  return respond(toStatus(result), encodeBody(result));
 }
 
 export function encodeBody(body: ResponseBody): string {

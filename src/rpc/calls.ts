@@ -9,13 +9,14 @@ import {
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
+import type { NamedCall } from "../contracts/named_calls.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import type { SessionProposeOptions } from "../host/calls/session.ts";
 import type { LocalGroup } from "../host/local_group.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 
-/** What a client asks for. Each of these can safely be retried on any member. */
+/** What a client asks for. All but `command` can be retried on any member. */
 export type Operation =
   | {
     readonly type: "propose";
@@ -29,10 +30,16 @@ export type Operation =
     readonly options: Pick<ReadOptions, "consistency" | "minIndex">;
   }
   | { readonly type: "remove"; readonly id: MemberId }
-  /** A named call. Only its idempotency key makes a retry safe. */
-  | { readonly type: "command"; readonly command: unknown }
-  /** Precedes `command`, which it carries only to be authorized. */
-  | { readonly type: "commitIndex"; readonly command: unknown }
+  /** The named call of a plain HTTP request, which only its key deduplicates. */
+  | { readonly type: "command"; readonly command: NamedCall }
+  /** Named calls that share a receipt. See `LocalGroup.commandsOnce`. */
+  | {
+    readonly type: "commands";
+    readonly calls: readonly (NamedCall | null)[];
+    readonly client: string;
+    readonly afterIndex: LogIndex;
+  }
+  | { readonly type: "commitIndex" }
   | { readonly type: "status" };
 
 /** One attempt of an operation. */
@@ -40,11 +47,7 @@ export type Call = Operation & { readonly timeoutMs: number };
 
 /** The response to a {@linkcode Call}. */
 export type CallResult<Failure = Error> =
-  | {
-    readonly value: unknown;
-    /** Gets the next call. `null` if a follower does not reveal the address. */
-    readonly leader: string | null | undefined;
-  }
+  | { readonly value: unknown; readonly leader: string | undefined }
   | { readonly error: Failure };
 
 type AnyLocalGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
@@ -70,6 +73,8 @@ async function run(member: AnyGroup, call: Call): Promise<unknown> {
       return await (member as AnyLocalGroup).command(call.command, {
         timeoutMs,
       });
+    case "commands":
+      return await (member as AnyLocalGroup).commandsOnce(call.calls, call);
     case "read":
       return await member.read(call.query, { ...call.options, timeoutMs });
     case "remove":
@@ -113,5 +118,5 @@ export function asRetryable(
 
 /** Returns true if a failure of the operation has an `outcome`. */
 export function isWrite({ type }: Operation): boolean {
-  return type === "propose" || type === "command" || type === "remove";
+  return type !== "read" && type !== "commitIndex" && type !== "status";
 }

@@ -34,16 +34,18 @@ import * as z from "zod/mini";
 import { callback, parseOptions } from "../codec/options.ts";
 import type { MachineHooks, StateMachine } from "../contracts/state_machine.ts";
 import { systemClock } from "../util/clock.ts";
-import {
-  type Client,
-  type ConnectOptions,
-  createHttpClient,
-} from "./http_client.ts";
+import type { ConnectOptions } from "./http.ts";
+import { type Client, createHttpClient } from "./http_client.ts";
 
-export { isRaftError, RaftError } from "../contracts/errors.ts";
+export {
+  type InputIssue,
+  isRaftError,
+  RaftError,
+} from "../contracts/errors.ts";
 export { HandlerBugError, HandlerError } from "../contracts/named_calls.ts";
-export type { RemoteCommandOptions } from "./failover.ts";
-export type { Client, ConnectOptions } from "./http_client.ts";
+export type { RemoteCommandOptions } from "./client_calls.ts";
+export type { ConnectOptions } from "./http.ts";
+export type { Client } from "./http_client.ts";
 
 /** The client of the machines that `NewMachine` creates. */
 export type ClientFor<NewMachine extends () => unknown> =
@@ -62,8 +64,9 @@ const OPTIONS = z.strictObject({
  * Creates a typed client for a service whose members serve `rpcApp`. It needs
  * only `fetch`, so it also runs in browsers and Workers.
  *
- * A call retries and fails over until its `timeoutMs`, 10 seconds by default,
- * but gives up at the second `overloaded`. A command takes effect at most once.
+ * A call retries and fails over until its `timeoutMs`, 10 seconds by default, or
+ * until every member has refused it. A command takes effect at most once. Calls
+ * that are made together share a request, but succeed or fail independently.
  *
  * A failed call rejects with a {@linkcode HandlerError},
  * {@linkcode HandlerBugError} or {@linkcode RaftError}, or with the reason of
@@ -116,8 +119,18 @@ export function connect<NewMachine extends () => unknown>(
   if (addresses.length === 0) {
     throw new TypeError("Cannot connect: expected at least one URL");
   }
+  const { fetch, headers } = options;
+  // A Worker cancels the I/O of an incoming request when that ends, so only its
+  // own calls may share.
+  const scope = "WebSocketPair" in globalThis ? "microtask" : "task";
   // The members check the calls at run time.
-  return createHttpClient(addresses, options, systemClock()) as never;
+  return createHttpClient({
+    addresses,
+    clock: systemClock(),
+    fetch: fetch ?? ((url, init) => globalThis.fetch(url, init)),
+    headers,
+    sharing: fetch === undefined ? scope : "none",
+  }) as never;
 }
 
 /** Resolves a relative URL exactly as `fetch` would. Empty if it is invalid. */

@@ -1,272 +1,347 @@
 /**
- * Calls a group from outside, and fails over between its members. It runs over
- * HTTP and over the RPC of Durable Objects.
+ * Decides which member a client asks, and when it gives up. It serves calls and
+ * feeds, over HTTP and over the RPC of Durable Objects.
+ *
+ * **Choosing.** An attempt goes to the best-ranked member that is neither busy
+ * with this call nor backing off. The next one starts when the others have
+ * failed, have fallen silent, or have used half of the time that they had. They
+ * keep running, and the first answer wins.
+ *
+ * **Giving up.** A call fails when an error is final, or when every member has
+ * either refused it or cannot be asked again before the deadline.
  *
  * @module
  */
-import * as z from "zod/mini";
-import { type CallShape, checkOptions } from "../codec/options.ts";
-import { classifyRefusal } from "../codec/value_size.ts";
 import {
   isRaftError,
   messageOf,
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
-import {
-  type NamedCall,
-  refuseUndefined,
-  unwrapReply,
-} from "../contracts/named_calls.ts";
-import type { LogIndex } from "../core/types.ts";
-import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
-import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
+import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import type { Clock } from "../util/clock.ts";
-import { uniqueInteger } from "../util/random.ts";
-import { sleep, within } from "../util/timers.ts";
-import {
-  type Call,
-  type CallResult,
-  isWrite,
-  type Operation,
-} from "./calls.ts";
 import { TIMEOUT_MS } from "./protocol.ts";
 
-/** Options of a command that is called through a client. */
-export interface RemoteCommandOptions extends WaitOptions {
-  /**
-   * Lets you repeat the call yourself, for example after the outcome `unknown`,
-   * and get the first result. The client's own retries need no key.
-   */
-  readonly idempotencyKey?: string;
-}
-
-export interface ClientContext {
-  readonly clock: Clock;
+export interface Attempt {
+  readonly address: string;
+  /** How long the member may take. */
   readonly timeoutMs: number;
-  /** The members that take calls. */
-  readonly addresses: readonly string[];
-  /** Copies a command or query into the form that `send` takes, or throws. */
-  readonly copy: (input: unknown) => unknown;
-  /** Delivers a call. Rejects if no response arrives. */
-  readonly send: (
-    address: string,
-    call: Call,
-    signal: AbortSignal,
-  ) => Promise<CallResult>;
+  /** Aborts if the answer is no longer needed. */
+  readonly signal: AbortSignal;
+  /** Reports that a part of the response has arrived. */
+  readonly onProgress: () => void;
 }
 
-interface Wait {
+export interface Failure {
+  readonly error: Error;
+  /** True if the member would give the same answer again. */
+  readonly isRefusal?: boolean | undefined;
+  /** How long the member has asked to be left alone. */
+  readonly retryAfterMs?: number | undefined;
+}
+
+export type Answer<T> = Failure | {
+  readonly value: T;
+  /** The leader's address, if the member reveals it. */
+  readonly leader?: string | undefined;
+};
+
+export interface Wait {
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
 }
 
-/** Timeout per member in the first round; long enough for an election. */
-const ATTEMPT_MS = 3_000;
+/** Determines the `outcome` of a failure. `prepare` only precedes a write. */
+export type CallKind = "read" | "prepare" | "write";
+
+export interface Plan<T> extends Wait {
+  readonly kind: CallKind;
+  /** The size of the request. An upload shows no progress, so it gets more time. */
+  readonly bytes?: number;
+  /** A `retryAfterMs` also holds back later calls with the same scope. */
+  readonly scope?: string | undefined;
+  /** Rejects if no response arrives. */
+  readonly send: (attempt: Attempt) => Promise<Answer<T>>;
+}
+
+/** The presumed number of members behind a load balancer. */
+const BALANCED_MEMBERS = 3;
+/** After this much silence, another member is asked. Enough for an election. */
+const PATIENCE_MS = 3_000;
+/** An upload at this rate finishes before a second one competes for the link. */
+const SLOW_BYTES_PER_MS = 25;
+/** A member refuses slower uploads. */
+const MIN_BYTES_PER_MS = 2;
 /** Grace period for the response, which explains why a call timed out. */
 const RESPONSE_MS = 500;
-/** Initial backoff after all members fail. It doubles, to save subrequests. */
-const FIRST_PAUSE_MS = 100;
-/**
- * Maximum age of the commit index used as `afterIndex`. To deduplicate, the
- * group must still remember every command since that index.
- */
-const ANCHOR_MS = 5_000;
-/** How long the search for the leader skips a member that has failed. */
-const AVOID_MS = 60_000;
-
-const COMMAND_OPTIONS = { ...WAIT_OPTIONS, idempotencyKey: z.unknown() };
-const { forward: _, ...QUERY_OPTIONS } = READ_OPTIONS;
+/** Initial backoff after a failure. It doubles, to save subrequests. */
+const FIRST_BACKOFF_MS = 100;
+const REFUSAL_BACKOFF_MS = 1_000;
+/** A member that has wasted time is ranked last for this many times as long. */
+const PENALTY_FACTOR = 20;
+/** Bounds the damage of a wrong `Retry-After` for later calls. */
+const MAX_HOLD_MS = 60_000;
+const MAX_HOLDS = 1_000;
 
 /**
- * Its calls share no promises or timers, because Workers tie those to the
- * request that created them.
+ * What a client has learned about the members. Calls share no promises or
+ * timers, because Workers tie those to the request that created them.
  */
-export class FailoverClient {
-  readonly #context: ClientContext;
-  /** Drawn at the first call, because a Worker has no entropy while it loads. */
-  #name: string | undefined;
-  #count = 0;
-  readonly #failedAt = new Map<string, number>();
-  /** The address that is tried first. */
-  #preferred = "";
-  /** A recent commit index for `afterIndex`, and when it was observed. */
-  #anchor = { index: 0, at: -Infinity };
+export class Failover {
+  readonly clock: Clock;
+  /** Lists a load balancer several times. */
+  readonly addresses: readonly string[];
+  /** Lower is better. Except for the leader, it is when the member's turn comes. */
+  readonly #ranks = new Map<string, number>();
+  /** The end of each `retryAfterMs`, by address and scope. */
+  readonly #holds = new Map<string, number>();
 
-  constructor(context: ClientContext) {
-    this.#context = context;
+  constructor(addresses: readonly string[], clock: Clock) {
+    this.clock = clock;
+    this.addresses = addresses.length === 1
+      ? Array(BALANCED_MEMBERS).fill(addresses[0])
+      : addresses;
   }
 
-  readonly command = async (
-    call: NamedCall,
-    options: RemoteCommandOptions = {},
-  ): Promise<unknown> => {
-    const action = `Cannot call ${call.name}`;
-    const wait = this.toWait(action, options, COMMAND_OPTIONS);
-    refuseUndefined(call, options, "idempotencyKey", "notAppended");
-    const { idempotencyKey } = options;
-    if (idempotencyKey === undefined) {
-      return unwrapReply((await this.proposeOnce(call, wait)).result);
+  /** Rejects with the most telling error, or with the reason of the signal. */
+  run<T>(plan: Plan<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      plan.signal?.throwIfAborted();
+      new Run(this, plan, resolve, reject).advance();
+    });
+  }
+
+  rankOf(address: string): number {
+    return this.#ranks.get(address) ?? -Number.MAX_VALUE;
+  }
+
+  /** Until the leader is found, successive calls try one member after the other. */
+  served(address: string, leader: string | undefined): void {
+    const now = this.clock.now();
+    this.#ranks.set(address, now);
+    // The others may reach a leader that this client cannot.
+    if (leader === undefined || this.rankOf(leader) > now) return;
+    this.#ranks.set(leader, -Infinity);
+  }
+
+  penalize(address: string, wastedMs: number): void {
+    this.#ranks.set(address, this.clock.now() + PENALTY_FACTOR * wastedMs);
+  }
+
+  hold(address: string, scope: string | undefined, ms: number): void {
+    if (scope === undefined) return;
+    if (this.#holds.size >= MAX_HOLDS) this.#holds.clear();
+    const until = this.clock.now() + Math.min(ms, MAX_HOLD_MS);
+    this.#holds.set(`${address} ${scope}`, until);
+  }
+
+  heldUntil(address: string, scope: string | undefined): number {
+    if (this.#holds.size === 0) return -Infinity;
+    return this.#holds.get(`${address} ${scope}`) ?? -Infinity;
+  }
+}
+
+/** One member, as one call sees it. */
+interface Target {
+  readonly address: string;
+  readyAt: number;
+  failureCount: number;
+  hasRefused: boolean;
+}
+
+interface OpenAttempt {
+  readonly target: Target;
+  readonly controller: AbortController;
+  readonly startedAt: number;
+  heardAt: number;
+}
+
+/** The attempts of one call. */
+class Run<T> {
+  readonly #failover: Failover;
+  readonly #clock: Clock;
+  readonly #plan: Plan<T>;
+  readonly #resolve: (value: T) => void;
+  readonly #reject: (error: unknown) => void;
+  readonly #targets: readonly Target[];
+  readonly #open = new Map<Target, OpenAttempt>();
+  #timer: number | undefined;
+  #error: RaftError | undefined;
+  #mayHaveRun = false;
+
+  constructor(
+    failover: Failover,
+    plan: Plan<T>,
+    resolve: (value: T) => void,
+    reject: (error: unknown) => void,
+  ) {
+    this.#failover = failover;
+    this.#clock = failover.clock;
+    this.#plan = plan;
+    this.#resolve = resolve;
+    this.#reject = reject;
+    this.#targets = failover.addresses.map((address) => ({
+      address,
+      readyAt: failover.heldUntil(address, plan.scope),
+      failureCount: 0,
+      hasRefused: false,
+    }));
+    if (plan.signal !== undefined) addOnAbort(plan.signal, this.#abort);
+  }
+
+  /** Does what is due, and sets a timer for the next step. */
+  readonly advance = (): void => {
+    const now = this.#clock.now();
+    const { deadline } = this.#plan;
+    const open = [...this.#open.values()];
+    const silent = open.find((it) => now >= this.#expiresAt(it));
+    if (silent !== undefined) return this.#expire(silent, now);
+    const free = this.#targets.filter((it) =>
+      !this.#open.has(it) && Math.max(it.readyAt, now) < deadline
+    );
+    if (open.length === 0 && free.every((it) => it.hasRefused)) {
+      return this.#fail(this.#error ?? notSent(now >= deadline));
     }
-    const command = this.copy({ ...call, idempotencyKey }, "notAppended");
-    return unwrapReply(await this.call({ type: "command", command }, wait));
+    const startAt = Math.max(
+      Math.min(...free.map((it) => it.readyAt)),
+      ...open.map((it) => this.#overdueAt(it)),
+    );
+    if (now < startAt) {
+      const wakeAt = Math.min(startAt, ...open.map(this.#expiresAt));
+      this.#clearTimer();
+      this.#timer = this.#clock.setTimer(this.advance, Math.ceil(wakeAt - now));
+      return;
+    }
+    for (const { startedAt, target } of open) {
+      this.#failover.penalize(target.address, now - startedAt);
+    }
+    const rank = ({ address }: Target) => this.#failover.rankOf(address);
+    const best = free.filter((it) => it.readyAt <= now)
+      .reduce((best, it) => rank(it) < rank(best) ? it : best);
+    this.#start(best, now);
+    this.advance();
   };
 
-  readonly query = async (
-    call: NamedCall,
-    options?: Omit<ReadOptions, "forward">,
-  ): Promise<unknown> => unwrapReply(await this.read(call, options));
-
-  /** Proposes in a new session, which all attempts share. */
-  async proposeOnce<R>(given: unknown, wait: Wait): Promise<Committed<R>> {
-    const { clock } = this.#context;
-    const command = this.copy(given, "notAppended");
-    const afterIndex = clock.now() - this.#anchor.at < ANCHOR_MS
-      ? this.#anchor.index
-      : await this.call<LogIndex>(
-        { type: "commitIndex", command },
-        wait,
-        "notAppended",
-      );
-    const draw = () => uniqueInteger(() => clock.random()).toString(36);
-    const committed = await this.call<Committed<R>>({
-      type: "propose",
-      command,
-      client: `${this.#name ??= draw() + draw()}-${this.#count++}`,
-      options: { sequence: 0, afterIndex },
-    }, wait);
-    this.#anchor = { index: committed.index, at: clock.now() };
-    return committed;
+  /** When another member is asked as well. */
+  #overdueAt({ heardAt, startedAt }: OpenAttempt): number {
+    const { bytes = 0, deadline } = this.#plan;
+    const silentAt = heardAt + PATIENCE_MS + bytes / SLOW_BYTES_PER_MS;
+    return Math.min(silentAt, (startedAt + deadline) / 2);
   }
 
-  async read<A>(
-    given: unknown,
-    options: Omit<ReadOptions, "forward"> = {},
-  ): Promise<A> {
-    const wait = this.toWait("Cannot read", options, QUERY_OPTIONS);
-    const { consistency, minIndex } = options;
-    const read = {
-      query: this.copy(given),
-      options: { consistency, minIndex },
-    };
-    return await this.call({ type: "read", ...read }, wait);
-  }
+  /** When even the member's own timeout would have arrived. */
+  readonly #expiresAt = ({ heardAt }: OpenAttempt): number => {
+    const { bytes = 0, deadline } = this.#plan;
+    const lostAt = heardAt + TIMEOUT_MS + bytes / MIN_BYTES_PER_MS;
+    return Math.min(lostAt, deadline) + RESPONSE_MS;
+  };
 
-  toWait(
-    action: string,
-    options: WaitOptions,
-    shape: CallShape<WaitOptions> = WAIT_OPTIONS,
-  ): Wait {
-    checkOptions(action, options, shape);
-    const { signal, timeoutMs = this.#context.timeoutMs } = options;
-    return { signal, deadline: this.#context.clock.now() + timeoutMs };
-  }
-
-  /** Keeps retries identical, even if the caller mutates its input. */
-  copy(input: unknown, outcome?: ProposalOutcome): unknown {
-    try {
-      return this.#context.copy(input);
-    } catch (cause) {
-      throw new RaftError(
-        classifyRefusal(cause),
-        `Cannot send the input to a member: ${messageOf(cause)}`,
-        { cause, outcome },
-      );
-    }
-  }
-
-  /**
-   * Tries the members in turn.
-   *
-   * @param outcome The outcome of a failure, for a call that precedes a write.
-   */
-  async call<T>(
-    operation: Operation,
-    { deadline, signal }: Wait,
-    outcome?: ProposalOutcome,
-  ): Promise<T> {
-    const { addresses, clock } = this.#context;
-    const first = Math.max(0, addresses.indexOf(this.#preferred));
-    const order = [...addresses.slice(first), ...addresses.slice(0, first)];
-    let overloads = 0;
-    for (let round = 0;; round++) {
-      for (const [at, address] of order.entries()) {
-        signal?.throwIfAborted();
-        const leftMs = Math.max(1, deadline - clock.now());
-        // A long queue admits only calls that can wait.
-        const patienceMs = overloads > 0 ? TIMEOUT_MS : 0;
-        const timeoutMs = Math.min(
-          leftMs,
-          Math.max(patienceMs, ATTEMPT_MS * (round + 1)),
-        );
-        try {
-          // The type of the value follows from the operation.
-          return await this.#attempt(
-            address,
-            { timeoutMs, ...operation },
-            signal,
-          ) as T;
-        } catch (error) {
-          signal?.throwIfAborted();
-          if (!isRaftError(error)) throw error;
-          if (outcome !== "unknown" && isWrite(operation)) {
-            outcome = error.outcome ?? "unknown";
-          }
-          // The index may be from before a restore.
-          if (error.code === "sessionExpired") this.#anchor.at = -Infinity;
-          if (error.code === "overloaded") overloads++;
-          else if (error.retryable) {
-            this.#failedAt.set(address, clock.now());
-            // Otherwise, calls with a short timeout would never pass a silent member.
-            this.#preferred = order[(at + 1) % order.length] ?? "";
-          }
-          // One member may just be slow. If two are overloaded, retries only add load.
-          const failsOver = error.retryable && overloads < 2;
-          if (failsOver && clock.now() < deadline) continue;
-          throw outcome === undefined ? error : withOutcome(error, outcome);
-        }
-      }
-      const pauseMs = backoffMs(round);
-      await sleep(Math.min(pauseMs, deadline - clock.now()), { clock, signal });
-    }
-  }
-
-  async #attempt(
-    address: string,
-    call: Call,
-    signal: AbortSignal | undefined,
-  ): Promise<unknown> {
-    const { addresses, clock, send } = this.#context;
-    const attempt = new AbortController();
-    let result: CallResult;
-    try {
-      result = await within(
-        send(address, call, attempt.signal),
-        call.timeoutMs + RESPONSE_MS,
-        { clock, signal },
-      );
-    } catch (cause) {
-      attempt.abort();
-      throw unreachable(address, cause, isWrite(call) ? "unknown" : undefined);
-    }
-    if ("error" in result) throw result.error;
-    const { leader, value } = result;
-    this.#preferred =
-      (leader === null
-        ? this.#guessLeader(address)
-        : addresses.find((it) => it === leader)) ?? address;
-    return value;
-  }
-
-  /** Successive calls try one member after the other. */
-  #guessLeader(follower: string): string | undefined {
-    const since = this.#context.clock.now() - AVOID_MS;
-    const healthy = this.#context.addresses.filter((it) =>
-      (this.#failedAt.get(it) ?? since) <= since
+  #start(target: Target, now: number): void {
+    const { address } = target;
+    const controller = new AbortController();
+    const attempt = { target, controller, startedAt: now, heardAt: now };
+    this.#open.set(target, attempt);
+    this.#plan.send({
+      address,
+      timeoutMs: Math.min(Math.ceil(this.#plan.deadline - now), TIMEOUT_MS),
+      signal: controller.signal,
+      onProgress: () => void (attempt.heardAt = this.#clock.now()),
+    }).then(
+      (answer) => this.#answered(attempt, answer),
+      (cause) => this.#lost(attempt, cause),
     );
-    return healthy[(healthy.indexOf(follower) + 1) % healthy.length];
   }
+
+  #expire(attempt: OpenAttempt, now: number): void {
+    const seconds = Math.round(now - attempt.startedAt) / 1000;
+    this.#lost(attempt, new Error(`No complete response after ${seconds} s`));
+  }
+
+  #lost(attempt: OpenAttempt, cause: unknown): void {
+    attempt.controller.abort();
+    const outcome = this.#plan.kind === "write" ? "unknown" : undefined;
+    const error = unreachable(attempt.target.address, cause, outcome);
+    this.#answered(attempt, { error });
+  }
+
+  #answered(attempt: OpenAttempt, answer: Answer<T>): void {
+    const { startedAt, target } = attempt;
+    if (this.#open.get(target) !== attempt) return;
+    this.#open.delete(target);
+    if (!("error" in answer)) {
+      this.#failover.served(target.address, answer.leader);
+      this.#end();
+      return this.#resolve(answer.value);
+    }
+    const { error } = answer;
+    if (!isRaftError(error)) return this.#fail(error);
+    this.#mayHaveRun ||= error.outcome !== "notAppended";
+    const wastedMs = error.retryable ? this.#clock.now() - startedAt : 0;
+    this.#failover.penalize(target.address, wastedMs);
+    if (!error.retryable) return this.#fail(error);
+    // What a member has said tells more than another one's absence.
+    const isVague = (it: RaftError) => it.code === "unreachable";
+    if (!isVague(error) || isVague(this.#error ?? error)) this.#error = error;
+    this.#backOff(target, error, answer);
+    this.advance();
+  }
+
+  #backOff(target: Target, { code }: RaftError, failure: Failure): void {
+    const now = this.#clock.now();
+    const { deadline, scope } = this.#plan;
+    const { isRefusal, retryAfterMs } = failure;
+    target.hasRefused = retryAfterMs === undefined &&
+      (isRefusal || code === "overloaded" || code === "unknownCommand");
+    const pauseMs = target.hasRefused
+      ? REFUSAL_BACKOFF_MS
+      : backoffMs(target.failureCount++) * (1 + this.#clock.random()) / 2;
+    // A long pause would miss a member that recovers just before the deadline.
+    const maxMs = Math.max((deadline - now) / 2, FIRST_BACKOFF_MS);
+    target.readyAt = Math.max(target.readyAt, now + Math.min(pauseMs, maxMs));
+    if (retryAfterMs === undefined) return;
+    this.#failover.hold(target.address, scope, retryAfterMs);
+    for (const it of this.#targets) {
+      if (it.address !== target.address) continue;
+      it.readyAt = Math.max(it.readyAt, now + retryAfterMs);
+      it.hasRefused = false;
+    }
+  }
+
+  #fail(error: Error): void {
+    const { kind } = this.#plan;
+    const mayHaveRun = this.#mayHaveRun || this.#open.size > 0;
+    const outcome = kind === "write" && mayHaveRun ? "unknown" : "notAppended";
+    this.#end();
+    const hasOutcome = kind !== "read" && isRaftError(error);
+    this.#reject(hasOutcome ? withOutcome(error, outcome) : error);
+  }
+
+  readonly #abort = (): void => {
+    this.#end();
+    this.#reject(this.#plan.signal?.reason);
+  };
+
+  #end(): void {
+    const { signal } = this.#plan;
+    if (signal !== undefined) removeOnAbort(signal, this.#abort);
+    this.#clearTimer();
+    for (const { controller } of this.#open.values()) controller.abort();
+    this.#open.clear();
+  }
+
+  #clearTimer(): void {
+    if (this.#timer !== undefined) this.#clock.clearTimer(this.#timer);
+  }
+}
+
+function notSent(isLate: boolean): RaftError {
+  return isLate
+    ? new RaftError("timeout", "Cannot send the call: its deadline has passed")
+    : new RaftError(
+      "overloaded",
+      "Cannot send the call: an earlier Retry-After lasts beyond its deadline",
+    );
 }
 
 export function unreachable(
@@ -278,7 +353,7 @@ export function unreachable(
   return new RaftError("unreachable", message, { cause, outcome });
 }
 
-/** Returns the pause after all members have failed in this round. */
-export function backoffMs(round: number): number {
-  return FIRST_PAUSE_MS * 2 ** Math.min(round, 4);
+/** Returns the longest pause after a number of earlier failures. */
+export function backoffMs(failureCount: number): number {
+  return FIRST_BACKOFF_MS * 2 ** Math.min(failureCount, 4);
 }

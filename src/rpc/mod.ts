@@ -68,8 +68,9 @@ type HonoApp = Hono;
  * `ctx.caller`; anything but a non-empty string denies the request.
  * @returns An app to mount under any path, or to serve through its `fetch`. It
  * needs no cleanup.
- * @throws {TypeError | RangeError} If an exposed name is unknown or takes input
- * without a schema, or if the member runs in another thread.
+ * @throws {TypeError | RangeError} If an exposed name is unknown, takes input
+ * without a schema or is one that JavaScript calls implicitly, such as `then` or
+ * `valueOf`. Also if the member runs in another thread.
  *
  * @example Expose a command to known users
  * ```ts

@@ -24,6 +24,10 @@ const ERROR = json(
       message: STRING,
       outcome: { enum: ["notAppended", "unknown"] },
       handler: { enum: ["refused", "failed"] },
+      issues: {
+        type: "array",
+        items: object({ message: STRING, path: { type: "array" } }),
+      },
       data: {},
     }, ["code", "message"]),
   }),

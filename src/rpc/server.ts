@@ -5,46 +5,50 @@
  * @module
  */
 import * as z from "zod/mini";
-import { sha256 } from "../codec/checksum.ts";
+import { BATCH } from "../codec/batch.ts";
+import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { callback, parseOptions } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import {
-  type CallNames,
-  MAX_CALLER_LENGTH,
-  type NamedCall,
-  type Reply,
-} from "../contracts/named_calls.ts";
+import { type CallNames, MAX_CALLER_LENGTH } from "../contracts/named_calls.ts";
 import {
   describeRefusal,
   isSchemaBug,
+  listIssues,
   type Schema,
   toParser,
 } from "../contracts/state_machine.ts";
-import type { LogIndex } from "../core/types.ts";
 import { BodyReader } from "../host/body_reader.ts";
 import type { MemberContext } from "../host/context/context.ts";
 import type { Feed } from "../host/feed/feed.ts";
 import { LocalGroup } from "../host/local_group.ts";
-import type { Committed } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { type Admission, AdmittedCalls, isAdmitted } from "./admitted_calls.ts";
 import {
   checkContentType,
-  describeReply,
+  describeError,
+  encodeBody,
   type Fields,
   invalid,
   parseFields,
   respond,
   respondToError,
   reviveInput,
+  toStatus,
 } from "./bodies.ts";
-import { type Operation, runCall } from "./calls.ts";
 import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
 import { LargeBodies } from "./large_bodies.ts";
-import { MAX_BODY_BYTES, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+import {
+  isBuiltInName,
+  MAX_BODY_BYTES,
+  MAX_SHARED_LENGTH,
+  type Result,
+  type SentCall,
+  TIMEOUT_MS,
+} from "./protocol.ts";
 
 /** What `authorize` decides on. */
 export interface RpcCall<Name extends string = string> {
-  /** The HTTP request. Its body has been read. */
+  /** The HTTP request, which several calls may share. Its body has been read. */
   readonly request: Request;
   /** Only a command can change the state. */
   readonly type: "command" | "query" | "watch";
@@ -66,7 +70,8 @@ export interface RpcOptions<Name extends string = string> {
    * Returns the caller's identity, which handlers see as `ctx.caller`. Anything
    * but a non-empty string denies the request. Retries are recognized per
    * identity, so return something stable of up to 256 characters, such as a user
-   * id. One call can take several requests, and a feed makes one every minute.
+   * id. It runs for each call of a shared request, again when a call is retried,
+   * and every minute for a feed.
    */
   readonly authorize: (
     call: RpcCall<Name>,
@@ -91,12 +96,23 @@ const OPTIONS = z.strictObject({
 });
 
 const BODY_LIMITS = { maxBytes: MAX_BODY_BYTES, timeoutMs: TIMEOUT_MS };
+/** A code unit takes up to three bytes. */
+const SHARED_BODY_LIMITS = {
+  ...BODY_LIMITS,
+  maxBytes: 3 * MAX_SHARED_LENGTH + 1_000,
+};
 /** For all incomplete bodies together. */
 const MAX_UPLOAD_BYTES = 32 << 20;
 
 const WATCH = "$watch";
 
-const utf8 = new TextEncoder();
+const AUTHORIZE_FAILED: Result = {
+  error: { code: "unreachable", message: "Cannot authorize the call" },
+};
+/** Only a client that reuses a nonce for other calls gets this. */
+const NOT_RUN: Result = {
+  error: { code: "sequenceReused", message: "Cannot reuse a nonce" },
+};
 
 export class RpcServer {
   readonly exposed: ReadonlyMap<string, Exposed>;
@@ -105,6 +121,7 @@ export class RpcServer {
   readonly #authorize: RpcOptions["authorize"];
   readonly #bodies: BodyReader;
   readonly #large: LargeBodies;
+  readonly #calls: AdmittedCalls;
   readonly #feed: Feed;
 
   constructor(member: AnyGroup, options: RpcOptions) {
@@ -122,6 +139,7 @@ export class RpcServer {
     this.#context = context;
     this.#feed = feed;
     this.#authorize = authorize;
+    this.#calls = new AdmittedCalls(member, context);
     this.#large = new LargeBodies(context.clock);
     // Anyone can cause this work, so it has a lane apart from admitted calls.
     this.#bodies = new BodyReader(
@@ -137,46 +155,38 @@ export class RpcServer {
     type: "command" | "query",
     name: string,
   ): Promise<Response> {
-    const { core, engine: { budget } } = this.#context;
-    const isWrite = type === "command";
+    const { budget } = this.#context.engine;
+    const isShared = name === BATCH;
     let hasStarted = false;
     let release: (() => void) | undefined;
     try {
       // This comes first, because an unread body costs the connection.
-      const text = await this.#bodies.text(request, BODY_LIMITS);
+      const limits = isShared ? SHARED_BODY_LIMITS : BODY_LIMITS;
+      const text = await this.#bodies.text(request, limits);
       checkContentType(request);
       release = this.#large.holdRequest(text);
-      // The body of a caller who is denied is parsed only if `authorize` asks.
+      // A single call that is denied is parsed only if `authorize` asks.
       let parsed: Fields | undefined;
-      const parse = () => parsed ??= parseFields(request, text, type);
-      const caller = await this.runBeforeAuthorization(() =>
-        this.#admit(request, type, name, () => parse().input)
-      );
-      const body = await budget.run(() => {
-        const { idempotencyKey, input: json } = parse();
-        if (json !== undefined && !this.exposed.get(name)?.schema) {
-          throw invalid(`${name} has no input schema, so it takes no input`);
-        }
-        const call = { name, input: reviveInput(json), caller, idempotencyKey };
-        hasStarted = true;
-        return this.#run(type, call, parse());
-      });
-      const status = body.error === undefined
-        ? 200
-        : body.error.handler === "refused"
-        ? 422
-        : 500;
-      const isLeader = core.role === "leader";
+      const parse = () => parsed ??= parseFields(request, text, type, isShared);
+      const admissions = isShared
+        ? await this.#admitAll(request, type, parse)
+        : [await this.#admitCall(request, type, name, parse)];
+      const caller = admissions.find(isAdmitted)?.caller;
+      hasStarted = caller !== undefined;
+      const { results, ...shared } = hasStarted
+        ? await budget.run(() => this.#calls.run(type, admissions, parse()))
+        : { results: admissions.map((it) => isAdmitted(it) ? null : it) };
+      const first = results.find((it) => it !== null) ?? NOT_RUN;
+      const body = isShared ? { ...shared, results } : { ...shared, ...first };
+      const status = isShared && "isLeader" in body ? 200 : toStatus(first);
+      if (caller === undefined) return respond(status, encodeBody(body));
       return await budget.run(() =>
-        respond(
-          status,
-          this.#large.encodeResponse({ isLeader, ...body }, caller),
-        )
+        respond(status, this.#large.encodeResponse(body, caller))
       );
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      const outcome = hasStarted ? error.outcome ?? "unknown" : "notAppended";
-      return respondToError(error, isWrite ? outcome : undefined);
+      const outcome = hasStarted ? "unknown" : "notAppended";
+      return respondToError(error, type === "command" ? outcome : undefined);
     } finally {
       release?.();
     }
@@ -199,6 +209,55 @@ export class RpcServer {
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);
+    }
+  }
+
+  async #admitAll(
+    request: Request,
+    type: "command" | "query",
+    parse: () => Fields,
+  ): Promise<Admission[]> {
+    const { calls = [] } = await this.runBeforeAuthorization(parse);
+    const thrown: unknown[] = [];
+    const admissions = await Promise.all(
+      calls.map((call) =>
+        call && this.#admitCall(request, type, call.name, () => call)
+          .catch((error) => {
+            thrown.push(error);
+            return AUTHORIZE_FAILED;
+          })
+      ),
+    );
+    // Otherwise, the client resends only these calls, and `onError` runs then.
+    const count = calls.filter((call) => call !== null).length;
+    if (count > 0 && thrown.length === count) throw thrown[0];
+    return admissions;
+  }
+
+  async #admitCall(
+    request: Request,
+    type: "command" | "query",
+    name: string,
+    parse: () => Omit<SentCall, "name">,
+  ): Promise<Admission> {
+    try {
+      const caller = await this.runBeforeAuthorization(() =>
+        this.#admit(request, type, name, () => parse().input)
+      );
+      return await this.#context.engine.budget.run(() => {
+        const { idempotencyKey, input: json } = parse();
+        if (json !== undefined && !this.exposed.get(name)?.schema) {
+          throw invalid(`${name} has no input schema, so it takes no input`);
+        }
+        return { name, input: reviveInput(json), caller, idempotencyKey };
+      });
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+      if (type === "query") return describeError(error);
+      // An earlier call with the key may have succeeded. `connect` sends its
+      // keys in the body, and draws this conclusion itself.
+      const hasKey = request.headers.has(KEY_HEADER.name);
+      return describeError(error, hasKey ? "unknown" : "notAppended");
     }
   }
 
@@ -241,39 +300,6 @@ export class RpcServer {
     }
     return caller;
   }
-
-  async #run(
-    type: "command" | "query",
-    command: NamedCall,
-    fields: Fields,
-  ): Promise<ResponseBody> {
-    const { consistency, once } = fields;
-    const timeoutMs = Math.min(fields.timeoutMs ?? Infinity, TIMEOUT_MS);
-    // The type of the value follows from the operation.
-    const run = <T>(operation: Operation) =>
-      runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
-    if (type === "query") {
-      return describeReply(
-        await run({ type: "read", query: command, options: { consistency } }),
-      );
-    }
-    if (once === undefined) return describeReply(await run({ type, command }));
-    if (once === "prepare") {
-      return { index: await run<LogIndex>({ type: "commitIndex", command }) };
-    }
-    // The caller chooses neither the name nor the sequence, and the session table
-    // refuses a wrong `afterIndex` without recording it.
-    const digest = sha256(
-      utf8.encode(JSON.stringify([command.caller, once.nonce])),
-    );
-    const { index, result } = await run<Committed<Reply>>({
-      type: "propose",
-      command,
-      client: btoa(String.fromCharCode(...digest.subarray(0, 15))),
-      options: { sequence: 0, afterIndex: once.afterIndex },
-    });
-    return { index, ...describeReply(result) };
-  }
 }
 
 /** The leader parses its own copy, so that no transform is applied twice. */
@@ -282,7 +308,8 @@ function previewInput(schema: object, json: unknown): unknown {
   try {
     return toParser(schema as Schema<unknown>)(input);
   } catch (error) {
-    throw isSchemaBug(schema, error) ? error : invalid(describeRefusal(error));
+    if (isSchemaBug(schema, error)) throw error;
+    throw invalid(describeRefusal(error), listIssues(error));
   }
 }
 
@@ -298,6 +325,10 @@ function resolveName(
     throw refuse(
       `expected one of ${[...commands, ...queries, WATCH].join(", ")}`,
     );
+  }
+  // URLs resolve dot segments, and cannot encode a lone surrogate.
+  if (isBuiltInName(name) || /^\.{0,2}$|\p{Surrogate}/u.test(name)) {
+    throw refuse("which no client can call. Rename it");
   }
   if (schema === "unchecked") {
     throw refuse("whose input has no schema. Define it as { input, run }");

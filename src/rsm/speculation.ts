@@ -9,6 +9,7 @@
  *
  * @module
  */
+import { BATCH_NONCE } from "../codec/batch.ts";
 import { digestValue } from "../codec/value_hash.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type {
@@ -93,10 +94,11 @@ export class Speculation<C> {
       this.#follow(control);
       return void entries.push(data);
     }
+    const digest = session?.nonce === BATCH_NONCE ? 0 : digestValue(command);
     const entry = this.#isInSync && chunk.bytes < maxEntryBytes
       ? this.#executeOne(
         command,
-        { session, digest: digestValue(command) },
+        { session, digest },
         { index: index + entries.length, term },
         maxEntryBytes,
         refusal,

@@ -345,9 +345,10 @@ function pack(error: unknown): SentError {
     const cause = error instanceof DOMException ? new Error(message) : error;
     return { type: "other", message, cause };
   }
-  const { cause, code, message, outcome, leader, file, offset, index } = error;
+  const { cause, code, message } = error;
+  const { outcome, leader, file, offset, index, issues } = error;
   const causedBy = cause === undefined ? undefined : pack(cause);
-  const options = { outcome, leader, file, offset, index };
+  const options = { outcome, leader, file, offset, index, issues };
   return { type: "raft", code, message, ...options, causedBy };
 }
 

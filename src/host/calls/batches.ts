@@ -10,14 +10,21 @@
 import { isRaftError } from "../../contracts/errors.ts";
 import type { Reply } from "../../contracts/named_calls.ts";
 import {
+  type Batch,
   BATCH_NONCE,
   BATCH_WINDOW,
   type BatchReply,
+  type CallOutcome,
   encodeBatch,
+  isOmitted,
+  NO_CALL,
 } from "../../codec/batch.ts";
 import { encodeCbor } from "../../codec/cbor.ts";
+import type { LogIndex } from "../../core/types.ts";
 import { uniqueInteger } from "../../util/random.ts";
+import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
+import type { Committed } from "../options.ts";
 import { BatchSizer } from "./batch_sizer.ts";
 import { PendingCall, PendingCalls, type StopError } from "./pending_call.ts";
 import {
@@ -36,6 +43,12 @@ import type { OwnSessionLimits } from "./session_limits.ts";
 const MAX_BATCH_BYTES = 64 << 10;
 /** Upper bound of what a batch and its session add to the calls. */
 const ENVELOPE_BYTES = 96;
+
+/** Names the session that holds the outcomes of a batch. */
+export interface Receipt {
+  readonly client: string;
+  readonly afterIndex: LogIndex;
+}
 
 class BatchedCall extends PendingCall<Reply> {
   /** The encoded call. Empty after it is settled. */
@@ -104,22 +117,78 @@ export class Batches<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Reply> {
-    const { proposals } = this.#parts;
-    const refusal = proposals.reserve(data.length, wait.deadline);
+    const refusal = this.#parts.proposals.reserve(data.length, wait.deadline);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = wait.onAppended && new AppendNotices(wait.onAppended);
     const replied = new Promise<Reply>((resolve, reject) => {
       const call = new BatchedCall(wait, resolve, reject);
-      call.data = data;
       call.forward = wait.forward;
       call.number = ++this.#totalCount;
-      call.ticket = proposals.shedder.admit(wait.deadline);
       call.notices = notices;
       call.listener = listener;
       this.#queue.push(call);
-      this.#calls.add(call);
+      this.#track(call, data);
     });
     return notices?.settle(replied) ?? replied;
+  }
+
+  /**
+   * Proposes a remote client's calls as one batch, under the client's receipt. A
+   * call that this member cannot take is omitted, and like one that the leader
+   * cuts, it is the client's to resend. Rejects if no call remains.
+   */
+  addOnce(
+    encoders: readonly ((() => Uint8Array) | null)[],
+    receipt: Receipt,
+    wait: ProposalWait,
+    listener?: AppendListener,
+  ): Promise<Committed<CallOutcome[]>> {
+    const { proposals, sessionLimits } = this.#parts;
+    const { maxEntryBytes } = this.#context.settings.core;
+    let bytesLeft = maxEntryBytes - ENVELOPE_BYTES -
+      encoders.length * NO_CALL.length;
+    let refusal: unknown;
+    // These only count toward the limits and metrics. The batch has the results.
+    const calls = new Map<number, BatchedCall>();
+    for (const [at, encode] of encoders.entries()) {
+      try {
+        const data = encode?.();
+        if (!data || calls.size > 0 && data.length > bytesLeft) continue;
+        const error = proposals.reserve(data.length, wait.deadline);
+        if (error !== null) throw error;
+        bytesLeft -= data.length;
+        calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
+      } catch (error) {
+        refusal ??= error;
+      }
+    }
+    if (calls.size === 0) return this.#calls.refuse(refusal);
+    const data = this.#encodeBatch(receipt, {
+      sender: 0,
+      sequence: 0,
+      isChained: false,
+      calls: encoders.map((_, at) => calls.get(at)?.data ?? NO_CALL),
+    });
+    return new Promise((resolve, reject) => {
+      const onResult = (committed: Committed<R>) => {
+        const { value = [] } = committed.result as BatchReply;
+        for (const [at, call] of calls) {
+          this.#settle(call, value[at]);
+          this.#calls.withdraw(call);
+        }
+        resolve({ ...committed, result: value });
+      };
+      const onError = (error: unknown) => {
+        for (const call of calls.values()) this.#calls.reject(call, error);
+        reject(error);
+      };
+      const retryable = { ...wait, isRetryable: true };
+      const proposal = new Proposal<R>(data, retryable, onResult, onError);
+      proposal.listener = listener;
+      for (const call of calls.values()) call.proposal = proposal;
+      sessionLimits.announce(wait);
+      proposals.addBatch(proposal, calls.size);
+    });
   }
 
   /** Must precede each `Proposals.flush`, or an expired call might be sent. */
@@ -149,6 +218,14 @@ export class Batches<R> {
       stopError(isNotAppended ? "notAppended" : "unknown")
     );
     this.#queue = [];
+  }
+
+  /** Takes over a call whose bytes are reserved. */
+  #track(call: BatchedCall, data: Uint8Array): BatchedCall {
+    call.data = data;
+    call.ticket = this.#parts.proposals.shedder.admit(call.deadline);
+    this.#calls.add(call);
+    return call;
   }
 
   get #canSend(): boolean {
@@ -229,23 +306,25 @@ export class Batches<R> {
   }
 
   #encode(calls: readonly BatchedCall[]): Uint8Array {
-    const { clock, core, runner } = this.#context;
+    const { clock, core } = this.#context;
     const sender = this.#sender ??= uniqueInteger(() => clock.random());
-    const sequence = this.#nextSequence++;
-    const request = encodeBatch({
+    const client = sender.toString(36);
+    return this.#encodeBatch({ client, afterIndex: core.commitIndex }, {
       sender,
-      sequence,
+      sequence: this.#nextSequence++,
       isChained: this.#inFlight.length > 0,
       calls: calls.map(({ data }) => data),
     });
-    const client = sender.toString(36);
+  }
+
+  #encodeBatch(receipt: Receipt, batch: Batch<Uint8Array>): Uint8Array {
     const session = {
-      client,
+      ...receipt,
       nonce: BATCH_NONCE,
-      sequence,
-      afterIndex: core.commitIndex,
+      sequence: batch.sequence,
     };
-    return runner.withSession(encodeCbor([request]), session);
+    const request = encodeCbor([encodeBatch(batch)]);
+    return this.#context.runner.withSession(request, session);
   }
 
   #replied(
@@ -255,14 +334,16 @@ export class Batches<R> {
     const { length } = outcomes;
     if (length === calls.length) this.#sizer.completed(length, load);
     else if (length > 0) this.#sizer.cutAfter(length);
-    calls.forEach((call, at) => {
-      const outcome = outcomes[at];
-      if (outcome === undefined) return;
-      const code = outcome.declined;
-      if (code === undefined) this.#calls.resolve(call, outcome);
-      else this.#calls.fail(call, declined(code, outcome.message));
-    });
+    calls.forEach((call, at) => this.#settle(call, outcomes[at]));
     this.#finish(calls);
+  }
+
+  /** Does nothing if the call has not run. */
+  #settle(call: BatchedCall, outcome: CallOutcome | undefined): void {
+    if (outcome === undefined || isOmitted(outcome)) return;
+    const code = outcome.declined;
+    if (code === undefined) this.#calls.resolve(call, outcome);
+    else this.#calls.fail(call, declined(code, outcome));
   }
 
   #failed(calls: readonly BatchedCall[], error: unknown): void {

@@ -6,7 +6,11 @@
  */
 import type { DropReason } from "../../core/message.ts";
 import type { EntryId, MemberId } from "../../core/types.ts";
-import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import {
+  RaftError,
+  type RaftErrorCode,
+  type RaftErrorOptions,
+} from "../../contracts/errors.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Proposal } from "./proposal.ts";
 
@@ -42,13 +46,13 @@ export function withOutcome(
   outcome: "notAppended" | "unknown",
 ): RaftError {
   if (error.outcome === outcome) return error;
-  const { code, leader, message } = error;
+  const { code, issues, leader, message } = error;
   return new RaftError(
     code,
     outcome === "unknown"
       ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${message}`
       : message,
-    { outcome, leader, cause: error },
+    { outcome, issues, leader, cause: error },
   );
 }
 
@@ -60,8 +64,11 @@ export function notAppended(code: RaftErrorCode, why: string): RaftError {
 }
 
 /** Returns the error for a request that the leader has declined. */
-export function declined(code: RaftErrorCode, message: string): RaftError {
-  return new RaftError(code, message, { outcome: "notAppended" });
+export function declined(
+  code: RaftErrorCode,
+  { issues, message }: Pick<RaftErrorOptions, "issues"> & { message: string },
+): RaftError {
+  return new RaftError(code, message, { issues, outcome: "notAppended" });
 }
 
 /** Returns the error for a call that must not be forwarded. */

@@ -574,7 +574,7 @@ export class Proposals<R> {
     if (outcome.type === "refused") {
       this.#calls.fail(proposal, outcome.error);
     } else if (outcome.type === "declined") {
-      this.#refuse(proposal, declined(outcome.code, outcome.message));
+      this.#refuse(proposal, declined(outcome.code, outcome));
     } else if (outcome.type === "deferred") this.#retry(proposal);
     else if (outcome.type === "none") {
       // The machine has its own disk and had already applied this command

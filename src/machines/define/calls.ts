@@ -11,7 +11,11 @@ import {
   type NamedCall,
   type Reply,
 } from "../../contracts/named_calls.ts";
-import { describeRefusal, isSchemaBug } from "../../contracts/state_machine.ts";
+import {
+  describeRefusal,
+  isSchemaBug,
+  listIssues,
+} from "../../contracts/state_machine.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import type { MachineProblems } from "./problems.ts";
@@ -125,7 +129,7 @@ export function parseInput(
     throw new RaftError(
       isBug ? "machineFailed" : "invalidCommand",
       `Cannot call ${name}: ${describeRefusal(cause)}`,
-      { cause },
+      { cause, issues: isBug ? undefined : listIssues(cause) },
     );
   }
 }

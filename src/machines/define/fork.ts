@@ -21,6 +21,7 @@ import {
   decodeBatch,
   FULL_LOAD,
   MAX_BATCH_CALLS,
+  OMITTED,
 } from "../../codec/batch.ts";
 import { deepCopy } from "../../codec/lent_copy.ts";
 import { copyBytes } from "../../util/bytes.ts";
@@ -220,7 +221,8 @@ export class Fork implements MachineFork {
       // The interrupted handler may have changed its input.
       ({ calls } = decodeBatch(input));
     };
-    const runNext = () => {
+    const runNext = (): Executed<CallOutcome> => {
+      if (calls[finished.length] === null) return measure(OMITTED, [], []);
       const call = parseCall(calls[finished.length]);
       const id = place.id + finished.length;
       return this.#call(this.#staged, call, { id, maxBytes, term });
@@ -241,7 +243,7 @@ export class Fork implements MachineFork {
         try {
           one = guard.run(Object(call).name, runNext, undo);
         } catch (error) {
-          one = decline(error);
+          one = decline(error, maxBytes);
         }
         bytes += one.bytes;
         if (finished.length > 0 && bytes > maxSharedBytes) break;
@@ -252,7 +254,7 @@ export class Fork implements MachineFork {
         if (used >= 1) break;
       }
     }, undo);
-    if (stop !== undefined) finished.push(decline(stop));
+    if (stop !== undefined) finished.push(decline(stop, maxBytes));
     const outcomes: CallOutcome[] = [];
     const writes: Write[] = [];
     const events: unknown[] = [];
@@ -536,10 +538,12 @@ function parseTimerId(id: unknown): string {
   );
 }
 
-function decline(error: unknown): Executed<CallOutcome> {
-  const declined = isRaftError(error) ? error.code : "machineFailed";
+function decline(error: unknown, maxBytes: number): Executed<CallOutcome> {
+  const { code = "machineFailed", issues } = isRaftError(error) ? error : {};
   const message = messageOf(error).slice(0, MAX_MESSAGE_LENGTH);
-  return measure({ declined, message }, [], []);
+  const brief = { declined: code, message };
+  const full = issues && measure({ ...brief, issues }, [], []);
+  return full && full.bytes <= maxBytes ? full : measure(brief, [], []);
 }
 
 function measure<Outcome>(

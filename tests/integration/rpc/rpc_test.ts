@@ -8,13 +8,11 @@ import {
   assertThrows,
 } from "@std/assert";
 import { Hono } from "hono";
-import { cors } from "hono/cors";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../mod.ts";
 import { toJson } from "../../../src/codec/json.ts";
 import {
   connect,
-  type ConnectOptions,
   HandlerBugError,
   HandlerError,
   RaftError,
@@ -22,88 +20,28 @@ import {
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MAX_READERS } from "../../../src/rpc/feeds.ts";
 import { startCustomMember } from "../../../src/service/start_member.ts";
-import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
+import {
+  MemoryNetwork,
+  MemoryStorage,
+  startTestCluster,
+} from "../../../src/testing/mod.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { sleep, withTimeout } from "../../support/waiting.ts";
 import {
   createExtreme,
-  newCounter,
+  type newCounter,
   OPTIONS,
 } from "../../support/rpc/machine.ts";
-
-const HOSTS = ["raft-a:1", "raft-b:1", "raft-c:1"];
-const URLS = ["http://a/rpc", "http://b/rpc", "http://c/rpc"];
-const headers = { user: "ada", "content-type": "application/json" };
-const position = (url: string) => URLS.findIndex((it) => url.startsWith(it));
-
-async function start() {
-  const network = new MemoryNetwork();
-  const members = await Promise.all(HOSTS.map((_, at) =>
-    startCustomMember({
-      id: at + 1,
-      members: HOSTS,
-      machine: newCounter(),
-      storage: new MemoryStorage(),
-      transport: network.transport(),
-      sessions: { maxClients: 4, maxRetiredClients: 4 },
-      log: false,
-    })
-  ));
-  await Promise.all(members.map(({ ready }) => ready));
-  const apps = members.map((it) =>
-    new Hono().use(cors()).route("/rpc", rpcApp(it, OPTIONS))
-  );
-  const asked: number[] = [];
-  const fetch = async (url: string, init: RequestInit = { headers }) => {
-    asked.push(position(url));
-    return await present(apps[position(url)]).request(url, init);
-  };
-  const client = (options: ConnectOptions = {}, urls = URLS) =>
-    connect<typeof newCounter>(urls, { fetch, headers, ...options });
-  const post = async (path: string, body: unknown, more = {}) => {
-    const isRaw = typeof body === "string" || body instanceof ReadableStream;
-    const init = {
-      method: "POST",
-      headers: { ...headers, ...more },
-      body: isRaw ? body : JSON.stringify(body),
-      duplex: "half",
-    };
-    const response = await fetch(`${URLS[0]}/${path}`, init);
-    return { status: response.status, ...await response.json() };
-  };
-  return {
-    apps,
-    asked,
-    client,
-    fetch,
-    member: present(members[0]),
-    members,
-    network,
-    post,
-  };
-}
-
-function test(
-  name: string,
-  run: (world: Awaited<ReturnType<typeof start>>) => Promise<void> | void,
-): void {
-  it(name, () =>
-    withVirtualTime(async () => {
-      const world = await start();
-      try {
-        await withTimeout(Promise.resolve(run(world)), 200_000, "finish");
-      } finally {
-        await Promise.all(world.members.map((it) => it.stop()));
-      }
-    }));
-}
-
-async function failure(call: Promise<unknown>): Promise<string> {
-  const { code, outcome } = await assertRejects(() => call, RaftError);
-  return `${code} ${outcome}`;
-}
+import {
+  failure,
+  headers,
+  HOSTS,
+  position,
+  test,
+  URLS,
+} from "../../support/rpc/world.ts";
 
 describe("rpcApp", () => {
   test("checks its options at startup", ({ member }) => {
@@ -122,8 +60,32 @@ describe("rpcApp", () => {
     assertMentions(message, "schema");
   });
 
+  it("refuses to expose a name that no client can call", async () => {
+    const names = [
+      ...Object.getOwnPropertyNames(Object.prototype),
+      ...["then", "toJSON", "", ".", "..", "a\ud800"],
+    ].filter((name) => name !== "__proto__");
+    const odd = ["a/b", "...", "%2e", "?", "#", " ", "\\", "é😀"];
+    const commands = Object.fromEntries(
+      [...names, ...odd].map((name) => [name, { run: () => name }]),
+    );
+    const newMachine = defineMachine({ state: {}, commands });
+    await using cluster = await startTestCluster(newMachine, { size: 1 });
+    const serve = (expose: string[]) =>
+      rpcApp(cluster.member(1), { expose, authorize: () => "ada" });
+    for (const name of names) {
+      assertThrows(() => serve([name]), RangeError, "no client can call");
+    }
+    const client = connect<typeof newMachine>("http://a", {
+      fetch: serve(odd).request,
+    });
+    for (const name of odd) {
+      assertEquals(await client.commands[name]?.(), name);
+    }
+  });
+
   test("serves only what is exposed and authorized", async ({ client, member, post }) => {
-    for (const name of ["reset", "total", "$batch", "$watch", "__proto__"]) {
+    for (const name of ["reset", "total", "$repair", "$watch", "__proto__"]) {
       assertEquals((await post(`commands/${name}`, {})).status, 404);
     }
     for (const identity of [true, "", {}, 1, undefined, "x".repeat(257)]) {
@@ -358,10 +320,6 @@ describe("A client", () => {
       rpcApp(member, { ...OPTIONS, expose: [] }),
     );
     const { add } = client().commands;
-    assertEquals(
-      await failure(add(1, { timeoutMs: 500 })),
-      "unreachable notAppended",
-    );
     assertEquals(await add(1, { timeoutMs: 500 }), 1);
   });
 
@@ -416,7 +374,7 @@ describe("A client", () => {
       [302, "", "unreachable unknown"],
       [401, `{"error":{"code":"expired"}}`, "forbidden notAppended"],
       [413, "<html>", "tooLarge unknown"],
-      [429, "<html>", "unreachable unknown"],
+      [429, "<html>", "overloaded unknown"],
       [502, "<html>", "unreachable unknown"],
       [400, refusal("invalidCommand"), "invalidCommand notAppended"],
       [400, refusal("invalidCommand", "unknown"), "invalidCommand unknown"],
@@ -428,13 +386,14 @@ describe("A client", () => {
       [507, refusal("tooManyKeys"), "tooManyKeys unknown"],
     ] as const;
     for (const [status, body, expected] of cases) {
-      const { add } = client({
-        fetch: () => new Response(body, { status }),
-      }).commands;
-      assertEquals(
-        await failure(add(1, { idempotencyKey: "k", timeoutMs: 50 })),
-        expected,
-      );
+      const { commands, queries } = client({
+        fetch: (url) =>
+          url.includes("/queries/")
+            ? Response.json({ isLeader: true, index: 1, indexMs: 60_000 })
+            : new Response(body, { status }),
+      });
+      await queries.total();
+      assertEquals(await failure(commands.add(1, { timeoutMs: 50 })), expected);
     }
   });
 

@@ -455,11 +455,15 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
       "src/host/calls/call_options.ts",
       "src/host/calls/proposal_errors.ts",
-      "src/rpc/calls.ts",
+      "src/rpc/call_queue.ts",
       "src/rpc/client.ts",
+      "src/rpc/client_calls.ts",
       "src/rpc/failover.ts",
+      "src/rpc/http.ts",
       "src/rpc/http_client.ts",
+      "src/rpc/http_feed.ts",
       "src/rpc/protocol.ts",
+      "src/rpc/shared_request.ts",
     ]);
   });
 

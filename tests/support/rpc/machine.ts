@@ -35,17 +35,35 @@ export const newCounter = defineMachine({
       }),
       run: (_, greeting) => greeting,
     },
+    order: {
+      input: z.object({ items: z.array(z.object({ count: z.int().min(1) })) }),
+      run: (_, { items }) => items.length,
+    },
+    pad: { input: z.int(), run: (_, length) => "x".repeat(length) },
     grow: { run: () => createExtreme() },
     reset: { run: (state) => state.total = 0 },
   },
   queries: {
     total: (state) => state.total,
     at: (_state, _: void, at) => ({ ...at }),
+    page: { input: z.int(), run: (_, length) => "é".repeat(length) },
     plus: (state, n: number) => state.total + n,
   },
 });
 
 export const OPTIONS = {
-  expose: ["add", "echo", "fail", "greet", "grow", "total", "at", "$watch"],
+  expose: [
+    "add",
+    "echo",
+    "fail",
+    "greet",
+    "grow",
+    "order",
+    "pad",
+    "page",
+    "total",
+    "at",
+    "$watch",
+  ],
   authorize: ({ request }: { request: Request }) => request.headers.get("user"),
 } as const;

@@ -3,6 +3,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../../mod.ts";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { encodeFailure } from "../../../src/edge/encoding.ts";
 import { durableGroup, durableWitness } from "../../../src/edge/mod.ts";
 import { withToken } from "../../../transports/websocket/token.ts";
@@ -94,12 +95,12 @@ describe("durableGroup", () => {
     const refusal = new RaftError("tooLarge", "Cannot propose", {
       outcome: "notAppended",
     });
-    const get = (name: string) => ({
-      balsaCall: () =>
-        name === "weur"
-          ? Promise.reject(new Error("Network connection lost"))
-          : Promise.resolve(encodeFailure(refusal)),
-    });
+    const responses = [
+      () => Promise.resolve(encodeCbor({ value: 1 })), // the commit index
+      () => Promise.reject(new Error("Network connection lost")),
+      () => Promise.resolve(encodeFailure(refusal)),
+    ];
+    const get = () => ({ balsaCall: () => responses.shift()?.() });
     const { commands } = durableGroup(GROUP).connect({
       MEMBER: { ...env.MEMBER, get },
     });

@@ -1,9 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { RaftError } from "../../../../src/contracts/errors.ts";
+import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
+import { createDurableClient } from "../../../../src/edge/durable_client.ts";
+import { serveCall } from "../../../../src/edge/encoding.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
-import { runCall } from "../../../../src/rpc/calls.ts";
-import { FailoverClient } from "../../../../src/rpc/failover.ts";
+import type { Call } from "../../../../src/rpc/calls.ts";
 import { present } from "../../../support/present.ts";
 import {
   assertSheds,
@@ -124,54 +125,26 @@ describe("Sustained overload is shed", () => {
       }).finally(() => performance.now = now);
     }));
 
-  it("for a remote client, which sends a call at most twice", () =>
+  it("for a remote client, which asks each member only once", () =>
     withSlowGroup(async ({ leader, world }) => {
       let spare = 0;
-      const client = new FailoverClient({
+      const client = createDurableClient({
         ...limits,
         clock: world.clock,
         addresses: ["a", "b", "c"],
-        copy: (input) => input,
-        send: (_, call) => {
+        names: undefined,
+        maxInputBytes: 100,
+        send(_, call) {
           spare--;
-          return runCall(leader, call).then(
-            (value) => ({ value, leader: "a" }),
-            (error) => ({ error }),
-          );
+          return serveCall(leader, decodeOwnCbor(call) as Call);
         },
       });
       const call = () => {
-        spare += 2;
-        return client.proposeOnce("a", client.toWait("Cannot propose", {}));
+        spare += 3;
+        return client.propose("a");
       };
       await assertSheds(world, { ...LOAD, call });
       assert(spare >= 0);
-    }));
-});
-
-describe("A remote client", () => {
-  it("leaves a member that alone is overloaded", () =>
-    withSlowGroup(async ({ leader, world }) => {
-      // Over HTTP, the outcome of a 503 is never certain.
-      const error = new RaftError("overloaded", "Slow", { outcome: "unknown" });
-      const asked: string[] = [];
-      const client = new FailoverClient({
-        ...limits,
-        clock: world.clock,
-        addresses: ["a", "b"],
-        copy: (input) => input,
-        send: async (address, call) => {
-          asked.push(address);
-          return address === "a"
-            ? { error }
-            : { value: await runCall(leader, call), leader: address };
-        },
-      });
-      await run(
-        world,
-        client.proposeOnce("a", client.toWait("Cannot propose", {})),
-      );
-      assertEquals(asked, ["a", "b", "b"]);
     }));
 });
 

@@ -65,7 +65,13 @@ export function startRemoteClient(world: Simulation): void {
   });
   const isBalanced = random.chance(0.5);
   const urls = isBalanced ? [BALANCER] : group.members.map(toUrl);
-  const client = createHttpClient(urls, { fetch: network.fetch }, clock);
+  const client = createHttpClient({
+    addresses: urls,
+    clock,
+    fetch: network.fetch,
+    headers: undefined,
+    sharing: "task",
+  });
   const send = (methods: Methods<object>, call: NamedCall) => {
     const { idempotencyKey, input, name } = call;
     const timeoutMs = random.pick([100, 2_000, 10_000]);

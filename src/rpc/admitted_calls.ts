@@ -1,0 +1,171 @@
+/**
+ * Runs the calls of a request that `authorize` has admitted.
+ *
+ * @module
+ */
+import { type CallOutcome, isOmitted } from "../codec/batch.ts";
+import { sha256 } from "../codec/checksum.ts";
+import { checkSize } from "../codec/value_size.ts";
+import { isRaftError } from "../contracts/errors.ts";
+import type { NamedCall, Reply } from "../contracts/named_calls.ts";
+import type { LogIndex } from "../core/types.ts";
+import type { MemberContext } from "../host/context/context.ts";
+import type { Committed } from "../host/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { toBase64 } from "../util/bytes.ts";
+import { describeError, describeOutcome, type Fields } from "./bodies.ts";
+import { type Operation, runCall } from "./calls.ts";
+import {
+  type Once,
+  type ResponseBody,
+  type Result,
+  TIMEOUT_MS,
+} from "./protocol.ts";
+
+export type AdmittedCall = NamedCall & { readonly caller: string };
+/** A call, why it is refused, or `null` if the client has withdrawn it. */
+export type Admission = AdmittedCall | Result | null;
+
+type Results = (Result | null)[];
+/** The type of the value follows from the operation. */
+type Run = <T>(operation: Operation) => Promise<T>;
+
+interface Sample {
+  readonly at: number;
+  readonly index: LogIndex;
+}
+
+/**
+ * Further answers are left out of a shared response. They would hold up the
+ * others on a slow link, and a hundred large ones would not fit in memory.
+ */
+const MAX_SHARED_BYTES = 60 << 10;
+const MAX_INDEX_MS = 60_000;
+/** An index stays valid even if the rate of writes grows by this factor. */
+const RATE_MARGIN = 8;
+const SAMPLE_MS = 1_000;
+
+const utf8 = new TextEncoder();
+
+export function isAdmitted(admission: Admission): admission is AdmittedCall {
+  return admission !== null && "caller" in admission;
+}
+
+export class AdmittedCalls {
+  readonly #member: AnyGroup;
+  readonly #context: MemberContext;
+  #samples: readonly [older: Sample, newer: Sample];
+
+  constructor(member: AnyGroup, context: MemberContext) {
+    this.#member = member;
+    this.#context = context;
+    const sample = { at: context.clock.now(), index: context.core.commitIndex };
+    this.#samples = [sample, sample];
+  }
+
+  async run(
+    type: "command" | "query",
+    admissions: readonly Admission[],
+    { consistency, once, timeoutMs: asked = Infinity }: Fields,
+  ): Promise<ResponseBody & { readonly results: Results }> {
+    const timeoutMs = Math.min(asked, TIMEOUT_MS);
+    const run = <T>(operation: Operation) =>
+      runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
+    const calls = admissions.map((it) => isAdmitted(it) ? it : null);
+    const results = admissions.map((it) => isAdmitted(it) ? null : it);
+    const pending = type === "query"
+      ? readAll(run, calls, { consistency })
+      : proposeAll(run, calls, once);
+    let hasServed = false;
+    await Promise.all(pending.map((result, at) =>
+      result?.then((served) => {
+        hasServed = true;
+        results[at] = served;
+      }, (error) => {
+        if (!isRaftError(error)) throw error;
+        const { outcome = "unknown" } = error;
+        results[at] = describeError(
+          error,
+          type === "query" ? undefined : outcome,
+        );
+      })
+    ));
+    if (!hasServed) return { results };
+    const isLeader = this.#context.core.role === "leader";
+    // A stale read does not show that the member's index is recent.
+    if (consistency === "stale") return { results, isLeader };
+    return { results, isLeader, ...this.#describeIndex() };
+  }
+
+  /** The group forgets old sessions by count, so an index ages with the load. */
+  #describeIndex(): Pick<ResponseBody, "index" | "indexMs"> {
+    const { clock, core: { commitIndex: index }, runner } = this.#context;
+    const now = clock.now();
+    const [, newer] = this.#samples;
+    if (now - newer.at >= SAMPLE_MS) {
+      this.#samples = [newer, { at: now, index }];
+    }
+    const [older] = this.#samples;
+    const perMs = (index - older.index) / Math.max(now - older.at, SAMPLE_MS);
+    const { maxClients, maxResults, maxRetiredClients } = runner.sessionLimits;
+    const remembered = Math.min(maxClients, maxResults) + maxRetiredClients;
+    const ms = Math.floor(remembered / (RATE_MARGIN * perMs));
+    return { index, indexMs: ms < MAX_INDEX_MS ? ms : MAX_INDEX_MS };
+  }
+}
+
+function readAll(
+  run: Run,
+  calls: readonly (AdmittedCall | null)[],
+  options: Pick<Fields, "consistency">,
+): (Promise<Result | null> | null)[] {
+  let bytesLeft = MAX_SHARED_BYTES;
+  return calls.map((query) =>
+    query && run<Reply>({ type: "read", query, options }).then((reply) => {
+      const bytes = calls.length === 1 ? 0 : checkSize(reply, Infinity);
+      if (bytes > bytesLeft) return null;
+      bytesLeft -= bytes;
+      return describeOutcome(reply);
+    })
+  );
+}
+
+function proposeAll(
+  run: Run,
+  calls: readonly (AdmittedCall | null)[],
+  once: Once | undefined,
+): (Promise<Result | null> | null)[] {
+  if (once === "prepare") {
+    const prepared = run({ type: "commitIndex" }).then(() => ({}));
+    return calls.map((call) => call && prepared);
+  }
+  if (once === undefined) {
+    return calls.map((command) =>
+      command && run<Reply>({ type: "command", command }).then(describeOutcome)
+    );
+  }
+  // Each identity has its own receipt, so that no caller can use another's nonce.
+  const receipts = new Map<string, Promise<Committed<CallOutcome[]>>>();
+  return calls.map((call, at) => {
+    if (call === null) return null;
+    const { caller } = call;
+    const receipt = receipts.get(caller) ?? run<Committed<CallOutcome[]>>({
+      type: "commands",
+      calls: calls.map((it) => it?.caller === caller ? it : null),
+      client: nameReceipt(caller, once.nonce),
+      // The session table refuses a wrong index without recording it.
+      afterIndex: once.afterIndex,
+    });
+    receipts.set(caller, receipt);
+    return receipt.then(({ result: { [at]: outcome } }) =>
+      outcome === undefined || isOmitted(outcome)
+        ? null
+        : describeOutcome(outcome)
+    );
+  });
+}
+
+function nameReceipt(caller: string, nonce: string): string {
+  const digest = sha256(utf8.encode(JSON.stringify([caller, nonce])));
+  return toBase64(digest.subarray(0, 15));
+}

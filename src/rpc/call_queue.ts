@@ -1,0 +1,96 @@
+/**
+ * Collects the calls of a turn into shared requests, because most of a remote
+ * call's cost is per request.
+ *
+ * @module
+ */
+import { MAX_BATCH_CALLS } from "../codec/batch.ts";
+import type { HttpContext } from "./http.ts";
+import { MAX_SHARED_LENGTH } from "./protocol.ts";
+import type { RemoteCall } from "./shared_request.ts";
+
+/** With this many requests in flight, new calls wait for one of them to end. */
+const BUSY_COUNT = 4;
+const MAX_WAIT_MS = 5;
+const GROWTH = 1.1;
+
+/** Sends one request, and resolves when it has ended. */
+type Send = (calls: readonly RemoteCall[]) => Promise<void>;
+
+/** The commands or the queries of a client. */
+export class CallQueue {
+  readonly #context: HttpContext;
+  readonly #send: Send;
+  /** The calls that may share a request, by their `group`. */
+  #waiting = new Map<string, RemoteCall[]>();
+  #inFlightCount = 0;
+  #timer: number | undefined;
+  /** Shrinks to what a member has served, since the others lose a round trip. */
+  #maxCalls = MAX_BATCH_CALLS;
+
+  constructor(context: HttpContext, send: Send) {
+    this.#context = context;
+    this.#send = send;
+  }
+
+  add(call: RemoteCall): void {
+    if (this.#context.sharing === "none") return this.#start([call]);
+    if (this.#waiting.size === 0) this.#scheduleFlush();
+    const calls = this.#waiting.get(call.group);
+    if (calls === undefined) this.#waiting.set(call.group, [call]);
+    else calls.push(call);
+  }
+
+  /** Resends the calls that a member has left out of its response. */
+  responded(servedCount: number, returned: readonly RemoteCall[]): void {
+    if (returned.length > 0) this.#maxCalls = Math.max(1, servedCount);
+    else if (servedCount >= this.#maxCalls) {
+      const grown = Math.ceil(servedCount * GROWTH);
+      this.#maxCalls = Math.min(grown, MAX_BATCH_CALLS);
+    }
+    this.#split(returned);
+  }
+
+  #scheduleFlush(): void {
+    const { clock, sharing } = this.#context;
+    if (sharing === "microtask") queueMicrotask(this.#flush);
+    else if (this.#inFlightCount < BUSY_COUNT) clock.schedule(this.#flush);
+    else this.#timer = clock.setTimer(this.#flush, MAX_WAIT_MS);
+  }
+
+  readonly #flush = (): void => {
+    const groups = this.#waiting;
+    this.#waiting = new Map();
+    this.#timer = undefined;
+    for (const calls of groups.values()) this.#split(calls);
+  };
+
+  #split(all: readonly RemoteCall[]): void {
+    let calls: RemoteCall[] = [];
+    let length = 0;
+    for (const call of all) {
+      if (call.signal?.aborted) continue;
+      length += call.length;
+      const fits = length <= MAX_SHARED_LENGTH && calls.length < this.#maxCalls;
+      if (!fits && calls.length > 0) {
+        this.#start(calls);
+        [calls, length] = [[], call.length];
+      }
+      calls.push(call);
+    }
+    if (calls.length > 0) this.#start(calls);
+  }
+
+  #start(calls: readonly RemoteCall[]): void {
+    this.#inFlightCount++;
+    void this.#send(calls).then(() => {
+      this.#inFlightCount--;
+      if (this.#timer === undefined) return;
+      const { clock } = this.#context;
+      clock.clearTimer(this.#timer);
+      this.#timer = undefined;
+      // The callers who were just answered can join the same request.
+      clock.schedule(this.#flush);
+    });
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * What the clients for HTTP and for Durable Objects do before they send a call.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { checkOptions } from "../codec/options.ts";
+import { classifyRefusal } from "../codec/value_size.ts";
+import {
+  messageOf,
+  type ProposalOutcome,
+  RaftError,
+} from "../contracts/errors.ts";
+import type { NamedCall } from "../contracts/named_calls.ts";
+import type { LogIndex } from "../core/types.ts";
+import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
+import type { WaitOptions } from "../host/options.ts";
+import type { Clock } from "../util/clock.ts";
+import { describeFound } from "../util/describe_value.ts";
+import { uniqueInteger } from "../util/random.ts";
+
+/** Options of a command that is called through a client. */
+export interface RemoteCommandOptions extends WaitOptions {
+  /**
+   * Lets you repeat the call yourself, for example after the outcome `unknown`,
+   * and get the first result. The client's own retries need no key.
+   */
+  readonly idempotencyKey?: string;
+}
+
+const COMMAND_OPTIONS = { ...WAIT_OPTIONS, idempotencyKey: z.unknown() };
+
+/** Checks the options of a command, and adds its idempotency key. */
+export function toCommand(
+  call: NamedCall,
+  options: RemoteCommandOptions,
+): NamedCall {
+  const action = `Cannot call ${call.name}`;
+  checkOptions(action, options, COMMAND_OPTIONS);
+  if (!("idempotencyKey" in options)) return call;
+  const { idempotencyKey } = options;
+  if (typeof idempotencyKey === "string" && idempotencyKey !== "") {
+    return { ...call, idempotencyKey };
+  }
+  // The key usually comes from a request, so it is that client's fault.
+  throw new RaftError(
+    "invalidCommand",
+    `${action}: idempotencyKey is ${
+      describeFound(idempotencyKey)
+    }, expected a non-empty string`,
+    { outcome: "notAppended" },
+  );
+}
+
+/** Takes the copy that keeps retries identical, even if the input is mutated. */
+export function copyInput<T>(copy: () => T, outcome?: ProposalOutcome): T {
+  try {
+    return copy();
+  } catch (cause) {
+    throw new RaftError(
+      classifyRefusal(cause),
+      `Cannot send the input to a member: ${messageOf(cause)}`,
+      { cause, outcome },
+    );
+  }
+}
+
+/** Provides the name and the `afterIndex` of each new session. */
+export class SessionSource {
+  readonly #clock: Clock;
+  /** Drawn at the first call, because a Worker has no entropy while it loads. */
+  #prefix: string | undefined;
+  #count = 0;
+  #index: LogIndex = 0;
+  #expiresAt = -Infinity;
+  #expiresAtWall = -Infinity;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** An index after which the group should still remember every session. */
+  get recentIndex(): LogIndex | undefined {
+    // The monotonic clock may stand still while a device sleeps.
+    const isRecent = this.#clock.now() < this.#expiresAt &&
+      this.#clock.wallNow() < this.#expiresAtWall;
+    return isRecent ? this.#index : undefined;
+  }
+
+  newName(): string {
+    const draw = () => uniqueInteger(() => this.#clock.random()).toString(36);
+    return `${this.#prefix ??= draw() + draw()}-${this.#count++}`;
+  }
+
+  observe(index: LogIndex, validMs: number): void {
+    this.#index = index;
+    this.#expiresAt = this.#clock.now() + validMs;
+    this.#expiresAtWall = this.#clock.wallNow() + validMs;
+  }
+
+  /** After `sessionExpired`, the index may be from before a restore. */
+  forget(): void {
+    this.#expiresAt = -Infinity;
+  }
+}

@@ -1,0 +1,153 @@
+/**
+ * Sends the client's requests, and interprets whatever comes back.
+ *
+ * @module
+ */
+import { fromOwnJson } from "../codec/json.ts";
+import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import type { Clock } from "../util/clock.ts";
+import type { Attempt, Failure } from "./failover.ts";
+import type { ResponseBody, Result } from "./protocol.ts";
+
+/** Options of `connect`. */
+export interface ConnectOptions {
+  /**
+   * Headers for `authorize`. A function runs once for each call, when you make
+   * it, and for each connection of a feed. So it can refresh a token, or act for
+   * the current user. Only calls with equal headers share a request.
+   */
+  readonly headers?:
+    | RequestInit["headers"]
+    | (() => RequestInit["headers"] | Promise<RequestInit["headers"]>);
+  /**
+   * Sends the requests, for example with cookies or through a service binding.
+   * It might add another user's credentials to each one, so calls then never
+   * share a request.
+   *
+   * @default {the global fetch}
+   */
+  readonly fetch?:
+    | ((url: string, init: RequestInit) => Response | Promise<Response>)
+    | undefined;
+}
+
+export type Fetch = NonNullable<ConnectOptions["fetch"]>;
+/** `fetch` copies a plain object faster than `Headers`. */
+export type HeaderRecord = Readonly<Record<string, string>>;
+
+export interface HttpContext {
+  readonly addresses: readonly string[];
+  readonly clock: Clock;
+  readonly fetch: Fetch;
+  readonly headers: ConnectOptions["headers"];
+  /**
+   * Which calls may share a request: those of the same `task` or `microtask`
+   * queue, or `none` if equal headers do not imply the same caller.
+   */
+  readonly sharing: "task" | "microtask" | "none";
+}
+
+/** Any link carries this much within the limit on silence. */
+const SMALL_BYTES = 16 << 10;
+const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
+  401: "forbidden",
+  403: "forbidden",
+  413: "tooLarge",
+  429: "overloaded",
+};
+
+export async function readHeaders(
+  { headers }: HttpContext,
+): Promise<HeaderRecord> {
+  return toRecord(typeof headers === "function" ? await headers() : headers);
+}
+
+export function toRecord(headers: RequestInit["headers"]): HeaderRecord {
+  return headers ? Object.fromEntries(new Headers(headers)) : {};
+}
+
+export async function request(
+  { fetch }: HttpContext,
+  url: string,
+  given: HeaderRecord,
+  signal: AbortSignal,
+  body?: string,
+): Promise<Response> {
+  const headers = { ...given };
+  // A redirect would turn a POST into a GET, or carry credentials elsewhere.
+  const init: RequestInit = { headers, redirect: "manual", signal };
+  if (body !== undefined) {
+    headers["content-type"] = "application/json";
+    init.method = "POST";
+    init.body = body;
+  }
+  return await fetch(url, init);
+}
+
+export async function readBody(
+  response: Response,
+  { onProgress, signal }: Attempt,
+): Promise<ResponseBody> {
+  onProgress();
+  const length = Number(response.headers.get("content-length") ?? NaN);
+  // Streams are slow, and some platforms have none.
+  if (length <= SMALL_BYTES || !response.body?.getReader) {
+    return parseBody(await response.text());
+  }
+  const reader = response.body.getReader();
+  const decoder = new TextDecoder();
+  let text = "";
+  while (!signal.aborted) {
+    const { done, value } = await reader.read();
+    if (done) return parseBody(text);
+    onProgress();
+    text += decoder.decode(value, { stream: true });
+  }
+  // A custom `fetch` may ignore the signal.
+  await reader.cancel();
+  throw signal.reason;
+}
+
+/** A proxy or a middleware may respond with anything. */
+export function parseBody(text: string): ResponseBody {
+  try {
+    return Object(fromOwnJson(JSON.parse(text)));
+  } catch {
+    return {};
+  }
+}
+
+/** Uses the error of a member, or else the status of whoever has responded. */
+export function toFailure(
+  { clock }: HttpContext,
+  address: string,
+  { headers, status }: Response,
+  { error }: Result,
+): Failure & { readonly error: RaftError } {
+  const code = error?.code as RaftErrorCode;
+  const { issues, message, outcome } = error ?? {};
+  const sent = new RaftError(code, `${message}`, { issues, outcome });
+  if (typeof sent.httpStatus === "number") return { error: sent };
+  const expected = status === 429
+    ? "which asks for fewer requests"
+    : "expected a response of rpcApp";
+  return {
+    error: new RaftError(
+      PROXY_CODES[status] ?? "unreachable",
+      `Cannot call the member at ${address}: got HTTP status ${status}, ${expected}`,
+    ),
+    // A wrong path gets a 404, a redirect or the application's home page.
+    isRefusal: status < 500 && status !== 408,
+    retryAfterMs: status === 429 || status === 503
+      ? parseRetryAfter(headers.get("retry-after") ?? "", clock)
+      : undefined,
+  };
+}
+
+/** The header is a number of seconds or a date. */
+function parseRetryAfter(text: string, clock: Clock): number | undefined {
+  const ms = /^\d+(?:\.\d+)?$/.test(text)
+    ? Number(text) * 1000
+    : Date.parse(text) - clock.wallNow();
+  return Number.isFinite(ms) ? Math.max(0, ms) : undefined;
+}

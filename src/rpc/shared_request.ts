@@ -1,0 +1,238 @@
+/**
+ * One request of the client, with all its retries. See `protocol.ts`.
+ *
+ * A command leaves its request only with a final answer, or when the receipt
+ * shows that it has not run. Under a new nonce, it could otherwise run twice.
+ *
+ * @module
+ */
+import { BATCH } from "../codec/batch.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { Reply } from "../contracts/named_calls.ts";
+import type { LogIndex } from "../core/types.ts";
+import type { ReadOptions } from "../host/options.ts";
+import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import type { CallQueue } from "./call_queue.ts";
+import type { SessionSource } from "./client_calls.ts";
+import type {
+  Answer,
+  Attempt,
+  CallKind,
+  Failover,
+  Failure,
+  Wait,
+} from "./failover.ts";
+import {
+  type HeaderRecord,
+  type HttpContext,
+  readBody,
+  request,
+  toFailure,
+} from "./http.ts";
+import type { Once, ResponseBody, Result, SentCall } from "./protocol.ts";
+
+export interface RemoteCall extends Wait {
+  readonly sent: SentCall;
+  /** The length of `sent` as JSON. */
+  readonly length: number;
+  readonly headers: HeaderRecord;
+  readonly consistency: ReadOptions["consistency"];
+  /** Equal for calls with the same headers, timeout and consistency. */
+  readonly group: string;
+  /** Equal for calls with the same headers. */
+  readonly caller: string;
+  readonly resolve: (reply: Reply) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export interface RequestContext {
+  readonly type: "commands" | "queries";
+  readonly http: HttpContext;
+  readonly failover: Failover;
+  readonly sessions: SessionSource;
+  readonly queue: Pick<CallQueue, "responded">;
+}
+
+export class SharedRequest {
+  readonly #context: RequestContext;
+  /** Speaks for all calls in what they have in common. */
+  readonly #first: RemoteCall;
+  /** A call that has left is `null`, because the receipt goes by position. */
+  readonly #calls: (RemoteCall | null)[];
+  readonly #path: string;
+  #once: Once | undefined;
+  /** The attempts that might have run a command. */
+  #sentCount = 0;
+
+  constructor(context: RequestContext, calls: readonly RemoteCall[]) {
+    this.#context = context;
+    this.#first = calls[0] as RemoteCall;
+    this.#calls = [...calls];
+    const { name } = this.#first.sent;
+    const route = calls.length > 1 ? BATCH : encodeURIComponent(name);
+    this.#path = `/${context.type}/${route}`;
+  }
+
+  /** Settles or hands back every call. Never rejects. */
+  async run(): Promise<void> {
+    const { sessions, type } = this.#context;
+    const signals = this.#calls.flatMap((call) => call?.signal ?? []);
+    const ending = signals.length > 0 ? new AbortController() : undefined;
+    const onAbort = () => {
+      this.#calls.forEach((call, at) => {
+        if (call?.signal?.aborted) this.#calls[at] = null;
+      });
+      if (this.#calls.every((call) => call === null)) ending?.abort();
+    };
+    for (const signal of signals) addOnAbort(signal, onAbort);
+    try {
+      if (type === "commands") {
+        this.#once = "prepare";
+        const afterIndex = sessions.recentIndex ??
+          await this.#exchange("prepare", ending?.signal);
+        if (this.#calls.every((call) => call === null)) return;
+        this.#once = { nonce: sessions.newName(), afterIndex };
+      }
+      await this.#exchange(this.#once ? "write" : "read", ending?.signal);
+    } catch (error) {
+      this.#calls.forEach((_, at) => this.#reject(at, error));
+    } finally {
+      for (const signal of signals) removeOnAbort(signal, onAbort);
+    }
+  }
+
+  /** Resolves with the index in the response. */
+  #exchange(
+    kind: CallKind,
+    signal: AbortSignal | undefined,
+  ): Promise<LogIndex> {
+    const { failover, http } = this.#context;
+    const { caller, deadline } = this.#first;
+    return failover.run({
+      kind,
+      deadline,
+      signal,
+      bytes: this.#calls.reduce((sum, call) => sum + (call?.length ?? 0), 0),
+      // A rate limit may apply to one route or to one user.
+      scope: http.sharing === "none" ? undefined : this.#path + caller,
+      send: (attempt) => this.#attempt(attempt),
+    });
+  }
+
+  async #attempt(attempt: Attempt): Promise<Answer<LogIndex>> {
+    const { address, signal } = attempt;
+    const { http, sessions } = this.#context;
+    if (typeof this.#once === "object") this.#sentCount++;
+    const sentAt = http.clock.now();
+    const response = await request(
+      http,
+      address + this.#path,
+      this.#first.headers,
+      signal,
+      this.#encode(attempt.timeoutMs),
+    );
+    const body = await readBody(response, attempt);
+    // A late response to `prepare` must not be taken for a result.
+    signal.throwIfAborted();
+    const { index, indexMs = 0, isLeader } = body;
+    if (index !== undefined) {
+      sessions.observe(index, indexMs - (http.clock.now() - sentAt));
+    }
+    const failure = this.#settle(
+      body,
+      (result) => toFailure(http, address, response, result),
+    );
+    // One admitted call is enough to prepare the request.
+    const isPrepared = this.#once === "prepare" && index !== undefined;
+    if (failure !== undefined && !isPrepared) return failure;
+    return { value: index ?? 0, leader: isLeader ? address : undefined };
+  }
+
+  #encode(timeoutMs: number): string {
+    const { consistency, sent: { idempotencyKey, input } } = this.#first;
+    const shared = { timeoutMs, consistency, once: this.#once };
+    if (this.#calls.length === 1) {
+      return JSON.stringify({ input, idempotencyKey, ...shared });
+    }
+    const calls = this.#calls.map((call) => call && call.sent);
+    return JSON.stringify({ calls, ...shared });
+  }
+
+  /** Returns why calls remain for another attempt. */
+  #settle(
+    body: ResponseBody,
+    describe: (result: Result) => Failure & { readonly error: RaftError },
+  ): Failure | undefined {
+    const { results = body.isLeader === undefined ? [] : [body] } = body;
+    const returned: RemoteCall[] = [];
+    let servedCount = 0;
+    let remaining: Failure | undefined;
+    for (const [at, call] of this.#calls.entries()) {
+      if (call === null) continue;
+      const result = results[at];
+      if (result === null) returned.push(call);
+      else if (result !== undefined && isReply(result)) {
+        if (this.#once === "prepare") continue;
+        servedCount++;
+        call.resolve(toReply(result));
+      } else {
+        const failure = describe(result ?? body);
+        const isFinal = result?.error?.isFinal === true;
+        const error = isFinal ? failure.error : this.#judge(failure.error);
+        if (error.retryable && !isFinal) {
+          remaining ??= { ...failure, error };
+          continue;
+        }
+        servedCount++;
+        this.#reject(at, error, isFinal);
+      }
+      this.#calls[at] = null;
+    }
+    if (results.length > 0) {
+      this.#context.queue.responded(servedCount, returned);
+    }
+    return remaining;
+  }
+
+  /**
+   * Returns an error with the outcome that one response can prove. Browsers and
+   * proxies may repeat a request without the client's knowledge, and the
+   * duplicate is sure to fail only if the call itself is unacceptable.
+   */
+  #judge(error: RaftError): RaftError {
+    const { code, issues, message } = error;
+    if (code === "sessionExpired") this.#context.sessions.forget();
+    if (this.#once === undefined) {
+      return new RaftError(code, message, { issues });
+    }
+    const isRefused = this.#sentCount === 0 ||
+      this.#sentCount === 1 && error.outcome !== "unknown" &&
+        (code === "forbidden" || code === "invalidCommand");
+    const outcome = isRefused ? "notAppended" : "unknown";
+    return new RaftError(code, message, { issues, outcome });
+  }
+
+  #reject(at: number, error: unknown, isFinal = false): void {
+    const call = this.#calls[at];
+    this.#calls[at] = null;
+    call?.reject(isFinal ? error : beforeLookup(call.sent, error));
+  }
+}
+
+/** Only the leader can tell that no earlier call with the key has succeeded. */
+export function beforeLookup(call: SentCall, error: unknown): unknown {
+  if (call.idempotencyKey === undefined || !isRaftError(error)) return error;
+  const { cause, code, issues, message } = error;
+  return new RaftError(code, message, { cause, issues, outcome: "unknown" });
+}
+
+function isReply({ error }: Result): boolean {
+  return error === undefined || error.handler !== undefined;
+}
+
+function toReply({ error, value }: Result): Reply {
+  if (error === undefined) return { value };
+  return {
+    error: error.handler === "failed" ? { ...error, isBug: true } : error,
+  };
+}

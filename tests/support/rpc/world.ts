@@ -1,0 +1,106 @@
+/** Three members that serve `rpcApp` on virtual time, without sockets. */
+import { it } from "node:test";
+import { assertRejects } from "@std/assert";
+import { Hono } from "hono";
+import { cors } from "hono/cors";
+import {
+  type ClientFor,
+  connect,
+  type ConnectOptions,
+  RaftError,
+} from "../../../src/rpc/client.ts";
+import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import { rpcApp } from "../../../src/rpc/mod.ts";
+import { startCustomMember } from "../../../src/service/start_member.ts";
+import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
+import { systemClock } from "../../../src/util/clock.ts";
+import { withVirtualTime } from "../host/virtual_time.ts";
+import { present } from "../present.ts";
+import { withTimeout } from "../waiting.ts";
+import { newCounter, OPTIONS } from "./machine.ts";
+
+export const HOSTS = ["raft-a:1", "raft-b:1", "raft-c:1"];
+export const URLS = ["http://a/rpc", "http://b/rpc", "http://c/rpc"];
+export const headers = { user: "ada", "content-type": "application/json" };
+export const position = (url: string) =>
+  URLS.findIndex((it) => url.startsWith(it));
+
+async function start(options: object) {
+  const network = new MemoryNetwork();
+  const members = await Promise.all(HOSTS.map((_, at) =>
+    startCustomMember({
+      id: at + 1,
+      members: HOSTS,
+      machine: newCounter(),
+      storage: new MemoryStorage(),
+      transport: network.transport(),
+      sessions: { maxClients: 4, maxRetiredClients: 4 },
+      log: false,
+      ...options,
+    })
+  ));
+  await Promise.all(members.map(({ ready }) => ready));
+  const apps = members.map((it) =>
+    new Hono().use(cors()).route("/rpc", rpcApp(it, OPTIONS))
+  );
+  const asked: number[] = [];
+  const fetch = async (url: string, init: RequestInit = { headers }) => {
+    asked.push(position(url));
+    return await present(apps[position(url)]).request(url, init);
+  };
+  const client = (options: ConnectOptions = {}, urls = URLS) =>
+    connect<typeof newCounter>(urls, { fetch, headers, ...options });
+  // A custom `fetch` would keep the calls of `connect` from sharing requests.
+  const sharing = (options: ConnectOptions = {}, addresses = URLS) =>
+    createHttpClient({
+      addresses,
+      clock: systemClock(),
+      fetch: options.fetch ?? fetch,
+      headers: options.headers ?? headers,
+      sharing: "task",
+    }) as ClientFor<typeof newCounter>;
+  const post = async (path: string, body: unknown, more = {}) => {
+    const isRaw = typeof body === "string" || body instanceof ReadableStream;
+    const init = {
+      method: "POST",
+      headers: { ...headers, ...more },
+      body: isRaw ? body : JSON.stringify(body),
+      duplex: "half",
+    };
+    const response = await fetch(`${URLS[0]}/${path}`, init);
+    return { status: response.status, ...await response.json() };
+  };
+  return {
+    apps,
+    asked,
+    client,
+    fetch,
+    member: present(members[0]),
+    members,
+    network,
+    post,
+    sharing,
+  };
+}
+
+/** @param options Further options of each member. */
+export function test(
+  name: string,
+  run: (world: Awaited<ReturnType<typeof start>>) => Promise<void> | void,
+  options: object = {},
+): void {
+  it(name, () =>
+    withVirtualTime(async () => {
+      const world = await start(options);
+      try {
+        await withTimeout(Promise.resolve(run(world)), 200_000, "finish");
+      } finally {
+        await Promise.all(world.members.map((it) => it.stop()));
+      }
+    }));
+}
+
+export async function failure(call: Promise<unknown>): Promise<string> {
+  const { code, outcome } = await assertRejects(() => call, RaftError);
+  return `${code} ${outcome}`;
+}
