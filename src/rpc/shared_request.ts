@@ -10,6 +10,7 @@ import { BATCH } from "../codec/batch.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
+import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { ReadOptions } from "../host/options.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import type { CallQueue } from "./call_queue.ts";
@@ -64,9 +65,9 @@ export class SharedRequest {
   /** The attempts that might have run a command. */
   #sentCount = 0;
 
-  constructor(context: RequestContext, calls: readonly RemoteCall[]) {
+  constructor(context: RequestContext, calls: readonly (RemoteCall | null)[]) {
     this.#context = context;
-    this.#first = calls[0] as RemoteCall;
+    this.#first = calls.find((call) => call !== null) as RemoteCall;
     this.#calls = [...calls];
     const { name } = this.#first.sent;
     const route = calls.length > 1 ? BATCH : encodeURIComponent(name);
@@ -86,7 +87,7 @@ export class SharedRequest {
     };
     for (const signal of signals) addOnAbort(signal, onAbort);
     try {
-      if (type === "commands") {
+      if (type === "commands" && this.#sentCount === 0) {
         this.#once = "prepare";
         const afterIndex = sessions.recentIndex ??
           await this.#exchange("prepare", ending?.signal);
@@ -94,7 +95,9 @@ export class SharedRequest {
         this.#once = { nonce: sessions.newName(), afterIndex };
       }
       await this.#exchange(this.#once ? "write" : "read", ending?.signal);
-    } catch (error) {
+    } catch (thrown) {
+      const mayHaveRun = this.#sentCount > 0 && isRaftError(thrown);
+      const error = mayHaveRun ? withOutcome(thrown, "unknown") : thrown;
       this.#calls.forEach((_, at) => this.#reject(at, error));
     } finally {
       for (const signal of signals) removeOnAbort(signal, onAbort);
@@ -138,14 +141,35 @@ export class SharedRequest {
     if (index !== undefined) {
       sessions.observe(index, indexMs - (http.clock.now() - sentAt));
     }
-    const failure = this.#settle(
+    const failures = this.#settle(
       body,
       (result) => toFailure(http, address, response, result),
     );
+    const [failure] = failures.values();
     // One admitted call is enough to prepare the request.
-    const isPrepared = this.#once === "prepare" && index !== undefined;
-    if (failure !== undefined && !isPrepared) return failure;
-    return { value: index ?? 0, leader: isLeader ? address : undefined };
+    if (!failure || this.#once === "prepare" && index !== undefined) {
+      return { value: index ?? 0, leader: isLeader ? address : undefined };
+    }
+    this.#branch((at) =>
+      failures.get(at)?.error.message !== failure.error.message
+    );
+    return failure;
+  }
+
+  /**
+   * Lets calls that have failed for another reason fail over on their own. To the
+   * members, the branch is one more copy of this request.
+   */
+  #branch(differs: (at: number) => boolean): void {
+    const calls = this.#calls.map((call, at) => differs(at) ? call : null);
+    if (calls.every((call) => call === null)) return;
+    calls.forEach((call, at) => {
+      if (call !== null) this.#calls[at] = null;
+    });
+    const branch = new SharedRequest(this.#context, calls);
+    branch.#once = this.#once;
+    branch.#sentCount = this.#sentCount;
+    void branch.run();
   }
 
   #encode(timeoutMs: number): string {
@@ -158,15 +182,15 @@ export class SharedRequest {
     return JSON.stringify({ calls, ...shared });
   }
 
-  /** Returns why calls remain for another attempt. */
+  /** Returns why each remaining call needs another attempt, by position. */
   #settle(
     body: ResponseBody,
     describe: (result: Result) => Failure & { readonly error: RaftError },
-  ): Failure | undefined {
+  ): Map<number, Failure> {
     const { results = body.isLeader === undefined ? [] : [body] } = body;
     const returned: RemoteCall[] = [];
     let servedCount = 0;
-    let remaining: Failure | undefined;
+    const remaining = new Map<number, Failure>();
     for (const [at, call] of this.#calls.entries()) {
       if (call === null) continue;
       const result = results[at];
@@ -180,7 +204,7 @@ export class SharedRequest {
         const isFinal = result?.error?.isFinal === true;
         const error = isFinal ? failure.error : this.#judge(failure.error);
         if (error.retryable && !isFinal) {
-          remaining ??= { ...failure, error };
+          remaining.set(at, { ...failure, error });
           continue;
         }
         servedCount++;

@@ -39,6 +39,13 @@ export const newCounter = defineMachine({
       input: z.object({ items: z.array(z.object({ count: z.int().min(1) })) }),
       run: (_, { items }) => items.length,
     },
+    pay: {
+      input: z.int(),
+      run(state, n) {
+        if (state.total < n) throw new TypeError("The account is missing");
+        state.total -= n;
+      },
+    },
     pad: { input: z.int(), run: (_, length) => "x".repeat(length) },
     grow: { run: () => createExtreme() },
     reset: { run: (state) => state.total = 0 },
@@ -61,6 +68,7 @@ export const OPTIONS = {
     "order",
     "pad",
     "page",
+    "pay",
     "total",
     "at",
     "$watch",

@@ -25,6 +25,8 @@ export const headers = { user: "ada", "content-type": "application/json" };
 export const position = (url: string) =>
   URLS.findIndex((it) => url.startsWith(it));
 
+export type World = Awaited<ReturnType<typeof start>>;
+
 async function start(options: object) {
   const network = new MemoryNetwork();
   const members = await Promise.all(HOSTS.map((_, at) =>
@@ -86,7 +88,7 @@ async function start(options: object) {
 /** @param options Further options of each member. */
 export function test(
   name: string,
-  run: (world: Awaited<ReturnType<typeof start>>) => Promise<void> | void,
+  run: (world: World) => Promise<void> | void,
   options: object = {},
 ): void {
   it(name, () =>

@@ -90,7 +90,7 @@ const BATCH_FOLDER =
 
 /** Small batches that run the same code, and so compile it only once together. */
 const JOINED_BATCHES = [
-  ["catalog", "edge", "service"],
+  ["catalog", "edge", "rpc", "service"],
   ["codec", "contracts", "core", "util"],
   ["machines/define", "machines/kv", "machines/tree", "rsm"],
   ["storage/common", "storage/kv", "storage/memory_test.ts"],

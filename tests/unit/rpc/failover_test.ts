@@ -1,0 +1,277 @@
+/** Tests the client's two rules against scripted members, on a manual clock. */
+import { describe, it } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { assert, assertEquals } from "@std/assert";
+import type { ClientFor, RaftError } from "../../../src/rpc/client.ts";
+import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import { seededRandom } from "../../../src/util/random.ts";
+import { sleep } from "../../../src/util/timers.ts";
+import { scaled } from "../../support/effort.ts";
+import { ManualClock } from "../../support/host/manual_clock.ts";
+import { present } from "../../support/present.ts";
+import type { newCounter } from "../../support/rpc/machine.ts";
+
+interface Exchange {
+  readonly url: string;
+  readonly init: RequestInit;
+  readonly timeoutMs: number;
+  readonly wait: (ms: number) => Promise<void>;
+  /** Responds with a result, of which `bytesPerSecond` arrive. */
+  readonly serve: (bytes?: number, bytesPerSecond?: number) => Response;
+}
+
+type Member = (exchange: Exchange) => Response | Promise<Response>;
+
+const refuse = (code: string, status = 503) =>
+  Response.json({ error: { code, message: code } }, { status });
+const limit = (retryAfter: string) =>
+  new Response("", { status: 429, headers: { "retry-after": retryAfter } });
+
+const healthy: Member = ({ serve, wait }) => wait(5).then(() => serve());
+const UNWELL = {
+  slow: ({ serve, wait }) => wait(2_500).then(() => serve()),
+  tooSlow: ({ serve, wait }) => wait(100_000).then(() => serve()),
+  trickling: ({ serve }) => serve(10_000, 10),
+  silent: () => new Promise(() => {}),
+  down: () => Promise.reject(new TypeError("Connection refused")),
+  badGateway: () => new Response("<html>", { status: 502 }),
+  cutOff: ({ timeoutMs, wait }) =>
+    wait(timeoutMs).then(() => refuse("noLeader")),
+  overloaded: () => refuse("overloaded"),
+  limited: () => limit("30"),
+  outdated: () => refuse("unknownCommand", 404),
+  unmounted: () => new Response("Not Found", { status: 404 }),
+} satisfies Record<string, Member>;
+
+class World {
+  readonly clock = new ManualClock();
+  readonly asked: { member: number; at: number; signal: AbortSignal }[] = [];
+  readonly client: ClientFor<typeof newCounter>;
+  readonly isBalanced: boolean;
+  members: readonly Member[];
+  user = "ada";
+  #downloadCount = 0;
+
+  /** @param isBalanced Whether the members take turns behind one URL. */
+  constructor(members: readonly Member[], isBalanced = false) {
+    this.members = members;
+    this.isBalanced = isBalanced;
+    this.client = createHttpClient({
+      addresses: (isBalanced ? [0] : members).map((_, at) => `http://m/${at}`),
+      clock: this.clock,
+      headers: () => ({ user: this.user }),
+      sharing: "task",
+      fetch: (url, init) => {
+        const member = isBalanced
+          ? this.asked.length % this.members.length
+          : Number(url.split("/")[3]);
+        const signal = present(init.signal ?? undefined);
+        this.asked.push({ member, at: this.clock.now(), signal });
+        return present(this.members[member])({
+          url,
+          init,
+          timeoutMs: JSON.parse(`${init.body ?? "{}"}`).timeoutMs,
+          wait: (ms) => sleep(ms, { clock: this.clock, signal }),
+          serve: (bytes, rate) => this.#serve(url, signal, bytes, rate),
+        });
+      },
+    }) as ClientFor<typeof newCounter>;
+  }
+
+  /** Returns `ok` or the error's code, and how long the call has taken. */
+  async run(call: Promise<unknown>): Promise<{ end: string; ms: number }> {
+    const startedAt = this.clock.now();
+    let end: string | undefined;
+    call.then(() => end = "ok", (it: RaftError) => end = it.code ?? `${it}`);
+    for (;;) {
+      await setImmediate();
+      if (end !== undefined) return { end, ms: this.clock.now() - startedAt };
+      assert(this.clock.runScheduled() || this.clock.fireNext(Infinity));
+    }
+  }
+
+  /** Concurrent downloads share the link. */
+  #serve(url: string, signal: AbortSignal, bytes = 1, rate = Infinity) {
+    if (url.endsWith("/watch")) {
+      return new Response(rate === Infinity ? "id: 1\ndata: 1\n\n" : "", {
+        headers: { "content-type": "text/event-stream" },
+      });
+    }
+    const value = "x".repeat(bytes);
+    const body = { isLeader: false, index: 1, indexMs: 60_000, value };
+    if (rate === Infinity) return Response.json(body);
+    let rest = new TextEncoder().encode(JSON.stringify(body));
+    this.#downloadCount++;
+    signal.addEventListener("abort", () => this.#downloadCount--);
+    return new Response(
+      new ReadableStream({
+        pull: async (stream) => {
+          await sleep(1_000, { clock: this.clock });
+          const length = Math.ceil(rate / Math.max(1, this.#downloadCount));
+          stream.enqueue(rest.subarray(0, length));
+          rest = rest.subarray(length);
+          if (rest.length === 0) stream.close();
+        },
+      }),
+    );
+  }
+}
+
+describe("Choosing a member", () => {
+  it("finds the one that can serve in time, whatever ails the others", async () => {
+    const kinds = Object.keys(UNWELL) as (keyof typeof UNWELL)[];
+    for (let seed = 1; seed <= scaled(500); seed++) {
+      const random = seededRandom(seed);
+      const pick = <T>(all: readonly T[]) =>
+        present(all[Math.floor(random() * all.length)]);
+      const count = pick([2, 3, 3, 5]);
+      const world = new World(
+        Array(count).fill(healthy),
+        count === 3 && random() < 0.3,
+      );
+      const { commands, queries } = world.client;
+      for (let phase = 0; phase < 3; phase++) {
+        const well = Math.floor(random() * count);
+        // An earlier `Retry-After` would still hold the healthy member back.
+        world.clock.skip(30_000);
+        // Behind a balancer, it applies to all members.
+        const usable = kinds.filter((it) =>
+          it !== "limited" || !world.isBalanced
+        );
+        const mixture = Array.from({ length: count }, () => pick(usable));
+        world.members = mixture.map((it, at) =>
+          at === well ? healthy : UNWELL[it]
+        );
+        for (let call = 0; call < 4; call++) {
+          const timeoutMs = pick([2_000, 10_000, 60_000]);
+          const { end, ms } = await world.run(
+            random() < 0.5
+              ? commands.add(1, { timeoutMs })
+              : queries.total(undefined, { timeoutMs }),
+          );
+          const what = `seed ${seed}: ${mixture} except ${well}, call ${call}`;
+          assertEquals([end, ms <= timeoutMs], ["ok", true], what);
+        }
+      }
+    }
+  });
+
+  it("spares later calls the wait for a silent member", async () => {
+    const world = new World([UNWELL.silent, healthy, healthy]);
+    for (let call = 0; call < 20; call++) {
+      await world.run(world.client.queries.total());
+    }
+    const lost = world.asked.filter(({ member }) => member === 0);
+    assertEquals(lost.map(({ signal }) => signal.aborted), [true]);
+  });
+
+  it("connects a feed past two silent members", async () => {
+    for (let well = 0; well < 3; well++) {
+      const members = [0, 1, 2].map((at) =>
+        at === well ? healthy : UNWELL.silent
+      );
+      const world = new World(members);
+      const feed = world.client.watch()[Symbol.asyncIterator]();
+      assertEquals((await world.run(feed.next())).end, "ok");
+      await feed.return?.();
+      assert(world.asked.every(({ signal }) => signal.aborted));
+    }
+  });
+
+  it("lets a slow download finish", async () => {
+    const slow: Member = ({ serve }) => serve(1_000_000, 50_000);
+    for (
+      const [timeoutMs, count] of [[60_000, 1], [Infinity, 1], [30_000, 3]]
+    ) {
+      const world = new World([slow, slow, slow]);
+      const call = world.client.queries.total(undefined, { timeoutMs });
+      assertEquals((await world.run(call)).end, "ok");
+      assertEquals(world.asked.length, count);
+    }
+  });
+
+  it("lets a slow upload finish", async () => {
+    const slow: Member = ({ init, serve, wait }) =>
+      wait(`${init.body}`.length / 50).then(() => serve());
+    const world = new World([slow, slow, slow]);
+    const { commands, queries } = world.client;
+    await world.run(queries.total());
+    const call = commands.greet("x".repeat(1_000_000), { timeoutMs: 60_000 });
+    assertEquals((await world.run(call)).end, "ok");
+    assertEquals(world.asked.length, 2);
+  });
+
+  it("replaces lost requests, and outlasts an outage", async () => {
+    for (const ailment of [UNWELL.silent, UNWELL.down]) {
+      const world = new World([ailment], true);
+      world.clock.setTimer(() => world.members = [healthy], 50_000);
+      const call = world.client.commands.add(1, { timeoutMs: 65_000 });
+      assertEquals((await world.run(call)).end, "ok");
+    }
+  });
+});
+
+describe("Giving up", () => {
+  const calls = ({ client }: World) => [
+    () => client.commands.add(1),
+    () => client.queries.total(),
+    () => client.watch()[Symbol.asyncIterator]().next(),
+  ];
+
+  it("happens as soon as every member has refused", async () => {
+    const page = () => new Response("<html>");
+    const cases: [Member[], string][] = [
+      [Array(3).fill(UNWELL.outdated), "unknownCommand"],
+      [Array(3).fill(UNWELL.unmounted), "unreachable"],
+      [Array(3).fill(page), "unreachable"],
+      [Array(3).fill(UNWELL.overloaded), "overloaded"],
+      [Array(3).fill(UNWELL.limited), "overloaded"],
+      [Array(3).fill(() => limit("")), "overloaded"],
+      [[UNWELL.overloaded, UNWELL.limited, UNWELL.unmounted], "overloaded"],
+    ];
+    for (const [members, end] of cases) {
+      const world = new World(members);
+      for (const call of calls(world)) {
+        assertEquals(await world.run(call()), { end, ms: 0 });
+        assertEquals(world.asked.splice(0).length, 3);
+      }
+    }
+  });
+
+  it("waits for an absent member, and reports what the others said", async () => {
+    const world = new World([UNWELL.outdated, UNWELL.outdated, UNWELL.down]);
+    const { end, ms } = await world.run(world.client.queries.total());
+    assertEquals([end, ms > 9_000], ["unknownCommand", true]);
+  });
+
+  it("obeys Retry-After, in seconds or as a date", async () => {
+    for (const isDate of [false, true]) {
+      const once: Member = () => {
+        world.members = [healthy];
+        const date = new Date(world.clock.wallNow() + 31_000).toUTCString();
+        return limit(isDate ? date : "30");
+      };
+      const world: World = new World([once], true);
+      const call = world.client.queries.total(undefined, { timeoutMs: 60_000 });
+      assertEquals((await world.run(call)).end, "ok");
+      const [first, second, ...more] = world.asked;
+      assert(present(second).at - present(first).at >= 30_000);
+      assertEquals(more, []);
+    }
+  });
+
+  it("holds back later calls only of the same user and name", async () => {
+    const world = new World([UNWELL.limited], true);
+    const { at, total } = world.client.queries;
+    assertEquals((await world.run(total())).end, "overloaded");
+    world.members = [healthy];
+    assertEquals((await world.run(total())).end, "overloaded");
+    assertEquals(world.asked.length, 1);
+    assertEquals((await world.run(at())).end, "ok");
+    world.user = "bob";
+    assertEquals((await world.run(total())).end, "ok");
+    world.user = "ada";
+    world.clock.skip(30_000);
+    assertEquals((await world.run(total())).end, "ok");
+  });
+});
