@@ -25,6 +25,8 @@ interface Effect extends Applied {
 /** The commands that the clients of a defined machine have sent. */
 export class CommandChecks {
   readonly keys: KeyChecks;
+  /** Lets a workload add checks of its own to {@linkcode applied}. */
+  onApplied: ((request: Untagged, applied: Applied) => void) | undefined;
   readonly #byTag: TrackedCommand[] = [];
 
   constructor(keys: KeyChecks) {
@@ -43,6 +45,7 @@ export class CommandChecks {
 
   /** Called the first time that any machine applies an entry. */
   applied(request: Untagged, { index, result: reply }: Applied): void {
+    this.onApplied?.(request, { index, result: reply });
     for (const [position, result] of splitReply(request, reply).entries()) {
       const command = this.#byTag[request.tags[position] ?? -1];
       const isKnown = command?.keyed &&
@@ -98,7 +101,7 @@ export class TrackedCommand {
   }
 
   applied(effect: Effect): void {
-    if (this.#effect !== undefined && this.keyed === undefined) {
+    if (this.#effect && (this.keyed === undefined || this.sentCount === 1)) {
       fail(
         "exactlyOnce",
         `The command ${this.#text} took effect at index ${this.#effect.index} and again at ${effect.index}`,

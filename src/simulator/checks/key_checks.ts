@@ -56,7 +56,7 @@ export class KeyChecks {
       this.#add(id, call, outcome);
       return false;
     }
-    const isRetry = call === first.call;
+    const isRetry = isSame(call, first.call);
     this.#marks.hit(isRetry ? "keyReplayed" : "keyReused");
     const isRight = isRetry
       // A stored reply may not fit beside an upgrade.

@@ -23,7 +23,7 @@ import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 export interface TrackedQuery {
   readonly query: unknown;
   readAt: LogIndex;
-  /** Set by a remote client, which gets `readAt` in place of the answer. */
+  /** Set by a remote client, which gets this object in place of the answer. */
   readonly isRemote?: boolean;
 }
 

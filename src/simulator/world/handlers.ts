@@ -132,7 +132,8 @@ export class Executions {
     const key = `${sender} ${sequence}`;
     const before = this.#batchTerms.get(key) ?? term;
     this.#batchTerms.set(key, term);
-    return before !== term;
+    // The batches of remote clients all have the sender 0.
+    return sender !== 0 && before !== term;
   }
 
   /** Fails a run whose commands have reached no handler, and so tested nothing. */

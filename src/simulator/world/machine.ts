@@ -262,7 +262,7 @@ export class WatchedMachine
     const { query } = tracked;
     const reporter = this.#reporter;
     const compared = (answer: unknown): unknown => {
-      if (tracked.isRemote) return { value: readAt };
+      if (tracked.isRemote) return { value: { ...tracked, readAt } };
       const { machines } = this.#group;
       // During a replay, the state of the machine is newer than `readAt`, so
       // the answer cannot be compared. A defined query may read the clock.

@@ -13,11 +13,7 @@ import {
 } from "../../../src/core/mod.ts";
 import { GroupDisk } from "../../../src/simulator/world/disk.ts";
 import { LogPrefix } from "../../../src/simulator/checks/logs.ts";
-import {
-  type Mark,
-  MarkCounter,
-  type MarkCounts,
-} from "../../../src/simulator/base/marks.ts";
+import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { NetworkOptions } from "../../../src/simulator/options/options.ts";
 import type { SimFailure } from "../../../src/simulator/simulate.ts";
@@ -38,7 +34,7 @@ import {
   type WiringParts,
 } from "../../../src/simulator/platform/wiring.ts";
 import { restored } from "../../support/core/cluster.ts";
-import { addMarks, noMarks } from "./marks.ts";
+import { addMarks, type Coverage, noMarks } from "./marks.ts";
 
 /** Creates virtual time without an observer and without a limit. */
 export function newTime(): VirtualTime {
@@ -143,9 +139,9 @@ export async function findFailure(
  */
 export async function reachMarks(
   count: number,
-  wanted: readonly Mark[],
+  wanted: readonly (keyof Coverage)[],
   run: (seed: number) => Promise<SimResult>,
-): Promise<MarkCounts> {
+): Promise<Coverage> {
   let marks = noMarks();
   for (let seed = 1; seed <= count; seed++) {
     const result = await run(seed);

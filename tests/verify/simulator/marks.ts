@@ -1,5 +1,6 @@
 /**
- * The coverage marks of a campaign: the simulator's and the scenarios'.
+ * The coverage marks of a campaign: those of the simulator, the remote client
+ * and the scenarios.
  *
  * @module
  */
@@ -8,6 +9,39 @@ import {
   MarkCounter,
   MARKS,
 } from "../../../src/simulator/base/marks.ts";
+
+/** Marks of the bank's remote client. */
+export const REMOTE_MARKS = [
+  // The network.
+  "remoteThroughList",
+  "remoteThroughBalancer",
+  "remoteRequestDuplicated",
+  "remoteRateLimited",
+  "remoteToldToWait",
+  "remoteHedgeWon",
+  // Shared requests.
+  "remoteCommandsShared",
+  "remoteQueriesShared",
+  "remoteIdentitiesMixed",
+  "remoteDeniedBesideAdmitted",
+  "remoteAuthorizeFailedBesideAdmitted",
+  "remotePlaceholderSent",
+  "remoteCutAndResent",
+  "remoteOmittedAndResent",
+  "remotePreparedByQuery",
+  // Keys.
+  "remoteKeyResent",
+  "remoteKeyArrivedAfterBug",
+  "remoteRetryGotFirstResult",
+  // What callers get.
+  "remoteAborted",
+  "remoteOutcomeUnknown",
+  "remoteNotAppended",
+  "remoteQueryServed",
+  "remoteFeedResumed",
+] as const;
+
+export type RemoteMark = (typeof REMOTE_MARKS)[number];
 
 /** Marks that only the scenarios reach. */
 export const SCENARIO_MARKS = [
@@ -36,13 +70,19 @@ export const SCENARIO_MARKS = [
 
 export type ScenarioMark = (typeof SCENARIO_MARKS)[number];
 
-export type Coverage = Readonly<Record<Mark | ScenarioMark, number>>;
+export type Coverage = Readonly<
+  Record<Mark | RemoteMark | ScenarioMark, number>
+>;
 
 /** In the order in which reports list them. */
-export const ALL_MARKS = [...MARKS, ...SCENARIO_MARKS] as const;
+export const ALL_MARKS = [
+  ...MARKS,
+  ...REMOTE_MARKS,
+  ...SCENARIO_MARKS,
+] as const;
 
 export function noMarks(): Coverage {
-  return new MarkCounter(SCENARIO_MARKS).counts();
+  return new MarkCounter([...REMOTE_MARKS, ...SCENARIO_MARKS]).counts();
 }
 
 export function addMarks(...runs: readonly Partial<Coverage>[]): Coverage {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import type { AnyWorkload } from "../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
@@ -16,6 +17,7 @@ import {
   type SimResult,
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
+import { REMOTE_MARKS } from "./marks.ts";
 import { BANK_ENTRY_BYTES, bankWorkload, FAULTS } from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
@@ -41,12 +43,14 @@ export interface BuiltinRun extends WorldExtras {
 
 export async function runBuiltin(run: BuiltinRun): Promise<SimResult> {
   const options = resolveOptions(run);
-  return await runWorkload(
+  const marks = new MarkCounter(REMOTE_MARKS);
+  const result = await runWorkload(
     options,
     createWorkload(options),
     run,
-    startRemoteClient,
+    (world) => startRemoteClient(world, marks),
   );
+  return { ...result, marks: { ...marks.counts(), ...result.marks } };
 }
 
 /** Draws the options of the seed, and applies the overrides. */

@@ -2,13 +2,14 @@
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { reachMarks } from "../../../verify/simulator/bench.ts";
+import { REMOTE_MARKS } from "../../../verify/simulator/marks.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,
 } from "../../../verify/simulator/run_builtin.ts";
 
 const overrides: BuiltinOverrides = {
-  ticks: 1_200,
+  ticks: 600,
   members: 3,
   groups: 1,
   tail: "all",
@@ -28,15 +29,10 @@ const overrides: BuiltinOverrides = {
 
 describe("The simulated remote client", () => {
   it("keeps its guarantees if messages are lost, delayed or duplicated", async () => {
-    await reachMarks(12, [
-      "remoteThroughList",
-      "remoteThroughBalancer",
-      "remoteRequestDuplicated",
-      "remoteKeyResent",
-      "remoteOutcomeUnknown",
-      "remoteNotAppended",
-      "remoteQueryServed",
-      "remoteFeedResumed",
-    ], (seed) => runBuiltin({ seed, overrides }));
+    await reachMarks(
+      12,
+      REMOTE_MARKS,
+      (seed) => runBuiltin({ seed, overrides }),
+    );
   });
 });

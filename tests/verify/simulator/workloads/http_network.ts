@@ -6,73 +6,112 @@
  *
  * @module
  */
-import { fromJson } from "../../../../src/codec/json.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import type { FeedPipe } from "../../../../src/rpc/feeds.ts";
 import { RpcServer } from "../../../../src/rpc/server.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
+import type { RemoteMark } from "../marks.ts";
+import { identify, USER_HEADER } from "./remote_checks.ts";
+import type { RemoteTraffic } from "./remote_traffic.ts";
 
 export const BALANCER = "http://balancer";
-export const CALLER = "remote";
-/** Probability of each kind of fault, per request, response or chunk. */
+/** Probability of each kind of fault, per request, response, call or chunk. */
 const FAULT_RATE = 0.06;
 /** Long enough for a request to arrive after its retry. */
 const MAX_DELAY_MS = 6_000;
+/** Probability that one run of a member does not expose a name. */
+const HIDDEN_RATE = 0.15;
+const AUTHORIZE_FAILURE = new Error("The user database is down");
 
-/** Called for each copy of a request for a command. */
-type Observer = (input: unknown) => void;
+interface NetworkParts {
+  readonly group: SimGroup;
+  readonly marks: MarkCounter<RemoteMark>;
+  readonly random: SimRandom;
+  readonly traffic: RemoteTraffic;
+}
 
 export class HttpNetwork {
   /** The sender of the latest response or chunk. */
   lastSender: MemberId = 0;
   readonly #group: SimGroup;
+  readonly #marks: MarkCounter<RemoteMark>;
   readonly #random: SimRandom;
-  readonly #observer: Observer;
+  readonly #traffic: RemoteTraffic;
+  /** One for each run of a member. */
+  readonly #servers = new WeakMap<object, RpcServer>();
 
-  constructor(group: SimGroup, random: SimRandom, observer: Observer) {
+  constructor({ group, marks, random, traffic }: NetworkParts) {
     this.#group = group;
+    this.#marks = marks;
     this.#random = random;
-    this.#observer = observer;
+    this.#traffic = traffic;
   }
 
   readonly fetch = (url: string, init: RequestInit): Promise<Response> =>
     new Promise((resolve, reject) => {
-      const { marks, members, time, world } = this.#group;
-      const isBalanced = url.startsWith(BALANCER);
-      const reset = () =>
-        isBalanced
-          ? resolve(new Response("Bad Gateway", { status: 502 }))
-          : reject(new TypeError("Connection reset"));
-      const send = () => {
-        if (url.includes("/commands/")) {
-          const { input } = Object(fromJson(JSON.parse(`${init.body}`)));
-          this.#observer(input);
+      const { members, time, world } = this.#group;
+      const attempt = this.#traffic.sent(url, init);
+      const receive = async (response: Response) => {
+        const { headers, status } = response;
+        if (init.body === undefined && response.ok) return resolve(response);
+        const text = await response.text();
+        attempt?.ended(text);
+        resolve(new Response(text, { status, headers: sized(headers, text) }));
+      };
+      const reset = () => {
+        if (url.startsWith(BALANCER)) {
+          return void receive(new Response("Bad Gateway", { status: 502 }));
         }
+        attempt?.ended("");
+        reject(new TypeError("Connection reset"));
+      };
+      const send = () => {
         const member = members.find((it) => url.startsWith(`${toUrl(it)}/`)) ??
           this.#random.pick(members);
         const respond = (response: Response | undefined) =>
           this.#transmit(reset, () => {
             if (response === undefined) return reset();
             this.lastSender = member.id;
-            resolve(response);
+            void receive(response);
           });
         // A process that resumes runs each callback in an event of its own.
         const arrive = () =>
           member.handle === undefined ? reset() : member.host.process
-            .run(() => this.#serve(member, url, init))
-            .then(respond, (error) => time.fail(error));
+            .run(() => {
+              attempt?.arrived();
+              return this.#serve(member, url, init);
+            })
+            .then(respond, (error) => {
+              if (error !== AUTHORIZE_FAILURE) return time.fail(error);
+              respond(new Response("Internal Server Error", { status: 500 }));
+            });
         this.#transmit(reset, () => {
-          if (!world.isCalm && !world.links.wake(member.id, arrive)) arrive();
+          // A proxy may refuse one copy of a request, and pass on the other.
+          if (this.#random.chance(FAULT_RATE / 2)) respond(this.#limitRate());
+          else if (!world.isCalm && !world.links.wake(member.id, arrive)) {
+            arrive();
+          }
         });
       };
       send();
-      if (!this.#random.chance(2 * FAULT_RATE)) return;
-      marks.hit("remoteRequestDuplicated");
+      if (!this.#random.chance(3 * FAULT_RATE)) return;
+      this.#marks.hit("remoteRequestDuplicated");
       send();
     });
+
+  #limitRate(): Response {
+    const [hasHeader, seconds] = [
+      this.#random.chance(0.5),
+      this.#random.below(4),
+    ];
+    this.#marks.hit(hasHeader ? "remoteToldToWait" : "remoteRateLimited");
+    const headers = hasHeader ? { "retry-after": `${seconds}` } : {};
+    return new Response("Too Many Requests", { status: 429, headers });
+  }
 
   #transmit(reset: () => void, deliver: () => void): void {
     const random = this.#random;
@@ -90,20 +129,39 @@ export class HttpNetwork {
     url: string,
     { signal, ...init }: RequestInit,
   ): Promise<Response | undefined> {
-    // Witnesses have no commands.
-    const commands = Object.keys(member.handle?.commands ?? {});
-    if (commands.length === 0 || this.#group.world.isCalm) return undefined;
-    const server = new RpcServer(member.handle as AnyGroup, {
-      expose: [...commands, "balance", "statement", "$watch"],
-      authorize: () => CALLER,
-    });
-    const request = new Request(url, init);
+    const server = this.#serverOf(member);
+    if (server === undefined || this.#group.world.isCalm) return undefined;
     const [, route, name = ""] = new URL(url).pathname.split("/");
     if (route === "watch" && signal) {
+      const request = new Request(url, init);
       return await server.watch(request, this.#openPipe(member, signal));
     }
+    const headers = sized(init.headers, `${init.body}`);
     const type = route === "commands" ? "command" : "query";
-    return await server.call(request, type, name);
+    return await server.call(
+      new Request(url, { ...init, headers }),
+      type,
+      name,
+    );
+  }
+
+  /** Servers differ in what they admit, and so do the copies of a request. */
+  #serverOf({ handle }: SimMember): RpcServer | undefined {
+    const commands = Object.keys(handle?.commands ?? {});
+    // Witnesses have no commands.
+    if (handle === undefined || commands.length === 0) return undefined;
+    const random = this.#random;
+    const server = this.#servers.get(handle) ??
+      new RpcServer(handle as AnyGroup, {
+        expose: [...commands, "balance", "statement"]
+          .filter(() => !random.chance(HIDDEN_RATE)).concat("$watch"),
+        authorize: ({ name, request }) => {
+          if (random.chance(FAULT_RATE)) throw AUTHORIZE_FAILURE;
+          return identify(`${request.headers.get(USER_HEADER)}`, name);
+        },
+      });
+    this.#servers.set(handle, server);
+    return server;
   }
 
   /** Keeps the order of its bytes, but can end or fall silent at any of them. */
@@ -146,4 +204,11 @@ export class HttpNetwork {
 
 export function toUrl({ id }: SimMember): string {
   return `http://member-${id}`;
+}
+
+/** A body without a length is read as a stream, whose chunks runtimes choose. */
+function sized(given: RequestInit["headers"], body: string): Headers {
+  const headers = new Headers(given);
+  headers.set("content-length", `${new TextEncoder().encode(body).length}`);
+  return headers;
 }

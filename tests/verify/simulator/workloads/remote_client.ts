@@ -12,9 +12,9 @@ import type {
 } from "../../../../src/contracts/named_calls.ts";
 import type { LogIndex, MemberId } from "../../../../src/core/types.ts";
 import { createHttpClient } from "../../../../src/rpc/http_client.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
-import type { TrackedCommand } from "../../../../src/simulator/checks/command_checks.ts";
 import {
   SimClock,
   SimProcess,
@@ -25,18 +25,47 @@ import {
   toReply,
 } from "../../../../src/simulator/workloads/named_calls.ts";
 import { sleep } from "../../../../src/util/timers.ts";
-import { BALANCER, CALLER, HttpNetwork, toUrl } from "./http_network.ts";
+import type { RemoteMark } from "../marks.ts";
+import { BALANCER, HttpNetwork, toUrl } from "./http_network.ts";
+import {
+  checkAnswer,
+  checkRejection,
+  RemoteChecks,
+  type RemoteCommand,
+  USER_HEADER,
+  USERS,
+} from "./remote_checks.ts";
+import { RemoteTraffic } from "./remote_traffic.ts";
 
-const MAX_THINK_MS = 1_000;
+const MAX_THINK_MS = 2_000;
+const BURST_SIZES = [1, 1, 2, 4, 8];
+const TIMEOUTS_MS = [100, 2_000, 10_000, 10_000];
+/** Fraction of calls whose user or timeout is not that of their burst. */
+const STRAY_RATE = 0.15;
+const ABORT_RATE = 0.1;
+const KEY_RATE = 0.4;
+/** How often a user calls with one key, as long as the outcome is unknown. */
+const MAX_KEYED_CALLS = 3;
+/** The client waits a little for the response that explains a timeout. */
+const GRACE_MS = 1_000;
 
-export function startRemoteClient(world: Simulation): void {
-  const { marks, options, time, workload } = world;
+/** Only calls that agree in these share a request. */
+interface Sender {
+  readonly user: string;
+  readonly timeoutMs: number;
+}
+
+export function startRemoteClient(
+  world: Simulation,
+  marks: MarkCounter<RemoteMark>,
+): void {
+  const { options, time, workload } = world;
   const random = new SimRandom(options.seed).fork("remote client");
   const group = random.pick(world.groups);
-  const { commands: checks, feed } = group;
-  if (checks === undefined || options.clients.count === 0) return;
+  const { commands, feed } = group;
+  if (commands === undefined || options.clients.count === 0) return;
   const locals = world.clientsOf(group);
-  const commands = new Map<number, TrackedCommand>();
+  const checks = new RemoteChecks(commands);
   const ending = new AbortController();
   const { signal } = ending;
 
@@ -48,11 +77,12 @@ export function startRemoteClient(world: Simulation): void {
       `Member ${by} served a remote call as of index ${index}, but an earlier operation had already seen index ${minIndex}`,
     );
   };
-  const network = new HttpNetwork(
+  const network = new HttpNetwork({
     group,
-    random.fork("network"),
-    (input) => commands.get(Object(input).$tag)?.sent(),
-  );
+    marks,
+    random: random.fork("network"),
+    traffic: new RemoteTraffic(checks, marks),
+  });
   const clock = new SimProcess({
     host: 0,
     life: 0,
@@ -64,54 +94,110 @@ export function startRemoteClient(world: Simulation): void {
     roundsDown: false,
   });
   const isBalanced = random.chance(0.5);
-  const urls = isBalanced ? [BALANCER] : group.members.map(toUrl);
+  let currentUser = random.pick(USERS);
   const client = createHttpClient({
-    addresses: urls,
+    addresses: isBalanced ? [BALANCER] : group.members.map(toUrl),
     clock,
     fetch: network.fetch,
-    headers: undefined,
-    sharing: "task",
+    headers: () => ({ [USER_HEADER]: currentUser }),
+    sharing: random.pick(["task", "task", "microtask"] as const),
   });
-  const send = (methods: Methods<object>, call: NamedCall) => {
+
+  const drawSignal = () => {
+    if (!random.chance(ABORT_RATE)) return signal;
+    const controller = new AbortController();
+    const delayMs = random.below(random.pick([1, 30, 3_000]));
+    clock.setTimer(() => controller.abort(), delayMs);
+    return controller.signal;
+  };
+
+  /** Starts the call synchronously. Resolves with nothing if it is aborted. */
+  const send = async (
+    methods: Methods<object>,
+    call: NamedCall,
+    { timeoutMs, user }: Sender,
+  ): Promise<Reply | undefined> => {
     const { idempotencyKey, input, name } = call;
-    const timeoutMs = random.pick([100, 2_000, 10_000]);
     const key = idempotencyKey && { idempotencyKey };
     const method = methods[name];
     if (method === undefined) throw new Error(`The client lacks ${name}`);
-    return toReply(method(input, { signal, timeoutMs, ...key }));
+    const [own, deadline] = [drawSignal(), clock.now() + timeoutMs];
+    currentUser = user;
+    try {
+      const outcome = method(input, { signal: own, timeoutMs, ...key });
+      return await toReply(outcome) as Reply;
+    } catch (error) {
+      if (isRaftError(error)) checkRejection(user, call, error);
+      if (!own.aborted || error !== own.reason) throw error;
+      if (own !== signal) marks.hit("remoteAborted");
+    } finally {
+      const lateMs = clock.now() - deadline;
+      if (lateMs > GRACE_MS) {
+        fail("progress", `A remote call ended ${lateMs} ms after its deadline`);
+      }
+    }
   };
 
-  const write = async (call: NamedCall, minIndex: LogIndex) => {
-    const key = random.chance(0.4) ? `key ${commands.size}` : undefined;
-    const command = checks.track({ ...call, caller: CALLER }, key);
-    commands.set(command.tag, command);
+  /** Returns true if the caller has learned the outcome. */
+  const attempt = async (command: RemoteCommand, sender: Sender) => {
+    const minIndex = locals.seenIndex;
     try {
-      const reply = await send(client.commands, command.tagged);
+      const reply = await send(client.commands, command.tagged, sender);
+      if (reply === undefined) return false;
       const by = network.lastSender;
-      checkOrder(command.acknowledged(by, reply, redact).index, minIndex, by);
+      checkOrder(command.acknowledged(by, reply), minIndex, by);
       marks.hit(isBalanced ? "remoteThroughBalancer" : "remoteThroughList");
-      if (key && command.sentCount > 1) marks.hit("remoteKeyResent");
+      if (command.hasFirstResult) marks.hit("remoteRetryGotFirstResult");
+      return true;
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      if (error.outcome === "unknown") return marks.hit("remoteOutcomeUnknown");
-      marks.hit("remoteNotAppended");
-      for (let i = 0; i < command.sentCount; i++) command.notAppended();
+      const isUnknown = error.outcome === "unknown";
+      marks.hit(isUnknown ? "remoteOutcomeUnknown" : "remoteNotAppended");
+      if (!isUnknown) command.notAppended(error);
+      return !isUnknown;
     }
   };
 
-  const call = async () => {
-    const operation = workload.next(random, group.requestCount++, []);
-    const minIndex = locals.seenIndex;
-    if (operation.type === "command") {
-      return await write(operation.command as NamedCall, minIndex);
+  const write = async (call: NamedCall, sender: Sender, number: number) => {
+    const key = random.chance(KEY_RATE) ? `remote ${number}` : undefined;
+    let command: RemoteCommand | undefined;
+    for (let left = key ? MAX_KEYED_CALLS : 1; left > 0; left--) {
+      command = checks.track(call, sender.user, key, command);
+      if (await attempt(command, sender) || signal.aborted) return;
     }
-    const query = operation.query as NamedCall;
-    const input = { query, isRemote: true };
-    const { value } = await send(client.queries, { ...query, input }) as Reply<
-      LogIndex
-    >;
-    checkOrder(value ?? -1, minIndex, network.lastSender);
+  };
+
+  const read = async (query: NamedCall, sender: Sender, number: number) => {
+    const minIndex = locals.seenIndex;
+    const call = { ...query, input: { query, isRemote: true, number } };
+    const reply = await send(client.queries, call, sender);
+    if (reply === undefined) return;
+    const readAt = checkAnswer(sender.user, call, reply);
+    checkOrder(readAt, minIndex, network.lastSender);
     marks.hit("remoteQueryServed");
+  };
+
+  const report = (error: unknown) => {
+    if (!isRaftError(error) && error !== signal.reason) time.fail(error);
+  };
+
+  const drawSender = (): Sender => ({
+    user: random.pick(USERS),
+    timeoutMs: random.pick(TIMEOUTS_MS),
+  });
+
+  /** Makes several calls in one turn, without waiting for the earlier ones. */
+  const burst = () => {
+    const common = drawSender();
+    for (let left = random.pick(BURST_SIZES); left > 0; left--) {
+      const number = group.requestCount++;
+      const operation = workload.next(random, number, []);
+      const sender = random.chance(STRAY_RATE) ? drawSender() : common;
+      const done = operation.type === "command"
+        ? write(operation.command as NamedCall, sender, number)
+        : read(operation.query as NamedCall, sender, number);
+      done.catch(report);
+    }
   };
 
   const follow = async () => {
@@ -126,21 +212,14 @@ export function startRemoteClient(world: Simulation): void {
     }
   };
 
-  const repeat = async (work: () => Promise<void>) => {
+  const repeat = async (work: () => void | Promise<void>) => {
     for (;;) {
       await sleep(random.below(MAX_THINK_MS), { clock });
       if (signal.aborted) return;
-      await work().catch((error) => {
-        if (!isRaftError(error) && error !== signal.reason) time.fail(error);
-      });
+      await work()?.catch(report);
     }
   };
-  for (const work of [call, call, follow]) void repeat(work);
+  for (const work of [burst, follow]) void repeat(work);
   // An open feed would keep the group from quiescing.
   clock.setTimer(() => ending.abort(), options.ticks * options.clock.tickMs);
-}
-
-/** Remote callers learn nothing about a handler's bug. */
-function redact(reply: unknown): unknown {
-  return (reply as Reply).error?.isBug ? "bug" : reply;
 }

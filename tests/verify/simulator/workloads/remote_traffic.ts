@@ -1,0 +1,113 @@
+/**
+ * Reads the remote client's requests and responses, to count the situations that
+ * its callers cannot see. No check depends on it.
+ *
+ * @module
+ */
+import type { LogIndex } from "../../../../src/core/types.ts";
+import type { Fields } from "../../../../src/rpc/bodies.ts";
+import { parseBody } from "../../../../src/rpc/http.ts";
+import type { Result } from "../../../../src/rpc/protocol.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import type { RemoteMark } from "../marks.ts";
+import type { RemoteChecks, RemoteCommand } from "./remote_checks.ts";
+
+/** One call of `fetch`, which the network may duplicate. */
+interface ObservedAttempt {
+  /** Reports that a copy has reached a member. */
+  arrived(): void;
+  /** Reports a response, or a reset with an empty text. */
+  ended(text: string): void;
+}
+
+interface Attempt {
+  readonly signal: AbortSignal | null | undefined;
+  hasEnded: boolean;
+}
+
+export class RemoteTraffic {
+  readonly #checks: RemoteChecks;
+  readonly #marks: MarkCounter<RemoteMark>;
+  /** The attempts of each write by its nonce, oldest first. */
+  readonly #attempts = new Map<string, Attempt[]>();
+  /** Set if the client has its latest index from a query. */
+  #queriedIndex: LogIndex | undefined;
+
+  constructor(checks: RemoteChecks, marks: MarkCounter<RemoteMark>) {
+    this.#checks = checks;
+    this.#marks = marks;
+  }
+
+  /** Returns `undefined` for the request of a feed. */
+  sent(url: string, init: RequestInit): ObservedAttempt | undefined {
+    if (init.body === undefined) return undefined;
+    const fields: Fields = JSON.parse(`${init.body}`);
+    const { calls = [fields], once } = fields;
+    const isQuery = url.includes("/queries/");
+    const attempt = { signal: init.signal, hasEnded: false };
+    let commands: RemoteCommand[] = [];
+    let earlier: Attempt[] = [];
+    if (typeof once === "object") {
+      commands = calls.flatMap((it) => this.#checks.find(it?.input) ?? []);
+      earlier = this.#attempts.get(once.nonce) ?? [];
+      this.#attempts.set(once.nonce, [...earlier, attempt]);
+      for (const command of commands) this.#sendUnder(once.nonce, command);
+      if (commands.length < calls.length) {
+        this.#marks.hit("remotePlaceholderSent");
+      }
+      if (earlier.length === 0 && once.afterIndex === this.#queriedIndex) {
+        this.#marks.hit("remotePreparedByQuery");
+      }
+    }
+    return {
+      arrived: () => {
+        if (commands.some((it) => it.tagged.idempotencyKey && it.hasMetBug)) {
+          this.#marks.hit("remoteKeyArrivedAfterBug");
+        }
+      },
+      ended: (text) => {
+        if (!isOpen(attempt)) return;
+        attempt.hasEnded = true;
+        const { index, results = [] } = parseBody(text);
+        if (index === undefined) return;
+        this.#queriedIndex = isQuery ? index : undefined;
+        this.#countRefusals(results);
+        if (once === "prepare") return;
+        if (earlier.some(isOpen)) this.#marks.hit("remoteHedgeWon");
+        const identities = new Set(
+          commands.flatMap((it) => it.tagged.caller ?? []),
+        );
+        if (identities.size > 1) this.#marks.hit("remoteIdentitiesMixed");
+        if (results.filter((it) => it && !it.error).length < 2) return;
+        this.#marks.hit(
+          isQuery ? "remoteQueriesShared" : "remoteCommandsShared",
+        );
+      },
+    };
+  }
+
+  #sendUnder(nonce: string, command: RemoteCommand): void {
+    if (command.nonce === nonce) {
+      if (command.tagged.idempotencyKey) this.#marks.hit("remoteKeyResent");
+      return;
+    }
+    if (command.wasCut) this.#marks.hit("remoteCutAndResent");
+    else if (command.nonce) this.#marks.hit("remoteOmittedAndResent");
+    command.nonce = nonce;
+    command.wasCut = false;
+  }
+
+  /** For a response that has served at least one call. */
+  #countRefusals(results: readonly (Result | null)[]): void {
+    const marks = this.#marks;
+    const codes = results.map((it) => it?.error?.code);
+    if (codes.includes("forbidden")) marks.hit("remoteDeniedBesideAdmitted");
+    if (codes.includes("unreachable")) {
+      marks.hit("remoteAuthorizeFailedBesideAdmitted");
+    }
+  }
+}
+
+function isOpen({ hasEnded, signal }: Attempt): boolean {
+  return !hasEnded && !signal?.aborted;
+}
