@@ -504,8 +504,8 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     tests: BANK_TESTS,
     patches: [{
       file: "src/host/calls/batches.ts",
-      find: `runner.withSession(encodeCbor([request]), session)`,
-      replace: `encodeCbor([request])`,
+      find: `this.#context.runner.withSession(request, session)`,
+      replace: `request`,
     }],
   },
   {

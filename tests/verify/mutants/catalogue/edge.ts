@@ -5,6 +5,8 @@
  */
 import type { Mutant } from "../mutant.ts";
 
+const SIMULATED = ["tests/integration/simulator/runs/remote_client_test.ts"];
+
 /** All mutants of this file. */
 export const EDGE_BUGS: readonly Mutant[] = [
   {
@@ -25,8 +27,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/edge/worker_test.ts"],
     patches: [{
       file: "src/rpc/failover.ts",
-      find: `outcome !== "unknown" && isWrite(operation)`,
-      replace: `isWrite(operation)`,
+      find: `this.#mayHaveRun ||= `,
+      replace: `this.#mayHaveRun = `,
     }],
   },
   {
@@ -55,9 +57,9 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "two callers with the same nonce share a session",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/server.ts",
-      find: `[command.caller, once.nonce]`,
-      replace: `[once.nonce]`,
+      file: "src/rpc/admitted_calls.ts",
+      find: `[caller, nonce]`,
+      replace: `[nonce]`,
     }],
   },
   {
@@ -66,9 +68,9 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "one copy of a repeated request vouches for all",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/http_client.ts",
-      find: `NO_COPY_APPLIED.has(code) && error?.outcome`,
-      replace: `error?.outcome`,
+      file: "src/rpc/shared_request.ts",
+      find: `(code === "forbidden" || code === "invalidCommand")`,
+      replace: `error.outcome === "notAppended"`,
     }],
   },
   {
@@ -77,7 +79,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a feed that fails before its first event skips events",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/http_client.ts",
+      file: "src/rpc/http_feed.ts",
       find: `after = id ?? after;`,
       replace: `if (event === undefined) after = id;`,
     }],
@@ -86,35 +88,135 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "rpc-reads-stale",
     hazard: "§6.4",
     what: "a remote query is not linearizable by default",
-    tests: ["tests/integration/simulator/runs/remote_client_test.ts"],
+    tests: SIMULATED,
     patches: [{
-      file: "src/rpc/server.ts",
-      find: `const { consistency, once } = fields;`,
-      replace: `const { consistency = "stale", once } = fields;`,
+      file: "src/rpc/admitted_calls.ts",
+      find: `{ consistency, once, `,
+      replace: `{ consistency = "stale", once, `,
     }],
   },
   {
     id: "rpc-renews-anchor",
     hazard: "H104",
     what: "a late copy of a forgotten call runs again",
-    tests: ["tests/integration/simulator/runs/remote_client_test.ts"],
+    tests: SIMULATED,
     patches: [{
-      file: "src/rpc/server.ts",
-      find: `afterIndex: once.afterIndex`,
-      replace:
-        `afterIndex: Math.max(once.afterIndex, this.#context.core.commitIndex)`,
+      file: "src/rpc/admitted_calls.ts",
+      find: `proposeAll(run, calls, once)`,
+      replace: `proposeAll(run, calls, typeof once !== "object" ? once : {
+        nonce: once.nonce,
+        afterIndex: Math.max(once.afterIndex, this.#context.core.commitIndex),
+      })`,
     }],
   },
   {
     id: "rpc-denies-unanswered-call",
     hazard: "H104",
     what: "a call whose response is lost fails with notAppended",
-    tests: ["tests/integration/simulator/runs/remote_client_test.ts"],
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/failover.ts",
+      find: `this.#answered(attempt, { error });`,
+      replace: `if (outcome === undefined) this.#answered(attempt, { error });
+    else {
+      this.#end();
+      this.#reject(withOutcome(error, "notAppended"));
+    }`,
+    }],
+  },
+  {
+    id: "rpc-resends-without-proof",
+    hazard: "§6.3",
+    what: "a call that one member has refused moves to a new receipt",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/shared_request.ts",
+      find: `if (result === null) returned.push(call);`,
+      replace: `const isRefused = result?.error?.outcome === "notAppended" &&
+        result.error.code === "unknownCommand";
+      if (result === null || isRefused) returned.push(call);`,
+    }],
+  },
+  {
+    id: "rpc-compares-copies",
+    hazard: "§6.3",
+    what: "a copy that admits other calls than the first one is refused",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rsm/speculation.ts",
+      find: `session?.nonce === BATCH_NONCE ? 0 : digestValue(command)`,
+      replace: `digestValue(command)`,
+    }],
+  },
+  {
+    id: "rpc-drops-placeholders",
+    hazard: "§6.3",
+    what: "the positions in a receipt depend on which calls a copy admits",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/admitted_calls.ts",
+      find: `calls.map((it) => it?.caller === caller ? it : null)`,
+      replace: `calls.filter((it) => it?.caller === caller)`,
+    }, {
+      file: "src/rpc/admitted_calls.ts",
+      find: `receipts.set(caller, receipt);`,
+      replace: `receipts.set(caller, receipt);
+    at = calls.slice(0, at).filter((it) => it?.caller === caller).length;`,
+    }],
+  },
+  {
+    id: "rpc-shares-across-headers",
+    hazard: "–",
+    what: "a call travels with the headers of another user",
+    tests: SIMULATED,
     patches: [{
       file: "src/rpc/http_client.ts",
-      find: `path, signal, fields)`,
-      replace:
-        `path, signal, fields).catch(() => new Response(null, { status: 403 }))`,
+      find: `\${consistency} \${caller}`,
+      replace: `\${consistency}`,
+    }],
+  },
+  {
+    id: "rpc-shares-identity",
+    hazard: "–",
+    what: "all calls of a request run under the first one's identity",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/server.ts",
+      find: `this.#calls.run(type, admissions, parse())`,
+      replace: `this.#calls.run(
+          type,
+          admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
+          parse(),
+        )`,
+    }],
+  },
+  {
+    id: "rpc-key-replaces-receipt",
+    hazard: "§6.3",
+    what: "a late copy of a keyed call runs after another has met a bug",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/admitted_calls.ts",
+      find: `const { caller } = call;`,
+      replace: `const { caller } = call;
+    if (call.idempotencyKey !== undefined) {
+      return run<Reply>({ type: "command", command: call }).then(describeOutcome);
+    }`,
+    }, {
+      file: "src/rpc/admitted_calls.ts",
+      find: `it?.caller === caller ? it`,
+      replace: `it?.caller === caller && !it.idempotencyKey ? it`,
+    }],
+  },
+  {
+    id: "rpc-refuses-key-unseen",
+    hazard: "§6.3",
+    what: "a retry fails with notAppended although its key has a result",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/shared_request.ts",
+      find: `isFinal ? error : beforeLookup(call.sent, error)`,
+      replace: `error`,
     }],
   },
 ];
