@@ -72,6 +72,8 @@ export function writeConfigs(root: string): void {
   const config = {
     ...base,
     imports: { ...base.imports, ...imports },
+    // `deno task check` writes the code blocks of the documentation there.
+    exclude: [...base.exclude, "!dist/code_blocks"],
     // Download only the packages that a command imports.
     unstable: [...base.unstable, "npm-lazy-caching"],
   };

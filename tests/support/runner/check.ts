@@ -7,7 +7,7 @@
 import { globSync } from "node:fs";
 import process from "node:process";
 import { chooseConfig } from "../../../tools/choose_config.ts";
-import { DOCUMENTED_PATHS } from "../../../tools/module_doc.ts";
+import { writeCodeBlocks } from "./code_blocks.ts";
 import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
 
 const deno = process.execPath;
@@ -17,15 +17,16 @@ const config = `--config=${chooseConfig()}`;
 const PAGES = ["docs/playground/view/main.tsx", "examples/job_queue/page.ts"];
 const examples = globSync("examples/**/*.ts", { exclude: ["**/node_modules"] })
   .filter((path) => !PAGES.includes(path.replaceAll("\\", "/")));
+const codeBlocks = writeCodeBlocks();
 
 /** The slowest come first, so that the cores finish together. */
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
-  "docs:examples": [deno, "test", "-A", "--doc", config, ...DOCUMENTED_PATHS],
   "types": [
     ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
     ...["tools", "tests", "contrib", ...examples, "bench"],
-    ...globSync("docs/*/*.ts"),
+    ...[...globSync("docs/*/*.ts"), codeBlocks],
   ],
+  "docs:examples": [deno, "test", "-A", "--no-check", config, codeBlocks],
   "lint": [deno, "lint"],
   // `types` has checked the same files.
   "publish": [deno, "publish", "--dry-run", "--allow-dirty", "--no-check"],
