@@ -57,6 +57,11 @@ export function findBun(): string {
  * authorizer. Installs Node 24 if the system's Node is older.
  */
 export function findNode24(): string {
+  // The variable saves this process and its children further starts of Node.
+  return process.env["TEST_NODE_24"] ||= installNode24();
+}
+
+function installNode24(): string {
   const printPath = ["-p", "process.execPath"];
   const [major = 0, minor = 0] = run("node", ["-p", "process.versions.node"])
     .split(".").map(Number);

@@ -3,8 +3,9 @@ import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import { afterEach, beforeEach, describe, it, mock } from "node:test";
+import { afterEach, before, beforeEach, describe, it, mock } from "node:test";
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { findBun } from "../../../tools/programs.ts";
 import { runSteps } from "../../support/runner/progress.ts";
 import { type Counts, NO_COUNTS } from "../../support/runner/report.ts";
 import type { Step } from "../../support/runner/steps.ts";
@@ -52,6 +53,9 @@ function runTask(task: string, source: string, ...flags: string[]) {
 
 for (const task of ["test", "test:bun", "test:node"]) {
   describe(`deno task ${task}`, () => {
+    // The runs inherit the path, instead of each starting npx.
+    if (task === "test:bun") before(() => void findBun());
+
     function assertFails(source: string, totals: string): void {
       const { status, stdout, stderr } = runTask(task, source);
       assertStringIncludes(`${stdout}${stderr}`, "the cause");

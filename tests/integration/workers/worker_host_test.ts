@@ -23,9 +23,8 @@ import { fulfilled } from "../../support/host/outcomes.ts";
 type Machines = typeof machines;
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
-const file = isNode
-  ? pathToFileURL(bundleOf("tests/support/workers/journal_worker.ts"))
-  : new URL("../../support/workers/journal_worker.ts", import.meta.url);
+/** Each worker would take longer to load the sources than to run its test. */
+const file = pathToFileURL(bundleOf("tests/support/workers/journal_worker.ts"));
 
 function newWorker(from: URL = file): WorkerThread {
   return isNode ? new NodeWorker(from) : new Worker(from, { type: "module" });

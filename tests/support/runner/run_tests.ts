@@ -6,6 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import process from "node:process";
+import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { finish, refuse } from "./jobs.ts";
 import { runTests } from "./runtimes.ts";
 import { dependsOnRuntime, findTests, findTier } from "./tiers.ts";
@@ -29,4 +30,9 @@ const isDefault = (file: string) =>
 const files = paths.length > 0
   ? findTests(runtime, paths)
   : findTests(runtime).filter(isDefault);
+if (suite === "e2e" && paths.length === 0) {
+  // The tests inherit the paths, instead of each searching for them.
+  findBun();
+  findNode24();
+}
 finish(await runTests(runtime, files, { flags }));
