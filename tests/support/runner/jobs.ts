@@ -35,8 +35,9 @@ export interface Job {
   readonly timeoutMinutes?: number;
 }
 
-/** The concurrency for jobs that keep one core busy. */
-export const CORES: number = navigator.hardwareConcurrency;
+/** The concurrency for jobs that keep one core busy. Default: all cores. */
+export const CORES: number = Number(process.env["TEST_CORES"]) ||
+  navigator.hardwareConcurrency;
 
 const LOGS = "dist/logs";
 const running = new Set<ChildProcess>();
