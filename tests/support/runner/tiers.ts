@@ -24,17 +24,11 @@ const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
     "host/calls/values",
-    "host/engine/clock_sockets",
-    "host/engine/failing_disks",
-    "host/snapshots/files",
-    "host/snapshots/sockets",
     "machines/define/guard",
     "service",
     "smoke",
     "storage/common",
     "storage/kv/driver",
-    "storage/kv/sqlite",
-    "storage/node",
     "storage/wal/contract",
     "storage/wal/dsync",
     "storage/wal/platform_limits",
@@ -47,12 +41,18 @@ const RUNTIME_DEPENDENT = [
     "admin/server",
     "cli/https",
     "golden",
+    "host/engine/clock_sockets",
+    "host/engine/failing_disks",
+    "host/snapshots/files",
+    "host/snapshots/sockets",
     "rpc/fragmentation",
     "rpc/sockets",
     "service",
     "sqlite/connection",
     "sqlite/files",
     "sqlite/traps",
+    "storage/kv/sqlite",
+    "storage/node",
     "storage/tools/fetch_with_ca",
     "storage/tools/replace",
     "storage/tools/restore",
@@ -86,12 +86,13 @@ const DENO_ONLY: readonly RegExp[] = [
 
 /** A folder below a tier that runs in process, or a part of a large one. */
 const BATCH_FOLDER =
-  /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/engine)|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
+  /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/(?:calls|engine|snapshots))|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
 
 /** Small batches that run the same code, and so compile it only once together. */
 const JOINED_BATCHES = [
   ["catalog", "edge", "rpc", "service"],
   ["codec", "contracts", "core", "util"],
+  ["host/calls", "host/engine", "host/snapshots"],
   ["machines/define", "machines/kv", "machines/tree", "rsm"],
   ["storage/common", "storage/kv", "storage/memory_test.ts"],
 ];

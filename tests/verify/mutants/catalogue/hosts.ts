@@ -399,7 +399,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a leader drops entries that a follower needs after its snapshot",
     tests: [
       "tests/unit/host/snapshots/following_test.ts",
-      "tests/unit/host/snapshots/sockets_test.ts",
+      "tests/integration/host/snapshots/sockets_test.ts",
     ],
     patches: [{
       file: SNAPSHOTS,

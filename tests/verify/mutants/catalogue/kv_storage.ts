@@ -46,7 +46,7 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     id: "rows-not-synced",
     hazard: "–",
     what: "SQLite acknowledges a commit before it is durable",
-    tests: ["tests/unit/storage/kv/sqlite_test.ts"],
+    tests: ["tests/integration/storage/kv/sqlite_test.ts"],
     patches: [{
       file: "storage/kv/sqlite.ts",
       find: `"PRAGMA synchronous = FULL"`,

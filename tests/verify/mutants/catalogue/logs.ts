@@ -82,7 +82,7 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     id: "log-written-after-the-lock-is-lost",
     hazard: "H58",
     what: "a write succeeds although another process has taken the lock",
-    tests: ["tests/unit/storage/node/lock_test.ts"],
+    tests: ["tests/integration/storage/node/lock_test.ts"],
     patches: [{
       file: WRITER,
       find: `this.#lock.confirm();
