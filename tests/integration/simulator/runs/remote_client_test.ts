@@ -21,9 +21,9 @@ const overrides: BuiltinOverrides = {
   },
   clients: { count: 1, thinkMs: 1_000, batchCount: 1 },
   // The group forgets a call before its late copy arrives.
-  sessions: { clientRate: 1, maxClients: 2, maxRetiredClients: 1 },
+  sessions: { clientRate: 1, maxClients: 4, maxRetiredClients: 2 },
   network: CALM_NETWORK,
-  faults: { kinds: ["bounce", "partition"], gapMs: 4_000 },
+  faults: { kinds: ["bounce", "partition"], gapMs: 15_000 },
   protocol: { kinds: [], snapshots: { everyCount: 100 } },
 };
 

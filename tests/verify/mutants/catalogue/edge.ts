@@ -122,6 +122,10 @@ export const EDGE_BUGS: readonly Mutant[] = [
       this.#end();
       this.#reject(withOutcome(error, "notAppended"));
     }`,
+    }, {
+      file: "src/rpc/shared_request.ts",
+      find: `this.#sentCount > 0 && isRaftError(thrown)`,
+      replace: `false`,
     }],
   },
   {
@@ -188,6 +192,17 @@ export const EDGE_BUGS: readonly Mutant[] = [
           admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
           parse(),
         )`,
+    }],
+  },
+  {
+    id: "rpc-shares-errors",
+    hazard: "–",
+    what: "a call fails with the error of another call in its request",
+    tests: SIMULATED,
+    patches: [{
+      file: "src/rpc/shared_request.ts",
+      find: `failures.get(at)?.error.message !== failure.error.message`,
+      replace: `false`,
     }],
   },
   {

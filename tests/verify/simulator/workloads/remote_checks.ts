@@ -186,18 +186,22 @@ export function checkAnswer(
   );
 }
 
-/** No fault excuses an error that blames the caller for what it has not done. */
+/** No fault excuses the error of another call, or one that blames the caller wrongly. */
 export function checkRejection(
   user: string,
   call: NamedCall,
-  { code }: RaftError,
+  { code, message }: RaftError,
 ): void {
-  const isWrong = code === "sequenceReused" || code === "keyReused" ||
+  const [, named = call.name] = /Cannot call (\w+):/.exec(message) ?? [];
+  const isWrong = named !== call.name || code === "sequenceReused" ||
+    code === "keyReused" ||
     code === "forbidden" && identify(user, call.name) !== undefined;
   if (!isWrong) return;
   fail(
     "exactlyOnce",
-    `The remote call ${describeData(call)} of ${user} failed with ${code}`,
+    `The remote call ${
+      describeData(call)
+    } of ${user} failed with ${code}: ${message}`,
   );
 }
 

@@ -39,6 +39,8 @@ import { RemoteTraffic } from "./remote_traffic.ts";
 
 const MAX_THINK_MS = 2_000;
 const BURST_SIZES = [1, 1, 2, 4, 8];
+/** More calls would only make an outage costly to simulate. */
+const MAX_PENDING = 6;
 const TIMEOUTS_MS = [100, 2_000, 10_000, 10_000];
 /** Fraction of calls whose user or timeout is not that of their burst. */
 const STRAY_RATE = 0.15;
@@ -186,8 +188,10 @@ export function startRemoteClient(
     timeoutMs: random.pick(TIMEOUTS_MS),
   });
 
+  let pendingCount = 0;
   /** Makes several calls in one turn, without waiting for the earlier ones. */
   const burst = () => {
+    if (pendingCount >= MAX_PENDING) return;
     const common = drawSender();
     for (let left = random.pick(BURST_SIZES); left > 0; left--) {
       const number = group.requestCount++;
@@ -196,7 +200,8 @@ export function startRemoteClient(
       const done = operation.type === "command"
         ? write(operation.command as NamedCall, sender, number)
         : read(operation.query as NamedCall, sender, number);
-      done.catch(report);
+      pendingCount++;
+      void done.catch(report).then(() => pendingCount--);
     }
   };
 
