@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { type CallOutcome, MAX_BATCH_CALLS } from "../codec/batch.ts";
+import type { CallOutcome } from "../codec/batch.ts";
 import { IDEMPOTENCY_KEY, KEY_HEADER } from "../codec/idempotency_key.ts";
 import { fromJson, toJson } from "../codec/json.ts";
 import { parseOptions, text, wholeNumber } from "../codec/options.ts";
@@ -17,7 +17,13 @@ import {
 } from "../contracts/errors.ts";
 import { parseJson } from "../host/body_reader.ts";
 import type { ReadOptions } from "../host/options.ts";
-import type { Once, ResponseBody, Result, SentCall } from "./protocol.ts";
+import {
+  MAX_SHARED_CALLS,
+  type Once,
+  type ResponseBody,
+  type Result,
+  type SentCall,
+} from "./protocol.ts";
 
 /** The body of a request. Inputs are still JSON, see {@linkcode reviveInput}. */
 export interface Fields
@@ -55,7 +61,7 @@ const SHARED = {
 function listOf(shape: typeof INPUT) {
   const call = z.strictObject({ name: z.string(), ...shape });
   return z.array(z.nullable(call))
-    .check(z.minLength(1), z.maxLength(MAX_BATCH_CALLS));
+    .check(z.minLength(1), z.maxLength(MAX_SHARED_CALLS));
 }
 
 /** The messages of other errors can contain addresses, paths or stored data. */

@@ -4,9 +4,8 @@
  *
  * @module
  */
-import { MAX_BATCH_CALLS } from "../codec/batch.ts";
 import type { HttpContext } from "./http.ts";
-import { MAX_SHARED_LENGTH } from "./protocol.ts";
+import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH } from "./protocol.ts";
 import type { RemoteCall } from "./shared_request.ts";
 
 /** With this many requests in flight, new calls wait for one of them to end. */
@@ -26,7 +25,7 @@ export class CallQueue {
   #inFlightCount = 0;
   #timer: number | undefined;
   /** Shrinks to what a member has served, since the others lose a round trip. */
-  #maxCalls = MAX_BATCH_CALLS;
+  #maxCalls = MAX_SHARED_CALLS;
 
   constructor(context: HttpContext, send: Send) {
     this.#context = context;
@@ -46,7 +45,7 @@ export class CallQueue {
     if (returned.length > 0) this.#maxCalls = Math.max(1, servedCount);
     else if (servedCount >= this.#maxCalls) {
       const grown = Math.ceil(servedCount * GROWTH);
-      this.#maxCalls = Math.min(grown, MAX_BATCH_CALLS);
+      this.#maxCalls = Math.min(grown, MAX_SHARED_CALLS);
     }
     this.#split(returned);
   }

@@ -76,7 +76,13 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
       http,
       (calls) => new SharedRequest(context, calls).run(),
     );
-    const context: RequestContext = { type, http, failover, sessions, queue };
+    const context: RequestContext = {
+      type,
+      http,
+      failover,
+      sessions,
+      onResponse: (...response) => queue.responded(...response),
+    };
     const outcome = type === "commands" ? "notAppended" : undefined;
     return (call: NamedCall, options: ReadOptions) =>
       enqueue(http, queue, call, options, outcome);

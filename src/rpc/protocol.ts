@@ -2,7 +2,7 @@
  * What `connect` and `rpcApp` agree on.
  *
  * A call that travels alone goes to the route with its name. Several calls go to
- * the route of `BATCH`, and get one result each.
+ * `SHARED_ROUTE`, and get one result each.
  *
  * The commands of a request share a *receipt*: a session of the group, named
  * after the request's nonce. The first copy of the request to commit decides,
@@ -13,6 +13,9 @@
 import type { InputIssue, ProposalOutcome } from "../contracts/errors.ts";
 import type { LogIndex } from "../core/types.ts";
 
+export const SHARED_ROUTE = "$batch";
+/** As many as one batch of the log can carry. */
+export const MAX_SHARED_CALLS = 100;
 export const MAX_BODY_BYTES: number = 1 << 20;
 /**
  * Limits the JSON of the calls that share a request, in UTF-16 code units. A

@@ -5,7 +5,6 @@
  * @module
  */
 import * as z from "zod/mini";
-import { BATCH } from "../codec/batch.ts";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { callback, parseOptions } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -43,6 +42,7 @@ import {
   MAX_SHARED_LENGTH,
   type Result,
   type SentCall,
+  SHARED_ROUTE,
   TIMEOUT_MS,
 } from "./protocol.ts";
 
@@ -156,7 +156,7 @@ export class RpcServer {
     name: string,
   ): Promise<Response> {
     const { budget } = this.#context.engine;
-    const isShared = name === BATCH;
+    const isShared = name === SHARED_ROUTE;
     let hasStarted = false;
     let release: (() => void) | undefined;
     try {

@@ -6,14 +6,12 @@
  *
  * @module
  */
-import { BATCH } from "../codec/batch.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { ReadOptions } from "../host/options.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
-import type { CallQueue } from "./call_queue.ts";
 import type { SessionSource } from "./client_calls.ts";
 import type {
   Answer,
@@ -30,7 +28,13 @@ import {
   request,
   toFailure,
 } from "./http.ts";
-import type { Once, ResponseBody, Result, SentCall } from "./protocol.ts";
+import {
+  type Once,
+  type ResponseBody,
+  type Result,
+  type SentCall,
+  SHARED_ROUTE,
+} from "./protocol.ts";
 
 export interface RemoteCall extends Wait {
   readonly sent: SentCall;
@@ -51,7 +55,11 @@ export interface RequestContext {
   readonly http: HttpContext;
   readonly failover: Failover;
   readonly sessions: SessionSource;
-  readonly queue: Pick<CallQueue, "responded">;
+  /** Gets the calls that need a new request. */
+  readonly onResponse: (
+    servedCount: number,
+    returned: readonly RemoteCall[],
+  ) => void;
 }
 
 export class SharedRequest {
@@ -70,7 +78,7 @@ export class SharedRequest {
     this.#first = calls.find((call) => call !== null) as RemoteCall;
     this.#calls = [...calls];
     const { name } = this.#first.sent;
-    const route = calls.length > 1 ? BATCH : encodeURIComponent(name);
+    const route = calls.length > 1 ? SHARED_ROUTE : encodeURIComponent(name);
     this.#path = `/${context.type}/${route}`;
   }
 
@@ -213,7 +221,7 @@ export class SharedRequest {
       this.#calls[at] = null;
     }
     if (results.length > 0) {
-      this.#context.queue.responded(servedCount, returned);
+      this.#context.onResponse(servedCount, returned);
     }
     return remaining;
   }

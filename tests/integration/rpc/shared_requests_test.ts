@@ -42,7 +42,7 @@ describe("The calls of a turn", () => {
       await commands.add(0);
       await sleep(61_000);
       asked.length = 0;
-      await Promise.all(range(50).map(() => queries.total()));
+      await Promise.all(range(100).map(() => queries.total()));
       await sleep(20_000);
       const { commitIndex } = member.status();
       const totals = await Promise.all(

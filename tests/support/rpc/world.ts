@@ -22,7 +22,7 @@ import { newCounter, OPTIONS } from "./machine.ts";
 export const HOSTS = ["raft-a:1", "raft-b:1", "raft-c:1"];
 export const URLS = ["http://a/rpc", "http://b/rpc", "http://c/rpc"];
 export const headers = { user: "ada", "content-type": "application/json" };
-export const position = (url: string) =>
+export const position = (url: string): number =>
   URLS.findIndex((it) => url.startsWith(it));
 
 export type World = Awaited<ReturnType<typeof start>>;
