@@ -13,6 +13,7 @@ import process from "node:process";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import * as z from "zod";
+import { measureDistant } from "./distant.ts";
 import { preparePeers } from "./go.ts";
 import { measureGroups } from "./groups.ts";
 import { measureLibrary, measureMachines } from "./library.ts";
@@ -33,7 +34,7 @@ const PARTS = [
   ...["server", "memory", "failover", "runtimes", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
-const MORE = ["sqlite", "sqlite-large"] as const;
+const MORE = ["distant", "sqlite", "sqlite-large"] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
 const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
@@ -47,6 +48,7 @@ const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
   failover: measureFailover,
   runtimes: measureRuntimes,
   secret: measureSecret,
+  distant: measureDistant,
   sqlite: measureSqlite,
   "sqlite-large": measureLargeSqlite,
 };

@@ -7,6 +7,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupStatus } from "@balsa/raft";
 import * as z from "zod";
+import type { DelayingRelays } from "./delaying_relay.ts";
 import { type Child, type Runtime, startBench } from "./processes.ts";
 import type { Context } from "./servers.ts";
 import { freePorts } from "../tests/support/ports.ts";
@@ -51,16 +52,18 @@ export class MemberCluster {
 
   /** Runs `command` of `entry.ts` three times, and waits for the members. */
   static async start(
-    context: Context,
+    context: Context & { readonly relays?: DelayingRelays },
     command: string,
     setup: object,
     runtimes: readonly Runtime[] = [],
   ): Promise<MemberCluster> {
     const data = await mkdtemp(join(context.directory, "members-"));
     const ports = await freePorts(IDS.length);
-    const members = ports.map((port) => `127.0.0.1:${port}`);
+    const advertised = await context.relays?.open(ports) ?? ports;
+    const members = advertised.map((port) => `127.0.0.1:${port}`);
     const cluster = new MemberCluster(data, (id, setup) => {
-      const place = { id, members, directory: join(data, `${id}`) };
+      const tcp = { listen: `127.0.0.1:${ports[id - 1]}` };
+      const place = { id, members, tcp, directory: join(data, `${id}`) };
       const runtime = runtimes[id - 1] ?? context.runtime;
       return startBench(runtime, command, { place, ...setup });
     });

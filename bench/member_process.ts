@@ -17,6 +17,8 @@ export interface Place {
   readonly id: number;
   readonly members: readonly string[];
   readonly directory: string;
+  /** Needed if the member is behind a relay. */
+  readonly tcp?: { readonly listen: string };
 }
 
 /** What a member does on request, by name. Inputs and results are JSON. */

@@ -5,6 +5,7 @@
  */
 import process from "node:process";
 import * as z from "zod";
+import { startDistantDatabase, startDistantStore } from "./distant_member.ts";
 import { serveMember } from "./member_process.ts";
 import { INSERTS, measurePlain, startSqlite } from "./sqlite_member.ts";
 
@@ -19,11 +20,16 @@ if (command === "plainSqlite") {
       id: z.int(),
       members: z.array(z.string()),
       directory: z.string(),
+      tcp: z.object({ listen: z.string() }),
     }),
     trailing: z.int().optional(),
   }).parse(JSON.parse(options));
   await serveMember(
-    () => startSqlite(place, trailing),
+    () => {
+      if (command === "distantStore") return startDistantStore(place);
+      if (command === "distantDatabase") return startDistantDatabase(place);
+      return startSqlite(place, trailing);
+    },
     (result) => process.stdout.write(`reply ${JSON.stringify(result)}\n`),
   );
 }

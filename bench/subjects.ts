@@ -6,6 +6,7 @@
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
+import type { DelayingRelays } from "./delaying_relay.ts";
 import { Child, type Runtime } from "./processes.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
@@ -99,12 +100,20 @@ async function startMembers(
   return children;
 }
 
-/** Starts three members of etcd with its default settings. */
-export async function startEtcd(directory: string): Promise<Subject> {
+/**
+ * Starts three members of etcd with its default settings.
+ *
+ * @param relays Carry the traffic between the members.
+ */
+export async function startEtcd(
+  directory: string,
+  relays?: DelayingRelays,
+): Promise<Subject> {
   const clients = await freePorts(IDS.length);
   const peers = await freePorts(IDS.length);
+  const advertised = await relays?.open(peers) ?? peers;
   const url = (port: number | undefined) => `http://127.0.0.1:${port}`;
-  const members = IDS.map((id, at) => `${id}=${url(peers[at])}`).join(",");
+  const members = IDS.map((id, at) => `${id}=${url(advertised[at])}`).join(",");
   const children = IDS.map((id, at) =>
     new Child(`etcd ${id}`, [
       "etcd",
@@ -113,7 +122,7 @@ export async function startEtcd(directory: string): Promise<Subject> {
       ...["--listen-client-urls", url(clients[at])],
       ...["--advertise-client-urls", url(clients[at])],
       ...["--listen-peer-urls", url(peers[at])],
-      ...["--initial-advertise-peer-urls", url(peers[at])],
+      ...["--initial-advertise-peer-urls", url(advertised[at])],
       ...["--initial-cluster", members],
       ...["--quota-backend-bytes", `${8 * 2 ** 30}`],
       ...["--logger", "zap", "--log-level", "error"],

@@ -11,9 +11,7 @@ import (
 
 const (
 	maxConnections = 16
-	// Number of keys that all callers together read.
-	readKeys = 1024
-	timeout  = 10 * time.Second
+	timeout        = 10 * time.Second
 )
 
 // loadEtcd sends the same keys and values as load.ts, but over gRPC.
@@ -42,7 +40,7 @@ func loadEtcd(o options) figures {
 	if o.Work == "write" {
 		return measure(o, func(caller, at int) error { return send("write", caller, at) })
 	}
-	keys := (readKeys + o.InFlight - 1) / o.InFlight
+	keys := (o.ReadKeys + o.InFlight - 1) / o.InFlight
 	wait := inParallel(o.InFlight, func(caller int) {
 		for at := 0; at < keys; at++ {
 			check(send("write", caller, at))

@@ -24,6 +24,8 @@ type options struct {
 	WarmupSeconds, Seconds          float64
 	Requests                        int64
 	Pids                            []int
+	// Number of keys that all callers together read.
+	ReadKeys int
 }
 
 // See LoadFigures in load.ts.
@@ -36,7 +38,7 @@ type figures struct {
 }
 
 func main() {
-	var o options
+	o := options{ReadKeys: 1024}
 	check(json.Unmarshal([]byte(os.Args[2]), &o))
 	switch os.Args[1] {
 	case "load":
