@@ -198,7 +198,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "rpc-shares-errors",
     hazard: "–",
     what: "a call fails with the error of another call in its request",
-    tests: SIMULATED,
+    tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
       file: "src/rpc/shared_request.ts",
       find: `failures.get(at)?.error.message !== failure.error.message`,
@@ -227,7 +227,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "rpc-refuses-key-unseen",
     hazard: "§6.3",
     what: "a retry fails with notAppended although its key has a result",
-    tests: SIMULATED,
+    tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
       file: "src/rpc/shared_request.ts",
       find: `isFinal ? error : beforeLookup(call.sent, error)`,
