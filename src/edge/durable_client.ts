@@ -28,14 +28,13 @@ import {
   toCommand,
 } from "../rpc/client_calls.ts";
 import {
-  type Answer,
   type Attempt,
   type CallKind,
   Failover,
   type Wait,
 } from "../rpc/failover.ts";
 import type { Clock } from "../util/clock.ts";
-import { decodeResult } from "./encoding.ts";
+import { decodeAnswer } from "./encoding.ts";
 
 /** Options of `propose` of a {@linkcode DurableClient}. */
 export interface DurableWriteOptions extends WaitOptions {
@@ -105,19 +104,11 @@ export function createDurableClient<C, R, Q, A>(
   context: DurableContext,
 ): DurableClient<C, R, Q, A> {
   const { names } = context;
-  const { command, propose, read, removeMember, status } = new DurableCalls(
-    context,
-  );
+  const { command, query, ...methods } = new DurableCalls(context);
   return {
+    ...methods,
     commands: bindMethods(names?.commands, command),
-    queries: bindMethods<Q, ReadOptions>(
-      names?.queries,
-      async (query, options) => unwrapReply(await read(query, options)),
-    ),
-    propose,
-    read,
-    removeMember,
-    status,
+    queries: bindMethods(names?.queries, query),
   };
 }
 
@@ -145,6 +136,9 @@ class DurableCalls {
     if (outcome.declined === undefined) return unwrapReply(outcome);
     throw declined(outcome.declined, outcome);
   };
+
+  readonly query = async (call: NamedCall, options?: ReadOptions) =>
+    unwrapReply(await this.read(call, options));
 
   readonly propose = async <R>(
     given: unknown,
@@ -237,7 +231,7 @@ class DurableCalls {
     const send = async ({ address, timeoutMs }: Attempt) => {
       const call = encodeCbor({ ...operation, timeoutMs });
       // The type of the value follows from the operation.
-      return decodeResult(await this.#context.send(address, call)) as Answer<T>;
+      return decodeAnswer<T>(await this.#context.send(address, call));
     };
     return this.#failover.run({ ...wait, kind, send });
   }

@@ -8,13 +8,14 @@ import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
 import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { type Call, type CallResult, runCall } from "../rpc/calls.ts";
+import { type Call, runCall } from "../rpc/calls.ts";
+import type { Answer } from "../rpc/failover.ts";
 
 type SentError =
   | Pick<RaftError, "code" | "message" | "outcome" | "leader" | "issues">
   | { readonly name: string; readonly message: string };
 
-/** Runs a call, and returns the encoded {@linkcode CallResult}. */
+/** Runs a call, and returns the encoded {@linkcode Answer}. */
 export async function serveCall(
   member: AnyGroup,
   call: Call,
@@ -24,13 +25,13 @@ export async function serveCall(
     checkSize(value, MAX_VALUE_BYTES);
     const { leader, members } = member.status();
     const address = members.find(({ id }) => id === leader)?.address;
-    return encodeCbor({ value, leader: address } satisfies CallResult);
+    return encodeCbor({ value, leader: address } satisfies Answer<unknown>);
   } catch (error) {
     return encodeFailure(error);
   }
 }
 
-/** Returns the encoded {@linkcode CallResult} for an error. */
+/** Returns the encoded {@linkcode Answer} for an error. */
 export function encodeFailure(thrown: unknown): Uint8Array {
   const message = messageOf(thrown);
   const error: SentError = isRaftError(thrown)
@@ -42,12 +43,12 @@ export function encodeFailure(thrown: unknown): Uint8Array {
       issues: thrown.issues,
     }
     : { message, name: thrown instanceof Error ? thrown.name : "Error" };
-  return encodeCbor({ error } satisfies CallResult<SentError>);
+  return encodeCbor({ error });
 }
 
-export function decodeResult(encoded: Uint8Array): CallResult {
-  const result = decodeOwnCbor(encoded) as CallResult<SentError>; // from `serveCall`
-  return "error" in result ? { error: toError(result.error) } : result;
+export function decodeAnswer<T>(encoded: Uint8Array): Answer<T> {
+  const sent = decodeOwnCbor(encoded) as { value: T } | { error: SentError }; // from `serveCall`
+  return "error" in sent ? { error: toError(sent.error) } : sent;
 }
 
 function toError(sent: SentError): Error {

@@ -22,7 +22,7 @@ import {
   TIMEOUT_MS,
 } from "./protocol.ts";
 
-export type AdmittedCall = NamedCall & { readonly caller: string };
+type AdmittedCall = NamedCall & { readonly caller: string };
 /** A call, why it is refused, or `null` if the client has withdrawn it. */
 export type Admission = AdmittedCall | Result | null;
 

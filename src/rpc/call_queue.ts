@@ -4,54 +4,52 @@
  *
  * @module
  */
-import type { HttpContext } from "./http.ts";
 import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH } from "./protocol.ts";
-import type { RemoteCall } from "./shared_request.ts";
+import {
+  type RemoteCall,
+  type RequestContext,
+  SharedRequest,
+} from "./shared_request.ts";
 
 /** With this many requests in flight, new calls wait for one of them to end. */
 const BUSY_COUNT = 4;
 const MAX_WAIT_MS = 5;
 const GROWTH = 1.1;
 
-/** Sends one request, and resolves when it has ended. */
-type Send = (calls: readonly RemoteCall[]) => Promise<void>;
-
 /** The commands or the queries of a client. */
 export class CallQueue {
-  readonly #context: HttpContext;
-  readonly #send: Send;
-  /** The calls that may share a request, by their `group`. */
+  readonly #context: RequestContext;
+  /** The calls that may share a request, by their `shareKey`. */
   #waiting = new Map<string, RemoteCall[]>();
   #inFlightCount = 0;
   #timer: number | undefined;
-  /** Shrinks to what a member has served, since the others lose a round trip. */
+  /** Shrinks when a member leaves calls out, which costs them a round trip. */
   #maxCalls = MAX_SHARED_CALLS;
 
-  constructor(context: HttpContext, send: Send) {
-    this.#context = context;
-    this.#send = send;
+  constructor(context: Omit<RequestContext, "onResponse">) {
+    this.#context = { ...context, onResponse: this.#responded.bind(this) };
   }
 
   add(call: RemoteCall): void {
-    if (this.#context.sharing === "none") return this.#start([call]);
+    if (this.#context.http.sharing === "none") return this.#start([call]);
     if (this.#waiting.size === 0) this.#scheduleFlush();
-    const calls = this.#waiting.get(call.group);
-    if (calls === undefined) this.#waiting.set(call.group, [call]);
+    const calls = this.#waiting.get(call.shareKey);
+    if (calls === undefined) this.#waiting.set(call.shareKey, [call]);
     else calls.push(call);
   }
 
   /** Resends the calls that a member has left out of its response. */
-  responded(servedCount: number, returned: readonly RemoteCall[]): void {
+  #responded(servedCount: number, returned: readonly RemoteCall[]): void {
     if (returned.length > 0) this.#maxCalls = Math.max(1, servedCount);
     else if (servedCount >= this.#maxCalls) {
       const grown = Math.ceil(servedCount * GROWTH);
       this.#maxCalls = Math.min(grown, MAX_SHARED_CALLS);
     }
-    this.#split(returned);
+    this.#sendAll(returned);
   }
 
   #scheduleFlush(): void {
-    const { clock, sharing } = this.#context;
+    const { clock, sharing } = this.#context.http;
     if (sharing === "microtask") queueMicrotask(this.#flush);
     else if (this.#inFlightCount < BUSY_COUNT) clock.schedule(this.#flush);
     else this.#timer = clock.setTimer(this.#flush, MAX_WAIT_MS);
@@ -61,10 +59,10 @@ export class CallQueue {
     const groups = this.#waiting;
     this.#waiting = new Map();
     this.#timer = undefined;
-    for (const calls of groups.values()) this.#split(calls);
+    for (const calls of groups.values()) this.#sendAll(calls);
   };
 
-  #split(all: readonly RemoteCall[]): void {
+  #sendAll(all: readonly RemoteCall[]): void {
     let calls: RemoteCall[] = [];
     let length = 0;
     for (const call of all) {
@@ -82,10 +80,10 @@ export class CallQueue {
 
   #start(calls: readonly RemoteCall[]): void {
     this.#inFlightCount++;
-    void this.#send(calls).then(() => {
+    void new SharedRequest(this.#context, calls).run().then(() => {
       this.#inFlightCount--;
       if (this.#timer === undefined) return;
-      const { clock } = this.#context;
+      const { clock } = this.#context.http;
       clock.clearTimer(this.#timer);
       this.#timer = undefined;
       // The callers who were just answered can join the same request.

@@ -16,7 +16,7 @@ import type { LocalGroup } from "../host/local_group.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 
-/** What a client asks for. All but `command` can be retried on any member. */
+/** What a client asks for. All but `command` are safe to retry anywhere. */
 export type Operation =
   | {
     readonly type: "propose";
@@ -44,11 +44,6 @@ export type Operation =
 
 /** One attempt of an operation. */
 export type Call = Operation & { readonly timeoutMs: number };
-
-/** The response to a {@linkcode Call}. */
-export type CallResult<Failure = Error> =
-  | { readonly value: unknown; readonly leader: string | undefined }
-  | { readonly error: Failure };
 
 type AnyLocalGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
 

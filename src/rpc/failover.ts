@@ -4,8 +4,8 @@
  *
  * **Choosing.** An attempt goes to the best-ranked member that is neither busy
  * with this call nor backing off. The next one starts when the others have
- * failed, have fallen silent, or have used half of the time that they had. They
- * keep running, and the first answer wins.
+ * failed, have fallen silent, or have used half of their time. They keep running,
+ * and the first answer wins.
  *
  * **Giving up.** A call fails when an error is final, or when every member has
  * either refused it or cannot be asked again before the deadline.
@@ -33,11 +33,11 @@ export interface Attempt {
   readonly onProgress: () => void;
 }
 
-export interface Failure {
-  readonly error: Error;
+export interface Failure<E extends Error = Error> {
+  readonly error: E;
   /** True if the member would give the same answer again. */
   readonly isRefusal?: boolean | undefined;
-  /** How long the member has asked to be left alone. */
+  /** The delay from a `Retry-After` header. */
   readonly retryAfterMs?: number | undefined;
 }
 
@@ -55,7 +55,7 @@ export interface Wait {
 /** Determines the `outcome` of a failure. `prepare` only precedes a write. */
 export type CallKind = "read" | "prepare" | "write";
 
-export interface Plan<T> extends Wait {
+interface Plan<T> extends Wait {
   readonly kind: CallKind;
   /** The size of the request. An upload shows no progress, so it gets more time. */
   readonly bytes?: number;
@@ -90,9 +90,9 @@ const MAX_HOLDS = 1_000;
  */
 export class Failover {
   readonly clock: Clock;
-  /** Lists a load balancer several times. */
+  /** A single address is repeated, since it may be a load balancer. */
   readonly addresses: readonly string[];
-  /** Lower is better. Except for the leader, it is when the member's turn comes. */
+  /** Lowest first: the leader, then the others by last use plus any penalty. */
   readonly #ranks = new Map<string, number>();
   /** The end of each `retryAfterMs`, by address and scope. */
   readonly #holds = new Map<string, number>();
@@ -104,7 +104,7 @@ export class Failover {
       : addresses;
   }
 
-  /** Rejects with the most telling error, or with the reason of the signal. */
+  /** Rejects with the most specific error, or with the reason of the signal. */
   run<T>(plan: Plan<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       plan.signal?.throwIfAborted();
@@ -230,7 +230,7 @@ class Run<T> {
     return Math.min(silentAt, (startedAt + deadline) / 2);
   }
 
-  /** When even the member's own timeout would have arrived. */
+  /** When an attempt is lost: even a timeout response would have arrived. */
   readonly #expiresAt = ({ heardAt }: OpenAttempt): number => {
     const { bytes = 0, deadline } = this.#plan;
     const lostAt = heardAt + TIMEOUT_MS + bytes / MIN_BYTES_PER_MS;
@@ -280,7 +280,7 @@ class Run<T> {
     const wastedMs = error.retryable ? this.#clock.now() - startedAt : 0;
     this.#failover.penalize(target.address, wastedMs);
     if (!error.retryable) return this.#fail(error);
-    // What a member has said tells more than another one's absence.
+    // Prefer an error that a member has sent over `unreachable`.
     const isVague = (it: RaftError) => it.code === "unreachable";
     if (!isVague(error) || isVague(this.#error ?? error)) this.#error = error;
     this.#backOff(target, error, answer);

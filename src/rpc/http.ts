@@ -31,14 +31,13 @@ export interface ConnectOptions {
     | undefined;
 }
 
-export type Fetch = NonNullable<ConnectOptions["fetch"]>;
 /** `fetch` copies a plain object faster than `Headers`. */
 export type HeaderRecord = Readonly<Record<string, string>>;
 
 export interface HttpContext {
   readonly addresses: readonly string[];
   readonly clock: Clock;
-  readonly fetch: Fetch;
+  readonly fetch: NonNullable<ConnectOptions["fetch"]>;
   readonly headers: ConnectOptions["headers"];
   /**
    * Which calls may share a request: those of the same `task` or `microtask`
@@ -47,7 +46,7 @@ export interface HttpContext {
   readonly sharing: "task" | "microtask" | "none";
 }
 
-/** Any link carries this much within the limit on silence. */
+/** Even a slow link delivers this much before it counts as silent. */
 const SMALL_BYTES = 16 << 10;
 const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
   401: "forbidden",
@@ -117,13 +116,13 @@ export function parseBody(text: string): ResponseBody {
   }
 }
 
-/** Uses the error of a member, or else the status of whoever has responded. */
+/** Returns the member's error, or else derives one from the HTTP status. */
 export function toFailure(
   { clock }: HttpContext,
   address: string,
   { headers, status }: Response,
   { error }: Result,
-): Failure & { readonly error: RaftError } {
+): Failure<RaftError> {
   const code = error?.code as RaftErrorCode;
   const { issues, message, outcome } = error ?? {};
   const sent = new RaftError(code, `${message}`, { issues, outcome });

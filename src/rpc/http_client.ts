@@ -39,11 +39,7 @@ import {
   type SentCall,
   TIMEOUT_MS,
 } from "./protocol.ts";
-import {
-  beforeLookup,
-  type RequestContext,
-  SharedRequest,
-} from "./shared_request.ts";
+import { type RequestContext, withKeyOutcome } from "./shared_request.ts";
 
 /**
  * A connection to a service. If a member fails, calls fail over to another one
@@ -72,17 +68,7 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const failover = new Failover(http.addresses, http.clock);
   const sessions = new SessionSource(http.clock);
   const createCaller = (type: RequestContext["type"]) => {
-    const queue = new CallQueue(
-      http,
-      (calls) => new SharedRequest(context, calls).run(),
-    );
-    const context: RequestContext = {
-      type,
-      http,
-      failover,
-      sessions,
-      onResponse: (...response) => queue.responded(...response),
-    };
+    const queue = new CallQueue({ type, http, failover, sessions });
     const outcome = type === "commands" ? "notAppended" : undefined;
     return (call: NamedCall, options: ReadOptions) =>
       enqueue(http, queue, call, options, outcome);
@@ -120,7 +106,7 @@ async function enqueue(
   signal?.throwIfAborted();
   let headers: HeaderRecord;
   try {
-    // This is the caller's asynchronous context, and a request's may not be.
+    // A `headers` function must run here, in the caller's asynchronous context.
     headers = typeof http.headers === "function"
       ? await within(readHeaders(http), timeoutMs, { clock, signal })
       : toRecord(http.headers);
@@ -128,9 +114,9 @@ async function enqueue(
     signal?.throwIfAborted();
     const message = `Cannot get the headers of a call: ${messageOf(cause)}`;
     const error = new RaftError("unreachable", message, { cause, outcome });
-    throw beforeLookup(sent, error);
+    throw withKeyOutcome(sent, error);
   }
-  const caller = JSON.stringify(headers);
+  const headersKey = JSON.stringify(headers);
   const replied = new Promise<Reply>((resolve, reject) =>
     queue.add({
       sent,
@@ -139,8 +125,8 @@ async function enqueue(
       consistency,
       deadline,
       signal,
-      group: `${timeoutMs} ${consistency} ${caller}`,
-      caller,
+      shareKey: `${timeoutMs} ${consistency} ${headersKey}`,
+      headersKey,
       resolve,
       reject,
     })

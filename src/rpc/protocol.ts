@@ -14,7 +14,7 @@ import type { InputIssue, ProposalOutcome } from "../contracts/errors.ts";
 import type { LogIndex } from "../core/types.ts";
 
 export const SHARED_ROUTE = "$batch";
-/** As many as one batch of the log can carry. */
+/** Equals `MAX_BATCH_CALLS`, whose module the client must not import. */
 export const MAX_SHARED_CALLS = 100;
 export const MAX_BODY_BYTES: number = 1 << 20;
 /**

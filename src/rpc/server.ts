@@ -255,7 +255,7 @@ export class RpcServer {
       if (!isRaftError(error)) throw error;
       if (type === "query") return describeError(error);
       // An earlier call with the key may have succeeded. `connect` sends its
-      // keys in the body, and draws this conclusion itself.
+      // keys in the body, and sets `unknown` itself.
       const hasKey = request.headers.has(KEY_HEADER.name);
       return describeError(error, hasKey ? "unknown" : "notAppended");
     }

@@ -43,9 +43,9 @@ export interface RemoteCall extends Wait {
   readonly headers: HeaderRecord;
   readonly consistency: ReadOptions["consistency"];
   /** Equal for calls with the same headers, timeout and consistency. */
-  readonly group: string;
+  readonly shareKey: string;
   /** Equal for calls with the same headers. */
-  readonly caller: string;
+  readonly headersKey: string;
   readonly resolve: (reply: Reply) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -55,7 +55,7 @@ export interface RequestContext {
   readonly http: HttpContext;
   readonly failover: Failover;
   readonly sessions: SessionSource;
-  /** Gets the calls that need a new request. */
+  /** `returned` are the calls that need a new request. */
   readonly onResponse: (
     servedCount: number,
     returned: readonly RemoteCall[],
@@ -64,9 +64,9 @@ export interface RequestContext {
 
 export class SharedRequest {
   readonly #context: RequestContext;
-  /** Speaks for all calls in what they have in common. */
+  /** Supplies the headers, deadline and consistency of the whole request. */
   readonly #first: RemoteCall;
-  /** A call that has left is `null`, because the receipt goes by position. */
+  /** A removed call leaves a `null`, because the receipt is indexed by position. */
   readonly #calls: (RemoteCall | null)[];
   readonly #path: string;
   #once: Once | undefined;
@@ -113,19 +113,16 @@ export class SharedRequest {
   }
 
   /** Resolves with the index in the response. */
-  #exchange(
-    kind: CallKind,
-    signal: AbortSignal | undefined,
-  ): Promise<LogIndex> {
+  #exchange(kind: CallKind, signal?: AbortSignal): Promise<LogIndex> {
     const { failover, http } = this.#context;
-    const { caller, deadline } = this.#first;
+    const { deadline, headersKey } = this.#first;
     return failover.run({
       kind,
       deadline,
       signal,
       bytes: this.#calls.reduce((sum, call) => sum + (call?.length ?? 0), 0),
       // A rate limit may apply to one route or to one user.
-      scope: http.sharing === "none" ? undefined : this.#path + caller,
+      scope: http.sharing === "none" ? undefined : this.#path + headersKey,
       send: (attempt) => this.#attempt(attempt),
     });
   }
@@ -193,7 +190,7 @@ export class SharedRequest {
   /** Returns why each remaining call needs another attempt, by position. */
   #settle(
     body: ResponseBody,
-    describe: (result: Result) => Failure & { readonly error: RaftError },
+    describe: (result: Result) => Failure<RaftError>,
   ): Map<number, Failure> {
     const { results = body.isLeader === undefined ? [] : [body] } = body;
     const returned: RemoteCall[] = [];
@@ -210,7 +207,9 @@ export class SharedRequest {
       } else {
         const failure = describe(result ?? body);
         const isFinal = result?.error?.isFinal === true;
-        const error = isFinal ? failure.error : this.#judge(failure.error);
+        const error = isFinal
+          ? failure.error
+          : this.#checkOutcome(failure.error);
         if (error.retryable && !isFinal) {
           remaining.set(at, { ...failure, error });
           continue;
@@ -220,9 +219,7 @@ export class SharedRequest {
       }
       this.#calls[at] = null;
     }
-    if (results.length > 0) {
-      this.#context.onResponse(servedCount, returned);
-    }
+    if (results.length > 0) this.#context.onResponse(servedCount, returned);
     return remaining;
   }
 
@@ -231,7 +228,7 @@ export class SharedRequest {
    * proxies may repeat a request without the client's knowledge, and the
    * duplicate is sure to fail only if the call itself is unacceptable.
    */
-  #judge(error: RaftError): RaftError {
+  #checkOutcome(error: RaftError): RaftError {
     const { code, issues, message } = error;
     if (code === "sessionExpired") this.#context.sessions.forget();
     if (this.#once === undefined) {
@@ -247,12 +244,15 @@ export class SharedRequest {
   #reject(at: number, error: unknown, isFinal = false): void {
     const call = this.#calls[at];
     this.#calls[at] = null;
-    call?.reject(isFinal ? error : beforeLookup(call.sent, error));
+    call?.reject(isFinal ? error : withKeyOutcome(call.sent, error));
   }
 }
 
-/** Only the leader can tell that no earlier call with the key has succeeded. */
-export function beforeLookup(call: SentCall, error: unknown): unknown {
+/**
+ * Reports `unknown` for a call with a key, because only the leader can tell that
+ * no earlier call with that key has succeeded.
+ */
+export function withKeyOutcome(call: SentCall, error: unknown): unknown {
   if (call.idempotencyKey === undefined || !isRaftError(error)) return error;
   const { cause, code, issues, message } = error;
   return new RaftError(code, message, { cause, issues, outcome: "unknown" });

@@ -175,7 +175,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/http_client.ts",
-      find: `\${consistency} \${caller}`,
+      find: `\${consistency} \${headersKey}`,
       replace: `\${consistency}`,
     }],
   },
@@ -230,7 +230,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
       file: "src/rpc/shared_request.ts",
-      find: `isFinal ? error : beforeLookup(call.sent, error)`,
+      find: `isFinal ? error : withKeyOutcome(call.sent, error)`,
       replace: `error`,
     }],
   },

@@ -126,7 +126,7 @@ export class Proposals`,
           const { control } = decodeEntry(entry);
           const proposal = chunk[at];
           if (control?.type !== "declined" || proposal === undefined) return;
-          this.#refuse(proposal, declined(control.code, control.message));
+          this.#refuse(proposal, declined(control.code, control));
         });`,
     }],
   },
