@@ -14,6 +14,8 @@ import {
 /** With this many requests in flight, new calls wait for one of them to end. */
 const BUSY_COUNT = 4;
 const MAX_WAIT_MS = 5;
+/** A request has one deadline, but its calls may have waited for their headers. */
+const MAX_GAP_MS = 50;
 const GROWTH = 1.1;
 
 /** The commands or the queries of a client. */
@@ -40,12 +42,14 @@ export class CallQueue {
 
   /** Resends the calls that a member has left out of its response. */
   #responded(servedCount: number, returned: readonly RemoteCall[]): void {
-    if (returned.length > 0) this.#maxCalls = Math.max(1, servedCount);
-    else if (servedCount >= this.#maxCalls) {
+    if (returned.length > 0) {
+      this.#sendAll(returned, Math.max(1, servedCount));
+      // One large answer says little about the calls to come.
+      this.#maxCalls = Math.max(servedCount, Math.ceil(this.#maxCalls / 2));
+    } else if (servedCount >= this.#maxCalls) {
       const grown = Math.ceil(servedCount * GROWTH);
       this.#maxCalls = Math.min(grown, MAX_SHARED_CALLS);
     }
-    this.#sendAll(returned);
   }
 
   #scheduleFlush(): void {
@@ -59,16 +63,18 @@ export class CallQueue {
     const groups = this.#waiting;
     this.#waiting = new Map();
     this.#timer = undefined;
-    for (const calls of groups.values()) this.#sendAll(calls);
+    for (const calls of groups.values()) this.#sendAll(calls, this.#maxCalls);
   };
 
-  #sendAll(all: readonly RemoteCall[]): void {
+  #sendAll(all: readonly RemoteCall[], maxCalls: number): void {
     let calls: RemoteCall[] = [];
     let length = 0;
     for (const call of all) {
       if (call.signal?.aborted) continue;
       length += call.length;
-      const fits = length <= MAX_SHARED_LENGTH && calls.length < this.#maxCalls;
+      const gapMs = Math.abs(call.deadline - (calls[0] ?? call).deadline) || 0;
+      const fits = length <= MAX_SHARED_LENGTH && calls.length < maxCalls &&
+        gapMs <= MAX_GAP_MS;
       if (!fits && calls.length > 0) {
         this.#start(calls);
         [calls, length] = [[], call.length];

@@ -52,6 +52,8 @@ export interface Wait {
   readonly signal: AbortSignal | undefined;
 }
 
+type Scope = (() => string) | undefined;
+
 /** Determines the `outcome` of a failure. `prepare` only precedes a write. */
 export type CallKind = "read" | "prepare" | "write";
 
@@ -60,7 +62,7 @@ interface Plan<T> extends Wait {
   /** The size of the request. An upload shows no progress, so it gets more time. */
   readonly bytes?: number;
   /** A `retryAfterMs` also holds back later calls with the same scope. */
-  readonly scope?: string | undefined;
+  readonly scope?: Scope;
   /** Rejects if no response arrives. */
   readonly send: (attempt: Attempt) => Promise<Answer<T>>;
 }
@@ -129,16 +131,16 @@ export class Failover {
     this.#ranks.set(address, this.clock.now() + PENALTY_FACTOR * wastedMs);
   }
 
-  hold(address: string, scope: string | undefined, ms: number): void {
+  hold(address: string, scope: Scope, ms: number): void {
     if (scope === undefined) return;
     if (this.#holds.size >= MAX_HOLDS) this.#holds.clear();
     const until = this.clock.now() + Math.min(ms, MAX_HOLD_MS);
-    this.#holds.set(`${address} ${scope}`, until);
+    this.#holds.set(`${address} ${scope()}`, until);
   }
 
-  heldUntil(address: string, scope: string | undefined): number {
-    if (this.#holds.size === 0) return -Infinity;
-    return this.#holds.get(`${address} ${scope}`) ?? -Infinity;
+  heldUntil(address: string, scope: Scope): number {
+    if (this.#holds.size === 0 || scope === undefined) return -Infinity;
+    return this.#holds.get(`${address} ${scope()}`) ?? -Infinity;
   }
 }
 
@@ -168,6 +170,7 @@ class Run<T> {
   readonly #open = new Map<Target, OpenAttempt>();
   #timer: number | undefined;
   #error: RaftError | undefined;
+  #detail = 0;
   #mayHaveRun = false;
 
   constructor(
@@ -280,9 +283,9 @@ class Run<T> {
     const wastedMs = error.retryable ? this.#clock.now() - startedAt : 0;
     this.#failover.penalize(target.address, wastedMs);
     if (!error.retryable) return this.#fail(error);
-    // Prefer an error that a member has sent over `unreachable`.
-    const isVague = (it: RaftError) => it.code === "unreachable";
-    if (!isVague(error) || isVague(this.#error ?? error)) this.#error = error;
+    // A member's error says the most, and a missing response the least.
+    const detail = error.code !== "unreachable" ? 2 : answer.isRefusal ? 1 : 0;
+    if (detail >= this.#detail) [this.#error, this.#detail] = [error, detail];
     this.#backOff(target, error, answer);
     this.advance();
   }

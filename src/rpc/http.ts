@@ -127,13 +127,16 @@ export function toFailure(
   const { issues, message, outcome } = error ?? {};
   const sent = new RaftError(code, `${message}`, { issues, outcome });
   if (typeof sent.httpStatus === "number") return { error: sent };
-  const expected = status === 429
-    ? "which asks for fewer requests"
-    : "expected a response of rpcApp";
+  const known = PROXY_CODES[status];
+  const hint = known !== undefined
+    ? "from a proxy or middleware"
+    : status === 500
+    ? "(did authorize throw?). See the server's log"
+    : "instead of a response of rpcApp";
   return {
     error: new RaftError(
-      PROXY_CODES[status] ?? "unreachable",
-      `Cannot call the member at ${address}: got HTTP status ${status}, ${expected}`,
+      known ?? "unreachable",
+      `Cannot call the member at ${address}: got HTTP status ${status} ${hint}`,
     ),
     // A wrong path gets a 404, a redirect or the application's home page.
     isRefusal: status < 500 && status !== 408,

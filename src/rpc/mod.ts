@@ -55,6 +55,10 @@ type HonoApp = Hono;
  * - `GET /watch` streams the change feed as server-sent events.
  * - `GET /openapi.json` describes the exposed calls, and needs no credentials.
  *
+ * `connect` also sends calls together, to `/commands/$batch` and
+ * `/queries/$batch`. Middleware for one call's route does not see those, so
+ * access rules belong in `authorize`.
+ *
  * The app has no CORS headers or per-caller rate limits, so add middleware if
  * you need them. See `docs/guides/clients.md`.
  *

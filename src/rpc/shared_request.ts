@@ -115,16 +115,20 @@ export class SharedRequest {
   /** Resolves with the index in the response. */
   #exchange(kind: CallKind, signal?: AbortSignal): Promise<LogIndex> {
     const { failover, http } = this.#context;
-    const { deadline, headersKey } = this.#first;
     return failover.run({
       kind,
-      deadline,
+      deadline: this.#first.deadline,
       signal,
       bytes: this.#calls.reduce((sum, call) => sum + (call?.length ?? 0), 0),
-      // A rate limit may apply to one route or to one user.
-      scope: http.sharing === "none" ? undefined : this.#path + headersKey,
+      scope: http.sharing === "none" ? undefined : () => this.#describeScope(),
       send: (attempt) => this.#attempt(attempt),
     });
+  }
+
+  /** A rate limit may apply to one name or to one user. */
+  #describeScope(): string {
+    const names = new Set(this.#calls.flatMap((call) => call?.sent.name ?? []));
+    return JSON.stringify([...names].sort()) + this.#first.headersKey;
   }
 
   async #attempt(attempt: Attempt): Promise<Answer<LogIndex>> {

@@ -136,6 +136,25 @@ describe("The calls of a turn", () => {
     { sessions: {} },
   );
 
+  test("are not held back by the rate limit of another name", async (world) => {
+    const res = new Response("", {
+      status: 429,
+      headers: { "retry-after": "30" },
+    });
+    const authorize: RpcOptions["authorize"] = ({ name }) => {
+      if (name === "greet") throw new HTTPException(429, { res });
+      return "ada";
+    };
+    serve(world, () => ({ authorize }));
+    const { add, greet } = world.sharing({}, URLS.slice(0, 1)).commands;
+    for (const totals of [[1, 2], [3, 4]]) {
+      assertEquals(
+        await settle([add(1), greet("a"), add(1)]),
+        [totals[0], "overloaded unknown", totals[1]],
+      );
+    }
+  }, { sessions: {} });
+
   test("keep their own user, from headers or from fetch", async ({ asked, client, fetch, sharing }) => {
     const user = new AsyncLocalStorage<string>();
     const headers = () => ({ user: user.getStore() ?? "" });

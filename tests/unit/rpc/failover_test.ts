@@ -1,7 +1,7 @@
 /** Tests the client's two rules against scripted members, on a manual clock. */
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { ClientFor, RaftError } from "../../../src/rpc/client.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { seededRandom } from "../../../src/util/random.ts";
@@ -50,6 +50,8 @@ class World {
   readonly isBalanced: boolean;
   members: readonly Member[];
   user = "ada";
+  /** The headers wait for this. */
+  refresh = Promise.resolve();
   #downloadCount = 0;
 
   /** @param isBalanced Whether the members take turns behind one URL. */
@@ -59,7 +61,7 @@ class World {
     this.client = createHttpClient({
       addresses: (isBalanced ? [0] : members).map((_, at) => `http://m/${at}`),
       clock: this.clock,
-      headers: () => ({ user: this.user }),
+      headers: () => this.refresh.then(() => ({ user: this.user })),
       sharing: "task",
       fetch: (url, init) => {
         const member = isBalanced
@@ -242,6 +244,22 @@ describe("Giving up", () => {
     const world = new World([UNWELL.outdated, UNWELL.outdated, UNWELL.down]);
     const { end, ms } = await world.run(world.client.queries.total());
     assertEquals([end, ms > 9_000], ["unknownCommand", true]);
+  });
+
+  it("reports a wrong path rather than a member that is down", async () => {
+    const world = new World([UNWELL.unmounted, UNWELL.down, UNWELL.silent]);
+    const call = world.client.queries.total();
+    await world.run(call);
+    await assertRejects(() => call, Error, "404");
+  });
+
+  it("happens at each call's own deadline, however long its headers took", async () => {
+    const world = new World([UNWELL.slow]);
+    world.refresh = sleep(9_000, world);
+    const first = world.client.queries.total().catch(() => {});
+    world.clock.skip(9_000);
+    const second = world.client.queries.total();
+    assertEquals((await world.run(Promise.all([first, second]))).end, "ok");
   });
 
   it("obeys Retry-After, in seconds or as a date", async () => {
