@@ -16,7 +16,8 @@ import { sleep, within } from "../util/timers.ts";
 const ACTION = "Cannot read the request";
 /** A connection can hold as much in its headers. */
 const UNCOUNTED_BYTES = 16 << 10;
-const MIN_BYTES_PER_MS = 2;
+/** Low, because many uploads of one client may share a slow link. */
+const MIN_BYTES_PER_MS = 0.25;
 /** Less than the smallest TCP segment that networks use. */
 const BYTES_PER_CHUNK = 512;
 const FREE_CHUNKS = 16;
@@ -85,8 +86,8 @@ export class BodyReader {
       // The HTTP server enforces a declared length, and streams are slow.
       if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
         const whole = request.arrayBuffer();
-        const clock = this.#clock;
-        take(new Uint8Array(await within(whole, limits.timeoutMs, { clock })));
+        const ms = limits.timeoutMs + length / MIN_BYTES_PER_MS;
+        take(new Uint8Array(await within(whole, ms, { clock: this.#clock })));
       } else await this.#readChunks(request, limits, take);
     } catch (cause) {
       if (isRaftError(cause)) throw cause;
@@ -122,7 +123,8 @@ export class BodyReader {
         const silenceMs = Math.min(leftMs, limits.timeoutMs);
         const { done, value } = await within(next(), silenceMs, wait);
         if (done) return;
-        deadline += value.length / MIN_BYTES_PER_MS;
+        const isTiny = value.length < BYTES_PER_CHUNK;
+        if (!isTiny) deadline += value.length / MIN_BYTES_PER_MS;
         credit += value.length / BYTES_PER_CHUNK;
         checkLength(size += value.length, limits);
         this.#hold(upload, size);

@@ -173,9 +173,14 @@ export function encodeBody(body: ResponseBody): string {
   return JSON.stringify(toJson(body));
 }
 
-export function respond(status: number, body: BodyInit): Response {
+export function respond(
+  status: number,
+  body: BodyInit,
+  more?: Record<string, string>,
+): Response {
   const headers: Record<string, string> = {
     "content-type": "application/json",
+    ...more,
   };
   if (status !== 200) headers["cache-control"] = "no-store";
   if (status === 503) headers["retry-after"] = "1";

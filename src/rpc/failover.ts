@@ -4,8 +4,8 @@
  *
  * **Choosing.** An attempt goes to the best-ranked member that is neither busy
  * with this call nor backing off. The next one starts when the others have
- * failed, have fallen silent, or have used half of their time. They keep running,
- * and the first answer wins.
+ * failed, have fallen silent, or have used half of their time and are not on
+ * course to finish. They keep running, and the first answer wins.
  *
  * **Giving up.** A call fails when an error is final, or when every member has
  * either refused it or cannot be asked again before the deadline.
@@ -30,7 +30,7 @@ export interface Attempt {
   /** Aborts if the answer is no longer needed. */
   readonly signal: AbortSignal;
   /** Reports that a part of the response has arrived. */
-  readonly onProgress: () => void;
+  readonly onProgress: (fraction: number) => void;
 }
 
 export interface Failure<E extends Error = Error> {
@@ -73,7 +73,7 @@ const BALANCED_MEMBERS = 3;
 const PATIENCE_MS = 3_000;
 /** An upload at this rate finishes before a second one competes for the link. */
 const SLOW_BYTES_PER_MS = 25;
-/** A member refuses slower uploads. */
+/** On an even slower link, an upload is taken for lost. */
 const MIN_BYTES_PER_MS = 2;
 /** Grace period for the response, which explains why a call timed out. */
 const RESPONSE_MS = 500;
@@ -94,6 +94,8 @@ export class Failover {
   readonly clock: Clock;
   /** A single address is repeated, since it may be a load balancer. */
   readonly addresses: readonly string[];
+  /** The size of all unfinished calls, whose uploads share the link. */
+  openBytes = 0;
   /** Lowest first: the leader, then the others by last use plus any penalty. */
   readonly #ranks = new Map<string, number>();
   /** The end of each `retryAfterMs`, by address and scope. */
@@ -157,6 +159,8 @@ interface OpenAttempt {
   readonly controller: AbortController;
   readonly startedAt: number;
   heardAt: number;
+  /** When the response will be complete, at its rate so far. */
+  finishesAt: number;
 }
 
 /** The attempts of one call. */
@@ -190,6 +194,7 @@ class Run<T> {
       failureCount: 0,
       hasRefused: false,
     }));
+    failover.openBytes += plan.bytes ?? 0;
     if (plan.signal !== undefined) addOnAbort(plan.signal, this.#abort);
   }
 
@@ -227,29 +232,44 @@ class Run<T> {
   };
 
   /** When another member is asked as well. */
-  #overdueAt({ heardAt, startedAt }: OpenAttempt): number {
-    const { bytes = 0, deadline } = this.#plan;
-    const silentAt = heardAt + PATIENCE_MS + bytes / SLOW_BYTES_PER_MS;
+  #overdueAt({ finishesAt, heardAt, startedAt }: OpenAttempt): number {
+    const { deadline } = this.#plan;
+    const uploadMs = this.#failover.openBytes / SLOW_BYTES_PER_MS;
+    const silentAt = heardAt + PATIENCE_MS + uploadMs;
+    // A second download might only take bandwidth from this one.
+    if (finishesAt < deadline) return silentAt;
     return Math.min(silentAt, (startedAt + deadline) / 2);
   }
 
   /** When an attempt is lost: even a timeout response would have arrived. */
   readonly #expiresAt = ({ heardAt }: OpenAttempt): number => {
-    const { bytes = 0, deadline } = this.#plan;
-    const lostAt = heardAt + TIMEOUT_MS + bytes / MIN_BYTES_PER_MS;
-    return Math.min(lostAt, deadline) + RESPONSE_MS;
+    const uploadMs = this.#failover.openBytes / MIN_BYTES_PER_MS;
+    const lostAt = heardAt + TIMEOUT_MS + uploadMs;
+    return Math.min(lostAt, this.#plan.deadline) + RESPONSE_MS;
   };
 
   #start(target: Target, now: number): void {
     const { address } = target;
     const controller = new AbortController();
-    const attempt = { target, controller, startedAt: now, heardAt: now };
+    const attempt = {
+      target,
+      controller,
+      startedAt: now,
+      heardAt: now,
+      finishesAt: Infinity,
+    };
+    let respondedAt: number | undefined;
     this.#open.set(target, attempt);
     this.#plan.send({
       address,
       timeoutMs: Math.min(Math.ceil(this.#plan.deadline - now), TIMEOUT_MS),
       signal: controller.signal,
-      onProgress: () => void (attempt.heardAt = this.#clock.now()),
+      onProgress: (fraction) => {
+        const now = attempt.heardAt = this.#clock.now();
+        respondedAt ??= now;
+        if (fraction === 0) return;
+        attempt.finishesAt = respondedAt + (now - respondedAt) / fraction;
+      },
     }).then(
       (answer) => this.#answered(attempt, answer),
       (cause) => this.#lost(attempt, cause),
@@ -326,7 +346,8 @@ class Run<T> {
   };
 
   #end(): void {
-    const { signal } = this.#plan;
+    const { bytes = 0, signal } = this.#plan;
+    this.#failover.openBytes -= bytes;
     if (signal !== undefined) removeOnAbort(signal, this.#abort);
     this.#clearTimer();
     for (const { controller } of this.#open.values()) controller.abort();

@@ -7,7 +7,7 @@ import { fromOwnJson } from "../codec/json.ts";
 import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Attempt, Failure } from "./failover.ts";
-import type { ResponseBody, Result } from "./protocol.ts";
+import { LENGTH_HEADER, type ResponseBody, type Result } from "./protocol.ts";
 
 /** Options of `connect`. */
 export interface ConnectOptions {
@@ -87,19 +87,22 @@ export async function readBody(
   response: Response,
   { onProgress, signal }: Attempt,
 ): Promise<ResponseBody> {
-  onProgress();
-  const length = Number(response.headers.get("content-length") ?? NaN);
+  onProgress(0);
+  const { headers } = response;
+  const length = Number(
+    headers.get(LENGTH_HEADER) ?? headers.get("content-length") ?? NaN,
+  );
   // Streams are slow, and some platforms have none.
   if (length <= SMALL_BYTES || !response.body?.getReader) {
     return parseBody(await response.text());
   }
   const reader = response.body.getReader();
   const decoder = new TextDecoder();
-  let text = "";
+  let [text, received] = ["", 0];
   while (!signal.aborted) {
     const { done, value } = await reader.read();
     if (done) return parseBody(text);
-    onProgress();
+    onProgress((received += value.length) / length || 0);
     text += decoder.decode(value, { stream: true });
   }
   // A custom `fetch` may ignore the signal.

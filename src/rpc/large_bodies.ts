@@ -8,8 +8,8 @@ import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
-import { encodeBody } from "./bodies.ts";
-import type { ResponseBody } from "./protocol.ts";
+import { encodeBody, respond } from "./bodies.ts";
+import { LENGTH_HEADER, type ResponseBody } from "./protocol.ts";
 
 /** A socket buffers as much anyway. Also the size of one write. */
 const SMALL_BYTES = 64 << 10;
@@ -51,14 +51,15 @@ export class LargeBodies {
   }
 
   /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
-  encodeResponse(body: ResponseBody, caller: string): BodyInit {
+  respond(status: number, body: ResponseBody, caller: string): Response {
     if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();
     }
     const text = encodeBody(body);
-    return text.length > SMALL_BYTES
-      ? this.#stream(utf8.encode(text), caller)
-      : text;
+    if (text.length <= SMALL_BYTES) return respond(status, text);
+    const bytes = utf8.encode(text);
+    const length = { [LENGTH_HEADER]: `${bytes.length}` };
+    return respond(status, this.#stream(bytes, caller), length);
   }
 
   /** Spares downloads that progress, or under load none would ever finish. */

@@ -22,6 +22,8 @@ export const MAX_BODY_BYTES: number = 1 << 20;
  * member has to parse it before it can authorize anything.
  */
 export const MAX_SHARED_LENGTH = 15_000;
+/** The size of a large response. Compression removes `Content-Length`. */
+export const LENGTH_HEADER = "balsa-length";
 /** The default timeout of a call, and the longest one of a single request. */
 export const TIMEOUT_MS = 10_000;
 /** How often a feed proves that its member can reach a quorum. */

@@ -21,6 +21,7 @@ import type { MemberContext } from "../host/context/context.ts";
 import type { Feed } from "../host/feed/feed.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { within } from "../util/timers.ts";
 import { type Admission, AdmittedCalls, isAdmitted } from "./admitted_calls.ts";
 import {
   checkContentType,
@@ -106,7 +107,8 @@ const MAX_UPLOAD_BYTES = 32 << 20;
 
 const WATCH = "$watch";
 
-const AUTHORIZE_FAILED: Result = {
+/** The client retries a call for which `authorize` has thrown or is too slow. */
+const NOT_AUTHORIZED: Result = {
   error: { code: "unreachable", message: "Cannot authorize the call" },
 };
 /** Only a client that reuses a nonce for other calls gets this. */
@@ -170,7 +172,11 @@ export class RpcServer {
       const parse = () => parsed ??= parseFields(request, text, type, isShared);
       const admissions = isShared
         ? await this.#admitAll(request, type, parse)
-        : [await this.#admitCall(request, type, name, parse)];
+        : [
+          await this.runBeforeAuthorization(() =>
+            this.#admitCall(request, type, name, parse)
+          ),
+        ];
       const caller = admissions.find(isAdmitted)?.caller;
       hasStarted = caller !== undefined;
       const { results, ...shared } = hasStarted
@@ -180,9 +186,7 @@ export class RpcServer {
       const body = isShared ? { ...shared, results } : { ...shared, ...first };
       const status = isShared && "isLeader" in body ? 200 : toStatus(first);
       if (caller === undefined) return respond(status, encodeBody(body));
-      return await budget.run(() =>
-        respond(status, this.#large.encodeResponse(body, caller))
-      );
+      return await budget.run(() => this.#large.respond(status, body, caller));
     } catch (error) {
       if (!isRaftError(error)) throw error;
       const outcome = hasStarted ? "unknown" : "notAppended";
@@ -217,21 +221,34 @@ export class RpcServer {
     type: "command" | "query",
     parse: () => Fields,
   ): Promise<Admission[]> {
-    const { calls = [] } = await this.runBeforeAuthorization(parse);
+    const { clock, engine: { budget } } = this.#context;
+    const fields = await this.runBeforeAuthorization(parse);
+    const { calls = [], timeoutMs = Infinity } = fields;
+    const admissions = calls.map((call): Admission => call && NOT_AUTHORIZED);
+    const pending: Promise<void>[] = [];
     const thrown: unknown[] = [];
-    const admissions = await Promise.all(
-      calls.map((call) =>
-        call && this.#admitCall(request, type, call.name, () => call)
-          .catch((error) => {
-            thrown.push(error);
-            return AUTHORIZE_FAILED;
-          })
-      ),
-    );
+    let hasCaller = false;
+    for (const [at, call] of calls.entries()) {
+      if (call === null) continue;
+      const start = () => {
+        const admitting = this.#admitCall(request, type, call.name, () => call);
+        pending.push(admitting.then((admission) => {
+          admissions[at] = admission;
+          hasCaller ||= isAdmitted(admission);
+        }, (error) => void thrown.push(error)));
+      };
+      // One at a time, or an anonymous request would count as a hundred in its lane.
+      await (hasCaller
+        ? budget.run(start)
+        : this.runBeforeAuthorization(start));
+    }
+    // One slow call must not use up the time of the others.
+    const patienceMs = Math.min(timeoutMs, TIMEOUT_MS) / 3;
+    await within(Promise.all(pending), patienceMs, { clock })
+      .catch(() => Promise.race(pending));
     // Otherwise, the client resends only these calls, and `onError` runs then.
-    const count = calls.filter((call) => call !== null).length;
-    if (count > 0 && thrown.length === count) throw thrown[0];
-    return admissions;
+    if (thrown.length > 0 && thrown.length === pending.length) throw thrown[0];
+    return [...admissions];
   }
 
   async #admitCall(
@@ -241,8 +258,11 @@ export class RpcServer {
     parse: () => Omit<SentCall, "name">,
   ): Promise<Admission> {
     try {
-      const caller = await this.runBeforeAuthorization(() =>
-        this.#admit(request, type, name, () => parse().input)
+      const caller = await this.#admit(
+        request,
+        type,
+        name,
+        () => parse().input,
       );
       return await this.#context.engine.budget.run(() => {
         const { idempotencyKey, input: json } = parse();

@@ -62,6 +62,9 @@ export interface RequestContext {
   ) => void;
 }
 
+/** About one packet. */
+const SMALL_LENGTH = 1_500;
+
 export class SharedRequest {
   readonly #context: RequestContext;
   /** Supplies the headers, deadline and consistency of the whole request. */
@@ -115,13 +118,15 @@ export class SharedRequest {
   /** Resolves with the index in the response. */
   #exchange(kind: CallKind, signal?: AbortSignal): Promise<LogIndex> {
     const { failover, http } = this.#context;
+    const bytes = this.#calls.reduce((sum, it) => sum + (it?.length ?? 0), 0);
     return failover.run({
       kind,
       deadline: this.#first.deadline,
       signal,
-      bytes: this.#calls.reduce((sum, call) => sum + (call?.length ?? 0), 0),
+      bytes,
       scope: http.sharing === "none" ? undefined : () => this.#describeScope(),
-      send: (attempt) => this.#attempt(attempt),
+      send: (attempt) =>
+        this.#attempt(attempt, kind === "prepare" && bytes > SMALL_LENGTH),
     });
   }
 
@@ -131,7 +136,11 @@ export class SharedRequest {
     return JSON.stringify([...names].sort()) + this.#first.headersKey;
   }
 
-  async #attempt(attempt: Attempt): Promise<Answer<LogIndex>> {
+  /** @param isBrief Omits the inputs, which spares a slow link a second upload. */
+  async #attempt(
+    attempt: Attempt,
+    isBrief: boolean,
+  ): Promise<Answer<LogIndex>> {
     const { address, signal } = attempt;
     const { http, sessions } = this.#context;
     if (typeof this.#once === "object") this.#sentCount++;
@@ -141,14 +150,24 @@ export class SharedRequest {
       address + this.#path,
       this.#first.headers,
       signal,
-      this.#encode(attempt.timeoutMs),
+      this.#encode(attempt.timeoutMs, isBrief),
     );
     const body = await readBody(response, attempt);
     // A late response to `prepare` must not be taken for a result.
     signal.throwIfAborted();
-    const { index, indexMs = 0, isLeader } = body;
+    const { indexMs = 0, isLeader } = body;
+    const index = isLeader === undefined ? undefined : body.index;
     if (index !== undefined) {
       sessions.observe(index, indexMs - (http.clock.now() - sentAt));
+    }
+    const served = {
+      value: index ?? 0,
+      leader: isLeader ? address : undefined,
+    };
+    const isBusy = response.status === 429 || response.status > 500;
+    if (isBrief && (body.results !== undefined || !isBusy)) {
+      // A refusal may only mean that `authorize` needs the input.
+      return index === undefined ? await this.#attempt(attempt, false) : served;
     }
     const failures = this.#settle(
       body,
@@ -157,7 +176,7 @@ export class SharedRequest {
     const [failure] = failures.values();
     // One admitted call is enough to prepare the request.
     if (!failure || this.#once === "prepare" && index !== undefined) {
-      return { value: index ?? 0, leader: isLeader ? address : undefined };
+      return served;
     }
     this.#branch((at) =>
       failures.get(at)?.error.message !== failure.error.message
@@ -181,14 +200,13 @@ export class SharedRequest {
     void branch.run();
   }
 
-  #encode(timeoutMs: number): string {
-    const { consistency, sent: { idempotencyKey, input } } = this.#first;
-    const shared = { timeoutMs, consistency, once: this.#once };
-    if (this.#calls.length === 1) {
-      return JSON.stringify({ input, idempotencyKey, ...shared });
-    }
-    const calls = this.#calls.map((call) => call && call.sent);
-    return JSON.stringify({ calls, ...shared });
+  #encode(timeoutMs: number, isBrief: boolean): string {
+    const { consistency } = this.#first;
+    const calls = this.#calls.map((call) =>
+      call && (isBrief ? { name: call.sent.name } : call.sent)
+    );
+    const own = calls.length > 1 ? { calls } : { ...calls[0], name: undefined };
+    return JSON.stringify({ ...own, timeoutMs, consistency, once: this.#once });
   }
 
   /** Returns why each remaining call needs another attempt, by position. */
@@ -196,7 +214,7 @@ export class SharedRequest {
     body: ResponseBody,
     describe: (result: Result) => Failure<RaftError>,
   ): Map<number, Failure> {
-    const { results = body.isLeader === undefined ? [] : [body] } = body;
+    const results = listResults(body);
     const returned: RemoteCall[] = [];
     let servedCount = 0;
     const remaining = new Map<number, Failure>();
@@ -260,6 +278,16 @@ export function withKeyOutcome(call: SentCall, error: unknown): unknown {
   if (call.idempotencyKey === undefined || !isRaftError(error)) return error;
   const { cause, code, issues, message } = error;
   return new RaftError(code, message, { cause, issues, outcome: "unknown" });
+}
+
+/** Only `isLeader` proves that a success comes from a member. */
+function listResults(
+  body: ResponseBody,
+): readonly (Result | null | undefined)[] {
+  const { isLeader, results } = body;
+  if (isLeader !== undefined) return results ?? [body];
+  if (!Array.isArray(results)) return [];
+  return results.map((it) => it && !isReply(it) ? it : undefined);
 }
 
 function isReply({ error }: Result): boolean {

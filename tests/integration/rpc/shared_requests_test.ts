@@ -155,6 +155,56 @@ describe("The calls of a turn", () => {
     }
   }, { sessions: {} });
 
+  test("do not wait long for a call whose authorization hangs", async (world) => {
+    const authorize: RpcOptions["authorize"] = ({ name }) =>
+      name === "greet" ? new Promise(() => {}) : "ada";
+    serve(world, () => ({ authorize }));
+    const { add, greet } = world.sharing().commands;
+    const wait = { timeoutMs: 2_000 };
+    assertEquals(
+      await settle([greet("a", wait), add(1, wait)]),
+      ["unreachable unknown", 1],
+    );
+  });
+
+  test("of strangers take turns with other requests", async (world) => {
+    const users: (string | null)[] = [];
+    const authorize: RpcOptions["authorize"] = ({ request }) => {
+      users.push(request.headers.get("user"));
+      return users.at(-1);
+    };
+    serve(world, () => ({ authorize }));
+    const body = { calls: Array(100).fill({ name: "total" }) };
+    const flood = range(5).map(() =>
+      world.post("queries/$batch", body, { user: "" })
+    );
+    await world.post("queries/$batch", body);
+    await Promise.all(flood);
+    // All six requests take turns, so nobody waits for a stranger's hundred calls.
+    assert(users.indexOf("ada") < 100);
+  });
+
+  test("are prepared with their inputs only if authorize reads them", async (world) => {
+    const name = "x".repeat(2_000);
+    for (const [readsInput, count] of [[false, 1], [true, 2]] as const) {
+      serve(world, () => ({
+        authorize: (call) =>
+          (!readsInput || call.input === `${name}!`) && "ada",
+      }));
+      for (const names of [[name], [name, name]]) {
+        let uploadCount = 0;
+        const { greet } = world.sharing({
+          fetch(url, init) {
+            if (`${init.body}`.includes(name)) uploadCount++;
+            return world.fetch(url, init);
+          },
+        }).commands;
+        await Promise.all(names.map((it) => greet(it)));
+        assertEquals(uploadCount, count);
+      }
+    }
+  });
+
   test("keep their own user, from headers or from fetch", async ({ asked, client, fetch, sharing }) => {
     const user = new AsyncLocalStorage<string>();
     const headers = () => ({ user: user.getStore() ?? "" });
@@ -349,7 +399,7 @@ describe("A slow upload", () => {
       });
       return (await post("commands/greet", body)).error?.code;
     };
-    assertEquals([await upload(10_000), await upload(600)], [
+    assertEquals([await upload(10_000), await upload(100)], [
       undefined,
       "timeout",
     ]);

@@ -112,9 +112,12 @@ class World {
           const length = Math.ceil(rate / Math.max(1, this.#downloadCount));
           stream.enqueue(rest.subarray(0, length));
           rest = rest.subarray(length);
-          if (rest.length === 0) stream.close();
+          if (rest.length > 0) return;
+          this.#downloadCount--;
+          stream.close();
         },
       }),
+      { headers: { "balsa-length": `${rest.length}` } },
     );
   }
 }
@@ -182,13 +185,40 @@ describe("Choosing a member", () => {
 
   it("lets a slow download finish", async () => {
     const slow: Member = ({ serve }) => serve(1_000_000, 50_000);
-    for (
-      const [timeoutMs, count] of [[60_000, 1], [Infinity, 1], [30_000, 3]]
-    ) {
+    for (const timeoutMs of [22_000, 60_000, Infinity]) {
       const world = new World([slow, slow, slow]);
       const call = world.client.queries.total(undefined, { timeoutMs });
       assertEquals((await world.run(call)).end, "ok");
-      assertEquals(world.asked.length, count);
+      assertEquals(world.asked.length, 1);
+    }
+  });
+
+  it("leaves a download that would finish too late", async () => {
+    const slow: Member = ({ serve }) => serve(1_000_000, 50_000);
+    const world = new World([slow, slow, healthy]);
+    assertEquals((await world.run(world.client.queries.total())).end, "ok");
+  });
+
+  it("waits for uploads that share a slow link", async () => {
+    const slow: Member = ({ serve, wait }) => wait(20_000).then(() => serve());
+    const world = new World([healthy, slow, slow]);
+    const { commands, queries } = world.client;
+    await world.run(queries.total());
+    world.members = [slow, slow, slow];
+    const calls = Array.from(
+      { length: 70 },
+      () => commands.greet("x".repeat(14_000), { timeoutMs: 60_000 }),
+    );
+    assertEquals((await world.run(Promise.all(calls))).end, "ok");
+    assertEquals(world.asked.length, 71);
+  });
+
+  it("is not fooled by the JSON of another service", async () => {
+    for (const results of [[{ id: 1 }], [null], 1]) {
+      const other = () => Response.json({ results, index: 1, value: 1 });
+      const world = new World([other, healthy]);
+      await world.run(world.client.commands.add(1));
+      assertEquals(world.asked.map(({ member }) => member).slice(0, 2), [0, 1]);
     }
   });
 
@@ -196,9 +226,8 @@ describe("Choosing a member", () => {
     const slow: Member = ({ init, serve, wait }) =>
       wait(`${init.body}`.length / 50).then(() => serve());
     const world = new World([slow, slow, slow]);
-    const { commands, queries } = world.client;
-    await world.run(queries.total());
-    const call = commands.greet("x".repeat(1_000_000), { timeoutMs: 60_000 });
+    const { greet } = world.client.commands;
+    const call = greet("x".repeat(1_000_000), { timeoutMs: 41_000 });
     assertEquals((await world.run(call)).end, "ok");
     assertEquals(world.asked.length, 2);
   });
