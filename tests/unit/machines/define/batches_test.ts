@@ -195,7 +195,7 @@ describe("calls that wait behind a batch", () => {
       // More batches than the window holds.
       await world.value(addAll(leader, 400, { bytes: 3_000 }));
       assertEquals(await world.value(leader.queries.values()), upTo(400));
-    }, { limits: { maxEntryBytes: 8_192 } }));
+    }, { sessions: { maxResultsPerClient: 2 } }));
 });
 
 describe("the calls of one turn during a failover", () => {
