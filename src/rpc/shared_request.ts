@@ -139,7 +139,7 @@ export class SharedRequest {
   /** @param isBrief Omits the inputs, which spares a slow link a second upload. */
   async #attempt(
     attempt: Attempt,
-    isBrief: boolean,
+    isBrief = false,
   ): Promise<Answer<LogIndex>> {
     const { address, signal } = attempt;
     const { http, sessions } = this.#context;
@@ -167,7 +167,7 @@ export class SharedRequest {
     const isBusy = response.status === 429 || response.status > 500;
     if (isBrief && (body.results !== undefined || !isBusy)) {
       // A refusal may only mean that `authorize` needs the input.
-      return index === undefined ? await this.#attempt(attempt, false) : served;
+      return index === undefined ? await this.#attempt(attempt) : served;
     }
     const failures = this.#settle(
       body,

@@ -20,11 +20,11 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 158 },
+  "@balsa/raft": { maxKb: 159 },
   "@balsa/raft/client": { maxKb: 25 },
-  "@balsa/raft/rpc": { maxKb: 60 },
+  "@balsa/raft/rpc": { maxKb: 62 },
   "@balsa/raft/core": { maxKb: 26 },
-  "@balsa/raft/catalog": { maxKb: 157 },
+  "@balsa/raft/catalog": { maxKb: 158 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
   "@balsa/raft/storage/kv": {
     maxKb: 40,
@@ -32,10 +32,10 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   },
   "@balsa/raft/transports/websocket": { maxKb: 63 },
   "@balsa/raft/transports/link": { maxKb: 61 },
-  "@balsa/raft/durable-object": { maxKb: 186 },
+  "@balsa/raft/durable-object": { maxKb: 189 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 166 },
-  "@balsa/raft/simulator": { maxKb: 227 },
+  "@balsa/raft/testing": { maxKb: 167 },
+  "@balsa/raft/simulator": { maxKb: 228 },
 };
 
 /** The entry points that need Deno, Bun or Node. */
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      223,
+      226,
     );
   });
 

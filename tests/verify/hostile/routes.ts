@@ -151,7 +151,11 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
   for (let round = 0; round < 100; round++) {
     const once = `{"nonce":${or(`"${round}"`)},"afterIndex":${or("1")}}`;
     const row = `"table":${or('"rows"')},"key":${any()},"etag":${or('""')}`;
+    const call = () => or(`{"name":${or('"echo"')},"input":${any()}}`);
+    const list = or(`[${call()},null,${call()}]`);
     const calls: [string, string?][] = [
+      ["/commands/$batch", `{"calls":${list},"once":${or(once)}}`],
+      ["/queries/$batch", `{"calls":${list},"timeoutMs":${any()}}`],
       ["/commands/echo", `{"input":${any()},"once":${or(once)}}`],
       ["/commands/order", `{"input":${any()},"idempotencyKey":${any()}}`],
       ["/queries/cursor", `{"consistency":${any()},"timeoutMs":${any()}}`],

@@ -232,6 +232,14 @@ export const LOADS: Readonly<Record<string, Load>> = {
       });
     },
   },
+  "answers:shared": {
+    run(it) {
+      const call = { name: "list", input: { count: 1, bytes: 1e6 } };
+      const body = JSON.stringify({ calls: Array(100).fill(call) });
+      const url = `${it.leader.rpc}/queries/$batch`;
+      return atOnce(it.about(6), () => it.send(url, MALLORY, body));
+    },
+  },
   "answers:wide": {
     expects: ["ok", "tooLarge|tooSlow"],
     run: (it) =>
@@ -383,6 +391,15 @@ export const LOADS: Readonly<Record<string, Load>> = {
     expects: ["forbidden"],
     run: (it) =>
       sendInputs(it, ANONYMOUS, Array.from(Array(20), () => costlyInput(it))),
+  },
+  "anonymous:shared": {
+    expects: ["forbidden"],
+    run(it) {
+      const calls = Array(100).fill({ name: "accept" });
+      const body = JSON.stringify({ calls, once: "prepare" });
+      const url = `${it.leader.rpc}/commands/$batch`;
+      return sustain(it.about(400), () => it.send(url, ANONYMOUS, body));
+    },
   },
   "anonymous:chunks": {
     expects: ["opened"],

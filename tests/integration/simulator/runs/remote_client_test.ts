@@ -30,7 +30,7 @@ const overrides: BuiltinOverrides = {
 describe("The simulated remote client", () => {
   it("keeps its guarantees if messages are lost, delayed or duplicated", async () => {
     await reachMarks(
-      12,
+      20,
       REMOTE_MARKS,
       (seed) => runBuiltin({ seed, overrides }),
     );

@@ -100,7 +100,9 @@ export class HttpNetwork {
       send();
       if (!this.#random.chance(3 * FAULT_RATE)) return;
       this.#marks.hit("remoteRequestDuplicated");
-      send();
+      // A late copy meets a state in which its calls would end differently.
+      if (this.#random.chance(0.5)) send();
+      else this.#later(this.#random.below(MAX_DELAY_MS), send);
     });
 
   #limitRate(): Response {
