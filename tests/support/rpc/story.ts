@@ -2,7 +2,7 @@
 import { connect } from "../../../src/rpc/client.ts";
 import type { newCounter } from "./machine.ts";
 
-export const EXPECTED = [5, 1, 3, "timeout", 1, 3];
+export const EXPECTED = [1, 5, 3, "timeout", "items,0,count", 100_000, 1, 3];
 
 export async function useCounter(url: string): Promise<unknown[]> {
   // Nothing listens at the first address.
@@ -12,10 +12,16 @@ export async function useCounter(url: string): Promise<unknown[]> {
   ], { headers: { user: "ada" } });
   const { cursor: after } = await queries.at();
   const seen = [
-    (await commands.echo(new Date(5))).at.getTime(),
     await commands.add(1),
-    await commands.add(2, { idempotencyKey: "ключ\n" }),
-    await commands.fail(false).catch(({ code }) => code),
+    // These share a request.
+    ...await Promise.all([
+      commands.echo(new Date(5)).then(({ at }) => at.getTime()),
+      commands.add(2, { idempotencyKey: "ключ\n" }),
+      commands.fail(false).catch(({ code }) => code),
+      commands.order({ items: [{ count: 0 }] })
+        .catch(({ issues }) => issues[0].path.join()),
+    ]),
+    (await queries.page(100_000)).length,
   ];
   for await (const { event } of watch({ after })) {
     if (seen.push(event) === EXPECTED.length) break;
