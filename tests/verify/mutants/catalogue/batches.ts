@@ -73,7 +73,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batch-load-ignored",
     hazard: "–",
     what: "batches grow until the leader cuts one",
-    tests: ["tests/unit/machines/define/batch_size_test.ts"],
+    tests: ["tests/integration/machines/define/batch_size_test.ts"],
     patches: [{
       file: BATCHES,
       find: `completed(length, load)`,
@@ -84,7 +84,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batches-stay-small",
     hazard: "–",
     what: "batches stay small long after the calls have become cheap",
-    tests: ["tests/unit/machines/define/batch_size_test.ts"],
+    tests: ["tests/integration/machines/define/batch_size_test.ts"],
     patches: [{ file: SIZER, find: `DECAY = 7 / 8`, replace: `DECAY = 1` }],
   },
   {

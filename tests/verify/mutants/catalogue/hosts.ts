@@ -256,7 +256,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "two copies of a moved member both get a vote in the same term",
     tests: [
       "tests/unit/host/member/moving_test.ts",
-      "tests/unit/host/member/moved_elections_test.ts",
+      "tests/integration/host/member/moved_elections_test.ts",
     ],
     patches: [{
       file: PEERS,

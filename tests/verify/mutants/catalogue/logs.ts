@@ -28,7 +28,7 @@ const DAMAGE_TESTS: readonly string[] = [
   "tests/unit/storage/wal/damage_test.ts",
 ];
 const CONTRACT_TESTS: readonly string[] = [
-  "tests/unit/storage/wal/contract_test.ts",
+  "tests/integration/storage/wal/contract_test.ts",
 ];
 
 /** Flushes and failed writes. */

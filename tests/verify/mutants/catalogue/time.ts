@@ -326,7 +326,7 @@ const QUIESCING: readonly Mutant[] = [
     id: "autopilot-never-wakes",
     hazard: "H107",
     what: "the autopilot judges a quiesced group without waking it",
-    tests: ["tests/unit/host/autopilot_test.ts"],
+    tests: ["tests/integration/host/autopilot_test.ts"],
     patches: [{
       file: "src/host/autopilot.ts",
       find: `else this.#group.barrier().catch(noop);`,
@@ -337,7 +337,7 @@ const QUIESCING: readonly Mutant[] = [
     id: "autopilot-counts-quiescence",
     hazard: "H107",
     what: "the autopilot takes quiesced members for gone",
-    tests: ["tests/unit/host/autopilot_test.ts"],
+    tests: ["tests/integration/host/autopilot_test.ts"],
     patches: [{
       file: "src/host/autopilot.ts",
       find: `if (this.#isComplete(status)) this.#health = new Map();`,
