@@ -12,7 +12,7 @@ import {
 } from "./shared_request.ts";
 
 /** With this many requests in flight, new calls wait for one of them to end. */
-const BUSY_COUNT = 4;
+const BUSY_COUNT = 2;
 const MAX_WAIT_MS = 5;
 /** A request has one deadline, but its calls may have waited for their headers. */
 const MAX_GAP_MS = 50;

@@ -21,7 +21,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "7df9da4126a2cf44"],
   [4, "fa87a7bd9dddd2bd"],
   [5, "195cce338fd709d5"],
-  [124, "4666b7cb9c0887d2"], // The bank, with a migration.
+  [124, "ee9171d0f9c16989"], // The bank, with a migration.
 ];
 
 async function run(
