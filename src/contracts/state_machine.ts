@@ -343,20 +343,20 @@ export interface StandardIssue {
  * invalid.
  */
 export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
-  if ("parse" in schema) return (input) => schema.parse(input);
+  if ("parse" in schema) return (input) => refusePromise(schema.parse(input));
   return (input) => {
-    const result = schema["~standard"].validate(input);
-    if (result instanceof Promise) {
-      result.catch(() => {});
-      throw new TypeError(
-        "Cannot check a value: its schema returned a promise",
-      );
-    }
+    const result = refusePromise(schema["~standard"].validate(input));
     if (result.issues === undefined) return result.value;
     const { issues } = result;
     const message = issues.map(describeIssue).join("; ");
     throw Object.assign(new TypeError(message), { issues });
   };
+}
+
+function refusePromise<T>(result: T | Promise<T>): T {
+  if (!(result instanceof Promise)) return result;
+  result.catch(() => {});
+  throw new TypeError("Cannot check a value: its schema returned a promise");
 }
 
 /** A Standard Schema refuses with issues. Other errors come from its callbacks. */

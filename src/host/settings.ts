@@ -13,7 +13,6 @@ import {
 import { ENTRY_OVERHEAD_BYTES, type GroupId } from "../core/types.ts";
 import { majority } from "../core/tracker.ts";
 import { MAX_MEMBERS } from "../core/validate_change.ts";
-import { isObject } from "../util/is_object.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
@@ -30,6 +29,7 @@ import {
   type WithDefaults,
   withMethods,
 } from "../codec/options.ts";
+import { SCHEMA } from "../codec/user_schema.ts";
 import { MAX_MESSAGE_ENTRIES } from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
@@ -251,22 +251,11 @@ export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
   withMethods<AnyMachine>("apply", "query", "snapshot", "restore"),
 )
   .check(({ value: { command }, issues }) => {
-    if (isSchema(command)) return;
-    issues.push({
-      code: "custom",
-      path: ["command"],
-      input: command,
-      message:
-        "a schema with a method parse or with the Standard Schema interface",
-      params: { isTypeError: true },
-    });
+    const { error } = SCHEMA.safeParse(command, { reportInput: true });
+    for (const issue of error?.issues ?? []) {
+      issues.push({ ...issue, path: ["command"] } as z.core.$ZodRawIssue);
+    }
   });
-
-function isSchema(value: unknown): boolean {
-  if (!isObject(value)) return false;
-  const { parse, "~standard": standard } = value;
-  return typeof parse === "function" || typeof standard === "object";
-}
 
 const HOST = z.strictObject(HOST_OPTIONS);
 const GROUP = z.strictObject({

@@ -5,13 +5,14 @@
  */
 import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
+import { SCHEMA } from "../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { fingerprint } from "./fingerprint.ts";
 import { guardMigration } from "./row_migration.ts";
-import { createValidator, type RowValidator, SCHEMA } from "./row_schema.ts";
+import { createValidator, type RowValidator } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
 import { schemasOf, Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";

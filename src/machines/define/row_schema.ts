@@ -8,7 +8,6 @@
  *
  * @module
  */
-import * as z from "zod/mini";
 import {
   describeRefusal,
   type Schema,
@@ -18,15 +17,6 @@ import { isSame } from "../../util/is_same.ts";
 import { isObject } from "../../util/is_object.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import { isPlainObject } from "./values.ts";
-
-/** Accepts the schemas that users can pass. */
-export const SCHEMA: z.ZodMiniType<Schema<unknown>> = z.custom(
-  (value) => isObject(value) && ("parse" in value || "~standard" in value),
-  {
-    error: "a Standard Schema or an object with a method parse",
-    params: { isTypeError: true },
-  },
-);
 
 /** A row that fails its schema or its migration. */
 export class RowError extends TypeError {

@@ -5,12 +5,14 @@
  */
 import * as z from "zod/mini";
 import { parseOptions } from "../../codec/options.ts";
+import { SCHEMA } from "../../codec/user_schema.ts";
 import type { Schema } from "../../contracts/state_machine.ts";
 import {
   ALL,
   type Bounds,
   decodeKey,
   encodeKey,
+  isUnbounded,
   type KeyRange,
   type Scan,
   SCAN_OPTIONS,

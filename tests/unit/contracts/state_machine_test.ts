@@ -44,6 +44,8 @@ describe("toParser()", () => {
     const schema = z.string().refine(() => Promise.resolve(true));
     const parse = toParser(standard(schema));
     assertThrows(() => parse("a"), TypeError, "returned a promise");
+    const own = toParser({ parse: () => Promise.reject(new Error("late")) });
+    assertThrows(() => own("a"), TypeError, "returned a promise");
   });
 });
 

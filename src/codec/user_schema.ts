@@ -1,0 +1,54 @@
+/**
+ * Checks the schemas that an application passes to Balsa.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import type { Schema } from "../contracts/state_machine.ts";
+import { isObject } from "../util/is_object.ts";
+
+/**
+ * Accepts a synchronous schema. It never runs the schema, because the callbacks
+ * may have side effects.
+ */
+export const SCHEMA: z.ZodMiniType<Schema<unknown>> = z.pipe(
+  z.custom((value) => typeof findValidate(value) === "function", {
+    error: "a Standard Schema or an object with a method parse",
+    params: { isTypeError: true },
+  }),
+  z.custom<Schema<unknown>>((schema) => !isAsynchronous(schema), {
+    error:
+      "a synchronous schema. For Yup, pass { parse: (input) => schema.validateSync(input) }",
+    params: { isTypeError: true, found: "is asynchronous" },
+  }),
+);
+
+/** Returns the function that `toParser` calls. */
+function findValidate(schema: unknown): unknown {
+  if (!isObject(schema)) return undefined;
+  return "parse" in schema
+    ? schema.parse
+    : Object(schema["~standard"]).validate;
+}
+
+/**
+ * Recognizes an `async` function, Valibot's flag, and `async` callbacks in the
+ * definition of a Zod schema. Other promises are found only by `toParser`.
+ */
+function isAsynchronous(schema: unknown): boolean {
+  const { async, _zod } = Object(schema);
+  const parts = new Set([findValidate(schema), _zod?.def]);
+  for (const part of parts) {
+    if (Object(part)[Symbol.toStringTag] === "AsyncFunction") return true;
+    if (typeof part !== "object" || part === null) continue;
+    const members = Object.getOwnPropertyDescriptors(
+      Object(part)._zod?.def ?? part,
+    );
+    // Getters may refer to a schema that does not exist yet, so none is called.
+    // That of an object's shape has the properties as `raw`.
+    for (const { get, value } of Object.values(members)) {
+      parts.add(value ?? Object(get).raw);
+    }
+  }
+  return async === true;
+}
