@@ -158,6 +158,19 @@ export function toBounds(
   return { from, to: to > from ? to : from };
 }
 
+/**
+ * Returns true if each bound is what a missing or empty input turns into, such
+ * as `""`, `[]`, or the `Infinity` of `Math.min()`.
+ */
+export function isUnbounded(range: KeyRange<unknown>): boolean {
+  const { after, from, prefix, to } = range;
+  const hasOnly = (parts: unknown[], ...ends: unknown[]) =>
+    parts.flat().every((part) => part === undefined || ends.includes(part));
+  // The prefix `[""]` is a bound: it selects one value of the first part.
+  return hasOnly([from, after], "", -Infinity) && hasOnly([to], Infinity) &&
+    (prefix === "" || hasOnly([prefix]));
+}
+
 function encodePart(part: unknown): string {
   if (typeof part === "string") {
     return `s${part.replaceAll("\x01", "\x01b").replaceAll("\0", "\x01a")}\0`;

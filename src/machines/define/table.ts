@@ -20,7 +20,7 @@ import {
   type TableKey,
   toBounds,
 } from "./keys.ts";
-import { SCHEMA, type TableSchemas } from "./row_schema.ts";
+import type { TableSchemas } from "./row_schema.ts";
 import type { Rows } from "./transaction.ts";
 
 /** Returns the running handler's rows, or throws if access is not allowed. */
@@ -162,13 +162,14 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
    * write, however many rows there are.
    *
    * @throws {TypeError} If the range has no bound, which usually comes from a
-   * missing value. Use `clear` to delete all rows.
+   * missing value. An empty or infinite bound, such as `{ prefix: "" }`, counts
+   * as none. Use `clear` to delete all rows.
    */
   deleteRange(range: KeyRange<Key>): number {
     const bounds = toBounds(range);
-    if (Object.values(range).every((bound) => bound === undefined)) {
+    if (isUnbounded(range)) {
       throw new TypeError(
-        "Cannot delete a range: it has no bound. To delete all rows, call clear()",
+        "Cannot delete a range: its bounds are missing, empty or infinite. To delete all rows, call clear()",
       );
     }
     return this.#rows("write").deleteRange(bounds);

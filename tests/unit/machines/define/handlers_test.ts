@@ -137,6 +137,31 @@ describe("a handler that fails", () => {
     );
   });
 
+  it("cannot delete a range whose bounds come from missing or empty input", () => {
+    const machine = new Scripted();
+    const lowest = [undefined, "", [], [""], Math.max(), ["", Math.max()]];
+    const deleting = (range: object): Script => ({ rows }) =>
+      rows.deleteRange(range);
+    for (const prefix of [undefined, "", []]) {
+      for (const to of [undefined, Math.min(), [Math.min()]]) {
+        for (const low of lowest) {
+          for (const start of [{ from: low }, { after: low }]) {
+            const script = deleting({ ...start, prefix, to });
+            machine.assertFails(script, "TypeError", "clear()");
+          }
+        }
+      }
+    }
+    for (const prefix of [null, [undefined], new Array(1), NaN]) {
+      machine.assertFails(deleting({ prefix }), "TypeError", "key");
+    }
+    for (
+      const range of [{ prefix: [""] }, { from: "", to: "a" }, { from: 0 }]
+    ) {
+      assertEquals(machine.command(deleting(range)), 0);
+    }
+  });
+
   it("cannot select rows with an invalid range", () => {
     const machine = new Scripted();
     const misspelled = { form: 1, to: 5 };
@@ -144,11 +169,6 @@ describe("a handler that fails", () => {
       ({ rows }) => rows.deleteRange(misspelled),
       "TypeError",
       "form",
-    );
-    machine.assertFails(
-      ({ rows }) => rows.deleteRange({ to: undefined }),
-      "TypeError",
-      "clear()",
     );
     for (const limit of [-1, 1.5, NaN]) {
       machine.assertFails(

@@ -187,7 +187,9 @@ function take(state: State, step: Step): unknown {
         return at;
       });
     case "deleteRange":
-      return table.deleteRange(range);
+      return "prefix" in range && range.prefix === ""
+        ? table.clear()
+        : table.deleteRange(range);
     case "fields":
       if (reverse) state.list.push(state.total += count);
       else state.list = state.list.slice(1);

@@ -493,6 +493,7 @@ describe("KvMachine schemas", () => {
         type: "txn",
         then: [{ type: "deleteRange", key: lockKey(""), end: null }],
       },
+      { type: "txn", then: [{ type: "deleteRange", key: "", end: null }] },
       ...[0, 5n, 2 ** 53, 2n ** 63n].map((lease) => ({ type: "renew", lease })),
     ];
     for (const input of wrong) {

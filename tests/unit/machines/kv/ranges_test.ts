@@ -112,7 +112,7 @@ describe("ranges of KvMachine", () => {
     store.machine.apply([{ index: 1, term: 1, command }]);
     assertEquals(store.keys("", null), keys);
     assertEquals(store.keys("", lockKey("2")), keys);
-    const result = store.txn({ type: "deleteRange", key: "", end: null });
+    const result = store.txn({ type: "deleteRange", key: "\0", end: null });
     assert(result.type === "txn");
     const [removed] = result.results;
     assert(removed?.type === "deleteRange");
