@@ -15,7 +15,6 @@ import {
   parseOptions,
   wholeNumber,
 } from "../codec/options.ts";
-import type { MarkCounts } from "./base/marks.ts";
 import type { SimRandom } from "./base/prng.ts";
 import {
   type CheckName,
@@ -171,8 +170,11 @@ export interface SimResult {
   readonly okCount: number;
   /** Number of operations with an unknown outcome. */
   readonly unknownCount: number;
-  /** The coverage marks that the run reached. */
-  readonly marks: MarkCounts;
+  /**
+   * How often the run reached each coverage mark, a rare event such as a split
+   * vote. The names are for diagnosis, and may change in any release.
+   */
+  readonly marks: Readonly<Record<string, number>>;
   /**
    * The distinct problems of a defined machine. Runtime errors in handlers,
    * and failed migrations, fail the run instead.

@@ -5,7 +5,6 @@
  */
 import type { Message } from "../../core/message.ts";
 import type { MemberId } from "../../core/types.ts";
-import { SHAPE_MARK } from "../base/marks.ts";
 import type { SimRandom } from "../base/prng.ts";
 import type { FaultKind } from "../options/options.ts";
 import {
@@ -73,7 +72,7 @@ export class Nemesis {
     pauseLeader: () => this.#pause(this.#leader()),
     partition: () => {
       const shape = this.#random.pick(this.#world.options.faults.shapes);
-      this.#world.marks.hit(SHAPE_MARK[shape]);
+      this.#world.marks.hit(`partition:${shape}`);
       this.#cut(drawPartition(shape, this.#ids, this.#random));
     },
     isolateLeader: () => this.#isolate(this.#leader()),

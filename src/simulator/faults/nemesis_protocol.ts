@@ -12,7 +12,6 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import { CHANGE_MARK, REFUSAL_MARK } from "../base/marks.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { checkAcceptedChange } from "../checks/conf_checks.ts";
 import {
@@ -213,12 +212,12 @@ export class ProtocolNemesis {
         .filter(({ matchIndex }) => matchIndex > 0).map((held) => held.id);
       const outcome = core.proposeConfChange(change, guard);
       if (outcome.type === "dropped") {
-        return marks.hitBy(REFUSAL_MARK, outcome.reason);
+        return marks.hit(`dropped:${outcome.reason}`);
       }
       if (outcome.type === "appended") {
         checkAcceptedChange({ leader: id, conf, change, guard, holders });
       }
-      marks.hit(CHANGE_MARK[kind]);
+      marks.hit(`proposed:${kind}`);
       this.#joinAll(change);
     });
   }

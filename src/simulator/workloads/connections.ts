@@ -5,7 +5,6 @@
  */
 import { isRaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
-import type { CallKind } from "../base/marks.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
@@ -70,7 +69,7 @@ export class Connections {
    */
   call<T>(
     member: SimMember,
-    kind: CallKind,
+    kind: "propose" | "read",
     run: (handle: GroupHandle, signal: AbortSignal) => Promise<T>,
     limits?: CallLimits,
   ): Promise<Reply<T>> {
@@ -108,7 +107,7 @@ export class Connections {
         (value) => end({ outcome: "ok", value }),
         (error: unknown) => {
           if (isRaftError(error)) {
-            marks.refused(kind, error);
+            marks.hit(`${kind}:${error.code}`);
             const isEarly = time.now - startedAt < timeoutMs / 2;
             const isCovered = kind === "propose" && error.code === "timeout" &&
               isEarly;

@@ -14,7 +14,6 @@ import {
   toSteps,
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
-import { type CallKind, CHANGE_MARK } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
@@ -179,7 +178,7 @@ export class Operators {
   #snapshot(member: SimMember): void {
     const at = member.handle?.status().appliedIndex ?? 0;
     const taken = member.handle?.snapshot().then((index) => {
-      if (index >= at) return "snapshotGiven" as const;
+      if (index >= at) return "snapshotGiven";
       return fail(
         "snapshotTruth",
         `Member ${member.id} stored a snapshot of index ${index}, but had applied ${at} before the request`,
@@ -220,7 +219,7 @@ export class Operators {
     const leave = this.#random.chance(EXPLICIT_RATE) ? "explicit" : "auto";
     const planned = toConfChange(toSteps(change), conf, { leave });
     if (this.#group.costsQuorum(conf, planned)) return;
-    this.#group.marks.hit(CHANGE_MARK[kind]);
+    this.#group.marks.hit(`proposed:${kind}`);
     for (const { id } of change.add ?? []) {
       this.#nextId = Math.max(this.#nextId, id + 1);
       this.#group.join(id);
@@ -325,29 +324,22 @@ export class Operators {
 
   /**
    * Checks that a call settles by its deadline and rejects only with a
-   * `RaftError` or the abort reason. Counts its outcome.
+   * `RaftError` or the abort reason. Counts its error, or the mark that it
+   * resolves with.
    */
   #expect(
     { host }: SimMember,
-    kind: CallKind,
-    settled: Promise<DoneMark> | undefined,
+    kind: string,
+    settled: Promise<string> | undefined,
     timeoutMs = this.#group.options.clients.timeoutMs,
   ): void {
     if (settled === undefined) return;
     const { marks, time } = this.#group;
     expectSettled(time, host, { kind, settled, timeoutMs });
     settled.then((mark) => marks.hit(mark), (error) => {
-      if (isRaftError(error)) return marks.refused(kind, error);
+      if (isRaftError(error)) return marks.hit(`${kind}:${error.code}`);
       if (error === this.#stopping.signal.reason) marks.hit("changeAborted");
       else time.fail(error);
     });
   }
 }
-
-type DoneMark =
-  | "backupStale"
-  | "backupTaken"
-  | "changeDone"
-  | "leftByOperator"
-  | "snapshotGiven"
-  | "transferDone";

@@ -13,7 +13,6 @@ import type { GroupOptions } from "../../host/options.ts";
 import { LocalHost, type RaftHost } from "../../host/raft_host.ts";
 import { parseHostOptions } from "../../host/settings.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
-import { IGNORED_MARK, type Mark } from "../base/marks.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
@@ -361,7 +360,7 @@ export class SimHost {
     return hasLostEntries;
   }
 
-  #markPause(mark: Mark): void {
+  #markPause(mark: string): void {
     const { marks, wiring } = this.#world;
     wiring.paused?.(this.id);
     marks.hit(mark);
@@ -389,7 +388,7 @@ export class SimHost {
     const lost = this.lostPeers = new Set<string>();
     for await (const event of raft.events()) {
       if (event.type === "repaired") marks.hit("tornTailCut");
-      if (event.type === "ignored") marks.hitBy(IGNORED_MARK, event.reason);
+      if (event.type === "ignored") marks.hit(`ignored:${event.reason}`);
       if (event.type !== "peer") continue;
       if (event.state.type === "connected") lost.delete(event.address);
       else lost.add(event.address);

@@ -84,7 +84,7 @@ describe("KvMachine in the simulator", () => {
       },
     });
     assertEquals(result.failure, undefined);
-    assert(result.marks.writeOverloaded > 100);
+    assert((result.marks["propose:overloaded"] ?? 0) > 100);
     assert(counts.expired > 10, `${counts.expired} leases have expired`);
   });
 

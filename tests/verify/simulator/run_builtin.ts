@@ -17,7 +17,7 @@ import {
   type SimResult,
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
-import { REMOTE_MARKS } from "./marks.ts";
+import { addMarks, type Coverage, type RemoteMark } from "./marks.ts";
 import { BANK_ENTRY_BYTES, bankWorkload, FAULTS } from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
@@ -41,16 +41,20 @@ export interface BuiltinRun extends WorldExtras {
   readonly overrides?: BuiltinOverrides | undefined;
 }
 
-export async function runBuiltin(run: BuiltinRun): Promise<SimResult> {
+export interface BuiltinResult extends SimResult {
+  readonly marks: Coverage;
+}
+
+export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
   const options = resolveOptions(run);
-  const marks = new MarkCounter(REMOTE_MARKS);
+  const marks = new MarkCounter<RemoteMark>();
   const result = await runWorkload(
     options,
     createWorkload(options),
     run,
     (world) => startRemoteClient(world, marks),
   );
-  return { ...result, marks: { ...marks.counts(), ...result.marks } };
+  return { ...result, marks: addMarks(marks.counts(), result.marks) };
 }
 
 /** Draws the options of the seed, and applies the overrides. */

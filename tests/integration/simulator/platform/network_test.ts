@@ -120,7 +120,7 @@ describe("SimNetwork", () => {
     assert(
       sent.every(({ packet }) => network.arrive(packet, 2) === "delivered"),
     );
-    assertEquals(marks.counts().packetLost, 0);
+    assertEquals(marks.counts().packetLost, undefined);
   });
 });
 

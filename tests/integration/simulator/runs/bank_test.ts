@@ -147,7 +147,7 @@ describe("The simulated bank", () => {
     const faults = { kinds: ["bounce", "crash"], gapMs: 500 } as const;
     await reachMarks(
       20,
-      ["versionRaised", "readRefusedByOutdated", "writeRefusedByOutdated"],
+      ["versionRaised", "read:outdated", "propose:outdated"],
       (seed) => runBuiltin({ seed, overrides: { ...busyBank(3), faults } }),
     );
   });

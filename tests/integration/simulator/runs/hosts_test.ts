@@ -3,20 +3,23 @@ import { assert, assertEquals, assertGreater } from "@std/assert";
 import type { Message } from "../../../../src/core/mod.ts";
 import { RawNode } from "../../../../src/core/raw_node.ts";
 import type { RawNodeOptions } from "../../../../src/core/raft.ts";
-import type { SimOverrides, SimResult } from "../../../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../../../src/simulator/mod.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import type { FaultKind } from "../../../../src/simulator/options/options.ts";
 import type { SimHooks } from "../../../../src/simulator/world/context.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
 import { reachMarks } from "../../../verify/simulator/bench.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import {
+  type BuiltinResult,
+  runBuiltin,
+} from "../../../verify/simulator/run_builtin.ts";
 
 async function run(
   seed: number,
   overrides: SimOverrides,
   onEvent?: (line: TraceLine) => void,
   hooks: SimHooks = {},
-): Promise<SimResult> {
+): Promise<BuiltinResult> {
   return await runBuiltin({ seed, overrides, onEvent, hooks });
 }
 

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import type { Mark } from "../../../../src/simulator/base/marks.ts";
+import type { Mark } from "../../../verify/simulator/marks.ts";
 import type { SimOverrides } from "../../../../src/simulator/mod.ts";
 import type { ProtocolFaultKind } from "../../../../src/simulator/options/options.ts";
 import { reachMarks } from "../../../verify/simulator/bench.ts";
@@ -9,19 +9,19 @@ import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */
 const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {
-  addVoter: ["voterAddProposed"],
-  addLearner: ["learnerAddProposed"],
-  addStaging: ["stagingAddProposed", "stagingPromoted"],
-  addWitness: ["witnessAddProposed", "witnessAdded"],
-  promote: ["promotionProposed", "learnerPromoted"],
-  demote: ["demotionProposed", "voterDemoted"],
-  remove: ["removalProposed", "memberRemoved", "removedTold"],
-  removeLeader: ["leaderRemovalProposed", "leaderWithoutVote"],
-  update: ["addressChangeProposed"],
-  replace: ["replacementProposed", "jointEntered", "jointLeft"],
-  narrow: ["narrowingProposed", "voterDemoted", "learnerPromoted"],
-  nonsense: ["changeInvalid"],
-  rivalChanges: ["rivalChanges", "changePending"],
+  addVoter: ["proposed:addVoter"],
+  addLearner: ["proposed:addLearner"],
+  addStaging: ["proposed:addStaging", "stagingPromoted"],
+  addWitness: ["proposed:addWitness", "witnessAdded"],
+  promote: ["proposed:promote", "learnerPromoted"],
+  demote: ["proposed:demote", "voterDemoted"],
+  remove: ["proposed:remove", "memberRemoved", "removedTold"],
+  removeLeader: ["proposed:removeLeader", "leaderWithoutVote"],
+  update: ["proposed:update"],
+  replace: ["proposed:replace", "jointEntered", "jointLeft"],
+  narrow: ["proposed:narrow", "voterDemoted", "learnerPromoted"],
+  nonsense: ["dropped:invalidChange"],
+  rivalChanges: ["rivalChanges", "dropped:changePending"],
   hastyChange: ["hastyChangeProposed"],
   jointCrash: ["jointCrash"],
   installCrash: ["snapshotInstalled"],

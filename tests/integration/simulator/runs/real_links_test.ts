@@ -5,7 +5,6 @@ import { describe, it } from "node:test";
 import { assertEquals, assertGreater, assertNotEquals } from "@std/assert";
 import type { Entry } from "../../../../src/core/types.ts";
 import type { Message } from "../../../../src/core/message.ts";
-import type { SimResult } from "../../../../src/simulator/mod.ts";
 import type { Transport } from "../../../../src/contracts/transport.ts";
 import {
   newNetwork,
@@ -15,7 +14,10 @@ import {
 import { newRealLinks } from "../../../verify/simulator/real_links.ts";
 import { REAL_PARTS } from "../../../verify/simulator/real_links.ts";
 import { addMarks, noMarks } from "../../../verify/simulator/marks.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import {
+  type BuiltinResult,
+  runBuiltin,
+} from "../../../verify/simulator/run_builtin.ts";
 
 /**
  * Hashes of runs, which must be equal on every runtime. They change with the
@@ -28,7 +30,7 @@ const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
   [23, "5904f5c280c9d3eb"],
 ];
 
-function run(seed: number, realParts = true): Promise<SimResult> {
+function run(seed: number, realParts = true): Promise<BuiltinResult> {
   const overrides = { ticks: 400, host: { realParts } };
   return runBuiltin({ seed, overrides, parts: REAL_PARTS });
 }

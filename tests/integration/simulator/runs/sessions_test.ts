@@ -12,12 +12,12 @@ import {
   SimRandom,
   simulate,
 } from "../../../../src/simulator/mod.ts";
+import { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import {
+  type Coverage,
   type Mark,
-  MarkCounter,
-  type MarkCounts,
   MARKS,
-} from "../../../../src/simulator/base/marks.ts";
+} from "../../../verify/simulator/marks.ts";
 import type { EntryEffect } from "../../../../src/simulator/checks/machine_checks.ts";
 import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 import {
@@ -297,7 +297,7 @@ function marksOf(
   sessions: Partial<SessionOptions>,
   wanted: readonly Mark[],
   more: SimOverrides = {},
-): Promise<MarkCounts> {
+): Promise<Coverage> {
   const overrides = {
     ticks: 500,
     members: 3,
@@ -329,8 +329,8 @@ describe("Simulated clients with sessions", () => {
         },
       });
       assertEquals(failure, undefined, `seed ${seed}`);
-      repeated += marks.proposalRepeated;
-      resent += marks.sessionResent;
+      repeated += marks.proposalRepeated ?? 0;
+      resent += marks.sessionResent ?? 0;
     }
     assert(repeated > 0 && resent > 0, `${repeated}, ${resent}`);
   });

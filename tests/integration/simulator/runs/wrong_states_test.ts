@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { FaultKind } from "../../../../src/simulator/options/options.ts";
-import type { Mark } from "../../../../src/simulator/base/marks.ts";
+import type { Mark } from "../../../verify/simulator/marks.ts";
 import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
 
 /** Largest number of seeds that may be necessary to reach the marks. */

@@ -38,7 +38,7 @@ import {
 } from "../../../../src/simulator/platform/wiring.ts";
 import type { SimParts } from "../../../../src/simulator/world/context.ts";
 import { SimDisk } from "../../../../src/simulator/world/disk.ts";
-import { SCENARIO_MARKS, type ScenarioMark } from "../marks.ts";
+import type { ScenarioMark } from "../marks.ts";
 
 /**
  * What each process does after it has started its host. An error ends the run,
@@ -73,7 +73,7 @@ const PLANNED: readonly RaftErrorCode[] = [
 export class Deployment {
   readonly options: SimOptions;
   readonly parts: SimParts;
-  readonly marks: MarkCounter<ScenarioMark> = new MarkCounter(SCENARIO_MARKS);
+  readonly marks: MarkCounter<ScenarioMark> = new MarkCounter();
   readonly time: VirtualTime;
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
