@@ -165,6 +165,7 @@ export type {
   Migration,
   ReadonlyState,
 } from "./src/machines/define/types.ts";
+export { field } from "./src/machines/define/field.ts";
 export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
 export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";
 export {

@@ -27,6 +27,7 @@ import {
 } from "./cluster_commands.ts";
 import type { Command, Commands, FlagSpec, Program } from "./command.ts";
 import {
+  acceptRelease,
   repairRow,
   repairTimer,
   runCall,
@@ -519,6 +520,14 @@ const TABLE_COMMANDS: Commands = {
     flags: OF_GROUP,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
+  },
+  "release accept": {
+    takes: "RELEASE",
+    help: "let a refused release serve, although it rejects stored data",
+    flags: OF_GROUP,
+    examples: ["5d41402a"],
+    notes: "The refusal names RELEASE. A new version cannot be accepted.",
+    run: acceptRelease,
   },
 };
 

@@ -68,6 +68,11 @@ export function repairTimer(call: Call): Promise<ExitCode> {
   return sendRepair(call, { id: call.args[0] });
 }
 
+/** `release accept` */
+export function acceptRelease(call: Call): Promise<ExitCode> {
+  return sendRepair(call, { release: call.args[0] });
+}
+
 /** `call NAME [JSON]` */
 export async function runCall(call: Call): Promise<ExitCode> {
   const [name, input] = call.args;
@@ -173,7 +178,9 @@ async function printRow(
   ]);
   io.out("");
   io.out(`To correct its value: balsa row set ${target} JSON`);
-  io.out(`To delete it:         balsa row delete ${target}`);
+  if (actions.includes("delete")) {
+    io.out(`To delete it:         balsa row delete ${target}`);
+  }
   return EXIT.ok;
 }
 

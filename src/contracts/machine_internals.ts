@@ -57,13 +57,21 @@ export interface MachineInternals {
   readonly versions?: (() => MachineVersions) | undefined;
   /**
    * Continues the check of this release for a few milliseconds. The host calls it
-   * after `apply`, and for as long as `versions` has `checkedPercent`.
+   * after `apply`, and for as long as `versions` has `checkedPercent` or
+   * `isScanning` returns true.
    *
    * @param isForced Starts a full check, even if the release seems unchanged.
    */
   readonly checkRelease?:
     | ((maxEntryBytes: number, isForced?: boolean) => void)
     | undefined;
+  /** True while `checkRelease` has work, even if readiness does not depend on it. */
+  readonly isScanning?: (() => boolean) | undefined;
+  /**
+   * If other members might give another answer than this one from `query`, returns
+   * the request that settles the matter. The host proposes it, and queries again.
+   */
+  readonly prerequisiteOf?: ((answer: unknown) => unknown) | undefined;
   /** True for a request that runs even while `versions` has a `problem`. */
   readonly isRepair?: ((request: unknown) => boolean) | undefined;
   /** Returns what is wrong now. Every member polls it, so it must be fast. */

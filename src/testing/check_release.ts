@@ -37,8 +37,8 @@ const OPTIONS = z.strictObject({
  *
  * @param newMachine The result of `defineMachine`.
  * @param backup The backup's bytes, such as `createReadStream(path)`.
- * @throws {RaftError} `machineFailed` with the table, key and error if a member
- * would refuse the release, `outdated` if the backup has a newer version, and
+ * @throws {RaftError} `machineFailed` with all findings if the release rejects
+ * stored data, `outdated` if the backup has a newer version, and
  * `corrupt` if it is damaged.
  */
 export async function checkRelease(
@@ -79,7 +79,7 @@ export async function checkRelease(
     await runner.restore(manifest, reader.chunks());
     runner.internals.checkRelease(maxEntryBytes, true);
     do runner.checkRelease(maxEntryBytes); while (
-      runner.versions?.checkedPercent !== undefined
+      runner.internals.isScanning?.()
     );
     const error = unfitError(`serve group ${manifest.group}`, runner.versions);
     if (error !== undefined) throw error;

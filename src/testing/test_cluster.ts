@@ -376,10 +376,11 @@ class Cluster<NewMachine extends () => unknown>
       const { lastIndex } = leader.group.status();
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
       return this.#reachedBy(leader).every(({ group }) => {
-        const { appliedIndex, leader: known, versions } = group.status();
+        const { appliedIndex, leader: known } = group.status();
+        const { internals } = LocalGroup.memberOf(group)?.runner ?? {};
         // A restarted member may have the whole log before it hears of the leader.
         return appliedIndex >= wanted && known === leader.group.id &&
-          versions?.checkedPercent === undefined;
+          internals?.isScanning?.() !== true;
       }) || undefined;
     });
   }

@@ -51,9 +51,9 @@ const ROWS: Layout = {
 };
 
 const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
-  columns: ["field", "value"],
-  actions: [],
-  describe: (field, value) => ({ field, value: toExactJson(value) }),
+  columns: ["key", "value"],
+  actions: ["set"],
+  describe: ROWS.describe,
 }).set(TIMERS, {
   columns: ["id", "due", "command", "input", "failures", "error"],
   actions: ["retry", "cancel"],

@@ -18,6 +18,7 @@ import type { SqlOutput } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
 import { REPAIR } from "../../machines/define/calls.ts";
+import { RELEASE_ID } from "../../machines/define/fingerprint.ts";
 import { logOf } from "../../util/log.ts";
 import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";
@@ -58,6 +59,10 @@ const repairSchema = z.discriminatedUnion("action", [
   z.strictObject({ action: z.literal("set"), ...row, value: required }),
   z.strictObject({ action: z.literal("delete"), ...row }),
   z.strictObject({ action: z.enum(["retry", "cancel"]), id: z.string() }),
+  z.strictObject({
+    action: z.literal("accept"),
+    release: z.string().regex(RELEASE_ID, "expected the ID from the refusal"),
+  }),
 ]);
 
 const callSchema = z.strictObject({
@@ -122,7 +127,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...post("/data/repair", parts, MAX_BODY_BYTES),
     summary:
-      "Sets or deletes a row if it still has this `etag`, or retries or cancels a timer",
+      "Sets or deletes a row if it still has this `etag`, retries or cancels a timer, or accepts a release",
     request: { ...NO_PARAMETERS, body: json(repairSchema, "The repair") },
     responses: returns(z.object({ index: z.int() })),
   }, async (c) => {
@@ -133,6 +138,8 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     );
     const target = "id" in repair
       ? `timer ${repair.id}`
+      : "release" in repair
+      ? `release ${repair.release}`
       : `state.${repair.table}[${JSON.stringify(repair.key)}]`;
     const index = await audit(
       c,

@@ -39,7 +39,7 @@ export class Calls<R, Q, A> {
   ) {
     this.#context = context;
     const proposals = this.proposals = new Proposals(context);
-    const reads = this.reads = new Reads(context);
+    const reads = this.reads = new Reads(context, proposals);
     const sessionLimits = this.sessionLimits = new OwnSessionLimits(
       context.settings.sessions,
       context.runner,

@@ -12,13 +12,14 @@ import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { ReadOptions } from "../options.ts";
-import { LoadShedder } from "./load_shedder.ts";
+import { EXEMPT, LoadShedder } from "./load_shedder.ts";
 import {
   type ForwardableWait,
   PendingCall,
   PendingCalls,
   type StopError,
 } from "./pending_call.ts";
+import type { Proposals } from "./proposals.ts";
 
 /**
  * Limits concurrent heartbeat rounds; further reads share the next one.
@@ -43,6 +44,7 @@ class Read<Q, A> extends PendingCall<A> {
    * query.
    */
   isLeased = false;
+  isStale = false;
 
   constructor(
     query: Query<Q> | null,
@@ -83,6 +85,7 @@ interface Outcome<A> {
 export class Reads<Q, A> {
   readonly #context: MemberContext<unknown, unknown, Q, A>;
   readonly #calls: PendingCalls<Read<Q, A>>;
+  readonly #proposals: Pick<Proposals<unknown>, "add">;
   readonly #shedder: LoadShedder;
   /** Asynchronous queries that the machine has not answered yet. */
   #runningCount = 0;
@@ -103,6 +106,9 @@ export class Reads<Q, A> {
   #parked: Set<Read<Q, A>> | undefined;
   /** No read in `#parked` waits for a lower index. */
   #lowestParkedIndex: LogIndex = Infinity;
+  /** Reads that wait for a write. See `MachineInternals.prerequisiteOf`. */
+  #provisional: Read<Q, A>[] = [];
+  #isWriting = false;
   /** The leader has been asked to report the commits up to this index. */
   #requestedCommit: LogIndex = 0;
   /** The context of the latest ReadIndex request. */
@@ -114,8 +120,12 @@ export class Reads<Q, A> {
   /** The leader of `#term`, or `null` if it was unknown. */
   #leader: MemberId | null = null;
 
-  constructor(context: MemberContext<unknown, unknown, Q, A>) {
+  constructor(
+    context: MemberContext<unknown, unknown, Q, A>,
+    proposals: Pick<Proposals<unknown>, "add">,
+  ) {
     this.#context = context;
+    this.#proposals = proposals;
     this.#shedder = new LoadShedder(
       context.clock,
       context.settings.timeoutMs,
@@ -240,6 +250,7 @@ export class Reads<Q, A> {
   tick(now: number): void {
     this.leaderChanged();
     this.#shedder.sample(now);
+    if (!this.#isWriting) this.#repeatProvisional();
     if (this.#calls.count === 0) return;
     for (const round of this.#rounds) {
       if (now - round.requestedAt < this.#context.electionMs / 2) continue;
@@ -415,6 +426,7 @@ export class Reads<Q, A> {
    */
   #addStale(read: Read<Q, A>): void {
     const { core, runner } = this.#context;
+    read.isStale = true;
     const index = Math.min(core.commitIndex, runner.stateIndex);
     const lacksId = runner.isReplaying && runner.historyId === null;
     this.#addConfirmed(read, lacksId ? index : 0);
@@ -479,7 +491,36 @@ export class Reads<Q, A> {
   /** Resolves the read, unless its lease has ended meanwhile (H95). */
   #finish(read: Read<Q, A>, answer: A): void {
     if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
-    this.#calls.resolve(read, answer);
+    const { core, runner } = this.#context;
+    const request = runner.internals.prerequisiteOf?.(answer);
+    const canWrite = !this.#isWriting && core.leader !== null;
+    if (request !== undefined && canWrite) this.#write(request);
+    // A stale read never waits for other members.
+    if (request === undefined || read.isStale) {
+      this.#calls.resolve(read, answer);
+    } else this.#provisional.push(read);
+  }
+
+  /** If the write fails, the next tick repeats the reads, and so the write. */
+  async #write(request: unknown): Promise<void> {
+    const { clock, runner, settings } = this.#context;
+    const deadline = clock.now() + settings.timeoutMs;
+    const wait = { deadline, forward: true, signal: undefined, ticket: EXEMPT };
+    this.#isWriting = true;
+    this.#context.wake();
+    try {
+      await this.#proposals.add(runner.encode(request), wait);
+      this.#repeatProvisional();
+    } catch {
+      // The reads have deadlines of their own.
+    }
+    this.#isWriting = false;
+  }
+
+  #repeatProvisional(): void {
+    if (this.#provisional.length === 0) return;
+    for (const read of this.#provisional.splice(0)) this.#addConfirmed(read, 0);
+    this.#context.wake();
   }
 
   /** Returns true if the read now needs a read index instead. */

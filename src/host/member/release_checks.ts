@@ -26,12 +26,18 @@ export class ReleaseChecks {
     return this.#context.runner.versions?.checkedPercent !== undefined;
   }
 
+  /** Unlike {@linkcode isChecking}, includes a scan that only lists problems. */
+  get #hasWork(): boolean {
+    return this.isChecking ||
+      this.#context.runner.internals.isScanning?.() === true;
+  }
+
   /**
    * Grants one slice per turn. The turn's time budget would not end a series of
    * slices on Cloudflare, where the clock stands still while code runs.
    */
   startTurn(): void {
-    this.isDue = this.isChecking && this.#canRun;
+    this.isDue = this.#hasWork && this.#canRun;
   }
 
   /** Gives the machine a chance to repeat a slow trial that it has put off. */
@@ -46,7 +52,7 @@ export class ReleaseChecks {
     const { core, runner, settings } = this.#context;
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
-    if (this.isChecking) this.#context.wake();
+    if (this.#hasWork) this.#context.wake();
     if (classifyRelease(runner.versions) === before) return;
     // The other members learn the result from this member's messages.
     if (core.quiesced) core.wake();

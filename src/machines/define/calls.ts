@@ -43,7 +43,7 @@ export const ATTEMPT = "$attempt";
 export const MIGRATE = "$migrate";
 /** The request that deletes expired idempotency keys. */
 export const EXPIRE = "$expire";
-/** An operator's write. It is the only request that a refused release executes. */
+/** A write without a handler. It is the only request that a refused release executes. */
 export const REPAIR = "$repair";
 
 /** Errors are stored in the log, so their code and message are truncated. */

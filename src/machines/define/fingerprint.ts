@@ -13,6 +13,20 @@ const MAX_OBJECTS = 50_000;
 const IRRELEVANT = /^(?:_.*|defaultValue|error|when)$/;
 /** Where a class keeps its parser, and Zod 3 its inner schemas. */
 const INHERITED = ["parse", "schema", "shape"];
+/** A time in ISO format, or in seconds or milliseconds since 1970. */
+const TIMESTAMP = /\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}[\d.]*/g;
+
+/** The form of {@linkcode idOfRelease}. */
+export const RELEASE_ID = /^[0-9a-f]{8}$/;
+
+/**
+ * Returns the part of a fingerprint by which an operator names a release. It
+ * ignores timestamps, because a schema such as `z.date().min(new Date())` differs
+ * in every process.
+ */
+export function idOfRelease(fingerprint: string): string {
+  return fingerprint.slice(0, 8);
+}
 
 /**
  * Hashes names and schemas by their structure, and functions by their source.
@@ -20,24 +34,29 @@ const INHERITED = ["parse", "schema", "shape"];
  * needless difference, such as from another bundler, only costs a check.
  */
 export function fingerprint(parts: unknown): string {
-  const hash = new HashPair(1, 2);
+  const [exact, timeless] = [new HashPair(1, 2), new HashPair(1, 2)];
+  const add = (text: string) => {
+    exact.text(text);
+    timeless.text(text.replace(TIMESTAMP, ""));
+  };
   const seen = new Map<unknown, number>();
   const visit = (value: unknown, depth: number): void => {
-    if (value instanceof Date) return void hash.text(`Date ${value.getTime()}`);
+    if (value instanceof Date) return add(`Date ${value.getTime()}`);
     if (Object(value) !== value || value instanceof RegExp) {
-      return void hash.text(`${typeof value} ${String(value)}`);
+      return add(`${typeof value} ${String(value)}`);
     }
-    if (seen.has(value)) return void hash.text(`seen ${seen.get(value)}`);
+    if (seen.has(value)) return add(`seen ${seen.get(value)}`);
     if (depth > MAX_DEPTH || seen.size > MAX_OBJECTS) return;
     seen.set(value, seen.size);
     for (const [name, part] of listParts(value as object)) {
-      hash.text(name);
+      add(name);
       visit(part, depth + 1);
     }
-    hash.text("end");
+    add("end");
   };
   visit(parts, 0);
-  return [hash.low, hash.high].map((half) => (half >>> 0).toString(36)).join();
+  return [timeless.low, exact.low, exact.high]
+    .map((word) => (word >>> 0).toString(16).padStart(8, "0")).join("");
 }
 
 function listParts(value: object): [name: string, part: unknown][] {

@@ -43,9 +43,10 @@ import { planExpiry } from "./idempotency.ts";
 import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { ReleaseCheck } from "./release_check.ts";
+import { requestPins } from "./repair.ts";
 import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
-import { Store } from "./store.ts";
+import { FIELDS, Store } from "./store.ts";
 import { TimeBudget } from "./time_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
@@ -75,6 +76,8 @@ export class TableMachine
    * upgrades.
    */
   #upgraded: Store | undefined;
+  /** Replies that depend on initial values, and the requests that pin those. */
+  readonly #provisional = new WeakMap<object, NamedCall>();
   #check: ReleaseCheck;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
@@ -124,9 +127,12 @@ export class TableMachine
         if (isForced) this.#check.force();
         this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
       },
+      isScanning: () => this.#check.hasWork,
+      prerequisiteOf: (reply) => this.#provisional.get(reply as Reply),
       isRepair: (request) => Object(request).name === REPAIR,
       problems: () => [
         ...guard.problems(),
+        ...this.#check.problems,
         ...problems.list(this.#own.store, this.#own.quota()),
       ],
       watchProblems: (review) => problems.onChange = review,
@@ -169,7 +175,11 @@ export class TableMachine
     },
   ): Reply {
     const call = parseCall(query);
-    return this.#own.view.guard.run(call.name, () => this.#answer(call, at));
+    const { guard, unpinned } = this.#own.view;
+    if (unpinned.size > 0) unpinned.clear();
+    const reply = guard.run(call.name, () => this.#answer(call, at));
+    if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
+    return reply;
   }
 
   #answer(call: NamedCall, at: { readonly cursor: string }): Reply {
@@ -288,6 +298,9 @@ export class TableMachine
     if (problem !== undefined) throw new RaftError("machineFailed", problem);
     const [stored] = store.versions;
     if (stored === 0 || stored === release.version) return store;
-    return this.#upgraded ??= upgrade(store, release, view).store;
+    if (this.#upgraded !== undefined) return this.#upgraded;
+    const { store: upgraded, unpinned } = upgrade(store, release, view);
+    for (const key of unpinned) upgraded.write([FIELDS, key]);
+    return this.#upgraded = upgraded;
   }
 }

@@ -11,9 +11,10 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { listPins } from "./field.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
-import { assertNoneAbandoned, writeStamp } from "./stamp.ts";
+import { assertNoneAbandoned, assertNoneEdited, writeStamp } from "./stamp.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import {
   FIELDS,
@@ -44,11 +45,13 @@ const REWRITE_MS = 20;
 export interface Upgraded {
   readonly store: Store;
   readonly writes: readonly Write[];
+  /** The keys of the fields that got this process's own initial value. */
+  readonly unpinned: readonly string[];
 }
 
 /**
  * Upgrades a fork of the store, and adds the fields that it lacks. Storing
- * their defaults lets a later release change a default without changing the
+ * their initial values lets a later release change one without changing the
  * state.
  *
  * @throws {RaftError} `outdated` if the store is newer than the release, and
@@ -83,16 +86,15 @@ export function upgrade(
         : new RaftError("machineFailed", messageOf(cause), { cause });
     }
   };
+  let unpinned: string[] = [];
+  commit(version, () => assertNoneEdited(original, release));
   for (let next = stored + 1; stored > 0 && next <= version; next++) {
     commit(next, (transaction) => takeStep(next, release, transaction, view));
   }
   commit(version, (transaction) => {
+    if (stored < version) validateFields(store, release);
     validateWritten(store, release, writes);
-    const fields = transaction.rows(FIELDS);
-    for (const [name, initial] of release.defaults) {
-      const key = encodeKey(name);
-      if (!fields.has(key)) fields.set(key, decodeOwnCbor(initial));
-    }
+    unpinned = addFields(release, transaction);
     assertNoneAbandoned(original, store, release);
     writeStamp(original, release, transaction);
     if (stored === version) return;
@@ -103,7 +105,7 @@ export function upgrade(
   });
   const { length } = encodeCborBriefly(writes, Infinity);
   if (stored === 0 || writes.length === 0 || length <= maxBytes) {
-    return { store, writes };
+    return { store, writes, unpinned };
   }
   throw migrationFailed(
     version,
@@ -222,6 +224,35 @@ function renameTables(store: Store, { steps, version }: Release): Write[] {
   return writes;
 }
 
+/** Returns the keys of the new fields for which no query has pinned a value. */
+function addFields({ fields }: Release, transaction: Transaction): string[] {
+  const [rows, meta] = [transaction.rows(FIELDS), transaction.rows(META)];
+  const unpinned: string[] = [];
+  for (const [name, { initial, key, pinKey }] of fields) {
+    if (rows.has(key)) continue;
+    const isPinned = meta.has(pinKey());
+    rows.set(key, isPinned ? meta.get(pinKey()) : decodeOwnCbor(initial));
+    if (!isPinned) unpinned.push(key);
+    meta.deleteRange(listPins(name));
+  }
+  return unpinned;
+}
+
+/** @throws {TypeError} With the reasons for all invalid fields. */
+function validateFields(store: Store, { fields }: Release): void {
+  const reasons: string[] = [];
+  for (const { key, validate } of fields.values()) {
+    const row = store.get(FIELDS, key);
+    try {
+      if (row !== undefined) validate(decodeOwnCbor(row.value));
+    } catch (error) {
+      reasons.push(messageOf(error));
+    }
+  }
+  if (reasons.length === 0) return;
+  throw new TypeError(`${reasons.join("; ")}. Convert fields with ${FIELDS}`);
+}
+
 /** Runs after all steps, because schemas describe only the newest version. */
 function validateWritten(
   store: Store,
@@ -281,7 +312,7 @@ function findMistake(
   }
   const fields = new Map(Object.entries(result));
   for (const name of old.keys()) {
-    if (fields.has(name) || !release.defaults.has(name)) continue;
+    if (fields.has(name) || !release.fields.has(name)) continue;
     return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;
   }
   for (const [name, value] of fields) {
@@ -294,7 +325,7 @@ function findMistake(
         [...old.keys()].join(", ")
       }. If a field may be missing, give it a default, as in ({ a = 0, ...rest })`;
     }
-    const isUnknown = !old.has(name) && !release.defaults.has(name);
+    const isUnknown = !old.has(name) && !release.fields.has(name);
     if (isUnknown && version === release.version) {
       return `returned ${name}, which is not a field of the state`;
     }

@@ -133,7 +133,7 @@ function* findLargeFields(store: Store): Generator<Problem, void> {
 
 function* findUndeclared(
   store: Store,
-  { defaults, tables, version }: Release,
+  { fields, tables, version }: Release,
 ): Generator<Problem, void> {
   // A pending migration may still rename or delete the data.
   if (store.versions[0] !== version) return;
@@ -145,7 +145,7 @@ function* findUndeclared(
   });
   for (const [key] of store.tree(FIELDS)?.from("") ?? []) {
     const name = String(decodeKey(key));
-    if (defaults.has(name)) continue;
+    if (fields.has(name)) continue;
     yield describe(
       "field",
       name,

@@ -7,17 +7,15 @@ import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
 import { SCHEMA } from "../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../contracts/state_machine.ts";
-import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { type Field, parseField } from "./field.ts";
 import { fingerprint } from "./fingerprint.ts";
 import { guardMigration } from "./row_migration.ts";
 import { createValidator, type RowValidator } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
 import { schemasOf, Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";
-import { encodeBriefly } from "./values.ts";
-import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 /** A command or a query. */
 export interface Handler<Context> {
@@ -30,6 +28,8 @@ export interface Handler<Context> {
 
 /** The eager part of a migration. Rows are converted lazily. */
 export interface VersionStep {
+  /** What the whole migration covers, in words. It must not change once it has run. */
+  readonly parts: readonly string[];
   readonly migrateFields:
     | ((fields: object, tables: object) => unknown)
     | undefined;
@@ -46,10 +46,9 @@ export interface Release {
   readonly version: number;
   /** Changes with the version, a name, a schema or a migration. */
   readonly fingerprint: () => string;
-  /** The encoded initial value of each plain field. */
-  readonly defaults: ReadonlyMap<string, Uint8Array>;
+  readonly fields: ReadonlyMap<string, Field>;
   readonly tables: readonly string[];
-  /** For the tables that have schemas. They apply to fully migrated rows. */
+  /** For the fields, and the tables with schemas. They apply after all migrations. */
   readonly validators: ReadonlyMap<string, RowValidator>;
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
@@ -142,7 +141,7 @@ const ANYTHING: Schema<unknown> = { parse: (input) => input };
 export function parseDefinition(given: unknown): Release {
   const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
   const { event, idempotency, version } = definition;
-  const defaults = new Map<string, Uint8Array>();
+  const fields = new Map<string, Field>();
   const tables: string[] = [];
   const validators = new Map<string, RowValidator>();
   for (const [name, value] of checkedEntries(definition.state)) {
@@ -150,19 +149,16 @@ export function parseDefinition(given: unknown): Release {
       tables.push(name);
       const schemas = schemasOf(value);
       if (schemas) validators.set(name, createValidator(name, schemas));
-    } else {
-      defaults.set(
-        name,
-        copyBytes(encodeBriefly(value, () => `state.${name}`, MAX_VALUE_BYTES)),
-      );
-    }
+    } else fields.set(name, parseField(name, value, version));
   }
+  const byKey = new Map([...fields.values()].map((it) => [it.key, it]));
+  validators.set(FIELDS, (key, value) => byKey.get(key)?.validate(value));
   let hash: string | undefined;
   return {
     version,
     // Deferred, because a lazy schema may refer to one that is declared later.
-    fingerprint: () => hash ??= fingerprint(listDemands(definition)),
-    defaults,
+    fingerprint: () => hash ??= fingerprint(listDemands(definition, fields)),
+    fields,
     tables,
     validators,
     commands: parseHandlers(definition.commands),
@@ -176,10 +172,13 @@ export function parseDefinition(given: unknown): Release {
 /** Returns the parts of a definition that stored data must agree with. */
 function listDemands(
   { commands, migrations, state, version }: Definition,
+  fields: Release["fields"],
 ): unknown {
   const data = Object.entries(state).map(([name, value]) => [
     name,
-    value instanceof Table ? schemasOf(value) : "field",
+    value instanceof Table
+      ? schemasOf(value)
+      : ["field", fields.get(name)?.demands],
   ]);
   const inputs = Object.entries(commands).map((
     [name, { input }],
@@ -271,6 +270,7 @@ function parseMigrations(
     }
     undoRenames(names, renamedTables, version);
     steps.set(version--, {
+      parts: listParts(definition.migrations[key] ?? {}),
       migrateFields: migrateFields ?? undefined,
       replacedTables,
       renamedTables,
@@ -278,6 +278,21 @@ function parseMigrations(
     });
   }
   return { migrations, steps };
+}
+
+function listParts(
+  { $rename = {}, ...byName }: Definition["migrations"][string],
+): string[] {
+  return [
+    ...Object.entries($rename).map(([from, to]) =>
+      `the renaming of ${from} to ${to}`
+    ),
+    ...Object.entries(byName).flatMap(([name, convert]) =>
+      convert === undefined
+        ? []
+        : `the ${convert === null ? "deletion" : "conversion"} of ${name}`
+    ),
+  ];
 }
 
 /** Changes `names` from those after a migration to those before it. */

@@ -1,5 +1,6 @@
 /**
- * An operator's change to one row or timer.
+ * The writes that need no handler: an operator's change to one row, field or
+ * timer, the acceptance of a release, and the pinning of initial values.
  *
  * A repair edits the data as it is stored: the table has its stored name, and the
  * row keeps its version, so its pending migrations still run exactly once. Nor
@@ -9,6 +10,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { decodeCbor } from "../../codec/cbor.ts";
 import { sha256 } from "../../codec/checksum.ts";
 import { toJson } from "../../codec/json.ts";
 import { parseWith } from "../../codec/parse.ts";
@@ -17,12 +19,15 @@ import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
 import { copyBytes, toHex } from "../../util/bytes.ts";
 import { quoteWords } from "../../util/quote_words.ts";
 import { noop } from "../../util/tasks.ts";
-import { type Effect, toErrorReply } from "./calls.ts";
+import { type Effect, REPAIR, toErrorReply } from "./calls.ts";
+import { type Field, listPins } from "./field.ts";
+import { RELEASE_ID } from "./fingerprint.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import { assertReadable } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { createRowCheck, nameAfterUpgrade } from "./row_check.ts";
-import type { Row, Tables, Write } from "./store.ts";
+import { accept } from "./stamp.ts";
+import { FIELDS, META, type Row, type Tables, type Write } from "./store.ts";
 import { TIMERS, Timers } from "./timers.ts";
 import { describeRecord, Transaction } from "./transaction.ts";
 import { encodeBriefly } from "./values.ts";
@@ -38,7 +43,21 @@ const TIMER_REPAIR = z.object({
   action: z.enum(["retry", "cancel"]),
   id: z.string(),
 });
-const ANY_REPAIR = z.union([ROW_REPAIR, TIMER_REPAIR]);
+const ACCEPTANCE = z.object({
+  action: z.literal("accept"),
+  release: z.string().check(z.regex(RELEASE_ID)),
+});
+const PINS = z.object({
+  action: z.literal("pin"),
+  pins: z.array(z.tuple([z.string(), z.string(), z.instanceof(Uint8Array)])),
+});
+const ANY_REPAIR = z.union([ROW_REPAIR, TIMER_REPAIR, ACCEPTANCE, PINS]);
+
+/** Returns the request that makes this process's initial values the group's. */
+export function requestPins(fields: ReadonlyMap<string, Field>): NamedCall {
+  const pins = [...fields].map(([name, it]) => [name, it.pinKey(), it.initial]);
+  return { name: REPAIR, input: { action: "pin", pins } };
+}
 
 /** Includes the version, because a migration can change what the bytes mean. */
 export function computeEtag({ revision, value }: Row): string {
@@ -58,6 +77,10 @@ export function executeRepair(
     const repair = parseWith(ANY_REPAIR, input);
     const writes = "id" in repair
       ? repairTimer(store, repair)
+      : "pins" in repair
+      ? pinFields(store, repair)
+      : "release" in repair
+      ? [accept(store, repair.release)]
       : [repairRow(store, release, repair, maxBytes)];
     return [{ value: { repair: repair.action, by: caller } }, writes, []];
   } catch (error) {
@@ -75,7 +98,7 @@ export function suggestRepair(table: string, sortKey: string): string {
     return `. To cancel it, run: balsa timers cancel ${[key].flat()[1]}`;
   }
   const words = [table, `--key=${JSON.stringify(toJson(key))}`];
-  return `. To fix the row, run: balsa data ${quoteWords(words)}`;
+  return `. To fix it, run: balsa data ${quoteWords(words)}`;
 }
 
 function repairRow(
@@ -84,8 +107,9 @@ function repairRow(
   { action, etag, key, table, value }: z.infer<typeof ROW_REPAIR>,
   maxBytes: number,
 ): Write {
-  if (table.startsWith("$")) {
-    throw new TypeError(`Cannot change ${table}: it is not a table`);
+  const isField = table === FIELDS && action === "set";
+  if (table.startsWith("$") && !isField) {
+    throw new TypeError(`Cannot ${action} in ${table}: it is not a table`);
   }
   const sortKey = encodeKey(key);
   const name = describeRecord(table, sortKey);
@@ -98,15 +122,30 @@ function repairRow(
   }
   if (action === "delete") return [table, sortKey];
   const current = nameAfterUpgrade(release, store.versions[0], table);
-  if (current === undefined || !release.tables.includes(current)) {
+  const isDeclared = isField
+    ? release.fields.has(String(key))
+    : current !== undefined && release.tables.includes(current);
+  if (!isDeclared) {
     throw new TypeError(
-      `Cannot validate ${name}: the leader's release does not declare its table`,
+      `Cannot validate ${name}: the leader's release does not declare it`,
     );
   }
   const bytes = copyBytes(encodeBriefly(value, () => name, maxBytes));
   const row = { revision: old.revision, value: bytes };
   createRowCheck(store, release, table, maxBytes)?.(sortKey, row);
   return [table, sortKey, row.revision, bytes];
+}
+
+/** The first value wins, whether it was pinned or stored. */
+function pinFields(store: Tables, { pins }: z.infer<typeof PINS>): Write[] {
+  return pins.flatMap(([name, key, value]): Write[] => {
+    const { from, to } = listPins(name);
+    if (key < from || key >= to) throw new TypeError(`Cannot pin ${name}`);
+    // Bytes that do not decode would block every upgrade.
+    decodeCbor(value);
+    const first = store.get(FIELDS, encodeKey(name)) ?? store.get(META, key);
+    return first ? [] : [[META, key, store.versions[0], value]];
+  });
 }
 
 function repairTimer(

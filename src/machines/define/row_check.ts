@@ -1,15 +1,20 @@
 /**
- * What a release demands of a single stored row or timer.
+ * What a release demands of a single stored row, field or timer.
  *
  * @module
  */
-import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
-import type { Row, Tables } from "./store.ts";
+import { FIELDS, type Row, type Tables } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 import { describeRecord, Rows } from "./transaction.ts";
+import { encodeBriefly } from "./values.ts";
+
+/** Of one UTF-16 code unit in UTF-8. */
+const MAX_CHAR_BYTES = 3;
 
 /** Throws an error that names the table and the key. */
 export type RowCheck = (key: string, row: Row) => void;
@@ -23,6 +28,8 @@ export function createRowCheck(
 ): RowCheck | undefined {
   if (storedName === TIMERS) return (key, row) => checkTimer(release, key, row);
   const [stored] = store.versions;
+  // Fields are converted together, so only the upgrade can validate old ones.
+  if (storedName === FIELDS && stored < release.version) return undefined;
   const table = nameAfterUpgrade(release, stored, storedName);
   if (table === undefined) return undefined;
   const validate = release.validators.get(table);
@@ -30,18 +37,20 @@ export function createRowCheck(
   const rows = new Rows(table, store, release);
   return (key, row) => {
     const steps = rows.pendingMigrations(row);
-    if (!validate && steps.length === 0) return;
-    const value = rows.migrate(key, decodeOwnCbor(row.value), steps);
-    validate?.(key, value);
-    if (steps.length === 0) return;
+    if (steps.length === 0) return validate?.(key, decodeOwnCbor(row.value));
     // The rewrite's effect names a row twice: in its write and in the cursor.
-    const effect = [table, key, value, table, key];
-    const { length } = encodeCborBriefly(effect, Infinity);
+    let length = 2 * MAX_CHAR_BYTES * (table.length + key.length);
+    // The new row is only measured and validated, so it needs no copy.
+    const value = rows.migrate(key, decodeOwnCbor(row.value), steps, (it) => {
+      length += encodeBriefly(it, () => "the new row", MAX_VALUE_BYTES).length;
+      return it;
+    });
+    validate?.(key, value);
     if (length <= maxBytes) return;
     throw new RangeError(
       `The new ${
         describeRecord(table, key)
-      } needs ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
+      } needs up to ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
     );
   };
 }

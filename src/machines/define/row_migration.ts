@@ -11,6 +11,8 @@ import { copyValue, isPlainObject } from "./values.ts";
 
 /** The name and value of a property that no migration knows. */
 const PROBE = "$balsa-probe";
+/** Rows that are dictionaries can have any number of property names. */
+const MAX_REMEMBERED = 1_024;
 const decoder = new TextDecoder();
 
 export function guardMigration(
@@ -19,19 +21,31 @@ export function guardMigration(
   convert: RowMigration["migrate"],
 ): RowMigration {
   const subject = `The function migrations[${version}].${table}`;
+  // The probe costs more than most migrations, so it runs once for each property.
+  const removedOnPurpose = new Set<string>();
   return {
     version,
     migrate(row, key) {
-      // The function may change its argument in place.
-      const copy = copyValue(row, "the row", Infinity);
-      const migrated = withoutPromise(convert(copy, key));
+      // The function may delete properties in place.
+      const old = isPlainObject(row) ? { ...row } : {};
+      const migrated = withoutPromise(convert(row, key));
       if (migrated === undefined && row !== undefined) {
         throw new TypeError(
           `${subject} returned undefined, expected the new row`,
         );
       }
-      const lost = findForgotten(row, migrated, (row) => convert(row, key));
-      if (lost.length === 0) return migrated;
+      if (!isPlainObject(migrated)) return migrated;
+      const missing = Object.keys(old).filter((name) =>
+        !Object.hasOwn(migrated, name) && old[name] !== undefined &&
+        !removedOnPurpose.has(name)
+      );
+      if (missing.length === 0) return migrated;
+      const lost = findForgotten(old, missing, (row) => convert(row, key));
+      if (lost.length === 0) {
+        if (removedOnPurpose.size > MAX_REMEMBERED) removedOnPurpose.clear();
+        for (const name of missing) removedOnPurpose.add(name);
+        return migrated;
+      }
       throw new TypeError(
         `${subject} would erase ${
           lost.join(", ")
@@ -49,19 +63,16 @@ export function guardMigration(
  * properties that it does not know. A second, observed call reveals both.
  */
 function findForgotten(
-  row: unknown,
-  migrated: unknown,
+  row: object,
+  missing: readonly string[],
   convert: (row: unknown) => unknown,
 ): string[] {
-  if (!isPlainObject(row) || !isPlainObject(migrated)) return [];
-  let lost = Object.keys(row).filter((name) =>
-    row[name] !== undefined && !Object.hasOwn(migrated, name)
-  );
-  if (lost.length === 0) return lost;
   const named = new Set<PropertyKey>();
   try {
-    const result = convert(recordReads({ ...row, [PROBE]: PROBE }, named));
-    lost = lost.filter((name) => !named.has(name));
+    // The first call's result may share objects with the row.
+    const copy = copyValue(row, "the row", Infinity) as object;
+    const result = convert(recordReads({ ...copy, [PROBE]: PROBE }, named));
+    const lost = missing.filter((name) => !named.has(name));
     if (lost.length === 0) return lost;
     const text = decoder.decode(encodeCborBriefly(result, MAX_VALUE_BYTES));
     return text.includes(PROBE) ? [] : lost;

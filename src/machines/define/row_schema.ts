@@ -18,12 +18,12 @@ import { isObject } from "../../util/is_object.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import { isPlainObject } from "./values.ts";
 
-/** A row that fails its schema or its migration. */
+/** A row or field that fails its schema or its migration. */
 export class RowError extends TypeError {
   readonly row: readonly [table: string, sortKey: string];
 
-  constructor(row: RowError["row"], message: string, options: ErrorOptions) {
-    super(message, options);
+  constructor(row: RowError["row"], subject: string, cause: unknown) {
+    super(`${subject}: ${describeRefusal(cause)}`, { cause });
     this.row = row;
   }
 }
@@ -40,21 +40,12 @@ export function createValidator(
   const parsers = { key: toParser(schemas.key), row: toParser(schemas.row) };
   const validate = (part: "key" | "row", key: unknown, value: unknown) => {
     try {
-      const path = findChange(value, parsers[part](value));
-      if (path === undefined) return;
-      throw new TypeError(
-        `The schema would change ${
-          path.join(".") || "it"
-        }, but tables apply no defaults or transforms. Write the final value, and convert stored rows with a migration`,
-      );
+      assertValid(parsers[part], value);
     } catch (cause) {
-      throw new RowError(
-        [table, encodeKey(key)],
-        `Invalid ${part} at state.${table}[${JSON.stringify(key)}]: ${
-          describeRefusal(cause)
-        }`,
-        { cause },
-      );
+      const subject = `Invalid ${part} at state.${table}[${
+        JSON.stringify(key)
+      }]`;
+      throw new RowError([table, encodeKey(key)], subject, cause);
     }
   };
   return (sortKey, row) => {
@@ -62,6 +53,20 @@ export function createValidator(
     validate("key", key, key);
     validate("row", key, row);
   };
+}
+
+/** Throws if a schema refuses a value, or would change it. */
+export function assertValid(
+  parse: (value: unknown) => unknown,
+  value: unknown,
+): void {
+  const path = findChange(value, parse(value));
+  if (path === undefined) return;
+  throw new TypeError(
+    `The schema would change ${
+      path.join(".") || "it"
+    }, but stored data gets no defaults or transforms. Write the final value, and convert stored data with a migration`,
+  );
 }
 
 /** Returns the path to a difference, ignoring properties that were stripped. */

@@ -4,9 +4,9 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
+import type { Field } from "./field.ts";
 import { Guard } from "./guard.ts";
-import { encodeKey } from "./keys.ts";
-import { FIELDS } from "./store.ts";
+import { FIELDS, META } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
 import type { TimeBudget } from "./time_budget.ts";
 import type { Transaction } from "./transaction.ts";
@@ -22,16 +22,16 @@ export class StateView {
   readonly tables: Readonly<Record<string, Table>>;
   /** All user code runs under it. */
   readonly guard: Guard = new Guard(() => this.#transaction = undefined);
+  /** Collects the fields that were read from this process's own initial value. */
+  readonly unpinned = new Map<string, Field>();
   #transaction: Transaction | undefined;
 
-  constructor({ defaults, tables }: {
-    readonly defaults: ReadonlyMap<string, Uint8Array>;
+  constructor({ fields, tables }: {
+    readonly fields: ReadonlyMap<string, Field>;
     readonly tables: readonly string[];
   }) {
     const state = {};
-    for (const [name, initial] of defaults) {
-      this.#addField(state, name, initial);
-    }
+    for (const [name, field] of fields) this.#addField(state, name, field);
     this.tables = Object.freeze(Object.fromEntries(
       tables.map((name) => [name, this.#addTable(state, name)]),
     ));
@@ -56,18 +56,21 @@ export class StateView {
     }
   }
 
-  #addField(state: object, name: string, initial: Uint8Array): void {
-    const key = encodeKey(name);
+  #addField(state: object, name: string, field: Field): void {
+    const { key } = field;
     Object.defineProperty(state, name, {
       enumerable: true,
       get: () => {
-        const fields = this.#current("read", name).rows(FIELDS);
+        const transaction = this.#current("read", name);
+        const fields = transaction.rows(FIELDS);
         const value = fields.get(key);
-        // A field can be missing only in a query, because the leader stores the
-        // defaults before it runs a command.
-        return value !== undefined || fields.has(key)
-          ? value
-          : decodeOwnCbor(initial);
+        if (value !== undefined || fields.has(key)) return value;
+        // Only a query gets here, because the leader stores all fields before it
+        // runs a command.
+        const meta = transaction.rows(META);
+        if (meta.has(field.pinKey())) return meta.get(field.pinKey());
+        this.unpinned.set(name, field);
+        return decodeOwnCbor(field.initial);
       },
       set: (value) => this.#current("write", name).rows(FIELDS).set(key, value),
     });

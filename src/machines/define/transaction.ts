@@ -7,7 +7,6 @@
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { Slab } from "../../codec/slab.ts";
-import { messageOf } from "../../contracts/errors.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
@@ -264,28 +263,27 @@ export class Rows {
     }
   }
 
-  /** @throws {TypeError} If a migration fails for the row. */
+  /**
+   * @param old The migrations may change it.
+   * @param finish Receives the new row. The default copies it, because a migration
+   * may put the same object, such as a default, into every row.
+   * @throws {TypeError} If a migration fails for the row.
+   */
   migrate(
     key: string,
     old: unknown,
     steps: readonly RowMigration[],
+    finish: (row: unknown) => unknown = copyRow,
   ): unknown {
     try {
-      // Copy the result, because a migration may put the same object, such as a
-      // default, into every row.
-      return steps.reduce(
-        (row, { migrate }) =>
-          copyValue(
-            migrate(row, decodeKey(key)),
-            "the new row",
-            MAX_VALUE_BYTES,
-          ),
+      return finish(steps.reduce(
+        (row, { migrate }, at) =>
+          migrate(at === 0 ? row : copyRow(row), decodeKey(key)),
         old,
-      );
+      ));
     } catch (cause) {
-      const row = describeRecord(this.#name, key);
-      const message = `Cannot convert ${row}: ${messageOf(cause)}`;
-      throw new RowError([this.#name, key], message, { cause });
+      const subject = `Cannot convert ${describeRecord(this.#name, key)}`;
+      throw new RowError([this.#name, key], subject, cause);
     }
   }
 
@@ -310,6 +308,10 @@ export class Rows {
     return this.#forked ??= this.#store.tree(this.#name)?.fork() ??
       new RecordTree();
   }
+}
+
+function copyRow(row: unknown): unknown {
+  return copyValue(row, "the new row", MAX_VALUE_BYTES);
 }
 
 /** Names a record as the user knows it, such as `state.jobs[7]`. */

@@ -45,6 +45,8 @@ export function untyped(newMachine: () => unknown): TableMachine {
 type DefinedHook =
   | "checkRelease"
   | "fork"
+  | "isScanning"
+  | "prerequisiteOf"
   | "limitCallTime"
   | "limitState"
   | "stateBytes"
@@ -141,8 +143,8 @@ export class Leader {
   check(): string | undefined {
     for (let slice = 0; slice < 10_000; slice++) {
       hooksOf(this.#machine).checkRelease(this.maxBytes);
-      const { checkedPercent, problem } = hooksOf(this.#machine).versions();
-      if (checkedPercent === undefined) return problem;
+      const { isScanning, versions } = hooksOf(this.#machine);
+      if (!isScanning()) return versions().problem;
     }
     throw new Error("The check does not end");
   }

@@ -1,6 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { defineMachine, type Migration, Table } from "../../../../mod.ts";
+import {
+  defineMachine,
+  field,
+  type Migration,
+  Table,
+} from "../../../../mod.ts";
 import { startTestCluster } from "../../../../src/testing/mod.ts";
 import {
   assertEachMentions,
@@ -94,11 +99,12 @@ function versionsOf({ machine }: Leader): number[] {
 
 describe("a release with the same version", () => {
   it("reads a new field's default, and stores it with the first command", async () => {
-    const leader = leaderWith(0, { a: 1 });
-    await leader.restart(release({ fields: { a: 2, b: 2 } }));
+    const optional = (initial: number) => field(accepting(), initial);
+    const leader = leaderWith(0, { a: optional(1) });
+    await leader.restart(release({ fields: { a: optional(2), b: 2 } }));
     assertEquals(leader.ask("fields"), { a: 1, b: 2 });
     leader.call("assign", { a: undefined });
-    await leader.restart(release({ fields: { a: 3, b: 3 } }));
+    await leader.restart(release({ fields: { a: optional(3), b: 3 } }));
     assertEquals(leader.ask("fields"), { a: undefined, b: 2 });
   });
 
@@ -354,7 +360,7 @@ describe("a migration of fields", () => {
   });
 
   it("keeps a field that a command has set to undefined", async () => {
-    const fields = { owner: "root" };
+    const fields = { owner: field(accepting(), "root") };
     const leader = leaderWith(0, fields);
     leader.call("assign", { owner: undefined });
     const migrations = { 2: { $fields: (old: Fields) => old } };

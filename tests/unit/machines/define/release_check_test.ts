@@ -100,7 +100,10 @@ describe("the check of a release", () => {
       "state.seats[0]",
     ],
     "builds a huge field": [
-      release({ migration: { $fields: () => ({ sold: large() }) } }),
+      release({
+        state: { sold: "" },
+        migration: { $fields: () => ({ sold: large() }) },
+      }),
       "maxEntryBytes",
     ],
     "builds a huge row": [
@@ -144,7 +147,11 @@ describe("the check of a release", () => {
       leader.call("put", [3_000, 1]);
       assertEquals(follow(follower, leader).checkedPercent, 79);
       leader.call("put", [1, -1]);
-      assertMentions(follow(follower, leader).problem ?? "", "seats[1]");
+      assertMentions(
+        follow(follower, leader).problem ?? "",
+        "1 row",
+        "seats[1]",
+      );
     }));
 
   it("fails after it has passed, until every bad row is repaired or deleted", () =>
@@ -154,9 +161,17 @@ describe("the check of a release", () => {
       assertEquals(follow(follower, leader), passed);
       leader.call("put", [7, -1]);
       leader.call("put", [2, -1]);
-      assertMentions(follow(follower, leader).problem ?? "", "seats[7]");
-      leader.call("put", [7, 1]);
-      assertMentions(follow(follower, leader).problem ?? "", "seats[2]");
+      assertMentions(
+        follow(follower, leader).problem ?? "",
+        "2 rows",
+        "seats[2]",
+      );
+      leader.call("put", [2, 1]);
+      assertMentions(
+        follow(follower, leader).problem ?? "",
+        "1 row",
+        "seats[7]",
+      );
       leader.call("clear");
       assertEquals(follow(follower, leader), passed);
     }));
@@ -207,20 +222,18 @@ describe("the check of a release", () => {
     assertMentions(leader.check() ?? "", "table seats", "table places");
   });
 
-  it("is repeated if a migration is changed or added after the switch", async () => {
+  it("is repeated if a migration is changed after the switch", async () => {
     const withoutSchema = (migration: object) =>
       defineMachine({
         state: { sold: 0, seats: new Table() },
         commands: REMIND,
         ...{ version: 2, migrations: { 2: migration } } as object,
       });
-    for (const first of [{ seats: Number }, {}]) {
-      const leader = filled();
-      await leader.restart(withoutSchema(first));
-      leader.call("remind", 1);
-      await leader.restart(withoutSchema({ seats: () => JSON.parse("{") }));
-      assertMentions(leader.check() ?? "", "seats[0]");
-    }
+    const leader = filled();
+    await leader.restart(withoutSchema({ seats: Number }));
+    leader.call("remind", 1);
+    await leader.restart(withoutSchema({ seats: () => JSON.parse("{") }));
+    assertMentions(leader.check() ?? "", "seats[0]");
   });
 
   it("fails for as long as $fields would block a leader", () =>

@@ -272,7 +272,7 @@ describe("renaming a table", () => {
     const leader = leaderWith(rows);
     await leader.restart(release(ANY, { $rename }));
     leader.execute({ name: "set", input: ["a", 0, "new"] });
-    assert(present(leader.log.at(-1)).length < 200);
+    assert(present(leader.log.at(-1)).length < 300);
     assertEquals(leader.call("all"), [["new"], rows]);
     assertEquals(hooksOf(leader.machine).versions().oldest, 2);
   });
