@@ -13,7 +13,6 @@ import type { SimRandom } from "./base/prng.ts";
 import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
 import { isWritten } from "./checks/confs_in_play.ts";
-import { HarmfulTimer } from "./faults/harmful_timer.ts";
 import type { SimOptions, TailShape } from "./options/options.ts";
 import { allLinks, CALM_NETWORK, linksOf } from "./platform/network.ts";
 import type { Simulation } from "./simulation.ts";
@@ -32,10 +31,6 @@ const MAX_TIMEOUT_MS = 25_000;
 const MAX_WRITE_TICKS = 20;
 /** Polling interval while waiting for responses. */
 const POLL_MS = 50;
-/** A step of the wall clocks that makes the pending timers due. */
-const TIMER_STEP_MS = 20_000;
-/** Runs of a harmful timer after which it must be set aside. */
-const HARMFUL_RUNS = 4;
 
 /**
  * Runs the recovery phase.
@@ -65,7 +60,7 @@ export async function runLiveness(
   marks.hit("tailConverged");
   await awaitAnswers(world);
   if (tailShape(options) === "hungLeader") await serveWithHungMachine(world);
-  if (world.workload.hasHarmfulTimer) await outlastHarmfulTimer(world, random);
+  await world.lateFault?.(random);
   await converge(world, "after a write");
   await quiesceWithoutOne(world);
   await converge(world, "after quiescing, without a write");
@@ -269,33 +264,6 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
   machine.heal();
 }
 
-/** The timer must commit or be set aside, and all other due timers must run. */
-async function outlastHarmfulTimer(
-  world: Simulation,
-  random: SimRandom,
-): Promise<void> {
-  const group = random.pick(world.groups);
-  const timer = new HarmfulTimer(world, random);
-  const handlers = () => group.leader()?.machine?.handlers;
-  await converge(world, "before a harmful timer");
-  group.onTimer = (id, leader) => timer.ran(id, leader);
-  for (const { clock } of world.hosts) clock.step(TIMER_STEP_MS);
-  await until(world, () => {
-    const leader = group.leader();
-    if (leader === undefined || timer.hasHostDown) return false;
-    if (handlers()?.isBusy === false) return true;
-    // With a stopped wall clock, only a write makes a leader look for timers.
-    world.clientsOf(group).probe(leader);
-    return false;
-  }, {
-    limitMs: HARMFUL_RUNS * recoveryTimeoutMs(world),
-    describe: () => `a timer still takes leaders down: ${describe(group)}`,
-  });
-  group.onTimer = undefined;
-  if (handlers()?.hasTimerSetAside) world.marks.hit("timerSetAside");
-  await serve(world, "after a harmful timer");
-}
-
 /**
  * Returns true if every group has a quorum without the hosts in `lost` and
  * without those that are permanently down.
@@ -320,7 +288,7 @@ function areQuorate(
  * minimum.
  * @throws {Violation} If the timeout is reached.
  */
-async function until(
+export async function until(
   world: Simulation,
   isDone: (round: number) => boolean,
   { backlog, check = "progress", describe, limitMs = recoveryTimeoutMs(world) }:
@@ -348,7 +316,10 @@ async function until(
  * Waits until each group has acknowledged a write and answered a read. Sends
  * the requests to the members in turn, like a client that tries all of them.
  */
-async function serve(world: Simulation, situation: string): Promise<void> {
+export async function serve(
+  world: Simulation,
+  situation: string,
+): Promise<void> {
   let waiting = world.groups.flatMap((group) =>
     (["write", "read"] as const).map((what) => (
       { group, what, probes: new Array<Probe>() }
@@ -389,7 +360,10 @@ function isOk(probe: Probe): boolean {
  * Waits until all members of each group know the same leader and have applied
  * the same entries.
  */
-async function converge(world: Simulation, situation: string): Promise<void> {
+export async function converge(
+  world: Simulation,
+  situation: string,
+): Promise<void> {
   const { groups } = world;
   await until(world, (round) => {
     const isSettled = round > 0 && groups.every(hasConverged) &&
@@ -780,7 +754,7 @@ function onSlowestClock({ options }: Simulation, ms: number): number {
   return new SimClock(Math.min(1, ...options.clock.rates)).toVirtualTime(ms, 0);
 }
 
-function recoveryTimeoutMs(world: Simulation): number {
+export function recoveryTimeoutMs(world: Simulation): number {
   const lengths = world.groups.flatMap(({ members }) =>
     members.map(({ disk }) => disk.durable.lastIndex)
   );
@@ -789,7 +763,7 @@ function recoveryTimeoutMs(world: Simulation): number {
       Math.max(...lengths, 1);
 }
 
-function describe({ group, members, world }: SimGroup): string {
+export function describe({ group, members, world }: SimGroup): string {
   const states = members.map(({ id, core }) =>
     core === undefined
       ? `${id} ${world.links.isHibernating(id) ? "is hibernating" : "is down"}`

@@ -122,28 +122,10 @@ export interface AnyWorkload
    * Default: 1.
    */
   readonly releaseCount?: number | undefined;
-  /**
-   * Set if the release after the last one is faulty. Returns true if this state
-   * and all later ones must make a member refuse it.
-   */
-  readonly exposesFault?: ((state: unknown) => boolean) | undefined;
   /** The limits of all releases, whose schemas must refuse the input `null`. */
   readonly idempotency?:
     | Readonly<Record<"retentionMs" | "maxBytes", number>>
     | undefined;
-  /** True to let one timer block or crash its leaders near the end of a run. */
-  readonly hasHarmfulTimer?: boolean | undefined;
-  /** True to stop some handlers halfway, as if they had never returned. */
-  readonly hasStoppedHandlers?: boolean | undefined;
-  /** If set, an operator repairs data, and may delete the rows of this table. */
-  readonly spareTable?: string | undefined;
-  /** The command whose timers that operator may cancel. */
-  readonly spareTimer?: string | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
-  /**
-   * True if the machine's handlers depend only on the state, the request, the
-   * clocks and the random numbers. The simulator then verifies each effect.
-   */
-  readonly isRepeatable?: boolean | undefined;
 }

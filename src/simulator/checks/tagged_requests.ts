@@ -60,19 +60,7 @@ export function keepFirst(untagged: Untagged, count: number): Untagged {
   return { ...untagged, request: toRequest(batch), batch };
 }
 
-/** Replaces the stopped calls of a batch by calls that can have no effect. */
-export function omitStopped(
-  untagged: Untagged,
-  outcomes: readonly CallOutcome[],
-): Untagged {
-  if (untagged.batch === undefined) return untagged;
-  const calls = untagged.batch.calls.map((call, at) =>
-    outcomes[at]?.declined === "tooSlow" ? { name: "$stopped" } : call
-  );
-  return { ...untagged, request: toRequest({ ...untagged.batch, calls }) };
-}
-
-function toRequest(batch: Batch<unknown>): NamedCall {
+export function toRequest(batch: Batch<unknown>): NamedCall {
   const calls = batch.calls.map((call) => encodeCbor([call]));
   return encodeBatch({ ...batch, calls });
 }

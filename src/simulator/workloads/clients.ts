@@ -24,7 +24,6 @@ import { machineError } from "../world/machine.ts";
 import type { SimMember } from "../world/member.ts";
 import { Connections, DIRECT_RATE, type Reply } from "./connections.ts";
 import { CommandCaller, sendQuery } from "./named_calls.ts";
-import { startRepairs } from "./repairs.ts";
 
 /** A history entry whose operation may still be pending. */
 interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
@@ -123,7 +122,6 @@ export class SimClients {
   start(): void {
     for (const client of this.#clients) this.#think(client);
     if (this.#group.commands === undefined) return;
-    startRepairs(this.#group, () => this.#isStopped);
     this.#group.listen({ stopping: (member) => this.#callBeforeStop(member) });
   }
 

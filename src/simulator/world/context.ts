@@ -92,8 +92,6 @@ export interface GroupContext {
   readonly sessions: SessionChecks | undefined;
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number;
-  /** Called after a leader has run a timer. */
-  onTimer: ((id: unknown, leader: MemberId) => void) | undefined;
   /** Called after each step of a core. */
   confUsed(core: RawNode): void;
   /**

@@ -29,7 +29,6 @@ import { TableMachine } from "../../machines/define/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
-import { AMPLE_QUOTA } from "../checks/quota_checks.ts";
 import { CommandChecks } from "../checks/command_checks.ts";
 import { KeyChecks } from "../checks/key_checks.ts";
 import { ChangeChecks } from "../checks/conf_checks.ts";
@@ -60,7 +59,7 @@ import type { SimOptions } from "../options/options.ts";
 import type { Packet, SimNetwork } from "../platform/network.ts";
 import { addressOf } from "../platform/wiring.ts";
 import type { GroupContext } from "./context.ts";
-import { Executions, Handlers } from "./handlers.ts";
+import { AMPLE_QUOTA, Executions, Handlers } from "./handlers.ts";
 import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
 import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
@@ -85,6 +84,8 @@ const HAND_OVER_TIMEOUTS = 5;
 export interface GroupListener {
   /** Called for each message that a member sends. */
   sees?(message: Message): void;
+  /** Called with the new machine of a starting member, before its first use. */
+  installed?(id: MemberId, handlers: Handlers): void;
   started?(member: SimMember, handle: GroupHandle): void;
   stopping?(member: SimMember): void;
   /** Called when a member's process ends or the member retires. */
@@ -121,7 +122,6 @@ export class SimGroup implements GroupContext, MemberProgram {
   changeCount = 0;
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
-  onTimer: GroupContext["onTimer"];
   requestCount = 0;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
@@ -579,7 +579,10 @@ export class SimGroup implements GroupContext, MemberProgram {
     }
     releases.commandVersions.add(machine.commandVersion ?? 1);
     const random = this.#handlerRandom;
-    return new Handlers(machine, { world, executions, clock, random, release });
+    const parts = { world, executions, clock, random, release };
+    const handlers = new Handlers(machine, parts);
+    for (const listener of this.#listeners) listener.installed?.(id, handlers);
+    return handlers;
   }
 
   #add(id: MemberId): SimMember {

@@ -1,10 +1,10 @@
 /**
- * Runs a machine's handlers with virtual clocks and random numbers, checks its
- * invariant, and re-executes requests to verify their effects.
+ * Runs a machine's handlers with virtual clocks and random numbers, records
+ * their requests, and checks the machine's invariant.
  *
  * @module
  */
-import type { Batch, BatchReply, CallOutcome } from "../../codec/batch.ts";
+import type { Batch, CallOutcome } from "../../codec/batch.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import {
   internalsOf,
@@ -16,38 +16,31 @@ import type {
   MachineVersions,
 } from "../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
-import {
-  type Effect,
-  EXPIRE,
-  FIRE,
-  parseEffect,
-} from "../../machines/define/calls.ts";
+import { EXPIRE, FIRE, parseEffect } from "../../machines/define/calls.ts";
 import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
-import { FIELDS, META } from "../../machines/define/store.ts";
 import { isUnfit } from "../../rsm/versions.ts";
-import { describeBoth, describeData } from "../../util/describe_data.ts";
-import { isSame } from "../../util/is_same.ts";
+import { describeData } from "../../util/describe_data.ts";
 import { seededRandom } from "../../util/random.ts";
 import { withVirtualGlobals } from "../../testing/virtual_globals.ts";
 import type { SimRandom } from "../base/prng.ts";
-import { fail, Violation } from "../base/violation.ts";
+import { Violation } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
 import {
   keepFirst,
-  omitStopped,
   removeTags,
   splitReply,
   type Untagged,
 } from "../checks/tagged_requests.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
-import { AMPLE_QUOTA, checkQuota } from "../checks/quota_checks.ts";
-import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import { isRecord } from "../base/records.ts";
 import type { Problem } from "../../contracts/problems.ts";
+
+/** A quota that no run reaches. */
+export const AMPLE_QUOTA = 1 << 30;
 
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
@@ -76,12 +69,22 @@ interface RunningCall extends HandlerInputs {
 }
 
 /** A request that a leader has executed, without the calls that it has cut. */
-interface Execution extends HandlerInputs, Untagged {
+export interface Execution extends HandlerInputs, Untagged {
   readonly place: Parameters<MachineFork["execute"]>[1];
   readonly release: number;
-  /** True if a handler was stopped. */
-  readonly hasStop: boolean;
-  isRepeated: boolean;
+}
+
+/** Lets a test disturb the handlers of one machine, and verify their effects. */
+export interface HandlerAudit {
+  /** Replaces the member's quota while it is set. */
+  readonly quota: number | undefined;
+  /** Called before a request is executed. Returns the numbers that it draws. */
+  executes(random: () => number): () => number;
+  executed(execution: Execution): void;
+  /** Called before each command is applied. May throw a `Violation`. */
+  applies(command: CommittedCommand<unknown>): void;
+  /** Called after each step of the release's check. */
+  checkedRelease(): void;
 }
 
 /** Records handler executions across all members of a group. */
@@ -93,7 +96,10 @@ export class Executions {
    * never have led, and so may rightly be refused.
    */
   hasSkippedFirst = false;
-  /** See `exposesFault` of the workload. */
+  /**
+   * Set by a test whose workload has a faulty release after the last one, once
+   * every later state must make a member refuse that release.
+   */
   isFaultExposed = false;
   /** Number of different times at which timers have fired or keys aged. */
   firingCount = 0;
@@ -176,22 +182,21 @@ export class Handlers {
   /** True for a machine from `defineMachine`. */
   readonly isDefined: boolean;
   readonly release: number;
-  readonly #own: AnyMachine;
+  audit: HandlerAudit | undefined;
+  /** The workload's machine itself. */
+  readonly own: AnyMachine;
+  readonly parts: HandlersParts;
   readonly #internals: MachineInternals;
-  readonly #parts: HandlersParts;
-  readonly #stops: HandlerStops | undefined;
   /** Set while a request is executed. */
   #call: RunningCall | undefined;
   /** Time that slow batches have taken. Only `performance.now()` shows it. */
   #spentMs = 0;
   #ownQuota = () => AMPLE_QUOTA;
-  /** Set while a request is executed again. */
-  #leaderQuota: number | undefined;
 
   constructor(own: AnyMachine, parts: HandlersParts) {
-    this.#own = own;
+    this.own = own;
     this.#internals = internalsOf(own);
-    this.#parts = parts;
+    this.parts = parts;
     this.release = parts.release;
     this.isDefined = isDefined(own);
     const globals = {
@@ -202,13 +207,8 @@ export class Handlers {
       },
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
-    const { fork, guardQueries, limitState, names } = this.#internals;
+    const { fork, guardQueries, limitState } = this.#internals;
     limitState?.(() => this.#quota(), () => this.#quota());
-    if (isDefined(own) && names && parts.world.workload.hasStoppedHandlers) {
-      const { random, world } = parts;
-      const all = [...names.commands, ...names.queries];
-      this.#stops = new HandlerStops(own.guard, all, world, random);
-    }
     this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
       ...this.#internals,
       fork: fork && (() => this.#recording(fork())),
@@ -223,35 +223,26 @@ export class Handlers {
   }
 
   get isFaulty(): boolean {
-    return this.release > (this.#parts.world.workload.releaseCount ?? 1);
+    return this.release > (this.parts.world.workload.releaseCount ?? 1);
   }
 
   get mayBeRefused(): boolean {
     return this.isFaulty ||
-      this.release === 1 && this.#parts.executions.hasSkippedFirst;
+      this.release === 1 && this.parts.executions.hasSkippedFirst;
   }
 
   /** Continues the check of the release, which a sound release must pass. */
   checkRelease(maxEntryBytes: number): void {
-    const { executions, world: { marks, options, time, workload } } =
-      this.#parts;
+    const { marks, options, time } = this.parts.world;
     const { machine, release } = this;
     internalsOf(machine).checkRelease?.(maxEntryBytes);
+    this.audit?.checkedRelease();
     const { versions } = this;
-    if (workload.exposesFault && !isUnfit(versions) && isDefined(machine)) {
-      executions.isFaultExposed ||=
-        machine.inspect(workload.exposesFault) === true;
-    }
     if (versions?.problem === undefined) return;
     if (this.mayBeRefused) return marks.hit("releaseRefused");
     const text =
       `With seed ${options.seed}, release ${release} is refused. ${versions.problem}`;
     time.fail(new Violation("handlerBug", text));
-  }
-
-  get hasTimerSetAside(): boolean {
-    const problems = this.#internals.problems?.() ?? [];
-    return problems.some(({ code }) => code === "timerSetAside");
   }
 
   /** True if a timer is due or a migration is unfinished. */
@@ -260,81 +251,14 @@ export class Handlers {
     return (this.machine.dueCommands?.(0, 0, 0, 1)?.commands.length ?? 0) > 0;
   }
 
-  /**
-   * Executes the request of an entry again, on the state before the entry, with
-   * the leader's time and random numbers. The effect must be the same.
-   */
-  repeat({ command: effect, ...entry }: CommittedCommand<unknown>): void {
-    const { executions, world } = this.#parts;
-    const execution = executions.at(entry);
-    if (execution?.release !== this.release || execution.isRepeated) return;
-    execution.isRepeated = true;
-    if (execution.hasStop && execution.batch === undefined) {
-      return this.#checkStoppedTimer(parseEffect(effect), entry.index);
-    }
-    const machine = withVirtualGlobals(this.#own, {
-      wallNow: () => execution.wallNow,
-      now: () => execution.now,
-      random: seededRandom(execution.seed),
-    });
-    if (isDefined(this.#own)) {
-      const outcomes = splitReply(execution, parseEffect(effect)[0]);
-      checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
-    }
-    this.#leaderQuota = execution.quota;
-    if (this.#stops) this.#stops.isSuspended = true;
-    let expected = internalsOf(machine).fork?.().execute(
-      execution.request,
-      execution.place,
-    );
-    if (this.#stops) this.#stops.isSuspended = false;
-    this.#leaderQuota = undefined;
-    if (execution.batch !== undefined) {
-      // The load is a measurement of the leader's time, which does not repeat.
-      const { load, value: found = [] } = parseEffect(effect)[0] as BatchReply;
-      const [reply, ...changes] = parseEffect(expected);
-      // The stopped calls have not run this time, and differ only in their errors.
-      const value = splitReply(execution, reply).map((outcome, at) =>
-        execution.hasStop && found[at]?.declined === "tooSlow"
-          ? found[at]
-          : outcome
-      );
-      expected = [load === undefined ? { value } : { value, load }, ...changes];
-    }
-    world.marks.hit("effectRepeated");
-    if (isSame(expected, effect)) return;
-    const [found, wanted] = describeBoth(effect, expected);
-    fail(
-      "stateMachineSafety",
-      `The effect of ${
-        describeRequest(execution)
-      } at index ${entry.index} is ${found}, but the state before this entry gives ${wanted}`,
-    );
-  }
-
-  /** Only Balsa's own tables may change, unless the effect carries an upgrade. */
-  #checkStoppedTimer([, writes, events]: Effect, index: LogIndex): void {
-    this.#parts.world.marks.hit("timerStopped");
-    const tables = writes.map(([table]) => table);
-    const isUnchanged = tables.includes(META) ||
-      tables.every((table) => table.startsWith("$") && table !== FIELDS);
-    if (isUnchanged && events.length === 0) return;
-    fail(
-      "stateMachineSafety",
-      `The timer at index ${index} was stopped, but has the effect ${
-        describeData([writes, events])
-      }`,
-    );
-  }
-
   /** Returns the request that produced an entry. */
   requestAt(entry: EntryId): Execution | undefined {
-    return this.#parts.executions.at(entry);
+    return this.parts.executions.at(entry);
   }
 
   /** Prefers the request, which is more informative than its effect. */
   describe(index: LogIndex, entry: Entry | undefined): string {
-    const execution = entry && this.#parts.executions.at(entry);
+    const execution = entry && this.parts.executions.at(entry);
     return execution === undefined
       ? describeEntry(index, entry)
       : `${index} ${describeRequest(execution)}`;
@@ -346,19 +270,19 @@ export class Handlers {
    * @param describe Names the member and its last entry.
    */
   checkInvariant(describe: () => string): void {
-    const { invariant } = this.#parts.world.workload;
+    const { invariant } = this.parts.world.workload;
     if (invariant === undefined) return;
     if (this.isFaulty || isUnfit(this.versions)) return;
     let cause: unknown = "it returned false";
     try {
       const result = isDefined(this.machine)
         ? this.machine.inspect(invariant)
-        : invariant(this.#own);
+        : invariant(this.own);
       if (withoutPromise(result) !== false) return;
     } catch (error) {
       cause = error;
     }
-    const { seed } = this.#parts.world.options;
+    const { seed } = this.parts.world.options;
     throw new Violation(
       "invariant",
       `With seed ${seed}, the invariant fails on ${describe()}: ${
@@ -373,31 +297,31 @@ export class Handlers {
    * timer that always starts another one could keep the members from converging.
    */
   get #isClockStopped(): boolean {
-    return this.isDefined && this.#parts.world.isCalm;
+    return this.isDefined && this.parts.world.isCalm;
   }
 
   /** The operator raises the quotas when the faults end, so that all can finish. */
   #quota(): number {
-    const { isCalm } = this.#parts.world;
-    return this.#leaderQuota ?? (isCalm ? AMPLE_QUOTA : this.#ownQuota());
+    const { isCalm } = this.parts.world;
+    return this.audit?.quota ?? (isCalm ? AMPLE_QUOTA : this.#ownQuota());
   }
 
   #now(): number {
-    const { clock, world } = this.#parts;
+    const { clock, world } = this.parts;
     return clock.mono(world.time.now) + this.#spentMs;
   }
 
   #wallNow(): number {
-    const { clock, world: { options, time } } = this.#parts;
+    const { clock, world: { options, time } } = this.parts;
     const faultsEndAt = options.ticks * options.clock.tickMs;
     return EPOCH_MS + clock.wall(this.#isClockStopped ? faultsEndAt : time.now);
   }
 
   #overrides(): Partial<AnyMachine> {
-    const dueCommands = this.#own.dueCommands?.bind(this.#own);
+    const dueCommands = this.own.dueCommands?.bind(this.own);
     return {
       query: (...args) => {
-        const answer = this.#own.query(...args);
+        const answer = this.own.query(...args);
         this.#collectProblems();
         return answer;
       },
@@ -411,14 +335,14 @@ export class Handlers {
   }
 
   #recording(fork: MachineFork): MachineFork {
-    const { executions, random, release } = this.#parts;
+    const { executions, random, release } = this.parts;
     return {
       execute: (given, place) => {
         // Any release may execute a repair, which must not raise the version.
         const isRepair = this.#internals.isRepair?.(given) === true;
         if (this.isFaulty && !isRepair) {
           const text = `A faulty release executes entry ${place.index}`;
-          this.#parts.world.time.fail(
+          this.parts.world.time.fail(
             new Violation("stateMachineSafety", text),
           );
         }
@@ -436,21 +360,19 @@ export class Handlers {
         };
         const isSlow = untagged.batch !== undefined && random.chance(SLOW_RATE);
         const stepMs = isSlow ? random.between(1, BATCH_MS) : 0;
-        const numbers = new RewindableRandom(seededRandom(seed));
-        this.#call = { ...inputs, random: numbers.next, stepMs };
-        const stops = this.#stops;
-        const stopCount = stops?.count;
-        if (stops) stops.numbers = numbers;
+        const numbers = seededRandom(seed);
+        this.#call = {
+          ...inputs,
+          random: this.audit?.executes(numbers) ?? numbers,
+          stepMs,
+        };
         try {
           const effect = fork.execute(untagged.request, place);
           if (untagged.batch === undefined) executions.countCall();
           else {
             const outcomes = splitReply(untagged, parseEffect(effect)[0]);
             this.#recordBatch(untagged.batch, outcomes, place.term, stepMs);
-            untagged = omitStopped(
-              keepFirst(untagged, outcomes.length),
-              outcomes,
-            );
+            untagged = keepFirst(untagged, outcomes.length);
           }
           return effect;
         } catch (error) {
@@ -459,12 +381,9 @@ export class Handlers {
         } finally {
           this.#collectProblems();
           this.#call = undefined;
-          if (stops) stops.numbers = undefined;
-          const own = { place, release, hasStop: stops?.count !== stopCount };
-          executions.add(
-            { ...inputs, ...untagged, ...own, isRepeated: false },
-            isRepair ? 0 : this.versions?.own ?? 0,
-          );
+          const execution = { ...inputs, ...untagged, place, release };
+          executions.add(execution, isRepair ? 0 : this.versions?.own ?? 0);
+          this.audit?.executed(execution);
         }
       },
     };
@@ -476,7 +395,7 @@ export class Handlers {
     term: Term,
     stepMs: number,
   ): void {
-    const { executions, world: { marks } } = this.#parts;
+    const { executions, world: { marks } } = this.parts;
     for (const one of outcomes) {
       executions.countCall(one.declined && one.message);
     }
@@ -498,7 +417,7 @@ export class Handlers {
   }
 
   #record({ cause, code, message }: Problem): void {
-    const { options: { seed }, time, problems } = this.#parts.world;
+    const { options: { seed }, time, problems } = this.parts.world;
     if (
       RUNTIME_ERRORS.some((kind) => cause instanceof kind) ||
       code === "migrationFailed"
@@ -514,7 +433,7 @@ export class Handlers {
   }
 }
 
-function describeRequest({ batch, request }: Untagged): string {
+export function describeRequest({ batch, request }: Untagged): string {
   const calls = batch?.calls ?? [request];
   return describeData(calls.length === 1 ? calls[0] : calls);
 }

@@ -20,8 +20,7 @@ import {
   toParser,
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
-import { FIRE, parseEffect } from "../../machines/define/calls.ts";
-import { isRecord } from "../base/records.ts";
+import { parseEffect } from "../../machines/define/calls.ts";
 import { TURN_MS } from "../../host/engine/turn_budget.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
@@ -137,7 +136,7 @@ export class WatchedMachine
     this.#process = process;
     this.#random = random;
     this.#isSplit = random.chance(0.5) ||
-      group.world.workload.isRepeatable === true;
+      handlers.audit !== undefined;
     this.#reporter = group.machines.started(member.id, handlers.release);
     // Shutdown takes a different path if the machine has `close`, so test both.
     if (machine.close !== undefined || machine.appliedIndex !== undefined) {
@@ -357,11 +356,7 @@ export class WatchedMachine
         if (entry.index % SLOW_EVERY === 0) {
           this.#process.spendCpuTime(TURN_MS);
         }
-        const effect = fork.execute(request, entry);
-        if (isRecord(request) && request.name === FIRE) {
-          this.#group.onTimer?.(request.input, this.#member.id);
-        }
-        return effect;
+        return fork.execute(request, entry);
       },
     };
   }
@@ -431,9 +426,7 @@ export class WatchedMachine
   ): unknown[] | Promise<unknown[]> {
     const { stored = 0 } = this.handlers.versions ?? {};
     const [first] = entries;
-    if (first !== undefined && this.#group.world.workload.isRepeatable) {
-      this.#check(() => this.handlers.repeat(first));
-    }
+    if (first) this.#check(() => this.handlers.audit?.applies(first));
     const results = this.#work(this.#machine.apply(entries));
     if (stored > 0 && (this.handlers.versions?.stored ?? 0) > stored) {
       this.#group.world.marks.hit("versionRaised");

@@ -18,7 +18,12 @@ import {
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
 import { addMarks, type Coverage, type RemoteMark } from "./marks.ts";
-import { BANK_ENTRY_BYTES, bankWorkload, FAULTS } from "./workloads/bank.ts";
+import {
+  BANK_ENTRY_BYTES,
+  bankWorkload,
+  FAULTS,
+  setUpBank,
+} from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
 import { startRemoteClient } from "./workloads/remote_client.ts";
@@ -52,7 +57,10 @@ export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
     options,
     createWorkload(options),
     run,
-    (world) => startRemoteClient(world, marks),
+    (world) => {
+      startRemoteClient(world, marks);
+      if (options.host.definedMachine) setUpBank(world, drawFault(options));
+    },
   );
   return { ...result, marks: addMarks(marks.counts(), result.marks) };
 }
@@ -84,11 +92,17 @@ export function resolveOptions(
   return options;
 }
 
-function createWorkload({ host, seed }: BuiltinOptions): AnyWorkload {
+/** Only a bank with two releases has a faulty third one. */
+function drawFault({ host, seed }: BuiltinOptions) {
+  if (host.releaseCount !== 2) return undefined;
+  return new SimRandom(seed).fork("fault").pick(FAULTS);
+}
+
+function createWorkload(options: BuiltinOptions): AnyWorkload {
+  const { host, seed } = options;
   const { releaseCount } = host;
   if (host.definedMachine) {
-    const fault = new SimRandom(seed).fork("fault").pick(FAULTS);
-    return bankWorkload(releaseCount, releaseCount === 2 ? fault : undefined);
+    return bankWorkload(releaseCount, drawFault(options));
   }
   const random = new SimRandom(seed).fork("workload");
   const shares = drawRegisterShares(random, host.durableMachine);

@@ -22,7 +22,7 @@ import type { LocalHost } from "../../../../src/host/raft_host.ts";
 import { KvMachine } from "../../../../src/machines/kv/machine.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { AMPLE_QUOTA } from "../../../../src/simulator/checks/quota_checks.ts";
+import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";
 import type { CatalogChecks } from "./catalog_checks.ts";
 import type { Deployment, Server } from "./deployment.ts";
 

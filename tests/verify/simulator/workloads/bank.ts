@@ -23,6 +23,11 @@ import type {
   AnyWorkload,
   Operation,
 } from "../../../../src/simulator/base/workload.ts";
+import type { Simulation } from "../../../../src/simulator/simulation.ts";
+import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import { type AuditParts, EffectAudit } from "./audit.ts";
+import { type OnTimer, outlastHarmfulTimer } from "./harmful_timer.ts";
+import { startRepairs } from "./repairs.ts";
 
 /** The least `maxEntryBytes` for the bank. Only its longest notes exceed it. */
 export const BANK_ENTRY_BYTES = 1_500;
@@ -111,11 +116,6 @@ function defineFaulty(fault: Fault): () => AnyMachine {
 export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
   return {
     releaseCount,
-    isRepeatable: true,
-    hasHarmfulTimer: true,
-    hasStoppedHandlers: true,
-    spareTable: "notes",
-    spareTimer: "note",
     idempotency: IDEMPOTENCY,
     machine(_, owner) {
       const { release = 1 } = owner ?? {};
@@ -123,11 +123,31 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
         ? defineFaulty(fault)()
         : defineBank(release)();
     },
-    exposesFault: fault &&
-      ((state) => (state as Bank).accounts.has(BAD_ACCOUNT)),
     next: (random) => drawOperation(random, releaseCount),
     invariant: (state) => checkBank(state as ReadonlyState<Bank>),
   };
+}
+
+/** Adds the faults and checks that need to know the bank. */
+export function setUpBank(world: Simulation, fault?: Fault): void {
+  const onTimers = new Map<SimGroup, OnTimer>();
+  const unverified: AuditParts["unverified"] = new WeakMap();
+  const exposesFault = fault &&
+    ((state: unknown) => (state as Bank).accounts.has(BAD_ACCOUNT));
+  world.lateFault = (random) => outlastHarmfulTimer(world, random, onTimers);
+  for (const group of world.groups) {
+    startRepairs(group, { spareTable: "notes", spareTimer: "note" });
+    group.listen({
+      installed(member, handlers) {
+        const onTimer = (id: unknown) => onTimers.get(group)?.(id, member);
+        handlers.audit = new EffectAudit(handlers, {
+          exposesFault,
+          onTimer,
+          unverified,
+        });
+      },
+    });
+  }
 }
 
 function defineBank(release: number): () => AnyMachine {

@@ -4,11 +4,11 @@
  *
  * @module
  */
-import type { Guard } from "../../machines/define/guard.ts";
-import { StagedStore } from "../../machines/define/staged_store.ts";
-import { Store } from "../../machines/define/store.ts";
-import type { SimRandom } from "../base/prng.ts";
-import type { RunContext } from "./context.ts";
+import type { Guard } from "../../../../src/machines/define/guard.ts";
+import { StagedStore } from "../../../../src/machines/define/staged_store.ts";
+import { Store } from "../../../../src/machines/define/store.ts";
+import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import type { RunContext } from "../../../../src/simulator/world/context.ts";
 
 /** Fraction of requests that are interrupted, if they last long enough. */
 const REQUEST_RATE = 0.1;

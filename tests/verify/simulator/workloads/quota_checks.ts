@@ -3,16 +3,14 @@
  *
  * @module
  */
-import type { CallOutcome } from "../../codec/batch.ts";
-import { internalsOf } from "../../contracts/machine_internals.ts";
-import { parseEffect } from "../../machines/define/calls.ts";
-import type { TableMachine } from "../../machines/define/machine.ts";
-import { describeData } from "../../util/describe_data.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { fail } from "../base/violation.ts";
-
-/** A quota that no run reaches. */
-export const AMPLE_QUOTA = 1 << 30;
+import type { CallOutcome } from "../../../../src/codec/batch.ts";
+import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
+import { parseEffect } from "../../../../src/machines/define/calls.ts";
+import type { TableMachine } from "../../../../src/machines/define/machine.ts";
+import { describeData } from "../../../../src/util/describe_data.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
+import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";
 
 /**
  * Called before `machine` applies an effect.

@@ -5,27 +5,40 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../codec/cbor.ts";
-import { type Reply, unwrapReply } from "../../contracts/named_calls.ts";
+import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
+import {
+  type Reply,
+  unwrapReply,
+} from "../../../../src/contracts/named_calls.ts";
 import {
   LIST_TABLES,
   SCAN_TABLE,
   type StoredPage,
   type TableSize,
-} from "../../machines/define/browse.ts";
-import { REPAIR } from "../../machines/define/calls.ts";
-import { ALL, decodeKey } from "../../machines/define/keys.ts";
-import { computeEtag } from "../../machines/define/repair.ts";
-import { type Timer, TIMERS } from "../../machines/define/timers.ts";
-import type { SimGroup } from "../world/group.ts";
-import { Connections } from "./connections.ts";
+} from "../../../../src/machines/define/browse.ts";
+import { REPAIR } from "../../../../src/machines/define/calls.ts";
+import { ALL, decodeKey } from "../../../../src/machines/define/keys.ts";
+import { computeEtag } from "../../../../src/machines/define/repair.ts";
+import { type Timer, TIMERS } from "../../../../src/machines/define/timers.ts";
+import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import { Connections } from "../../../../src/simulator/workloads/connections.ts";
 
 const MAX_THINK_MS = 1_000;
 
-export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
-  const { marks, time, world: { links, workload } } = group;
-  const { spareTable, spareTimer } = workload;
-  if (spareTable === undefined) return;
+/** What the operator may remove without breaking the invariant. */
+export interface Spares {
+  /** The table whose rows may be deleted. */
+  readonly spareTable: string;
+  /** The command whose timers may be cancelled. */
+  readonly spareTimer: string;
+}
+
+/** Repairs data until the faults end. */
+export function startRepairs(
+  group: SimGroup,
+  { spareTable, spareTimer }: Spares,
+): void {
+  const { marks, time, world } = group;
   const random = group.random.fork("repairs");
   const connections = new Connections(group, random);
   const draw = () => {
@@ -48,7 +61,7 @@ export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
   };
   const send = async (input: unknown) => {
     const member = random.pick(group.members);
-    if (links.wake(member.id, () => {})) return;
+    if (world.links.wake(member.id, () => {})) return;
     const reply = await connections.call(
       member,
       "propose",
@@ -62,7 +75,7 @@ export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
   };
   const think = (input?: unknown) =>
     time.later(random.below(MAX_THINK_MS), { type: "client" }, () => {
-      if (isStopped()) return;
+      if (world.isCalm) return;
       if (input !== undefined) send(input).catch((error) => time.fail(error));
       think(draw());
     });

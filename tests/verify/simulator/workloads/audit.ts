@@ -1,0 +1,185 @@
+/**
+ * Stops some handlers of a defined machine halfway, and verifies every effect.
+ * The handlers must depend only on the state, the request, the clocks and the
+ * random numbers.
+ *
+ * @module
+ */
+import type { BatchReply, CallOutcome } from "../../../../src/codec/batch.ts";
+import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
+import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
+import type { LogIndex } from "../../../../src/core/types.ts";
+import {
+  type Effect,
+  FIRE,
+  parseEffect,
+} from "../../../../src/machines/define/calls.ts";
+import { TableMachine } from "../../../../src/machines/define/machine.ts";
+import { FIELDS, META } from "../../../../src/machines/define/store.ts";
+import { isUnfit } from "../../../../src/rsm/versions.ts";
+import { isRecord } from "../../../../src/simulator/base/records.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
+import {
+  splitReply,
+  toRequest,
+  type Untagged,
+} from "../../../../src/simulator/checks/tagged_requests.ts";
+import {
+  describeRequest,
+  type Execution,
+  type HandlerAudit,
+  type Handlers,
+} from "../../../../src/simulator/world/handlers.ts";
+import { withVirtualGlobals } from "../../../../src/testing/virtual_globals.ts";
+import {
+  describeBoth,
+  describeData,
+} from "../../../../src/util/describe_data.ts";
+import { isSame } from "../../../../src/util/is_same.ts";
+import { seededRandom } from "../../../../src/util/random.ts";
+import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
+import { checkQuota } from "./quota_checks.ts";
+
+export interface AuditParts {
+  /**
+   * Shared by all members: the executions that nobody has verified yet, and
+   * whether one of their handlers was stopped.
+   */
+  readonly unverified: WeakMap<Execution, { readonly hasStop: boolean }>;
+  /**
+   * Set if the release after the last one is faulty. Returns true if this state
+   * and all later ones must make a member refuse it.
+   */
+  readonly exposesFault: ((state: unknown) => boolean) | undefined;
+  /** Called after this member has run the command of a timer. */
+  readonly onTimer: (id: unknown) => void;
+}
+
+export class EffectAudit implements HandlerAudit {
+  /** The leader's quota, while a request is executed again. */
+  quota: number | undefined;
+  readonly #handlers: Handlers;
+  readonly #own: TableMachine;
+  readonly #parts: AuditParts;
+  readonly #stops: HandlerStops;
+  /** Number of stops before the current request. */
+  #stopCount = 0;
+
+  constructor(handlers: Handlers, parts: AuditParts) {
+    const { own, parts: { random, world } } = handlers;
+    if (!(own instanceof TableMachine)) {
+      throw new TypeError("Cannot audit a machine that is not defined");
+    }
+    const { commands = [], queries = [] } = internalsOf(own).names ?? {};
+    this.#handlers = handlers;
+    this.#own = own;
+    this.#parts = parts;
+    this.#stops = new HandlerStops(
+      own.guard,
+      [...commands, ...queries],
+      world,
+      random,
+    );
+  }
+
+  executes(random: () => number): () => number {
+    this.#stopCount = this.#stops.count;
+    this.#stops.numbers = new RewindableRandom(random);
+    return this.#stops.numbers.next;
+  }
+
+  executed(execution: Execution): void {
+    const { onTimer, unverified } = this.#parts;
+    const { request } = execution;
+    this.#stops.numbers = undefined;
+    unverified.set(execution, {
+      hasStop: this.#stops.count !== this.#stopCount,
+    });
+    if (isRecord(request) && request.name === FIRE) onTimer(request.input);
+  }
+
+  checkedRelease(): void {
+    const { exposesFault } = this.#parts;
+    const { machine, parts: { executions }, versions } = this.#handlers;
+    if (exposesFault === undefined || isUnfit(versions)) return;
+    if (!(machine instanceof TableMachine)) return;
+    executions.isFaultExposed ||= machine.inspect(exposesFault) === true;
+  }
+
+  /**
+   * Executes the request of an entry again, on the state before the entry, with
+   * the leader's time and random numbers. The effect must be the same.
+   */
+  applies({ command: effect, ...entry }: CommittedCommand<unknown>): void {
+    const { unverified } = this.#parts;
+    const { executions, release, world } = this.#handlers.parts;
+    const execution = executions.at(entry);
+    if (execution?.release !== release) return;
+    const { hasStop } = unverified.get(execution) ?? {};
+    if (!unverified.delete(execution)) return;
+    if (hasStop && execution.batch === undefined) {
+      return this.#checkStoppedTimer(parseEffect(effect), entry.index);
+    }
+    const machine = withVirtualGlobals(this.#own, {
+      wallNow: () => execution.wallNow,
+      now: () => execution.now,
+      random: seededRandom(execution.seed),
+    });
+    const outcomes = splitReply(execution, parseEffect(effect)[0]);
+    checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
+    this.quota = execution.quota;
+    this.#stops.isSuspended = true;
+    let expected = internalsOf(machine).fork?.().execute(
+      omitStopped(execution, outcomes).request,
+      execution.place,
+    );
+    this.#stops.isSuspended = false;
+    this.quota = undefined;
+    if (execution.batch !== undefined) {
+      // The load is a measurement of the leader's time, which does not repeat.
+      const { load, value: found = [] } = parseEffect(effect)[0] as BatchReply;
+      const [reply, ...changes] = parseEffect(expected);
+      // The stopped calls have not run this time, and differ only in their errors.
+      const value = splitReply(execution, reply).map((outcome, at) =>
+        hasStop && found[at]?.declined === "tooSlow" ? found[at] : outcome
+      );
+      expected = [load === undefined ? { value } : { value, load }, ...changes];
+    }
+    world.marks.hit("effectRepeated");
+    if (isSame(expected, effect)) return;
+    const [found, wanted] = describeBoth(effect, expected);
+    fail(
+      "stateMachineSafety",
+      `The effect of ${
+        describeRequest(execution)
+      } at index ${entry.index} is ${found}, but the state before this entry gives ${wanted}`,
+    );
+  }
+
+  /** Only Balsa's own tables may change, unless the effect carries an upgrade. */
+  #checkStoppedTimer([, writes, events]: Effect, index: LogIndex): void {
+    this.#handlers.parts.world.marks.hit("timerStopped");
+    const tables = writes.map(([table]) => table);
+    const isUnchanged = tables.includes(META) ||
+      tables.every((table) => table.startsWith("$") && table !== FIELDS);
+    if (isUnchanged && events.length === 0) return;
+    fail(
+      "stateMachineSafety",
+      `The timer at index ${index} was stopped, but has the effect ${
+        describeData([writes, events])
+      }`,
+    );
+  }
+}
+
+/** Replaces the stopped calls of a batch by calls that can have no effect. */
+function omitStopped(
+  untagged: Untagged,
+  outcomes: readonly CallOutcome[],
+): Untagged {
+  if (untagged.batch === undefined) return untagged;
+  const calls = untagged.batch.calls.map((call, at) =>
+    outcomes[at]?.declined === "tooSlow" ? { name: "$stopped" } : call
+  );
+  return { ...untagged, request: toRequest({ ...untagged.batch, calls }) };
+}
