@@ -8,9 +8,11 @@ import { addExtension, clearSource, Decoder } from "cbor-x/decode";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
 import {
   CborWriter,
+  DEFAULT_RULES,
   LONG_BIGINT_TAG,
-  MAX_DEPTH,
+  NULL_PROTOTYPE_TAG,
   RAW_TEXT_TAG,
+  type ValueRules,
 } from "./cbor_writer.ts";
 import { HISTORY_ID } from "./history_id.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
@@ -29,12 +31,13 @@ let decoders: { viewing: Decoder; copying: Decoder } | undefined;
 
 /**
  * The tag table of cbor-x is process-wide. To leave a program's own use of
- * cbor-x alone, Balsa adds only two private tags, and only on first use.
+ * cbor-x alone, Balsa adds only three private tags, and only on first use.
  */
 function getDecoders(): { viewing: Decoder; copying: Decoder } {
   if (decoders !== undefined) return decoders;
   addDecoding(RAW_TEXT_TAG, rawText);
   addDecoding(LONG_BIGINT_TAG, longBigint);
+  addDecoding(NULL_PROTOTYPE_TAG, (it) => Object.setPrototypeOf(it, null));
   return decoders = {
     viewing: new Decoder(OPTIONS),
     copying: new Decoder({ ...OPTIONS, copyBuffers: true }),
@@ -47,7 +50,7 @@ function getDecoders(): { viewing: Decoder; copying: Decoder } {
  */
 function addDecoding(
   tag: number,
-  decode: (bytes: Uint8Array) => unknown,
+  decode: (content: never) => unknown,
 ): void {
   addExtension({ tag, decode } as Parameters<typeof addExtension>[0]);
 }
@@ -117,27 +120,26 @@ export function encodeCbor(value: unknown): Uint8Array {
  *
  * @param maxBytes Bounds the work, but the result may be longer. Pass
  * `Infinity` only for data that Balsa has built or checked.
- * @param maxDepth Largest nesting of arrays and objects.
  * @throws {TooLargeError} See {@linkcode checkSize}.
  * @throws {NotPlainError} Like {@linkcode encodeCbor}.
  */
 export function encodeCborBriefly(
   value: unknown,
   maxBytes: number,
-  maxDepth: number = MAX_DEPTH,
+  rules: ValueRules = DEFAULT_RULES,
 ): Uint8Array {
   if (maxBytes < Infinity) checkSize(value, maxBytes);
   const writer = scratch;
   // Above 0 if this call is nested: `value` may have getters that call this
   // function.
   const start = writer.length;
-  const outerMaxDepth = writer.maxDepth;
-  writer.maxDepth = maxDepth;
+  const outerRules = writer.rules;
+  writer.rules = rules;
   try {
     writer.value(value);
     return writer.writtenSince(start);
   } finally {
-    writer.maxDepth = outerMaxDepth;
+    writer.rules = outerRules;
     writer.truncate(start);
     if (start === 0 && writer.capacity > MAX_KEPT_BYTES) {
       scratch = new CborWriter(8_192);

@@ -49,6 +49,9 @@ export const RAW_TEXT_TAG = 0x62_616c;
  */
 export const LONG_BIGINT_TAG = 0x62_616d;
 
+/** Private tag for an object without a prototype, as from `Object.groupBy`. */
+export const NULL_PROTOTYPE_TAG = 0x62_616e;
+
 const MAX_STANDARD_BIGINT_BYTES = 64;
 
 /** For ASCII text below this length, a loop is faster than `TextEncoder`. */
@@ -87,10 +90,19 @@ export function describePlace(path: readonly (string | number)[]): string {
   return path.length === 0 ? "the value" : path.join(".");
 }
 
+/** Which values a writer refuses, besides those that it cannot write. */
+export interface ValueRules {
+  /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
+  readonly maxDepth: number;
+  /** Describes an object that is refused, like {@linkcode NotPlainError.what}. */
+  readonly findFault?: (value: object) => string | undefined;
+}
+
+export const DEFAULT_RULES: ValueRules = { maxDepth: MAX_DEPTH };
+
 /** Appends CBOR items to a buffer that grows by doubling. */
 export class CborWriter {
-  /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
-  maxDepth: number = MAX_DEPTH;
+  rules: ValueRules = DEFAULT_RULES;
   /** The bytes in `[0, #length)` are written. */
   #buffer: Uint8Array;
   #length = 0;
@@ -133,7 +145,8 @@ export class CborWriter {
   /**
    * Writes plain data: null, undefined, booleans, numbers, bigints, text, dates,
    * byte arrays, and arrays, `Map`s, `Set`s and objects of these. A reader gets
-   * back an equal value of the same type.
+   * back an equal value of the same type, except that a `Buffer` becomes a
+   * `Uint8Array`, and only plain objects keep their named properties.
    *
    * @throws {NotPlainError} If `value` is or contains anything else. The bytes
    * written so far stay, and the caller must truncate them.
@@ -174,9 +187,12 @@ export class CborWriter {
   }
 
   #object(value: object, depth: number): void {
-    if (depth === this.maxDepth) throw tooDeepError(depth);
+    if (depth === this.rules.maxDepth) throw tooDeepError(depth);
+    const fault = this.rules.findFault?.(value);
+    if (fault !== undefined) throw this.#notPlain(depth, fault);
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === Object.prototype || prototype === null) {
+      if (prototype === null) this.#head(TAG, NULL_PROTOTYPE_TAG);
       this.#record(value as Readonly<Record<string, unknown>>, depth);
     } else if (prototype === Array.prototype && Array.isArray(value)) {
       this.#list(value, depth);

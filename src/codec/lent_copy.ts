@@ -37,7 +37,8 @@ export function deepCopy(
   }
   const record: Record<string, unknown> = { ...value };
   for (const key of Object.keys(record)) record[key] = copy(record[key]);
-  return record;
+  const hasPrototype = Object.getPrototypeOf(value) !== null;
+  return hasPrototype ? record : Object.setPrototypeOf(record, null);
 }
 
 function lendBytes(bytes: Uint8Array, lent: Uint8Array[]): Uint8Array {

@@ -11,7 +11,7 @@ import { decodeCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
-import { FIELDS, type Tables, type Write } from "./store.ts";
+import { isInternal, type Tables, type Write } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 
 /** Returns how many bytes more the writes of one transaction add than remove. */
@@ -43,8 +43,7 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
     const [name, input] = decodeCbor(value) as Timer;
     return measureRecord("", encodeCborBriefly([name, input], Infinity));
   }
-  const isInternal = table.startsWith("$") && table !== FIELDS;
-  return isInternal ? 0 : measureRecord(key, value);
+  return isInternal(table) ? 0 : measureRecord(key, value);
 }
 
 export function storeFull(name: string): RaftError {

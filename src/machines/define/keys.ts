@@ -18,6 +18,7 @@ import {
   numberWhere,
 } from "../../codec/options.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { isPlainArray } from "./values.ts";
 
 /**
  * The key of a row: a number, a string, or a tuple of these, such as
@@ -104,6 +105,21 @@ export function encodeKey(key: unknown): string {
     `Cannot use the key: it has ${
       sortKey.length - 2
     } characters, expected at most ${MAX_KEY_LENGTH}`,
+  );
+}
+
+/** Like {@linkcode encodeKey}, but refuses a key that would not decode to itself. */
+export function encodeStoredKey(key: unknown): string {
+  const isTuple = Array.isArray(key);
+  const isNegativeZero = (part: unknown) => Object.is(part, -0);
+  if (isTuple ? key.some(isNegativeZero) : isNegativeZero(key)) {
+    throw new TypeError(
+      "Cannot store the key: it is or contains -0, which would become 0. To negate a number, write 0 - n",
+    );
+  }
+  if (!isTuple || isPlainArray(key)) return encodeKey(key);
+  throw new TypeError(
+    "Cannot store the key: it has a class or extra properties, expected a plain array",
   );
 }
 

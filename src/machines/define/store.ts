@@ -180,3 +180,8 @@ export class Store implements Tables {
       .map(([name, { tree }]) => [name, tree.capture()]);
   }
 }
+
+/** Returns true if Balsa builds the table's rows, from data that it has checked. */
+export function isInternal(table: string): boolean {
+  return table.startsWith("$") && table !== FIELDS;
+}

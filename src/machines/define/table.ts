@@ -12,6 +12,7 @@ import {
   type Bounds,
   decodeKey,
   encodeKey,
+  encodeStoredKey,
   isUnbounded,
   type KeyRange,
   type Scan,
@@ -147,9 +148,11 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   /**
    * Adds or replaces a row. Like a `Map`, the table holds the object itself,
    * but only until the handler returns. Then it stores a copy.
+   *
+   * @throws {TypeError} If the key would not be read back exactly, such as `-0`.
    */
   set(key: Readonly<Key>, row: Row): void {
-    this.#rows("write").set(encodeKey(key), row);
+    this.#rows("write").set(encodeStoredKey(key), row);
   }
 
   /** Deletes a row. Returns true if it existed. */

@@ -14,6 +14,7 @@ import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
 import {
   FIELDS,
+  isInternal,
   putRecord,
   type Row,
   type Tables,
@@ -248,12 +249,14 @@ export class Rows {
       }
       // A row that was stored under a higher limit must remain readable.
       const storedBytes = copy.bytes?.length ?? 0;
-      const bytes = encodeBriefly(
-        copy.value,
-        () => describeRecord(name, key),
-        Math.max(maxRowBytes, storedBytes),
-        Math.max(MAX_VALUES, storedBytes),
-      );
+      const bytes = isInternal(name)
+        ? encodeCborBriefly(copy.value, Infinity)
+        : encodeBriefly(
+          copy.value,
+          () => describeRecord(name, key),
+          Math.max(maxRowBytes, storedBytes),
+          Math.max(MAX_VALUES, storedBytes),
+        );
       this.#call?.budget?.countAccess(bytes.length);
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       add([name, key, this.#options.version, WRITTEN.copy(bytes)]);

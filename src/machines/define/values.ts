@@ -4,18 +4,74 @@
  * @module
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
-import { NotPlainError } from "../../codec/cbor_writer.ts";
+import { NotPlainError, type ValueRules } from "../../codec/cbor_writer.ts";
 import {
   checkSize,
   MAX_VALUES,
   TooLargeError,
 } from "../../codec/value_size.ts";
 
-/** Below the encoder's own limit, because effects and entries wrap the values. */
-const MAX_VALUE_DEPTH = 200;
+/** The depth is below the encoder's own, because effects and entries wrap values. */
+const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
+
+/** What `Object.prototype.toString` returns for plain data, by prototype. */
+const BRANDS = new Map<unknown, string>([
+  [null, "[object Object]"],
+  [Object.prototype, "[object Object]"],
+  [Array.prototype, "[object Array]"],
+  [Date.prototype, "[object Date]"],
+  [Map.prototype, "[object Map]"],
+  [Set.prototype, "[object Set]"],
+  [Uint8Array.prototype, "[object Uint8Array]"],
+]);
+
+/** Listing the properties of more bytes than this is slower than `node:util`. */
+const MAX_LISTED_BYTES = 64;
+
+/** Browsers and workerd may lack these globals. */
+interface Runtime {
+  readonly process?: {
+    getBuiltinModule?(id: "node:util"): { isDeepStrictEqual?: IsEqual };
+  };
+}
+type IsEqual = (one: unknown, other: unknown) => boolean;
+let isEqual: IsEqual | undefined;
 
 /**
- * Encodes plain data. The result is valid only until the next encoding.
+ * Describes an object that the encoder accepts, but whose copy would differ
+ * under `deepStrictEqual`. Does not look at the objects inside it.
+ */
+function findLoss(value: object): string | undefined {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  const brand = BRANDS.get(prototype);
+  if (brand === undefined) {
+    return value instanceof Uint8Array
+      ? `an instance of ${value.constructor.name} (copy it with new Uint8Array(bytes))`
+      : undefined;
+  }
+  const found = Object.prototype.toString.call(value);
+  if (found !== brand) return `${found} with the prototype of ${brand}`;
+  if (prototype === Object.prototype || prototype === null) return undefined;
+  return hasOwnProperties(value)
+    ? `an instance of ${brand.slice(8, -1)} with extra properties`
+    : undefined;
+}
+
+/** Ignores the items of an array. */
+function hasOwnProperties(value: object): boolean {
+  if (Object.getOwnPropertySymbols(value).length > 0) return true;
+  const isBytes = value instanceof Uint8Array;
+  if (isBytes && value.length > MAX_LISTED_BYTES) {
+    const { process }: Runtime & object = globalThis;
+    isEqual ??= process?.getBuiltinModule?.("node:util")?.isDeepStrictEqual;
+    if (isEqual !== undefined) return !isEqual(value, value.subarray());
+  }
+  const itemCount = isBytes || Array.isArray(value) ? value.length : 0;
+  return Object.values(value).length > itemCount;
+}
+
+/**
+ * Encodes plain data, which decodes to a strictly equal value. The result is valid only until the next encoding.
  *
  * @param describe Names the value for an error, such as "the result".
  * @throws {TooLargeError} If the value exceeds a limit.
@@ -29,7 +85,7 @@ export function encodeBriefly(
 ): Uint8Array {
   try {
     checkSize(value, maxBytes, maxValues);
-    return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
+    return encodeCborBriefly(value, Infinity, RULES);
   } catch (cause) {
     if (cause instanceof TooLargeError) {
       cause.subject = describe();
@@ -72,6 +128,11 @@ export function containsBytes(value: unknown): boolean {
   if (value instanceof Uint8Array) return true;
   const isCollection = value instanceof Map || value instanceof Set;
   return (isCollection ? [...value] : Object.values(value)).some(containsBytes);
+}
+
+export function isPlainArray(value: readonly unknown[]): boolean {
+  return Object.getPrototypeOf(value) === Array.prototype &&
+    !hasOwnProperties(value);
 }
 
 /** Returns false for arrays, dates, collections and other instances. */

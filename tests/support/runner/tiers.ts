@@ -25,6 +25,7 @@ const RUNTIME_DEPENDENT = [
     "codec",
     "host/calls/values",
     "machines/define/guard",
+    "machines/define/round_trip",
     "service",
     "smoke",
     "storage/common",

@@ -115,6 +115,7 @@ describe("encodeCbor()", () => {
     ["\ud800", "da0062616c42d800"],
     ["\ufeffa", "da0062616c44feff0061"],
     [new Set([1]), "d901028101"],
+    [Object.create(null), "da0062616ea0"],
     [new Map([[1, { a: 2 }]]), "d90103a101a1616102"],
     [{ a: [1, "b"], c: new Uint8Array([7]) }, "a261618201616261634107"],
   ];

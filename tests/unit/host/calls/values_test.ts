@@ -170,10 +170,10 @@ describe("commands, queries and results", () => {
       }
     }));
 
-  it("turn Buffers into Uint8Arrays, and null-prototype objects into plain ones", () =>
+  it("turn Buffers into Uint8Arrays, and keep a null prototype", () =>
     withEcho(new Echo(), async (group) => {
       const value = Object.assign(Object.create(null), { a: 1 });
-      assertSameData((await group.propose(value)).result, { a: 1 });
+      assertSameData((await group.propose(value)).result, value);
       const bytes = Buffer.from([1, 2]);
       assertSameData(
         (await group.propose(bytes)).result,
