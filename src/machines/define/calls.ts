@@ -39,6 +39,8 @@ export type Effect = readonly [
 export const FIRE = "$fire";
 /** The request that records that a timer is about to fire. Same input. */
 export const ATTEMPT = "$attempt";
+/** The request that adjusts some timers to a clock that has gone back. */
+export const REWIND = "$rewind";
 /** The request that upgrades the state or rewrites some of its rows. */
 export const MIGRATE = "$migrate";
 /** The request that deletes expired idempotency keys. */

@@ -98,7 +98,8 @@ export class CallContext {
     entry: readonly number[],
   ): string {
     this.#assertRunning("start a timer");
-    const dueAt = Math.ceil(Date.now() + Math.max(0, delayMs));
+    const now = Date.now();
+    const dueAt = Math.ceil(now + Math.max(0, delayMs));
     if (typeof delayMs !== "number" || !Number.isSafeInteger(dueAt)) {
       throw new RangeError(
         `Cannot start a timer: the delay is ${
@@ -138,7 +139,8 @@ export class CallContext {
         { cause },
       );
     }
-    return this.#timers.add(dueAt, [...entry, this.#timerCount++], name, raw);
+    const serial = [...entry, this.#timerCount++];
+    return this.#timers.add([now, dueAt], serial, name, raw);
   }
 
   #cancel(id: string): boolean {

@@ -36,6 +36,7 @@ import {
   parseCall,
   parseInput,
   REPAIR,
+  REWIND,
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
@@ -193,6 +194,8 @@ export class Fork implements MachineFork {
       ? this.#fire(parseTimerId(call.input), place)
       : call.name === ATTEMPT
       ? this.#attempt(store, parseTimerId(call.input), place)
+      : call.name === REWIND
+      ? this.#rewind(store, place)
       : call.name === MIGRATE
       ? this.#migrate(place)
       : call.name === EXPIRE
@@ -394,6 +397,12 @@ export class Fork implements MachineFork {
     const transaction = this.#begin(store);
     new Timers(transaction).recordAttempt(id, Date.now(), place.term);
     return this.#complete([NO_VALUE, transaction.writes(), []], ATTEMPT, place);
+  }
+
+  #rewind(store: Tables, place: Place): Executed {
+    const transaction = this.#begin(store);
+    new Timers(transaction).rewind(store, Date.now(), place.maxBytes);
+    return this.#complete([NO_VALUE, transaction.writes(), []], REWIND, place);
   }
 
   #fire(id: string, place: Place): Executed {

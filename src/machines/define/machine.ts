@@ -233,6 +233,8 @@ export class TableMachine
     const wallNow = Date.now();
     this.#planner.enterTerm(term, wallNow);
     if (stored === 0 || stored > own) return undefined;
+    // The clock may have gone back.
+    this.#migrateAt = Math.min(this.#migrateAt, wallNow + MIGRATION_RETRY_MS);
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
     if (oldest < own || !this.#check.isStamped) {

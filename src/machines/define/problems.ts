@@ -40,7 +40,7 @@ export class MachineProblems {
   /** Polled on every member, so each entry must be cheap to derive. */
   list(store: Store, quota: number): Problem[] {
     this.#bugs = this.#bugs.filter(({ seenAt }) =>
-      Date.now() - seenAt < BUG_MS
+      Math.abs(Date.now() - seenAt) < BUG_MS
     );
     return [
       ...this.#checkMigration(store),

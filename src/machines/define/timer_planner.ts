@@ -11,9 +11,14 @@
  */
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { Term } from "../../core/types.ts";
-import { ATTEMPT, FIRE } from "./calls.ts";
+import { ATTEMPT, FIRE, REWIND } from "./calls.ts";
 import type { Store } from "./store.ts";
-import { isStartedIn, readAttempts, scheduledTimers } from "./timers.ts";
+import {
+  isRewindDue,
+  isStartedIn,
+  readAttempts,
+  scheduledTimers,
+} from "./timers.ts";
 
 /** Maximum number of timers proposed at once. */
 const MAX_DUE_TIMERS = 256;
@@ -34,6 +39,7 @@ export class TimerPlanner {
   /** `wakeAt` is `Infinity` if only an applied command can change the plan. */
   plan(store: Store, now: number): { requests: NamedCall[]; wakeAt: number } {
     const requests: NamedCall[] = [];
+    if (isRewindDue(store, now)) requests.push({ name: REWIND });
     for (const [dueAt, id] of scheduledTimers(store)) {
       if (dueAt > now) return { requests, wakeAt: dueAt };
       const [count, term] = readAttempts(store, id);

@@ -3,6 +3,10 @@
  * deadline. A timer fires exactly once, because one effect both deletes its row
  * and contains the writes of its command.
  *
+ * When the clock goes back, a *rewind* restarts the wait of each timer that was
+ * scheduled in what is now the future. The new time may be the wrong one, so a
+ * timer returns to its deadline if the clock has caught up with its start.
+ *
  * @module
  */
 import { decodeCbor } from "../../codec/cbor.ts";
@@ -15,7 +19,7 @@ import type { Transaction } from "./transaction.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 export const TIMERS = "$timers";
-/** Maps the id of a failed timer to its new `dueAt`. */
+/** Maps the id of a failed or rewound timer to its new `dueAt`. */
 const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
 const ATTEMPTS = "$attempts";
@@ -26,7 +30,16 @@ const ATTEMPTS = "$attempts";
 const SET_ASIDE = "$setAside";
 /** Maps the name of a command with timers set aside to its {@linkcode Breaker}. */
 const BREAKERS = "$breakers";
+/** Has one row, the {@linkcode Clock}. */
+const CLOCK = "$timerClock";
+const CLOCK_KEY = encodeKey("");
 
+/** Clocks that differ by no more than this count as equal. */
+const SKEW_MS = 10_000;
+/** Rewinding this many bytes of timers takes a few milliseconds. */
+const SLICE_BYTES = 128 << 10;
+/** Upper bound of the keys and records that a moved timer adds to an effect. */
+const MOVE_BYTES = 700;
 const MAX_ID_LENGTH = 100;
 const MAX_ERROR_LENGTH = 500;
 const FIRST_RETRY_MS = 1_000;
@@ -47,6 +60,11 @@ type Attempts = readonly [count: number, term: Term];
 type AsideKey = [name: string, dueAt: number, id: string];
 type Aside = readonly [reason: string, strikes: number];
 type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
+/**
+ * An upper bound of the times at which the timers were scheduled, and the sort
+ * key at which an unfinished rewind continues.
+ */
+type Clock = readonly [latest: number, cursor?: string];
 type Backoff = (retries: number) => number;
 
 /** Unbounded, because each retry costs a failover until the command is fixed. */
@@ -55,13 +73,25 @@ const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
 const afterSlowRun: Backoff = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
 
-/** The command of a timer, its raw input, how often it has failed, and why. */
+/**
+ * The command of a timer, its raw input, how often it has failed, and why.
+ * `waitMs` is its delay or its latest backoff.
+ */
 export type Timer = readonly [
   name: string,
   input: unknown,
   failures: number,
-  lastError?: string,
+  lastError?: string | undefined,
+  startedAt?: number,
+  waitMs?: number,
 ];
+
+export function isRewindDue(store: Tables, now: number): boolean {
+  const row = store.get(CLOCK, CLOCK_KEY);
+  if (row === undefined) return false;
+  const [latest, cursor] = decodeCbor(row.value) as Clock;
+  return cursor !== undefined || latest > now + 2 * SKEW_MS;
+}
 
 /** Yields the time and the id of each timer, the earliest first. */
 export function* scheduledTimers(
@@ -80,12 +110,14 @@ export function findFailedTimers(
   let count = 0;
   for (const [key, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
     const id = String(decodeKey(key));
-    const [name, , , error = ""] = readTimer(
+    const [name, , , error] = readTimer(
       store,
       Number(decodeCbor(value)),
       id,
     );
-    if (name !== undefined && !found.has(name)) found.set(name, [id, error]);
+    if (name !== undefined && error !== undefined && !found.has(name)) {
+      found.set(name, [id, error]);
+    }
     if (++count === MAX_INSPECTED) break;
   }
   return found;
@@ -147,13 +179,13 @@ export class Timers {
    * so order the timers of one millisecond. The first is the term.
    */
   add(
-    dueAt: number,
+    [now, dueAt]: readonly [now: number, dueAt: number],
     serial: readonly number[],
     name: string,
     input: unknown,
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
-    this.#put(dueAt, id, [name, input, 0]);
+    this.#put(id, [name, input, 0, undefined, now], now, dueAt);
     return id;
   }
 
@@ -180,10 +212,15 @@ export class Timers {
   takeDue(id: string, now: number): Timer | undefined {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return undefined;
-    const [name] = timer;
+    const [name, , , , startedAt = 0] = timer;
+    const deadline = Number.parseInt(id);
+    if (now < deadline && startedAt <= now + SKEW_MS) {
+      this.#move(id, timer, now, deadline);
+      return undefined;
+    }
     const [culprits, pausedUntil, reason] = this.#breaker(name);
     if (now < pausedUntil && this.#strikes(id, name) === 0) {
-      this.#setAside(id, timer, pausedUntil, [reason, 0]);
+      this.#setAside(id, timer, now, pausedUntil, [reason, 0]);
       return undefined;
     }
     // This commits only if the command succeeds, and then resets its backoff.
@@ -214,35 +251,75 @@ export class Timers {
     const oldDueAt = this.#dueAt(id);
     const timer = Number.isNaN(oldDueAt) ? undefined : this.#get(oldDueAt, id);
     if (timer?.[3] === undefined) return false;
-    const [name, , , reason] = timer;
+    // A strike lets the timer run although its command is paused.
+    const isPaused = now < this.#breaker(timer[0])[1];
+    this.#reschedule(id, timer, now, now, Number(isPaused));
+    return true;
+  }
+
+  /** Rewinds the next slice of timers. `store` is that of the transaction. */
+  rewind(store: Tables, now: number, maxBytes: number): void {
+    let [latest, cursor] = this.#clock();
+    if (latest > now + 2 * SKEW_MS) {
+      [latest, cursor] = [0, encodeKey([now])];
+      for (const [key] of store.tree(BREAKERS)?.from("") ?? []) {
+        const name = String(decodeKey(key));
+        const [culprits, until, reason] = this.#breaker(name);
+        if (until <= now + HOUR_MS) continue;
+        this.#setBreaker(name, [culprits, now + HOUR_MS, reason]);
+      }
+    }
+    if (cursor === undefined) return;
+    let clock: Clock = [Math.max(latest, now + SKEW_MS)];
+    let bytes = 0;
+    for (const [key, { value }] of store.tree(TIMERS)?.from(cursor) ?? []) {
+      const isFirst = bytes === 0;
+      bytes += value.length + MOVE_BYTES;
+      if (!isFirst && bytes > Math.min(SLICE_BYTES, maxBytes / 2)) {
+        clock = [clock[0], key];
+        break;
+      }
+      const [dueAt, id] = decodeKey(key) as [number, string];
+      const timer = decodeCbor(value) as Timer;
+      const waitMs = timer[5] ?? Infinity;
+      if (dueAt - waitMs <= now + SKEW_MS) continue;
+      this.#reschedule(id, timer, now, now + waitMs);
+    }
+    this.#transaction.rows(CLOCK).set(CLOCK_KEY, clock);
+  }
+
+  /** Moves a timer, and keeps its strikes and attempts. */
+  #reschedule(
+    id: string,
+    timer: Timer,
+    now: number,
+    dueAt: number,
+    minStrikes = 0,
+  ): void {
+    const [name, , , reason = ""] = timer;
     const attempts = this.#transaction.rows(ATTEMPTS);
     const attempted = attempts.get(encodeKey(id));
-    // This leader's clock may be behind the one on which the timer was due.
-    const dueAt = Math.max(now, Number.parseInt(id));
-    // A strike lets the timer run although its command is paused.
-    const isPaused = now < this.#breaker(name)[1];
-    const strikes = this.#strikes(id, name) || Number(isPaused);
-    if (strikes === 0) this.#move(id, timer, dueAt);
-    else this.#setAside(id, timer, dueAt, [reason, strikes]);
+    const strikes = Math.max(this.#strikes(id, name), minStrikes);
+    if (strikes === 0) this.#move(id, timer, now, dueAt);
+    else this.#setAside(id, timer, now, dueAt, [reason, strikes]);
     // If it still crashes its leader, it must cost only one more failover.
     if (attempted !== undefined) attempts.set(encodeKey(id), attempted);
-    return true;
   }
 
   /** Reschedules a due timer with backoff, so that it blocks no others. */
   postpone(id: string, now: number, error: unknown, maxBytes: number): void {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return;
-    const [name, input, failures] = timer;
+    const [name, input, failures, , ...times] = timer;
     // The effect must fit, and the input may already fill half of it.
     const length = Math.min(MAX_ERROR_LENGTH, maxBytes / 16);
     const reason = messageOf(error).slice(0, length);
-    const failed: Timer = [name, input, failures + 1, reason];
+    const failed: Timer = [name, input, failures + 1, reason, ...times];
     if (isRaftError(error, "tooSlow")) {
       return this.#blame(id, failed, now, afterSlowRun, error.message);
     }
     const dueAt = now + Math.min(FIRST_RETRY_MS * 2 ** failures, LAST_RETRY_MS);
-    this.#move(id, failed, dueAt);
+    this.#move(id, failed, now, dueAt);
   }
 
   #blame(
@@ -254,7 +331,8 @@ export class Timers {
   ): void {
     const [name] = timer;
     const strikes = this.#strikes(id, name);
-    this.#setAside(id, timer, now + backoff(strikes), [reason, strikes + 1]);
+    const until = now + backoff(strikes);
+    this.#setAside(id, timer, now, until, [reason, strikes + 1]);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes > 0) return;
     const culprits = this.#breaker(name)[0] + 1;
@@ -277,17 +355,24 @@ export class Timers {
     this.#transaction.rows(BREAKERS).set(encodeKey(name), breaker);
   }
 
-  #setAside(id: string, timer: Timer, until: number, aside: Aside): void {
-    const [name, input, failures] = timer;
-    const [reason, strikes] = aside;
-    this.#move(id, [name, input, failures, reason], until);
+  #setAside(
+    id: string,
+    timer: Timer,
+    now: number,
+    until: number,
+    [reason, strikes]: Aside,
+  ): void {
+    const [name, input, failures, , ...times] = timer;
+    this.#move(id, [name, input, failures, reason, ...times], now, until);
     const key: AsideKey = [name, until, id];
     this.#transaction.rows(SET_ASIDE).set(encodeKey(key), strikes);
   }
 
-  #move(id: string, timer: Timer, dueAt: number): void {
+  #move(id: string, timer: Timer, now: number, dueAt: number): void {
     this.remove(id);
-    this.#put(dueAt, id, timer);
+    this.#put(id, timer, now, dueAt);
+    // Only failed timers should stay where `findFailedTimers` looks.
+    if (timer[3] === undefined && dueAt === Number.parseInt(id)) return;
     this.#transaction.rows(POSTPONED).set(encodeKey(id), dueAt);
   }
 
@@ -302,8 +387,18 @@ export class Timers {
     return this.#transaction.rows(TIMERS).get(key) as Timer | undefined;
   }
 
-  #put(dueAt: number, id: string, timer: Timer): void {
-    this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), timer);
+  #put(id: string, timer: Timer, now: number, dueAt: number): void {
+    const [name, input, failures, error, startedAt = 0] = timer;
+    const row: Timer = [name, input, failures, error, startedAt, dueAt - now];
+    this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), row);
+    const [latest, ...cursor] = this.#clock();
+    if (now <= latest) return;
+    // The margin saves most timers this write.
+    this.#transaction.rows(CLOCK).set(CLOCK_KEY, [now + SKEW_MS, ...cursor]);
+  }
+
+  #clock(): Clock {
+    return this.#transaction.rows(CLOCK).get(CLOCK_KEY) as Clock ?? [0];
   }
 
   /** Returns `NaN` for an invalid id. */

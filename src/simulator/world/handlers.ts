@@ -16,7 +16,12 @@ import type {
   MachineVersions,
 } from "../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
-import { EXPIRE, FIRE, parseEffect } from "../../machines/define/calls.ts";
+import {
+  EXPIRE,
+  FIRE,
+  parseEffect,
+  REWIND,
+} from "../../machines/define/calls.ts";
 import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
@@ -121,7 +126,7 @@ export class Executions {
     this.#byEntry.set(`${place.term} ${place.index}`, execution);
     this.version = Math.max(this.version, version);
     const isTimer = isRecord(request) &&
-      (request.name === FIRE || request.name === EXPIRE);
+      [FIRE, EXPIRE, REWIND].includes(request.name as string);
     if (!isTimer || wallNow === this.#firedAt) return;
     this.#firedAt = wallNow;
     this.firingCount++;

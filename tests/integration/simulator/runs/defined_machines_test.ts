@@ -92,6 +92,51 @@ describe("simulate() with a defined machine", () => {
     );
   });
 
+  it("keeps a timer recurring while the clocks jump", async () => {
+    let stallCount = 0;
+    const machine = defineMachine({
+      state: { tickAt: 0, stall: { term: 0, since: 0 } },
+      commands: {
+        tick: {
+          run(state, _, ctx) {
+            if (state.tickAt > Date.now() + 60_000) stallCount++;
+            state.tickAt = Date.now();
+            state.stall = { term: 0, since: 0 };
+            ctx.after(500, "tick");
+          },
+        },
+        probe: {
+          run(state, _, { after, term }) {
+            if (state.tickAt === 0) after(0, "tick");
+            state.tickAt ||= Date.now();
+            if (state.tickAt < Date.now() + 60_000) return;
+            const ms = Date.now() - state.stall.since;
+            // Another leader or another jump restarts the measurement.
+            if (state.stall.term !== term || ms < 0 || ms > 5_000) {
+              state.stall = { term, since: Date.now() };
+            } else if (ms > 3_000) {
+              throw new RangeError("The timer has stopped");
+            }
+          },
+        },
+      },
+    });
+    const command = { name: "probe" } as const;
+    for (let seed = 1; stallCount === 0; seed++) {
+      assert(seed <= 10, "No clock has gone back");
+      const { failure } = await simulate({
+        seed,
+        machine,
+        next: () => ({ type: "command", command }),
+        overrides: {
+          ...overrides,
+          faults: { kinds: ["stepClock"], gapMs: 700 },
+        },
+      });
+      assertEquals(failure, undefined);
+    }
+  });
+
   it("fails a run in which a handler throws a runtime error", async () => {
     const parsing = storing(() => JSON.parse("{"));
     const { failure } = await simulate({ seed: 1, ...parsing });

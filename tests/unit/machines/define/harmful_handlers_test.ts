@@ -131,11 +131,30 @@ describe("a timer that takes its leader down", () => {
       assertEquals(leader.events, ["a", "b"]);
     }));
 
+  it("pauses its command for hours, not for as long as a clock was ahead", () =>
+    withWallClock((clock) => {
+      const group = new Group();
+      const { leader } = group;
+      clock.now += 9_000 * HOUR_MS;
+      leader.call("start", ["bad", "bad", "bad", "a"]);
+      group.drain();
+      clock.now -= 9_000 * HOUR_MS;
+      leader.call("start", ["b"]);
+      assertEquals(group.drain().crashes, 0);
+      assertEquals(listSetAside(leader).length, 1);
+      group.isFixed = true;
+      clock.now += HOUR_MS;
+      group.drain();
+      assertEquals(leader.events.sort(), ["a", "b", "bad", "bad", "bad"]);
+      assertEquals(leader.problems, []);
+    }));
+
   it("leaves nothing behind when it is cancelled", () =>
     withWallClock(() => {
       const group = new Group();
       const { leader } = group;
-      leader.call("start", []);
+      // The first timer adds the row of the clock.
+      leader.call("cancel", (leader.call("start", ["a"]) as string[])[0]);
       const checksum = leader.machine.checksum();
       const [id] = leader.call("start", ["bad"]) as string[];
       group.drain();

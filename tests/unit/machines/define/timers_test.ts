@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, HandlerError } from "../../../../mod.ts";
+import { REPAIR } from "../../../../src/machines/define/calls.ts";
 import { readSnapshot } from "../../../../src/machines/define/snapshot.ts";
 import { assertEachMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
@@ -9,8 +10,12 @@ import {
   accepting,
   assertCode,
   Leader,
+  withTrio,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
+
+const DAY_MS = 86_400_000;
+const YEAR_MS = 365 * DAY_MS;
 
 /** An alarm clock whose bell is broken for the label "bad" until a repair. */
 function alarms() {
@@ -39,6 +44,7 @@ function alarms() {
             throw new HandlerError("no");
           }
           if (label === "snooze") ctx.after(100, "ring", "again");
+          if (label === "tick") ctx.after(1_000, "ring", "tick");
           if (label === "huge") ctx.emit("x".repeat(2 << 20));
         },
       },
@@ -219,5 +225,94 @@ describe("a timer whose command fails", () => {
       leader.runDue();
       runAfter(1_000, leader, clock);
       assertEquals(leader.events, ["a"]);
+    }));
+});
+
+describe("after the clock has gone back, a timer", () => {
+  it("keeps recurring in a group whose clock was a year ahead for 4 s", () =>
+    withTrio(alarms(), async ({ leader, trio, world }) => {
+      await world.value(leader.commands.start([[0, "tick"]]));
+      const { now } = Date;
+      Date.now = () => now() + YEAR_MS;
+      await world.advance(4_000);
+      Date.now = now;
+      await world.advance(2_000);
+      const before = await world.value(leader.queries.rings());
+      await world.advance(3_100);
+      assertEquals(await world.value(leader.queries.rings()), before + 3);
+      await trio.assertEqualStates();
+    }));
+
+  it("waits for its delay again, after any jump and also on a new leader", () =>
+    withWallClock(async (clock) => {
+      for (const ms of [21_000, DAY_MS, YEAR_MS]) {
+        const leader = new Leader(alarms());
+        start(leader, 2 * YEAR_MS, "older");
+        clock.now += 2 * ms;
+        start(leader, 1_000, "tick");
+        for (let jump = 0; jump < 2; jump++) {
+          clock.now -= ms;
+          await leader.restart(alarms());
+          leader.runAllDue();
+        }
+        assertEquals(leader.problems, []);
+        for (let tick = 0; tick < 3; tick++) runAfter(1_000, leader, clock);
+        assertEquals(leader.events, ["tick", "tick", "tick"]);
+      }
+    }));
+
+  it("keeps its deadline if it was the new time that was wrong", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(alarms());
+      clock.now += YEAR_MS;
+      start(leader, DAY_MS, "a");
+      const cancelled = start(leader, DAY_MS, "b");
+      for (let round = 0; round < 5; round++) {
+        for (const ms of [-YEAR_MS, YEAR_MS]) {
+          clock.now += ms;
+          leader.failOver();
+          leader.runAllDue();
+        }
+      }
+      assertEquals([leader.events, leader.problems], [[], []]);
+      assertEquals(leader.call("cancel", cancelled), true);
+      runAfter(DAY_MS, leader, clock);
+      assertEquals(leader.events, ["a"]);
+    }));
+
+  it("continues its backoff, which an operator can end", () =>
+    withWallClock(async (clock) => {
+      const leader = new Leader(alarms());
+      clock.now += YEAR_MS;
+      const id = start(leader, 0, "bad");
+      leader.runAllDue();
+      clock.now -= YEAR_MS;
+      leader.runAllDue();
+      for (const ms of [1_000, 2_000]) runAfter(ms, leader, clock);
+      leader.call("repair");
+      leader.call(REPAIR, { action: "retry", id });
+      leader.runAllDue();
+      assertEquals([leader.events, leader.problems], [["bad"], []]);
+      await assertNoTimerRows(leader);
+    }));
+
+  it("is rewound in slices that fit in an entry, across a restart", () =>
+    withWallClock(async (clock) => {
+      const leader = new Leader(alarms());
+      const labels = Array.from(
+        { length: 40 },
+        (_, at) => `${at}`.repeat(at * 12),
+      );
+      leader.maxBytes = 2_000;
+      clock.now += YEAR_MS;
+      for (const label of labels) start(leader, 500, label);
+      clock.now -= YEAR_MS;
+      leader.runDue();
+      await leader.restart(alarms());
+      leader.runAllDue();
+      clock.now += 500;
+      leader.runAllDue();
+      assertEquals(leader.events, labels);
+      await assertNoTimerRows(leader);
     }));
 });

@@ -18,6 +18,61 @@ const MIGRATION_TESTS = ["tests/unit/machines/define/migrations_test.ts"];
 /** All mutants of this file. */
 export const TABLES: readonly Mutant[] = [
   {
+    id: "timers-not-rewound",
+    hazard: "–",
+    what: "a timer from a clock that was ahead waits for that time",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: "src/machines/define/timer_planner.ts",
+      find: `if (isRewindDue(store, now))`,
+      replace: `if (false)`,
+    }],
+  },
+  {
+    id: "rewound-timer-fires-early",
+    hazard: "–",
+    what: "a clock that was briefly behind makes all timers fire early",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: "src/machines/define/timers.ts",
+      find: `now < deadline &&`,
+      replace: `false &&`,
+    }],
+  },
+  {
+    id: "extra-properties-dropped",
+    hazard: "–",
+    what: "a stored array loses its extra properties",
+    tests: ["tests/unit/machines/define/round_trip_test.ts"],
+    patches: [{
+      file: "src/machines/define/values.ts",
+      find: `.length > itemCount`,
+      replace: `.length < 0`,
+    }],
+  },
+  {
+    id: "null-prototype-dropped",
+    hazard: "–",
+    what: "a stored object gains a prototype",
+    tests: ["tests/unit/machines/define/round_trip_test.ts"],
+    patches: [{
+      file: "src/codec/cbor_writer.ts",
+      find: `if (prototype === null) this`,
+      replace: `if (false) this`,
+    }],
+  },
+  {
+    id: "empty-prefix-deletes-all",
+    hazard: "–",
+    what: "an empty prefix deletes every row",
+    tests: ["tests/unit/machines/define/handlers_test.ts"],
+    patches: [{
+      file: "src/machines/define/keys.ts",
+      find: `prefix === "" || `,
+      replace: ``,
+    }],
+  },
+  {
     id: "tree-writes-into-its-fork",
     hazard: "H68",
     what: "a tree keeps changing the nodes that it shares with a fork",

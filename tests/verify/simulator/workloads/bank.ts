@@ -47,6 +47,7 @@ interface Hold {
   readonly account: number;
   readonly amount: number;
   readonly timer: string;
+  readonly since: number;
   readonly until: Date;
 }
 
@@ -239,8 +240,9 @@ const HOLD_COMMANDS = {
     const id = crypto.randomUUID().slice(0, 13);
     const amount = input.amount * state.unit;
     const timer = ctx.after(ms, "expire", id);
-    const until = new Date(Date.now() + ms);
-    state.holds.set(id, { account, amount, timer, until });
+    const since = Date.now();
+    const until = new Date(since + ms);
+    state.holds.set(id, { account, amount, timer, since, until });
     return book(state, account, -amount, ctx);
   }),
   capture: command(z.object({ to: ACCOUNT }), (state, { to }, ctx) => {
@@ -257,7 +259,8 @@ const HOLD_COMMANDS = {
     if (hold === undefined) {
       return state.problem ||= `Hold ${id} has ended twice`;
     }
-    if (hold.until > new Date()) {
+    // A clock that is far behind the start of a timer counts its delay anew.
+    if (hold.until > new Date() && hold.since <= Date.now() + 10_000) {
       state.problem ||= `Hold ${id} has expired early`;
     }
     state.holds.delete(id);
