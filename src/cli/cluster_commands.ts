@@ -336,12 +336,10 @@ const readySchema = z.object({ ready: z.literal(true) });
 
 /** `metrics` */
 export async function showMetrics(call: Call): Promise<ExitCode> {
-  const response = await call.servers.call("/metrics");
-  const isExpected = (text: string) => text.startsWith("# ");
   return await call.show(
-    response,
+    await call.servers.call("/metrics"),
     (text) => text.trimEnd().split("\n"),
-    isExpected,
+    (text) => text.startsWith("# "),
   );
 }
 

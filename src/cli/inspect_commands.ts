@@ -29,12 +29,12 @@ function* describeInspection(found: Inspection): Generator<string> {
   if (heldBy !== null) {
     yield `  in use by process ${heldBy}, so this output may be outdated`;
   }
-  const sizes = ({ length }: { readonly length: number }) => length;
-  yield `  ${formatBytes(found.bytes)} in ${
-    count(sizes(found.segments), "segment")
-  }, ${count(sizes(found.snapshots), "snapshot")}, ${
-    count(sizes(found.others), "other file")
-  }`;
+  const files = [
+    count(found.segments.length, "segment"),
+    count(found.snapshots.length, "snapshot"),
+    count(found.others.length, "other file"),
+  ];
+  yield `  ${formatBytes(found.bytes)} in ${files.join(", ")}`;
   for (const { file, bytes } of [...found.segments, ...found.snapshots]) {
     yield `  ${file} ${formatBytes(bytes)}`;
   }

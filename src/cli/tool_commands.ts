@@ -18,18 +18,9 @@ import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
 import { runForce, runRepair } from "./recovery_commands.ts";
 
 /** Names a command for {@linkcode runTool}. */
-export type ToolName =
-  | "backup"
-  | "dump"
-  | "exportSqlite"
-  | "force"
-  | "inspect"
-  | "repair"
-  | "restore"
-  | "verify"
-  | "verifyBackup";
+export type ToolName = keyof typeof TOOLS;
 
-const TOOLS: Readonly<Record<ToolName, (call: Call) => Promise<ExitCode>>> = {
+const TOOLS = {
   backup: runBackup,
   dump: runDump,
   exportSqlite: runExportSqlite,

@@ -152,9 +152,7 @@ class Walk {
   readonly #place: SegmentPlace;
   readonly #target: ScanTarget;
   readonly #problems: Problem[] = [];
-  #frames = 0;
-  #records = 0;
-  #entries = 0;
+  readonly #counts = { frames: 0, records: 0, entries: 0 };
   /** The frame that the next frame must refer to. `undefined` after a gap. */
   #previous: FrameHead | undefined;
   #last: FrameHead | undefined;
@@ -163,7 +161,6 @@ class Walk {
     this.#place = place;
     this.#target = target;
     this.#previous = place.before;
-    this.#last = undefined;
   }
 
   add(offset: number, what: string, type: Problem["type"]): void {
@@ -178,13 +175,7 @@ class Walk {
         ? await this.#gap(offset)
         : await this.#frame(head, offset);
     }
-    return {
-      frames: this.#frames,
-      records: this.#records,
-      entries: this.#entries,
-      last: this.#last,
-      problems: this.#problems,
-    };
+    return { ...this.#counts, last: this.#last, problems: this.#problems };
   }
 
   async #head(offset: number): Promise<FrameHead | undefined> {
@@ -229,7 +220,7 @@ class Walk {
     }
     this.#checkChain(head, offset);
     this.#checkRecords(body, offset + FRAME_HEADER_BYTES, head);
-    this.#frames++;
+    this.#counts.frames++;
     this.#previous = head;
     this.#last = head;
     return next;
@@ -252,7 +243,7 @@ class Walk {
     try {
       const records = readRecords(body, 0, body.length);
       for (const record of records) {
-        this.#records++;
+        this.#counts.records++;
         if (!isIntact(record, recordSeed)) {
           const what = `a record of group ${record.group}`;
           this.add(at + record.start, `${what} has a wrong checksum`, "damage");
@@ -261,7 +252,7 @@ class Walk {
         }
         this.#take(record, at, head.sequence);
         if (record.type === RECORD.entries) {
-          this.#entries += readRunHead(record).count;
+          this.#counts.entries += readRunHead(record).count;
         }
       }
       if (head.type !== FRAME.checkpoint) return;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { join, resolve } from "node:path";
+import { resolve } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import {
@@ -159,7 +159,7 @@ export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
   for (let attempt = 1;; attempt++) {
     const heldBy = await findLockHolder(path);
     try {
-      return await openOnce(path, heldBy);
+      return await openFrozen(path, await freeze(path, heldBy), { heldBy });
     } catch (error) {
       // Concurrent writes can make an intact log look damaged, or remove files.
       const mayRetry = heldBy !== null &&
@@ -189,14 +189,6 @@ export async function freeze(
     await frozen.hold(segmentPath(directory, sequence));
   }
   return frozen;
-}
-
-async function openOnce(
-  directory: string,
-  heldBy: number | null,
-): Promise<ReadOnlyLog> {
-  const view = await freeze(directory, heldBy);
-  return await openFrozen(directory, view, { heldBy });
 }
 
 /** Options for opening a view. */
@@ -258,34 +250,19 @@ async function readHeader(
   }
 }
 
-/**
- * Returns the files and subdirectories of a directory with their sizes. Does
- * not list the files in subdirectories.
- */
-export function listFiles(
-  fileSystem: WalFileSystem,
-  directory: string,
-): { readonly path: string; readonly bytes: number }[] {
-  const found: { path: string; bytes: number }[] = [];
-  for (const name of [...fileSystem.list(directory)].sort()) {
-    const path = join(directory, name);
-    try {
-      const file = fileSystem.open(path, "read");
-      try {
-        found.push({ path, bytes: fileSystem.size(file) });
-      } finally {
-        fileSystem.close(file);
-      }
-    } catch {
-      // The file was removed meanwhile, or it cannot be read.
-    }
-  }
-  return found;
-}
-
 function corrupt(file: string, what: string): RaftError {
   return new RaftError("corrupt", `Cannot read "${file}": ${what}`, {
     file,
     offset: 0,
   });
+}
+
+/** Returns the size of a file in bytes. Throws if it cannot be opened. */
+export function fileSize(fileSystem: WalFileSystem, path: string): number {
+  const file = fileSystem.open(path, "read");
+  try {
+    return fileSystem.size(file);
+  } finally {
+    fileSystem.close(file);
+  }
 }

@@ -137,10 +137,7 @@ function requireGroup(
 export async function* streamEntries(
   storage: Pick<Storage, "read">,
   { group, firstIndex, lastIndex }: StoredGroup,
-  range: {
-    readonly from?: LogIndex | undefined;
-    readonly through?: LogIndex | undefined;
-  } = {},
+  range: Omit<DumpOptions, "group"> = {},
 ): AsyncGenerator<Entry, void, undefined> {
   const through = Math.min(range.through ?? lastIndex, lastIndex);
   let from = range.from ?? firstIndex;

@@ -92,9 +92,8 @@ async function requestBackup(
   const shown = redactUrls(`${url}`);
   let response: Response;
   try {
-    response = await withIdleTimeout(
-      fetchWithCa(url, { ca, cert, headers, key, signal }),
-    );
+    const request = fetchWithCa(url, { ca, cert, headers, key, signal });
+    response = await within(request, IDLE_TIMEOUT_MS);
   } catch (cause) {
     // Runtimes quote the URL in their errors and in the causes of those.
     const safe = shown === `${url}` ? cause : redactUrls(messageOf(cause));
@@ -114,7 +113,7 @@ async function requestBackup(
     `Cannot get a backup from ${shown}: the server responded with ${response.status}`;
   let text: string;
   try {
-    text = await withIdleTimeout(response.text());
+    text = await within(response.text(), IDLE_TIMEOUT_MS);
   } catch (cause) {
     throw unreachable(`${problem}, but the connection broke`, cause);
   }
@@ -136,12 +135,12 @@ async function* readChunks(
   let done = 0;
   try {
     for (;;) {
-      const next = await readNext(reader);
+      const next = await within(reader.read(), IDLE_TIMEOUT_MS).catch(broke);
       signal?.throwIfAborted();
-      if (next === undefined) return;
-      done += next.length;
+      if (next.done) return;
+      done += next.value.length;
       progress?.(done);
-      yield next;
+      yield next.value;
     }
   } finally {
     signal?.removeEventListener("abort", cancel);
@@ -149,26 +148,11 @@ async function* readChunks(
   }
 }
 
-/** Needed because a server that loses power never closes the connection. */
-function withIdleTimeout<T>(next: Promise<T>): Promise<T> {
-  return within(next, IDLE_TIMEOUT_MS);
-}
-
-async function readNext(
-  reader: ReadableStreamDefaultReader<Uint8Array>,
-): Promise<Uint8Array | undefined> {
-  try {
-    const { done, value } = await withIdleTimeout(reader.read());
-    return done ? undefined : value;
-  } catch (cause) {
-    throw unreachable(
-      "Cannot continue the backup: the connection broke",
-      cause,
-    );
-  }
-}
-
 function unreachable(problem: string, cause: unknown): RaftError {
   const reason = messageOf(cause);
   return new RaftError("unreachable", `${problem}: ${reason}`, { cause });
+}
+
+function broke(cause: unknown): never {
+  throw unreachable("Cannot continue the backup: the connection broke", cause);
 }

@@ -59,9 +59,10 @@ import { ToolError } from "./tool_error.ts";
 import {
   type NewDirectory,
   replaceDirectory,
+  type Replacement,
   undoReplacement,
 } from "./replace_directory.ts";
-import { refuseIfBetterSurvivor } from "./survivors.ts";
+import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
 
 /** Selects a group and its new member. */
 export interface ForcedGroup {
@@ -175,12 +176,7 @@ export interface ForcePlan {
 }
 
 /** The result of {@linkcode forceNewCluster}. */
-export interface ForceOutcome extends ForcePlan {
-  /** Storage id of the new data directory. */
-  readonly storageId: string;
-  /** Path where the old directory is kept unchanged. */
-  readonly kept: string;
-}
+export type ForceOutcome = ForcePlan & Replacement;
 
 /**
  * Returns the plan of {@linkcode forceNewCluster} without changing anything.
@@ -195,7 +191,7 @@ export async function planForceNewCluster(
   parseOptions("Cannot force a new cluster", OPTIONS, options);
   const log = await openReadOnly(options.directory);
   try {
-    if (log.heldBy !== null) throw inUse(log);
+    requireIdle(log);
     return await planFor(log, options);
   } finally {
     await log.storage.close();
@@ -215,9 +211,8 @@ export async function forceNewCluster(
 ): Promise<ForceOutcome> {
   const path = await undoReplacement(options.directory);
   // Check for refusals before locking the directory.
-  await planForceNewCluster(options);
-  const plans: ForcePlan[] = [];
-  const { storageId, kept } = await replaceDirectory(
+  let plan = await planForceNewCluster(options);
+  const replacement = await replaceDirectory(
     path,
     "force",
     async () => {
@@ -225,22 +220,16 @@ export async function forceNewCluster(
       const log = await openFrozen(path, new FrozenFileSystem());
       const end = () => log.storage.close();
       try {
-        const plan = await planFor(log, options);
-        plans.push(plan);
-        const { deployment } = plan;
+        plan = await planFor(log, options);
         const fill = createFill(log, plan, options.progress);
-        return { deployment, fill, end };
+        return { deployment: plan.deployment, fill, end };
       } catch (error) {
         await end();
         throw error;
       }
     },
   );
-  const [plan] = plans;
-  if (plan === undefined) {
-    throw new Error("Cannot report the new cluster: its plan is missing");
-  }
-  return { ...plan, storageId, kept: kept ?? path };
+  return { ...plan, ...replacement };
 }
 
 /** Returns a function that writes the planned groups into the new directory. */
@@ -253,22 +242,16 @@ function createFill(
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((it) => it.group === group);
       if (stored === undefined) continue;
-      const source = { storage: log.storage, stored };
       const closing = { ...forced, storageId, skip: plan.skipRevisions };
       const more = closingEntries(closing, stored);
-      const last = more.at(-1);
-      const term = last?.term ?? 0;
-      const commit = last?.index ?? 0;
-      const hardState = { term, vote: null, commit };
-      const { id } = forced;
-      const target = {
+      const { index: commit = 0, term = 0 } = more.at(-1) ?? {};
+      await copyGroup({ storage: log.storage, stored }, {
         storage,
         group: plan.asGroup ?? group,
-        id,
-        hardState,
+        id: forced.id,
+        hardState: { term, vote: null, commit },
         more,
-      };
-      await copyGroup(source, target, progress);
+      }, progress);
     }
     await copyHostRecords(log, plan, storage);
   };
@@ -434,16 +417,11 @@ async function planGroup(
  * skip revisions.
  */
 function closingEntries(
-  forced: {
-    readonly id: MemberId;
-    readonly address: string;
-    readonly removed: readonly MemberId[];
-    readonly storageId: string;
-    readonly skip: number;
-  },
+  { id, address, removed, storageId, skip }:
+    & Pick<ForcedGroupPlan, "id" | "address" | "removed">
+    & { readonly storageId: string; readonly skip: number },
   stored: StoredGroup,
 ): Entry[] {
-  const { id, address, removed, storageId, skip } = forced;
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;
@@ -478,11 +456,5 @@ function addressOf(conf: ConfState, member: MemberId): string | undefined {
 function witnessError(group: GroupId, id: MemberId): ToolError {
   return new ToolError(
     `Cannot force a new cluster: member ${id} of group ${group} is a witness, which has no data`,
-  );
-}
-
-function inUse({ directory, heldBy }: ReadOnlyLog): ToolError {
-  return new ToolError(
-    `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,
   );
 }

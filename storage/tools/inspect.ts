@@ -20,7 +20,7 @@ import {
 } from "../../src/contracts/storage.ts";
 import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
-import { listFiles, openReadOnly } from "./data_directory.ts";
+import { fileSize, openReadOnly } from "./data_directory.ts";
 
 /** The state of one group. */
 export interface GroupInspection {
@@ -125,25 +125,21 @@ export async function inspect(directory: string): Promise<Inspection> {
 
 /** Returns the files of the directory and of its snapshots. */
 export function listDataFiles(directory: string): FileInspection[] {
-  const fileSystem = nodeFileSystem();
-  if (namesIn(directory).length === 0) return [];
-  const folders = [directory];
   const snapshots = join(directory, "snapshots");
-  for (const name of namesIn(snapshots)) {
-    const folder = join(snapshots, name);
-    if (namesIn(folder).length > 0) folders.push(folder);
-  }
-  return folders.flatMap((folder) =>
-    listFiles(fileSystem, folder).map(({ path, bytes }) => ({
-      file: path,
-      bytes,
-    }))
-  );
+  return [directory, ...pathsIn(snapshots)].flatMap(pathsIn).flatMap((file) => {
+    try {
+      return { file, bytes: fileSize(nodeFileSystem(), file) };
+    } catch {
+      return []; // The file was removed meanwhile, or it cannot be read.
+    }
+  });
 }
 
-function namesIn(folder: string): readonly string[] {
+function pathsIn(folder: string): string[] {
   try {
-    return nodeFileSystem().list(folder);
+    return nodeFileSystem().list(folder).toSorted().map((it) =>
+      join(folder, it)
+    );
   } catch {
     return [];
   }

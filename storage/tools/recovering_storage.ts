@@ -110,10 +110,18 @@ export class RecoveringStorage extends WalStorage {
    * @throws {RaftError} The errors of `WalStorage.open`.
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
-    const { directory, forceNewCluster, group, restore } = this.#options;
+    const { directory, forceNewCluster, group, id, members, restore } =
+      this.#options;
     const { deployment } = identity;
     if (restore !== undefined) {
-      await restoreOnce({ ...this.#options, ...restore, deployment });
+      await restoreOnce({
+        ...restore,
+        directory,
+        deployment,
+        group,
+        id,
+        members,
+      });
     }
     if (forceNewCluster !== undefined) {
       await forceOnce(this.#options, forceNewCluster, deployment);
@@ -128,32 +136,12 @@ export class RecoveringStorage extends WalStorage {
 }
 
 /** Restores a backup if the directory is missing or empty. */
-async function restoreOnce(
-  {
-    directory,
-    deployment,
-    file,
-    group,
-    members,
-    id,
-    sameDeployment,
-    skipRevisions,
-  }: RestoreOptions,
-): Promise<void> {
-  const path = resolveLinks(directory);
+async function restoreOnce(options: RestoreOptions): Promise<void> {
+  const path = resolveLinks(options.directory);
   const hasFiles = fs.existsSync(path) && fs.readdirSync(path).length > 0;
   if (hasFiles) return requireDataDirectory(nodeFileSystem(), path);
   await removeParts(path);
-  await restore({
-    file,
-    directory,
-    deployment,
-    group,
-    id,
-    members,
-    sameDeployment,
-    skipRevisions,
-  });
+  await restore(options);
 }
 
 /**

@@ -206,7 +206,7 @@ export async function repair(
 ): Promise<RepairOutcome> {
   const path = await undoReplacement(directory);
   await refuseHeld(path);
-  const outcomes: RepairOutcome[] = [];
+  let outcome!: RepairOutcome; // `announce` runs, or the replacement fails.
   await replaceDirectory(path, "repair", async () => {
     const examination = await examine(path);
     const { log, plan } = examination;
@@ -222,17 +222,12 @@ export async function repair(
       fill: (storage) => copyAll(examination, storage, progress),
       announce: async (replacement) => {
         const report = `${replacement.kept}.json`;
-        const outcome = { ...plan, ...replacement, report };
+        outcome = { ...plan, ...replacement, report };
         await writeReport(report, outcome);
-        outcomes.push(outcome);
       },
       end,
     };
   });
-  const [outcome] = outcomes;
-  if (outcome === undefined) {
-    throw new Error("Cannot report the repair: there is no result");
-  }
   return outcome;
 }
 

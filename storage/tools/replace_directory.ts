@@ -28,9 +28,7 @@ export interface NewDirectory {
    * Called when the new directory is complete and durable, but before it is
    * moved into place.
    */
-  readonly announce?:
-    | ((replacement: Replacement & { readonly kept: string }) => Promise<void>)
-    | undefined;
+  readonly announce?: ((replacement: Replacement) => Promise<void>) | undefined;
   /** Releases the source of the data. */
   readonly end?: (() => Promise<void>) | undefined;
 }
@@ -39,8 +37,8 @@ export interface NewDirectory {
 export interface Replacement {
   /** Storage id of the new directory: 32 hexadecimal digits. */
   readonly storageId: string;
-  /** Path of the old directory. `null` if there was none. */
-  readonly kept: string | null;
+  /** Path where the old directory is kept unchanged. */
+  readonly kept: string;
 }
 
 /**
@@ -179,7 +177,7 @@ function renameToFree(from: string, to: string): void {
 export async function placeDirectory(
   directory: string,
   next: NewDirectory,
-): Promise<Replacement> {
+): Promise<string> {
   const path = resolveLinks(directory);
   requireEmpty(path);
   const made = await makeDirectory(path, formatTimestamp(new Date()), next);
@@ -192,7 +190,7 @@ export async function placeDirectory(
     throw error;
   }
   await nodeFileSystem().syncDirectory(dirname(path));
-  return { storageId: made.storageId, kept: null };
+  return made.storageId;
 }
 
 /**

@@ -197,7 +197,7 @@ export async function restore(
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
   const steps = Math.ceil(skipRevisions / SKIP_STEP);
-  const { storageId } = await placeDirectory(directory, {
+  const storageId = await placeDirectory(directory, {
     deployment,
     fill: async (storage) => {
       let done = 0;

@@ -98,7 +98,7 @@ function listSurvivors(
   });
 }
 
-function requireIdle({ directory, heldBy }: ReadOnlyLog): void {
+export function requireIdle({ directory, heldBy }: ReadOnlyLog): void {
   if (heldBy === null) return;
   throw new ToolError(
     `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,

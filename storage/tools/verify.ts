@@ -43,8 +43,10 @@ import {
 } from "./check_segment.ts";
 import {
   type DirectoryOwner,
+  fileSize,
   findLockHolder,
   freeze,
+  MAX_ATTEMPTS,
   openFrozen,
   readOwner,
   rebuildIdentity,
@@ -56,9 +58,6 @@ import type {
 } from "./frozen_file_system.ts";
 import type { ProgressListener } from "./copy_group.ts";
 import type { LogReplay } from "./replay.ts";
-
-/** Maximum number of attempts to check a directory that changes meanwhile. */
-const MAX_ATTEMPTS = 5;
 
 /** Whether the directory can be opened. */
 export type DirectoryHealth =
@@ -125,27 +124,17 @@ export async function verify(
   const path = resolve(directory);
   for (let attempt = 1;; attempt++) {
     const heldBy = await findLockHolder(path);
-    const found = await unlessGone(verifyOnce(path, { heldBy, progress }), {
-      mayRetry: heldBy !== null && attempt < MAX_ATTEMPTS,
-    });
-    if (found === undefined) continue;
-    const isIntact = found.verdict.type === "opens" &&
-      found.problems.every(({ type }) => type === "leftover");
-    // Concurrent writes can make an intact log look damaged, so retry.
-    if (isIntact || heldBy === null || attempt === MAX_ATTEMPTS) return found;
-  }
-}
-
-/** Returns `undefined` if a file was removed during the check. */
-async function unlessGone<T>(
-  work: Promise<T>,
-  { mayRetry }: { readonly mayRetry: boolean },
-): Promise<T | undefined> {
-  try {
-    return await work;
-  } catch (error) {
-    if (mayRetry && errorCode(error) === "ENOENT") return undefined;
-    throw error;
+    const mayRetry = heldBy !== null && attempt < MAX_ATTEMPTS;
+    try {
+      const found = await verifyOnce(path, { heldBy, progress });
+      const isIntact = found.verdict.type === "opens" &&
+        found.problems.every(({ type }) => type === "leftover");
+      // Concurrent writes can make an intact log look damaged, so retry.
+      if (isIntact || !mayRetry) return found;
+    } catch (error) {
+      // A running host may have deleted a file meanwhile.
+      if (!mayRetry || errorCode(error) !== "ENOENT") throw error;
+    }
   }
 }
 
@@ -175,9 +164,9 @@ export async function verifyOnce(
   const unreadable = new Map<string, UnreadableBlock>();
   fileSystem.unreadable = unreadable;
   const problems: Problem[] = [];
-  const owner = await findOwner(fileSystem, directory, problems);
-  const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
   const place = { fileSystem, directory, problems, traces, replay };
+  const owner = await findOwner(place);
+  const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
   let bytes = 0;
   let snapshots = 0;
   if (owner !== undefined) {
@@ -211,9 +200,8 @@ export async function verifyOnce(
   if (opened === undefined) return { ...found, problems };
   for (const { damage, group } of opened) {
     if (damage === undefined) continue;
-    const { file, offset } = damage;
-    const message = `group ${group} does not start: ${damage.message}`;
-    problems.push(toProblem({ file, offset, message }, directory));
+    const what = `group ${group} does not start: ${damage.message}`;
+    problems.push({ ...toProblem(damage, directory), what });
   }
   const root = join(directory, "snapshots");
   const classified = problems.map((problem): Problem => {
@@ -239,9 +227,7 @@ interface Place {
  * segments, so that all other files can be checked.
  */
 async function findOwner(
-  fileSystem: FrozenFileSystem,
-  directory: string,
-  problems: Problem[],
+  { fileSystem, directory, problems }: Place,
 ): Promise<DirectoryOwner | undefined> {
   try {
     return await readOwner(fileSystem, directory);
@@ -369,19 +355,8 @@ function unreadable(
 ): Problem {
   const code = errorCode(error);
   if (code === undefined || code === "ENOENT") throw error;
-  return {
-    file,
-    offset: 0,
-    what: `cannot be read: ${describeIoError(error)}`,
-    type,
-  };
-}
-
-function fileSize(fileSystem: FrozenFileSystem, path: string): number {
-  const file = fileSystem.open(path, "read");
-  const size = fileSystem.size(file);
-  fileSystem.close(file);
-  return size;
+  const what = `cannot be read: ${describeIoError(error)}`;
+  return { file, offset: 0, what, type };
 }
 
 /**
@@ -395,12 +370,7 @@ async function checkShutdownMarker(
   try {
     await readShutdownMarker({ fileSystem, directory, identity });
   } catch (error) {
-    const path = shutdownMarkerPath(directory);
-    problems.push(
-      isRaftError(error)
-        ? toProblem(error, path)
-        : unreadable(path, error, "damage"),
-    );
+    problems.push(toProblem(error, shutdownMarkerPath(directory)));
   }
 }
 
@@ -432,11 +402,7 @@ async function* verifySnapshots(
         } else if (trace) traces.set(group, withConf(trace, found.meta));
         yield fileSize(fileSystem, file);
       } catch (error) {
-        problems.push(
-          isRaftError(error)
-            ? toProblem(error, file)
-            : unreadable(file, error, "damage"),
-        );
+        problems.push(toProblem(error, file));
       }
     }
   }
@@ -478,18 +444,8 @@ async function tryOpen(
   }
 }
 
-function toProblem(
-  error: {
-    readonly message: string;
-    readonly file: string | undefined;
-    readonly offset: number | undefined;
-  },
-  file: string,
-): Problem {
-  return {
-    file: error.file ?? file,
-    offset: error.offset ?? 0,
-    what: error.message,
-    type: "damage",
-  };
+function toProblem(error: unknown, path: string): Problem {
+  if (!isRaftError(error)) return unreadable(path, error, "damage");
+  const { file = path, message: what, offset = 0 } = error;
+  return { file, offset, what, type: "damage" };
 }
