@@ -58,3 +58,18 @@ export async function inParallel<T>(
   const length = Math.min(items.length, count);
   await Promise.all(Array.from({ length }, next));
 }
+
+/** The result of {@linkcode withResolvers}. */
+export interface Resolvers<T> {
+  readonly promise: Promise<T>;
+  readonly resolve: (value: T) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** `Promise.withResolvers`, which Node 20 lacks. */
+export function withResolvers<T = void>(): Resolvers<T> {
+  let resolve: Resolvers<T>["resolve"] = noop;
+  let reject: Resolvers<T>["reject"] = noop;
+  const promise = new Promise<T>((...both) => [resolve, reject] = both);
+  return { promise, resolve, reject };
+}
