@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { noop } from "../../src/util/tasks.ts";
+import { type Resolvers, withResolvers } from "../../src/util/tasks.ts";
 import type { RaftError } from "../../src/contracts/errors.ts";
 
 /** Options of {@linkcode IoQueue}. */
@@ -15,18 +15,11 @@ export interface IoQueueOptions {
   readonly onFailure?: (failure: RaftError) => void;
 }
 
-/** The outcome of one run of a task. */
-interface Outcome<Result> {
-  readonly promise: Promise<Result>;
-  readonly resolve: (result: Result) => void;
-  readonly reject: (error: RaftError) => void;
-}
-
 /** Runs tasks in order, and stops permanently at the first failure (H44). */
 export class IoQueue<Result = void> {
   readonly #options: IoQueueOptions;
-  readonly #waiting = new Map<() => Promise<Result>, Outcome<Result>>();
-  #running: Outcome<Result> | undefined;
+  readonly #waiting = new Map<() => Promise<Result>, Resolvers<Result>>();
+  #running: Resolvers<Result> | undefined;
   #loop: Promise<void> = Promise.resolve();
   #failure: RaftError | undefined;
 
@@ -50,7 +43,7 @@ export class IoQueue<Result = void> {
    */
   run(task: () => Promise<Result>): Promise<Result> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
-    const outcome = this.#waiting.get(task) ?? newOutcome<Result>();
+    const outcome = this.#waiting.get(task) ?? withResolvers<Result>();
     this.#waiting.set(task, outcome);
     if (!this.isBusy) this.#loop = this.#drain();
     return outcome.promise;
@@ -96,14 +89,4 @@ export class IoQueue<Result = void> {
     }
     this.#running = undefined;
   }
-}
-
-function newOutcome<Result>(): Outcome<Result> {
-  let resolve: Outcome<Result>["resolve"] = noop;
-  let reject: Outcome<Result>["reject"] = noop;
-  const promise = new Promise<Result>((onResult, onError) => {
-    resolve = onResult;
-    reject = onError;
-  });
-  return { promise, resolve, reject };
 }

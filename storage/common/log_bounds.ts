@@ -6,6 +6,7 @@
  * @module
  */
 import type {
+  EntryId,
   GroupId,
   LogIndex,
   MemberId,
@@ -32,12 +33,6 @@ export interface EntryRun {
   readonly term: Term;
   readonly first: LogIndex;
   readonly count: number;
-}
-
-/** Identifies an entry, for example the last one of a snapshot. */
-export interface EntryId {
-  readonly index: LogIndex;
-  readonly term: Term;
 }
 
 const NO_RUNS: readonly TermRun[] = [];

@@ -76,6 +76,20 @@ interface DenoKvInstance {
   close(): void;
 }
 
+/** The parts of the global `Deno` that this module uses. */
+interface DenoRuntime {
+  /** Missing without the flag `--unstable-kv`. */
+  openKv?(path: string): Promise<DenoKvInstance>;
+  openSync(
+    path: string,
+    options: object,
+  ): FileLock & {
+    tryLockSync(exclusive: boolean): boolean;
+    unlockSync(): void;
+  };
+  statSync(path: string): unknown;
+}
+
 const PREFIX = "balsa";
 const VALUE_BYTES = 65_536;
 const BATCH_BYTES = 819_200;
@@ -105,8 +119,8 @@ const RETRY_MS = 100;
  * @throws {RangeError} If `path` is a URL.
  */
 export async function openDenoKv(path: string): Promise<OrderedKv> {
-  const open = denoFunction("openKv");
-  if (open === undefined) {
+  const deno: DenoRuntime | undefined = Reflect.get(globalThis, "Deno");
+  if (deno?.openKv === undefined) {
     throw new RaftError(
       "unsupported",
       "Cannot open Deno KV: this runtime does not have it, or the flag --unstable-kv is missing",
@@ -121,15 +135,11 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
     "./database_folder.ts"
   );
   await createDatabaseFile(path);
-  const lock = takeLock(path);
+  const lock = takeLock(deno, path);
   try {
-    const openFile = async () => {
-      const opened = await open(path);
-      if (isInstance(opened)) return opened;
-      throw new TypeError("Deno.openKv did not return a Deno KV instance");
-    };
-    closeAndCheckpoint(await openFile(), path);
-    return new DenoKv(path, await openFile(), lock, folderProblems(path));
+    closeAndCheckpoint(deno, await deno.openKv(path), path);
+    const kv = await deno.openKv(path);
+    return new DenoKv(path, kv, lock, folderProblems(path));
   } catch (error) {
     lock.close();
     throw failed(`open "${path}"`, error);
@@ -142,9 +152,13 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
  * After a power loss, SQLite would discard that commit and all later ones in
  * the WAL (H44).
  */
-function closeAndCheckpoint(database: DenoKvInstance, path: string): void {
+function closeAndCheckpoint(
+  deno: DenoRuntime,
+  database: DenoKvInstance,
+  path: string,
+): void {
   database.close();
-  if (!exists(`${path}-wal`)) return;
+  if (!exists(deno, `${path}-wal`)) return;
   throw new Error(
     "SQLite cannot move its log to the database file; free some space, and close other connections to the file",
   );
@@ -280,73 +294,34 @@ class DenoKv implements OrderedKv {
 }
 
 /** Locks a file next to the database. The lock ends with the process. */
-function takeLock(path: string): FileLock {
+function takeLock(deno: DenoRuntime, path: string): FileLock {
   const file = `${path}.lock`;
-  const open = denoFunction("openSync");
-  if (open === undefined) {
-    throw lockedError(path, "this runtime cannot lock files");
-  }
-  let opened: unknown;
+  let opened: ReturnType<DenoRuntime["openSync"]>;
   try {
-    opened = open(file, { read: true, write: true, create: true, mode: 0o600 });
+    const options = { read: true, write: true, create: true, mode: 0o600 };
+    opened = deno.openSync(file, options);
     const exclusive = true;
-    if (callMethod(opened, "tryLockSync", exclusive) === true) {
+    if (opened.tryLockSync(exclusive)) {
       const close = () => {
         // Unlock explicitly: a child process that is being spawned may have
         // inherited the descriptor, which would keep the lock alive.
-        callMethod(opened, "unlockSync");
-        callMethod(opened, "close");
+        opened.unlockSync();
+        opened.close();
       };
       return { close };
     }
   } catch (error) {
     throw failed(`lock "${file}"`, error);
   }
-  callMethod(opened, "close");
+  opened.close();
   throw lockedError(path, "another process has it open");
 }
 
-function exists(file: string): boolean {
+function exists(deno: DenoRuntime, file: string): boolean {
   try {
-    denoFunction("statSync")?.(file);
+    deno.statSync(file);
     return true;
   } catch {
     return false;
   }
-}
-
-/** Returns a function of the `Deno` namespace, if there is one. */
-function denoFunction(
-  name: string,
-): ((...values: unknown[]) => unknown) | undefined {
-  const deno: unknown = Reflect.get(globalThis, "Deno");
-  const found: unknown = isObject(deno) ? Reflect.get(deno, name) : undefined;
-  return typeof found === "function"
-    ? (...values) => Reflect.apply(found, deno, values)
-    : undefined;
-}
-
-function callMethod(
-  target: unknown,
-  name: string,
-  ...values: unknown[]
-): unknown {
-  const method: unknown = isObject(target)
-    ? Reflect.get(target, name)
-    : undefined;
-  if (typeof method === "function") {
-    return Reflect.apply(method, target, values);
-  }
-  throw new TypeError(`Cannot call ${name}: there is no such method`);
-}
-
-function isObject(value: unknown): value is object {
-  return typeof value === "object" && value !== null;
-}
-
-function isInstance(value: unknown): value is DenoKvInstance {
-  return isObject(value) &&
-    ["get", "list", "atomic", "close"].every(
-      (name) => typeof Reflect.get(value, name) === "function",
-    );
 }

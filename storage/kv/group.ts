@@ -4,9 +4,11 @@
  *
  * @module
  */
+import { encodeCbor } from "../../src/codec/cbor.ts";
 import { LogSuffix } from "../common/log_suffix.ts";
 import type { GroupContents } from "../common/group_contents.ts";
 import type { GroupId, LogIndex } from "../../src/core/types.ts";
+import { snapshotToArray } from "../common/meta_arrays.ts";
 import { type AtomicChange, cut } from "./journal.ts";
 import { chunkKey, PART, stateKey } from "./keys.ts";
 import type { RowSet } from "./ordered_kv.ts";
@@ -15,7 +17,6 @@ import type { EntryRows } from "./entry_rows.ts";
 import {
   DESTROYED_STATE,
   encodeConf,
-  encodeMeta,
   encodeRuns,
   encodeState,
   LINKED,
@@ -179,12 +180,8 @@ function encodePart(part: LinkedPart, contents: KvContents): Uint8Array {
     case "runs":
       return encodeRuns(contents.bounds.termRuns);
     case "snapshotMeta":
-      return encodeMeta(contents.snapshot);
+      return encodeCbor(snapshotToArray(contents.snapshot));
     case "conf":
       return encodeConf(contents.conf);
-    default: {
-      const unreachable: never = part;
-      return unreachable;
-    }
   }
 }

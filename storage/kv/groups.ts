@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { addCount } from "../../src/util/maps.ts";
 import {
   afterCompaction,
   afterSnapshot,
@@ -188,14 +189,12 @@ export class KvGroupTable {
    * called.
    */
   pin(id: number): void {
-    this.#pins.set(id, (this.#pins.get(id) ?? 0) + 1);
+    addCount(this.#pins, id, 1);
   }
 
   /** Reverses {@linkcode KvGroupTable.pin}. */
   unpin(group: GroupId, id: number): void {
-    const rest = (this.#pins.get(id) ?? 0) - 1;
-    if (rest > 0) this.#pins.set(id, rest);
-    else this.#pins.delete(id);
+    addCount(this.#pins, id, -1);
     this.#withLeftovers.add(group);
   }
 
@@ -258,11 +257,10 @@ export class KvGroupTable {
     const image = this.#groups.get(group);
     const root = this.#roots.get(group);
     if (image !== undefined) {
-      const next = image.flush(root ?? NO_ROOT, change, {
-        codec: this.#source.codec,
-        valueBytes: this.#source.valueBytes,
-      });
-      this.#roots.set(group, next);
+      this.#roots.set(
+        group,
+        image.flush(root ?? NO_ROOT, change, this.#source),
+      );
     } else if (root !== undefined) {
       const { codec } = this.#source;
       change.switch.push(codec.set(stateKey(group), DESTROYED_STATE));

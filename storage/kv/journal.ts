@@ -48,8 +48,8 @@ export async function writeChange(
   const chunks = cut(journal, kv.limits.valueBytes - ROW_OVERHEAD_BYTES)
     .map((chunk, at) => target.codec.set(journalKey(at), chunk));
   await commitInBatches(target, chunks);
-  const marker = encodeMarker(chunks.length, crc32(journal));
-  await kv.commit([target.codec.set(MARKER_KEY, marker)], guard);
+  const marker = [chunks.length, crc32(journal)].map(encodeU32);
+  await kv.commit([target.codec.set(MARKER_KEY, ...marker)], guard);
   await applyJournal(target, change.switch);
 }
 
@@ -143,13 +143,6 @@ export function cut(bytes: Uint8Array, size: number): Uint8Array[] {
     chunks.push(bytes.subarray(at, at + size));
   }
   return chunks;
-}
-
-function encodeMarker(chunks: number, checksum: number): Uint8Array {
-  const body = new Uint8Array(8);
-  viewOf(body).setUint32(0, chunks, true);
-  viewOf(body).setUint32(4, checksum, true);
-  return body;
 }
 
 function encodeOperations(operations: readonly RowOperation[]): Uint8Array {

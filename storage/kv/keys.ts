@@ -77,10 +77,7 @@ export const JOURNAL_RANGE: KeyRange = {
 
 /** Returns the key of a group's state. */
 export function stateKey(group: GroupId): Uint8Array {
-  const key = new Uint8Array(GROUP_BYTES);
-  key[0] = STATES;
-  setU64Be(viewOf(key), 1, group);
-  return key;
+  return groupKey(STATES, group);
 }
 
 /** Returns the key of a chunk of the journal. */
@@ -160,8 +157,8 @@ export function chunkRange(
  */
 export function partsRange(from: GroupId, to?: GroupId): KeyRange {
   return {
-    start: groupKey(from),
-    end: to === undefined ? new Uint8Array([JOURNAL]) : groupKey(to),
+    start: groupKey(PARTS, from),
+    end: to === undefined ? new Uint8Array([JOURNAL]) : groupKey(PARTS, to),
   };
 }
 
@@ -191,17 +188,15 @@ export function parseGroupId(key: Uint8Array): GroupId {
   return getSafeU64Be(viewOf(key), 1);
 }
 
-function groupKey(group: GroupId): Uint8Array {
-  const key = new Uint8Array(GROUP_BYTES);
-  key[0] = PARTS;
+function groupKey(area: number, group: GroupId, extra = 0): Uint8Array {
+  const key = new Uint8Array(GROUP_BYTES + extra);
+  key[0] = area;
   setU64Be(viewOf(key), 1, group);
   return key;
 }
 
 function partKey(group: GroupId, part: number, extra: number): Uint8Array {
-  const key = new Uint8Array(GROUP_BYTES + 1 + extra);
-  key[0] = PARTS;
-  setU64Be(viewOf(key), 1, group);
+  const key = groupKey(PARTS, group, 1 + extra);
   key[GROUP_BYTES] = part;
   return key;
 }

@@ -55,6 +55,7 @@ import {
   ChunkWriter,
   NOTHING_STORED,
   readSoFar,
+  type SnapshotTarget,
 } from "./snapshots.ts";
 
 /** Options of {@linkcode KvStorage}. */
@@ -347,8 +348,8 @@ export class KvStorage implements Storage {
       groups.dropPartial(group);
       if (this.#lifecycle.isOpen) await flusher.flush().catch(() => {});
     };
-    const target = {
-      store: async (chunk: Parameters<typeof groups.addChunk>[2]) => {
+    const target: SnapshotTarget = {
+      store: async (chunk) => {
         this.#require();
         groups.addChunk(group, partial, chunk);
         try {
@@ -358,7 +359,7 @@ export class KvStorage implements Storage {
           throw error;
         }
       },
-      add: (data: Parameters<typeof groups.addSnapshot>[2]) => {
+      add: (data) => {
         this.#require();
         groups.addSnapshot(group, partial, data);
         return flusher.flush();

@@ -6,12 +6,12 @@
  */
 import {
   confStateFromArray,
-  confStateToArray,
   decodeCbor,
   encodeCbor,
 } from "../../src/codec/cbor.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
+import { snapshotToArray } from "../common/meta_arrays.ts";
 
 /** An unfinished snapshot. */
 export interface PartialSnapshot {
@@ -27,9 +27,7 @@ export interface PartialSnapshot {
 export function encodePartial(
   { id, token, chunkBytes, meta }: PartialSnapshot,
 ): Uint8Array {
-  const { index, term, conf } = meta;
-  const parts = [id, token, chunkBytes, index, term, confStateToArray(conf)];
-  return encodeCbor(parts);
+  return encodeCbor([id, token, chunkBytes, ...snapshotToArray(meta)]);
 }
 
 /** Decodes the body of a row. Returns `undefined` if it is malformed. */

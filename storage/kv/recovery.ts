@@ -4,7 +4,9 @@
  *
  * @module
  */
+import { decodeCbor } from "../../src/codec/cbor.ts";
 import type { GroupId } from "../../src/core/types.ts";
+import { snapshotFromArray } from "../common/meta_arrays.ts";
 import { decodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { Group, type KvContents, type StoredRoot } from "./group.ts";
 import {
@@ -23,7 +25,6 @@ import { readPart, type RowSource } from "./reader.ts";
 import { findGarbage } from "./sweep.ts";
 import {
   decodeConf,
-  decodeMeta,
   decodeRuns,
   decodeState,
   type StateRow,
@@ -111,7 +112,7 @@ async function recoverGroup(
   const contents = codec.parse(stateKey(id), (): KvContents => ({
     bounds: { ...bounds, termRuns: decodeRuns(runs) },
     hardState,
-    snapshot: decodeMeta(meta),
+    snapshot: snapshotFromArray(decodeCbor(meta)),
     data,
     waiting: undefined,
     conf: decodeConf(conf),

@@ -40,11 +40,13 @@
 import { crc32 } from "../../src/codec/checksum.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import { corruption } from "./errors.ts";
-import { viewOf } from "../../src/util/bytes.ts";
+import { joinBytes, viewOf } from "../../src/util/bytes.ts";
 import type { RowSet } from "./ordered_kv.ts";
 
 /** Length of the checksum, which precedes the body of every value. */
 export const ROW_OVERHEAD_BYTES = 4;
+
+const NO_CHECKSUM = new Uint8Array(ROW_OVERHEAD_BYTES);
 
 /** Adds and verifies the checksums of rows. */
 export class RowCodec {
@@ -63,22 +65,12 @@ export class RowCodec {
   }
 
   /** Name of the database, for error messages. */
-  get name(): string {
-    return this.#name;
-  }
 
   /**
    * Creates the operation that sets a row. `parts` are joined to form the body.
    */
   set(key: Uint8Array, ...parts: readonly Uint8Array[]): RowSet {
-    let length = ROW_OVERHEAD_BYTES;
-    for (const part of parts) length += part.length;
-    const value = new Uint8Array(length);
-    let at = ROW_OVERHEAD_BYTES;
-    for (const part of parts) {
-      value.set(part, at);
-      at += part.length;
-    }
+    const value = joinBytes([NO_CHECKSUM, ...parts]);
     const checksum = this.#checksum(key, value);
     viewOf(value).setUint32(0, checksum, true);
     return { type: "set", key, value };

@@ -5,20 +5,16 @@
  * @module
  */
 import { crc32 } from "../../src/codec/checksum.ts";
-import {
-  confStateFromArray,
-  confStateToArray,
-  decodeCbor,
-  encodeCbor,
-} from "../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import type { LogBounds } from "../common/log_bounds.ts";
-import type {
-  AppliedConf,
-  HardState,
-  SnapshotMeta,
-  TermRun,
-} from "../../src/core/types.ts";
+import type { AppliedConf, HardState, TermRun } from "../../src/core/types.ts";
 import { getSafeU64, setU64, viewOf } from "../../src/util/bytes.ts";
+import {
+  appliedFromArray,
+  appliedToArray,
+  asArray,
+  asInteger,
+} from "../common/meta_arrays.ts";
 
 /** The parts that the state refers to by length and checksum. */
 export const LINKED = ["runs", "snapshotMeta", "conf"] as const;
@@ -155,47 +151,16 @@ export function encodeRuns(runs: readonly TermRun[]): Uint8Array {
 export function decodeRuns(bytes: Uint8Array): TermRun[] {
   return bytes.length === 0 ? [] : asArray(decodeCbor(bytes)).map((run) => {
     const [term, firstIndex] = asArray(run);
-    return { term: asNumber(term), firstIndex: asNumber(firstIndex) };
+    return { term: asInteger(term), firstIndex: asInteger(firstIndex) };
   });
-}
-
-/** Encodes the metadata of a snapshot. */
-export function encodeMeta({ index, term, conf }: SnapshotMeta): Uint8Array {
-  return encodeCbor([index, term, confStateToArray(conf)]);
-}
-
-/** Reverses {@linkcode encodeMeta}. @throws {Error} If malformed. */
-export function decodeMeta(bytes: Uint8Array): SnapshotMeta {
-  const [index, term, conf] = asArray(decodeCbor(bytes));
-  return {
-    index: asNumber(index),
-    term: asNumber(term),
-    conf: confStateFromArray(conf),
-  };
 }
 
 /** Encodes a configuration. Returns an empty array for `undefined`. */
 export function encodeConf(applied: AppliedConf | undefined): Uint8Array {
-  return applied === undefined
-    ? new Uint8Array(0)
-    : encodeCbor([applied.index, confStateToArray(applied.conf)]);
+  return applied ? encodeCbor(appliedToArray(applied)) : new Uint8Array(0);
 }
 
 /** Reverses {@linkcode encodeConf}. @throws {Error} If malformed. */
 export function decodeConf(bytes: Uint8Array): AppliedConf | undefined {
-  if (bytes.length === 0) return undefined;
-  const [index, conf] = asArray(decodeCbor(bytes));
-  return { index: asNumber(index), conf: confStateFromArray(conf) };
-}
-
-function asArray(value: unknown): readonly unknown[] {
-  if (Array.isArray(value)) return value;
-  throw new Error(
-    `Cannot read a row: found ${typeof value}, expected an array`,
-  );
-}
-
-function asNumber(value: unknown): number {
-  if (typeof value === "number" && Number.isSafeInteger(value)) return value;
-  throw new Error(`Cannot read a row: found ${value}, expected a safe integer`);
+  return bytes.length === 0 ? undefined : appliedFromArray(decodeCbor(bytes));
 }

@@ -15,11 +15,11 @@ import {
   FRAME_HEADER_BYTES,
   type FrameHead,
   type LogIdentity,
-  MAX_HEADER_BYTES,
   readFrameHead,
   RECORD,
 } from "../wal/format.ts";
 import { readFully, type WalFileSystem } from "../node/file_system.ts";
+import { readSegmentHeader } from "../wal/identity.ts";
 import {
   isIntact,
   readConf,
@@ -96,9 +96,7 @@ export async function checkSegment(
   const { fileSystem, path } = place;
   const file = fileSystem.open(path, "read");
   try {
-    const start = new Uint8Array(MAX_HEADER_BYTES);
-    const length = await readFully(fileSystem, file, start, 0);
-    const found = decodeHeader(start.subarray(0, length));
+    const found = await readSegmentHeader(fileSystem, file);
     // Rebuild a damaged header from known values. The frame checksums are
     // seeded from the header, so they verify the rebuilt one.
     const { identity, sequence } = place;

@@ -45,7 +45,7 @@ export interface FetchBackupOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Idle timeout of a download. */
+/** A server that loses power never closes the connection of a download. */
 const IDLE_TIMEOUT_MS = 60_000;
 
 const OPTIONS = z.strictObject(

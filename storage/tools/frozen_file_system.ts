@@ -68,8 +68,6 @@ export class FrozenFileSystem implements WalFileSystem {
   unreadable: Map<string, UnreadableBlock> | undefined;
   /** Changed files by path. `null` for a removed file. */
   readonly #views = new Map<string, View | null>();
-  /** Directories that exist in memory but not on disk. */
-  readonly #folders = new Set<string>();
   readonly #opened = new Map<FileHandle, Opened>();
   #lastHandle = 0;
 
@@ -91,26 +89,20 @@ export class FrozenFileSystem implements WalFileSystem {
   }
 
   makeDirectory(path: string): readonly string[] {
-    const missing: string[] = [];
-    for (let at = path; !this.#isFolder(at); at = dirname(at)) missing.push(at);
-    for (const folder of missing) this.#folders.add(folder);
-    return missing;
+    // The tools only open a log, which creates no folder in an existing one.
+    if (fs.existsSync(path)) return [];
+    throw systemError("EROFS", path);
   }
 
-  removeDirectory(path: string): void {
-    this.#folders.delete(path);
-  }
+  removeDirectory(_path: string): void {}
 
   list(path: string): readonly string[] {
-    const names = new Set<string>();
-    if (this.#folders.has(path) && !fs.existsSync(path)) {
-      for (const name of this.#madeIn(path)) names.add(name);
-      return [...names];
+    const names = new Set(
+      fs.readdirSync(path).filter((it) => !LOCK_NAME.test(it)),
+    );
+    for (const file of this.#views.keys()) {
+      if (dirname(file) === path) names.add(basename(file));
     }
-    for (const name of fs.readdirSync(path)) {
-      if (!LOCK_NAME.test(name)) names.add(name);
-    }
-    for (const name of this.#madeIn(path)) names.add(name);
     return [...names].filter((name) =>
       this.#views.get(join(path, name)) !== null
     );
@@ -257,20 +249,6 @@ export class FrozenFileSystem implements WalFileSystem {
     if (!isBlank) this.#readBase(opened, page, start);
     pages.set(number, page);
     return page;
-  }
-
-  #isFolder(path: string): boolean {
-    return this.#folders.has(path) || fs.existsSync(path);
-  }
-
-  #madeIn(folder: string): string[] {
-    const made = [...this.#folders].filter((path) =>
-      dirname(path) === folder && path !== folder
-    );
-    for (const [path, view] of this.#views) {
-      if (view !== null && dirname(path) === folder) made.push(path);
-    }
-    return made.map((path) => basename(path));
   }
 
   /**

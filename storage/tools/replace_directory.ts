@@ -169,8 +169,8 @@ function renameToFree(from: string, to: string): void {
 }
 
 /**
- * Creates a directory that does not exist yet. If this fails, no directory
- * remains.
+ * Creates a directory that does not exist yet, and returns its storage id. If
+ * this fails, no directory remains.
  *
  * @throws {ToolError} If the path is in use.
  */

@@ -158,17 +158,29 @@ export class AcceptedGroups {
       }
       return incarnation.contents;
     };
-    return new TrackedWriter(writer, {
-      isWanted: () => !isOutdated(contents(), own),
-      add: async () => {
-        incarnation.contents = afterSnapshot(contents(), {
-          meta: own,
-          data: true,
-        });
+    return {
+      get offset() {
+        return writer.offset;
+      },
+      write: (chunk, at) => writer.write(chunk, at),
+      abort: () => writer.abort(),
+      suspend: () => writer.suspend(),
+      commit: async () => {
+        // Discard the snapshot if it has become outdated meanwhile (H63).
+        let isWanted = false;
+        try {
+          isWanted = !isOutdated(contents(), own);
+        } finally {
+          if (!isWanted) await writer.abort();
+        }
+        if (!isWanted) return;
+        await writer.commit();
+        const added = { meta: own, data: true } as const;
+        incarnation.contents = afterSnapshot(contents(), added);
         await this.#removeUnused(group, incarnation);
         await this.prune(group);
       },
-    });
+    };
   }
 
   /**
@@ -279,59 +291,5 @@ export class AcceptedGroups {
       if (isUsed || file.meta.index < snapshot.index) continue;
       await this.#options.store.remove(file);
     }
-  }
-}
-
-/** The functions that {@linkcode TrackedWriter} calls at `commit`. */
-interface CommitTarget {
-  /**
-   * True if the snapshot is not outdated.
-   *
-   * @throws {RangeError} If the group was destroyed.
-   */
-  readonly isWanted: () => boolean;
-  /** Registers the snapshot after it became durable. */
-  readonly add: () => Promise<void>;
-}
-
-/**
- * Writes a snapshot, but discards it at `commit` if it is outdated by then
- * (H63).
- */
-class TrackedWriter implements SnapshotWriter {
-  readonly #writer: SnapshotWriter;
-  readonly #target: CommitTarget;
-
-  constructor(writer: SnapshotWriter, target: CommitTarget) {
-    this.#writer = writer;
-    this.#target = target;
-  }
-
-  get offset(): number {
-    return this.#writer.offset;
-  }
-
-  write(chunk: Uint8Array, at?: number): Promise<boolean> {
-    return this.#writer.write(chunk, at);
-  }
-
-  async commit(): Promise<void> {
-    let isWanted = false;
-    try {
-      isWanted = this.#target.isWanted();
-    } finally {
-      if (!isWanted) await this.#writer.abort();
-    }
-    if (!isWanted) return;
-    await this.#writer.commit();
-    await this.#target.add();
-  }
-
-  abort(): Promise<void> {
-    return this.#writer.abort();
-  }
-
-  suspend(): Promise<void> {
-    return this.#writer.suspend();
   }
 }

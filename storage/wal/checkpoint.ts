@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { confStateFromArray, decodeCbor } from "../../src/codec/cbor.ts";
+import { decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   AppliedConf,
   GroupId,
@@ -18,11 +18,15 @@ import type {
 } from "../../src/core/types.ts";
 import { getU64 } from "../../src/util/bytes.ts";
 import {
+  appliedFromArray,
+  asArray,
+  snapshotFromArray,
+} from "../common/meta_arrays.ts";
+import {
   cborAt,
   HARD_STATE_BYTES,
   readHardState,
   type RecordView,
-  snapshotFromArray,
 } from "./records.ts";
 
 /** The fixed-size fields of a group's checkpoint record. */
@@ -91,27 +95,13 @@ export function readCheckpoint(record: RecordView): GroupCheckpoint {
     return { term: getU64(view, at), firstIndex: getU64(view, at + 8) };
   });
   const cbor = decodeCbor(cborAt(record, RUNS_AT + 16 * count));
-  if (!Array.isArray(cbor)) {
-    throw new Error("Cannot read a checkpoint: its last part is not an array");
-  }
-  const [snapshot, isInstalled, conf]: unknown[] = cbor;
+  const [snapshot, isInstalled, conf] = asArray(cbor);
   return {
     ...readCheckpointHead(record),
     termRuns,
     snapshot: snapshotFromArray(snapshot),
     isInstalled: isInstalled === true,
-    conf: confFromArray(conf),
+    conf: conf === null ? undefined : appliedFromArray(conf),
     encoded: undefined,
   };
-}
-
-function confFromArray(value: unknown): AppliedConf | undefined {
-  if (value === null) return undefined;
-  if (!Array.isArray(value) || typeof value[0] !== "number") {
-    throw new Error(
-      "Cannot read a checkpoint: its configuration is not an array",
-    );
-  }
-  const [index, conf]: [number, unknown] = [value[0], value[1]];
-  return { index, conf: confStateFromArray(conf) };
 }

@@ -15,11 +15,12 @@ import {
   syncAncestors,
   type WalFileSystem,
 } from "../node/file_system.ts";
-import { decodeHeader, type LogIdentity, MAX_HEADER_BYTES } from "./format.ts";
+import type { LogIdentity } from "./format.ts";
 import { randomId } from "../common/options.ts";
 import {
   identityPath,
   readIdentity,
+  readSegmentHeader,
   type StoredIdentity,
   writeIdentity,
 } from "./identity.ts";
@@ -280,9 +281,7 @@ async function readUnused(
   if (sequences.length !== 1 || sequences[0] !== 1) return undefined;
   const file = fileSystem.open(segmentPath(directory, 1), "read");
   try {
-    const start = new Uint8Array(MAX_HEADER_BYTES);
-    const length = await readFully(fileSystem, file, start, 0);
-    const reading = decodeHeader(start.subarray(0, length));
+    const reading = await readSegmentHeader(fileSystem, file);
     if (reading.type !== "valid" || reading.sequence !== 1) return undefined;
     const rest = new Uint8Array(fileSystem.size(file) - reading.bytes);
     await readFully(fileSystem, file, rest, reading.bytes);

@@ -133,7 +133,7 @@ const LENGTH_AT = 48;
  */
 const FRAMING_BYTES = 8;
 const CAPACITY_AT = 40;
-const PREAMBLE_BYTES = 16;
+export const PREAMBLE_BYTES = 16;
 const MAX_DEPLOYMENT_BYTES = 1024;
 const HEADER_MAGIC: Uint8Array = new TextEncoder().encode("BALSAWAL");
 
@@ -337,8 +337,8 @@ export interface FramePlace {
   readonly offset: number;
 }
 
-function placeSeed(place: FramePlace): number {
-  return (place.seed ^ Math.imul(place.offset + 1, 0x9e3779b1)) >>> 0;
+export function placeSeed(seed: number, offset: number): number {
+  return (seed ^ Math.imul(offset + 1, 0x9e3779b1)) >>> 0;
 }
 
 /** Writes the 32 header bytes of a frame. Returns the frame's checksum. */
@@ -354,7 +354,7 @@ export function putFrameHead(
   view.setUint32(12, head.previous, true);
   setU64(view, 16, head.sequence);
   view.setUint32(24, head.type, true);
-  const sum = checksum(bytes, 0, 28, placeSeed(place));
+  const sum = checksum(bytes, 0, 28, placeSeed(place.seed, place.offset));
   view.setUint32(28, sum, true);
   return sum;
 }
@@ -374,7 +374,9 @@ export function readFrameHead(
   }
   const view = viewOf(bytes);
   const sum = view.getUint32(at + 28, true);
-  if (sum !== checksum(bytes, at, at + 28, placeSeed(place))) return undefined;
+  if (
+    sum !== checksum(bytes, at, at + 28, placeSeed(place.seed, place.offset))
+  ) return undefined;
   return {
     bodyBytes: view.getUint32(at + 4, true),
     bodyChecksum: view.getUint32(at + 8, true),

@@ -23,6 +23,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../src/core/types.ts";
+import { appliedToArray, snapshotToArray } from "../common/meta_arrays.ts";
 import type { GroupCheckpoint } from "./checkpoint.ts";
 import {
   checksum,
@@ -328,10 +329,6 @@ function encodeSettings(state: GroupCheckpoint): Uint8Array {
   return encodeCbor([
     snapshotToArray(snapshot),
     isInstalled,
-    conf === undefined ? null : [conf.index, confStateToArray(conf.conf)],
+    conf === undefined ? null : appliedToArray(conf),
   ]);
-}
-
-function snapshotToArray(meta: SnapshotMeta): unknown[] {
-  return [meta.index, meta.term, confStateToArray(meta.conf)];
 }

@@ -9,7 +9,11 @@ import { join } from "node:path";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { corruption, unsupported } from "../common/errors.ts";
 import { readIfExists, writeDurably } from "./durable_file.ts";
-import type { WalFileSystem } from "../node/file_system.ts";
+import {
+  type FileHandle,
+  readFully,
+  type WalFileSystem,
+} from "../node/file_system.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -49,36 +53,24 @@ export async function readIdentity(
   const path = identityPath(directory);
   const bytes = await readIfExists(fileSystem, path, MAX_HEADER_BYTES + 1);
   if (bytes === undefined) return undefined;
+  const at = { file: path, offset: 0 };
   const header = requireValid(decodeHeader(bytes), path);
+  if (header.sequence !== 0) throw corruption(at, "its header is damaged");
   if (header.bytes !== bytes.length) {
-    throw corruption(
-      { file: path, offset: 0 },
-      "it is longer than its header says",
-    );
+    throw corruption(at, "it is longer than its header says");
   }
   requireDeployment(header.identity, deployment, path);
   return { identity: header.identity, recordSeed: header.seed };
 }
 
-function requireValid(reading: HeaderReading, file: string): Header {
+/** Returns a valid header. Throws `corrupt` or `unsupportedFormat` otherwise. */
+export function requireValid(reading: HeaderReading, file: string): Header {
+  if (reading.type === "valid") return reading;
   const at = { file, offset: 0 };
-  if (reading.type === "unknownVersion") {
-    throw unknownVersion(at, reading.version);
-  }
-  if (reading.type === "damaged" || reading.sequence !== 0) {
-    throw corruption(at, "its header is damaged");
-  }
-  return reading;
-}
-
-/** Creates the error for an unsupported format version. */
-export function unknownVersion(
-  at: { readonly file: string; readonly offset: number },
-  version: number,
-): RaftError {
-  return unsupported(
+  if (reading.type === "damaged") throw corruption(at, "its header is damaged");
+  throw unsupported(
     at,
-    `its format version is ${version}, expected ${FORMAT_VERSION}`,
+    `its format version is ${reading.version}, expected ${FORMAT_VERSION}`,
   );
 }
 
@@ -109,4 +101,14 @@ export async function writeIdentity(
   const bytes = encodeHeader(identity, IDENTITY_PLACE);
   await writeDurably(fileSystem, identityPath(directory), bytes);
   return { identity, recordSeed: headerSeed(bytes) };
+}
+
+/** Reads and decodes the header of a segment. */
+export async function readSegmentHeader(
+  fileSystem: WalFileSystem,
+  file: FileHandle,
+): Promise<HeaderReading> {
+  const start = new Uint8Array(MAX_HEADER_BYTES);
+  const length = await readFully(fileSystem, file, start, 0);
+  return decodeHeader(start.subarray(0, length));
 }

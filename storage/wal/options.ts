@@ -10,6 +10,7 @@ import {
   type OptionShape,
   parseOptions,
   wholeNumber,
+  type WithDefaults,
   withMethods,
 } from "../../src/codec/options.ts";
 import { nodeFileSystem, type WalFileSystem } from "../node/file_system.ts";
@@ -81,16 +82,9 @@ export interface WalStorageOptions {
 }
 
 /** The checked options with all defaults. */
-export interface WalSettings {
-  readonly directory: string;
-  readonly segmentBytes: number;
-  readonly flush: FlushMode;
-  readonly tailBytes: number;
-  readonly retainSegments: number;
-  readonly retainSnapshots: number;
-  readonly storageId?: string | undefined;
-  readonly fileSystem: WalFileSystem;
-}
+export type WalSettings =
+  & WithDefaults<Omit<WalStorageOptions, "storageId">>
+  & Pick<WalStorageOptions, "storageId">;
 
 const MAX_RETAINED = 1_000_000;
 

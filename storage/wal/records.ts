@@ -20,6 +20,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../src/core/types.ts";
+import { snapshotFromArray } from "../common/meta_arrays.ts";
 import { checksum, RECORD, RECORD_HEADER_BYTES } from "./format.ts";
 
 /** Length of an encoded hard state. */
@@ -93,24 +94,6 @@ export function readCreate(
     id: getU64(record.view, record.payload),
     snapshot: snapshotFromArray(decodeCbor(cborAt(record, 8))),
   };
-}
-
-/**
- * Converts decoded CBOR to the metadata of a snapshot.
- *
- * @throws {Error} If the value has another shape.
- */
-export function snapshotFromArray(value: unknown): SnapshotMeta {
-  if (!Array.isArray(value)) {
-    throw new Error("Cannot read a snapshot's metadata: it is not an array");
-  }
-  const [index, term, conf]: unknown[] = value;
-  if (typeof index !== "number" || typeof term !== "number") {
-    throw new Error(
-      `Cannot read a snapshot's metadata: index is ${index} and term is ${term}, expected numbers`,
-    );
-  }
-  return { index, term, conf: confStateFromArray(conf) };
 }
 
 /** Reads a snapshot record. */

@@ -17,17 +17,19 @@ import {
 import { readFully, writeFully } from "../node/file_system.ts";
 import {
   CHAIN_START,
-  decodeHeader,
   type FrameChain,
   type Header,
   type LogIdentity,
-  MAX_HEADER_BYTES,
 } from "./format.ts";
 import { GroupTable } from "./groups.ts";
 import { IndexCollection, type PendingIndex } from "./index_collection.ts";
 import { scanIndexed } from "./indexed_scan.ts";
 import { GONE } from "./live_bytes.ts";
-import { requireDeployment, unknownVersion } from "./identity.ts";
+import {
+  readSegmentHeader,
+  requireDeployment,
+  requireValid,
+} from "./identity.ts";
 import {
   findRemains,
   scanSegment,
@@ -206,7 +208,7 @@ async function scanAll(
   let last: ByteRange = { path: "", from: 0, to: 0 };
   const sealed: SealedSegment[] = [];
   const indexes = new IndexCollection();
-  for (let i = 0; i <= sequences.length; i++) {
+  for (let i = 0;; i++) {
     const sequence = sequences[i];
     if (sequence !== oldest + i) throw missing(place, oldest + i);
     const at = await into.open(sequence);
@@ -220,7 +222,6 @@ async function scanAll(
     sealed.push({ sequence, hasCheckpoint: base > at.headerBytes, base, end });
     chain = scan.chain;
   }
-  throw missing(place, oldest + sequences.length);
 }
 
 async function scanWithOrWithoutIndex(
@@ -280,10 +281,11 @@ async function openSegment(
   const path = segmentPath(directory, sequence);
   const file = fileSystem.open(path, frameMode(place));
   try {
-    const start = new Uint8Array(MAX_HEADER_BYTES);
-    const length = await readFully(fileSystem, file, start, 0);
-    const found = start.subarray(0, length);
-    const header = requireOwn(found, { path, sequence, identity });
+    const header = requireValid(
+      await readSegmentHeader(fileSystem, file),
+      path,
+    );
+    requireOwn(header, { path, sequence, identity });
     const size = fileSystem.size(file);
     requireFullSize(path, size, header);
     const { seed, bytes: headerBytes } = header;
@@ -298,21 +300,13 @@ async function openSegment(
  * Checks the header of a segment. Segments are renamed into place only once
  * they are durable, so an invalid header is corruption.
  */
-function requireOwn(
-  found: Uint8Array,
-  wanted: {
-    readonly path: string;
-    readonly sequence: number;
-    readonly identity: LogIdentity;
-  },
-): Header {
+function requireOwn(reading: Header, wanted: {
+  readonly path: string;
+  readonly sequence: number;
+  readonly identity: LogIdentity;
+}): void {
   const { path, sequence, identity } = wanted;
   const at: FileOffset = { file: path, offset: 0 };
-  const reading = decodeHeader(found);
-  if (reading.type === "damaged") throw corruption(at, "its header is damaged");
-  if (reading.type === "unknownVersion") {
-    throw unknownVersion(at, reading.version);
-  }
   requireDeployment(reading.identity, identity.deployment, path);
   if (reading.identity.storageId !== identity.storageId) {
     throw new RaftError(
@@ -324,7 +318,6 @@ function requireOwn(
   if (reading.sequence !== sequence) {
     throw corruption(at, `it is segment ${reading.sequence}, not ${sequence}`);
   }
-  return reading;
 }
 
 /** Segments are renamed into place at full size, so a short one is corrupt. */

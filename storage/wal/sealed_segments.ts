@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { addCount } from "../../src/util/maps.ts";
 import type { SealedSegment } from "./segment.ts";
 
 /** All segments before the active one. */
@@ -43,21 +44,14 @@ export class SealedSegments {
   /** Protects segments from deletion until the returned function is called. */
   hold(sequences: Iterable<number>): () => void {
     const held = new Set(sequences);
-    for (const sequence of held) {
-      this.#readers.set(sequence, (this.#readers.get(sequence) ?? 0) + 1);
-    }
+    for (const sequence of held) addCount(this.#readers, sequence, 1);
     return () => {
       for (const sequence of held) this.#release(sequence);
     };
   }
 
   #release(sequence: number): void {
-    const left = (this.#readers.get(sequence) ?? 1) - 1;
-    if (left > 0) {
-      this.#readers.set(sequence, left);
-      return;
-    }
-    this.#readers.delete(sequence);
+    if (addCount(this.#readers, sequence, -1) > 0) return;
     if (sequence === this.#sealed[0]?.sequence) this.#onReleased();
   }
 }

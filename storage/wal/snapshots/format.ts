@@ -47,16 +47,26 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
-import {
-  confStateFromArray,
-  confStateToArray,
-  decodeCbor,
-  encodeCbor,
-} from "../../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
-import { checksum, decodePreamble, putPreamble } from "../format.ts";
-import { fromHex, getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
+import {
+  snapshotFromArray,
+  snapshotToArray,
+} from "../../common/meta_arrays.ts";
+import {
+  checksum,
+  decodePreamble,
+  placeSeed,
+  PREAMBLE_BYTES,
+  putPreamble,
+} from "../format.ts";
+import {
+  fromHex,
+  getU64,
+  setU64,
+  toHex,
+  viewOf,
+} from "../../../src/util/bytes.ts";
 
 /** The only format version that this release writes and reads. */
 export const SNAPSHOT_VERSION = 1;
@@ -69,7 +79,6 @@ export const FOOTER_BYTES = 20;
 /** Length of the part of a file's header that precedes the metadata. */
 export const HEADER_FIXED_BYTES = 44;
 
-const PREAMBLE_BYTES = 16;
 const MAX_META_BYTES = 32 << 20;
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSASNP");
 
@@ -83,8 +92,7 @@ export interface SnapshotHeader {
 
 /** Encodes a header. */
 export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
-  const { index, term, conf } = header.meta;
-  const meta = encodeCbor([index, term, confStateToArray(conf)]);
+  const meta = encodeCbor(snapshotToArray(header.meta));
   const bytes = new Uint8Array(HEADER_FIXED_BYTES + meta.length + 4);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, SNAPSHOT_VERSION);
@@ -95,14 +103,6 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   const end = bytes.length - 4;
   view.setUint32(end, checksum(bytes, 0, end, 0), true);
   return bytes;
-}
-
-/**
- * Returns the checksum at the end of a header. The checksums of all chunks
- * depend on it.
- */
-export function snapshotSeed(header: Uint8Array): number {
-  return viewOf(header).getUint32(header.length - 4, true);
 }
 
 /** The result of reading the start of a header. */
@@ -133,19 +133,12 @@ export function decodeSnapshotHeader(
     return undefined;
   }
   const cbor = decodeCbor(bytes.subarray(HEADER_FIXED_BYTES, end));
-  if (!Array.isArray(cbor)) return undefined;
-  const [index, term, conf]: unknown[] = cbor;
-  if (typeof index !== "number" || typeof term !== "number") return undefined;
-  const storageId = bytes.subarray(PREAMBLE_BYTES, 32);
-  return {
-    storageId: Buffer.from(storageId).toString("hex"),
-    group: getU64(view, 32),
-    meta: { index, term, conf: confStateFromArray(conf) },
-  };
-}
 
-function placeSeed(seed: number, offset: number): number {
-  return (seed ^ Math.imul(offset + 1, 0x9e3779b1)) >>> 0;
+  return {
+    storageId: toHex(bytes.subarray(PREAMBLE_BYTES, 32)),
+    group: getU64(view, 32),
+    meta: snapshotFromArray(cbor),
+  };
 }
 
 /**

@@ -6,6 +6,7 @@
 import { join } from "node:path";
 import { sha256 } from "../../../src/codec/checksum.ts";
 import { toHex } from "../../../src/util/bytes.ts";
+import { addCount } from "../../../src/util/maps.ts";
 import { errorCode } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
 import {
@@ -87,14 +88,9 @@ export class GroupFolder {
 
   /** Protects a file from removal until the returned function is called. */
   pin({ path }: WholeSnapshotFile): () => void {
-    this.#readers.set(path, (this.#readers.get(path) ?? 0) + 1);
+    addCount(this.#readers, path, 1);
     return () => {
-      const left = (this.#readers.get(path) ?? 1) - 1;
-      if (left > 0) {
-        this.#readers.set(path, left);
-        return;
-      }
-      this.#readers.delete(path);
+      if (addCount(this.#readers, path, -1) > 0) return;
       if (this.#pendingRemoval.delete(path)) this.discard(path);
     };
   }

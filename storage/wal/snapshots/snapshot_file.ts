@@ -20,6 +20,7 @@ import {
   type WalFileSystem,
 } from "../../node/file_system.ts";
 import { getU64, viewOf } from "../../../src/util/bytes.ts";
+import { headerSeed } from "../format.ts";
 import {
   decodeBodyItem,
   decodeSnapshotHeader,
@@ -29,9 +30,8 @@ import {
   SNAPSHOT_VERSION,
   type SnapshotFooter,
   type SnapshotHeader,
-  snapshotSeed,
 } from "./format.ts";
-import { ChunkReader } from "./chunk_reader.ts";
+import { ChunkReader, type ChunkStart } from "./chunk_reader.ts";
 
 /** A file that was valid when it was last read or written. */
 export interface WholeSnapshotFile {
@@ -141,12 +141,6 @@ export async function inspectSnapshot(
   }
 }
 
-/** Offset of the first chunk, and the seed of its checksum. */
-export interface BodyStart {
-  readonly seed: number;
-  readonly position: number;
-}
-
 /** An open file. */
 export interface OpenSnapshotFile {
   readonly fileSystem: WalFileSystem;
@@ -163,7 +157,7 @@ export async function readHeader(
   fileSystem: WalFileSystem,
   file: FileHandle,
   path: string,
-): Promise<{ readonly header: SnapshotHeader; readonly start: BodyStart }> {
+): Promise<{ readonly header: SnapshotHeader; readonly start: ChunkStart }> {
   const at = { file: path, offset: 0 };
   const size = fileSystem.size(file);
   const head = new Uint8Array(Math.min(HEADER_FIXED_BYTES, size));
@@ -182,7 +176,7 @@ export async function readHeader(
   const bytes = new Uint8Array(reading.headerBytes);
   const length = await readFully(fileSystem, file, bytes, 0);
   const header = decodeHeader(bytes.subarray(0, length), at);
-  const start = { seed: snapshotSeed(bytes), position: bytes.length };
+  const start = { seed: headerSeed(bytes), position: bytes.length };
   return { header, start };
 }
 
@@ -226,7 +220,7 @@ function requireOwner(
  */
 async function checkChunks(
   { fileSystem, file, path }: OpenSnapshotFile,
-  start: BodyStart,
+  start: ChunkStart,
 ): Promise<SnapshotFooter> {
   const reader = new ChunkReader(fileSystem, file, {
     ...start,
@@ -252,7 +246,7 @@ async function checkChunks(
  */
 export async function readFooter(
   { fileSystem, file, path }: OpenSnapshotFile,
-  { position, seed }: BodyStart,
+  { position, seed }: ChunkStart,
 ): Promise<SnapshotFooter> {
   const size = fileSystem.size(file);
   const at = Math.max(position, size - FOOTER_BYTES);

@@ -11,12 +11,11 @@ import {
   type WalFileSystem,
   writeFullyLater,
 } from "../../node/file_system.ts";
-import { checksum } from "../format.ts";
+import { checksum, headerSeed } from "../format.ts";
 import {
   CHUNK_HEADER_BYTES,
   encodeSnapshotFooter,
   sealChunk,
-  snapshotSeed,
 } from "./format.ts";
 import { ChunkReader } from "./chunk_reader.ts";
 
@@ -58,7 +57,7 @@ export class TemporaryFile {
   ) {
     this.#fileSystem = place.fileSystem;
     this.#file = file;
-    this.#seed = snapshotSeed(place.header);
+    this.#seed = headerSeed(place.header);
     this.#at = at;
   }
 
@@ -170,7 +169,7 @@ async function measure(
 ): Promise<WritePosition> {
   const reader = new ChunkReader(fileSystem, file, {
     position: header.length,
-    seed: snapshotSeed(header),
+    seed: headerSeed(header),
     isShared: true,
   });
   for (;;) {

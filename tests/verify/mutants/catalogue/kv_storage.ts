@@ -38,8 +38,8 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/storage/kv/kv_storage_test.ts"],
     patches: [{
       file: "storage/kv/groups.ts",
-      find: `if (rest > 0) this`,
-      replace: `if (rest > 1) this`,
+      find: `addCount(this.#pins, id, -1);`,
+      replace: `this.#pins.delete(id);`,
     }],
   },
   {
