@@ -363,13 +363,7 @@ export class MemoryNetwork {
 }
 
 /** The reason why a peer cannot be reached. */
-type Unavailable =
-  | {
-    readonly type: "unreachable";
-    readonly reason: string;
-    readonly refused: boolean;
-  }
-  | { readonly type: "rejected"; readonly reason: string };
+type Unavailable = Exclude<PeerState, { readonly type: "connected" }>;
 
 /** The part of the network that a transport uses. */
 interface Access {

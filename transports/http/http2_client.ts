@@ -6,6 +6,7 @@
  */
 import { EventEmitter } from "node:events";
 import { connect, type Socket } from "node:net";
+import { withResolvers } from "../../src/util/tasks.ts";
 import {
   type CallHandler,
   type Http2Call,
@@ -85,11 +86,8 @@ function openStream(
     ...target,
     "content-type": CONTENT_TYPE,
   }));
-  let responded: () => void = () => {};
-  let refused: (error: Error) => void = () => {};
-  const ready = new Promise<void>((resolve, reject) => {
-    [responded, refused] = [resolve, reject];
-  });
+  const { promise: ready, reject: refused, resolve: responded } =
+    withResolvers();
   // Avoid an unhandled rejection until the reader sees this error.
   ready.catch(() => {});
   const { channel, handler } = createCallChannel(call, {

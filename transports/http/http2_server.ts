@@ -5,6 +5,7 @@
  * @module
  */
 import { createServer, type Socket } from "node:net";
+import { withResolvers } from "../../src/util/tasks.ts";
 import {
   type CallHandler,
   type Http2Call,
@@ -12,14 +13,18 @@ import {
 } from "./http2/connection.ts";
 import { ERROR, Http2Error } from "./http2/frames.ts";
 import { encodeHeaders, type Headers } from "./http2/hpack.ts";
-import {
-  formatAddress,
-  type HostPort,
-  type ListenEvents,
-  type Listening,
-  type RefusalCode,
+import type {
+  HostPort,
+  ListenEvents,
+  Listening,
+  RefusalCode,
 } from "../link/channel.ts";
-import { type HandshakeLimits, Handshakes, listenOn } from "../node/sockets.ts";
+import {
+  type HandshakeLimits,
+  Handshakes,
+  listenOn,
+  remoteOf,
+} from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
 import { toRequest } from "./requests.ts";
 import type { Sender, StreamControl } from "./sender.ts";
@@ -65,23 +70,17 @@ export async function listenHttp2(
   const { maxHalfOpen, tls } = options;
   const connections = new ServerConnections(options, events);
   const accept = (socket: Socket) => connections.add(socket);
-  let close: () => Promise<void>;
-  if (tls === undefined) {
-    const server = createServer(accept);
-    await listenOn(server, { ...at, backlog: maxHalfOpen });
-    close = () => new Promise((resolve) => server.close(() => resolve()));
-  } else {
-    const listening = await listenTls(at, {
+  const listening = tls === undefined
+    ? await listenOn(createServer(accept), { ...at, backlog: maxHalfOpen })
+    : await listenTls(at, {
       ...options,
       tls,
       alpn: "h2",
       refusal: ({ code, message }) => encodeGoaway(`${code}: ${message}`),
     }, { accept, refused: events.refused });
-    close = () => listening.close();
-  }
   return {
     close: () => {
-      const closed = close();
+      const closed = listening.close();
       connections.close();
       return closed;
     },
@@ -128,12 +127,10 @@ class ServerConnections {
   }
 
   add(socket: Socket): void {
-    const { remoteAddress = "unknown", remotePort = 0 } = socket;
-    const remote = formatAddress({ host: remoteAddress, port: remotePort });
     const { tls } = this.#options;
     const connection: Connection = {
       socket,
-      remote,
+      remote: remoteOf(socket),
       checkPeer: (address) =>
         tls === undefined ? null : tls.checkPeer(socket, address),
       frameStreams: new Set(),
@@ -197,10 +194,7 @@ class ServerConnections {
     connection: Connection,
   ): CallHandler {
     const { request, handler } = toRequest(headers);
-    let markClosed = () => {};
-    const closed = new Promise<void>((resolve) => {
-      markClosed = resolve;
-    });
+    const { promise: closed, resolve: markClosed } = withResolvers();
     const { checkPeer, remote } = connection;
     const openStream = () => this.#openStream(call, connection, closed);
     this.#respond(request, { checkPeer, openStream, remote })

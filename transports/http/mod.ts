@@ -41,7 +41,6 @@ import {
 import {
   type ExposureOptions,
   isLocalOnly,
-  PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
 import { MEMBER_NAMES } from "../node/member_names.ts";
@@ -183,9 +182,7 @@ class HttpSockets implements SocketFactory {
 
   async checkExposure(address: string): Promise<void> {
     if (!this.#isLocalOnly) return;
-    if (!this.#isMounted) {
-      return await refuseExposed(address, PROTECTION_ADVICE);
-    }
+    if (!this.#isMounted) return await refuseExposed(address);
     throw new RangeError(
       "Cannot start a mounted transport: every client of its server could change the data. Protect it with the option `secret`. If the server authenticates the members itself, use `insecure: true`",
     );

@@ -13,6 +13,7 @@ import {
   encodeControlFrame,
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
+import { withResolvers } from "../../src/util/tasks.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
@@ -94,7 +95,8 @@ export async function sendSnapshot(
     if (signal.aborted) throw signal.reason;
     // Read and write at the same time. The receiver can report a failure before
     // it has received the whole snapshot.
-    const { outcome, wanted } = readResponses(opened, watchdog);
+    const { promise: wanted, resolve: onWanted } = withResolvers<number>();
+    const outcome = readOutcome(opened, watchdog, onWanted);
     const maxBytes = Math.min(
       MAX_CHUNK_BYTES,
       dialler.config.maxFrameBytes - CHUNK_OVERHEAD_BYTES,
@@ -148,26 +150,6 @@ function failed(address: string, what: string, cause?: unknown): RaftError {
     `Cannot send a snapshot to ${address}: ${what}`,
     { cause },
   );
-}
-
-/** The responses of the receiver. Neither promise rejects. */
-interface Responses {
-  /** Resolves with the reason for the failure, or "" on success. */
-  readonly outcome: Promise<string>;
-  /**
-   * Resolves with the offset to start from. Never settles if the receiver
-   * refuses the snapshot.
-   */
-  readonly wanted: Promise<number>;
-}
-
-function readResponses(opened: OpenedChannel, watchdog: Watchdog): Responses {
-  let want: (offset: number) => void = () => {};
-  const wanted = new Promise<number>((resolve) => {
-    want = resolve;
-  });
-  const outcome = readOutcome(opened, watchdog, (offset) => want(offset));
-  return { outcome, wanted };
 }
 
 async function readOutcome(

@@ -4,6 +4,7 @@
  * @module
  */
 import { systemClock, type TimerClock } from "../../src/util/clock.ts";
+import { withResolvers } from "../../src/util/tasks.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /**
@@ -83,16 +84,13 @@ export class DuplexChannel implements ByteChannel {
   #isReady = false;
   /** Set when the stream has closed or failed. Later calls reject with it. */
   #failure: Error | undefined;
-  readonly #closed: Promise<void>;
-  #markClosed: () => void = () => {};
+  readonly #closed = withResolvers();
 
   constructor(stream: DuplexLike, traits: DuplexTraits) {
     this.#stream = stream;
     this.#traits = traits;
     this.remote = traits.remote;
-    this.#closed = new Promise((resolve) => {
-      this.#markClosed = resolve;
-    });
+
     stream.on("data", (chunk) => this.#arrived(chunk));
     stream.on("end", () => this.#finish());
     stream.on("error", (error) => this.fail(error));
@@ -145,7 +143,7 @@ export class DuplexChannel implements ByteChannel {
       // Keep reading. Otherwise, this side would not notice that the peer has
       // ended its stream.
       this.#stream.resume();
-      await this.#closed;
+      await this.#closed.promise;
       clock.clearTimer(timer);
     }
     this.destroy();
@@ -166,7 +164,7 @@ export class DuplexChannel implements ByteChannel {
     this.#reader = undefined;
     this.#writer?.reject(this.#failure);
     this.#writer = undefined;
-    this.#markClosed();
+    this.#closed.resolve();
   }
 
   #arrived(chunk: Uint8Array): void {

@@ -23,6 +23,7 @@ import {
   checkHello,
   type HandshakeResult,
   readHello,
+  type Refusal,
   refuse,
 } from "./handshake.ts";
 import {
@@ -241,18 +242,11 @@ export class Inbound {
     const { remote } = channel;
     if (cause !== undefined) {
       this.refused(remote, cause.code, cause.reason, address);
-    } else if (error instanceof WrongSecretError) {
-      this.refused(remote, error.code, error.message, address);
-    } else if (
-      isRaftError(error, "malformedFrame") ||
-      isRaftError(error, "frameTooLarge")
-    ) {
-      const { code } = error;
-      if (code === "malformedFrame" || code === "frameTooLarge") {
-        this.refused(remote, code, error.message, address);
-      }
     } else if (error instanceof HandlerError) {
       this.refused(remote, "handlerFailed", error.message, address);
+    } else {
+      const refusal = toRefusal(error);
+      if (refusal) this.refused(remote, refusal.code, refusal.message, address);
     }
   }
 
@@ -318,16 +312,9 @@ export class Inbound {
       if (isAccepted && overLimit === null) channel.authenticated?.();
       return { hello, result: overLimit ?? result };
     } catch (error) {
-      if (error instanceof WrongSecretError) return { result: refuse(error) };
-      if (isRaftError(error, "malformedFrame")) {
-        const { message } = error;
-        return { result: refuse({ code: "malformedFrame", message }) };
-      }
-      if (isRaftError(error, "frameTooLarge")) {
-        const { message } = error;
-        return { result: refuse({ code: "frameTooLarge", message }) };
-      }
-      throw error;
+      const refusal = toRefusal(error);
+      if (refusal === undefined) throw error;
+      return { result: refuse(refusal) };
     }
   }
 
@@ -502,4 +489,13 @@ async function write(connection: Connection, pong: Uint8Array): Promise<void> {
   } finally {
     connection.isResponding = false;
   }
+}
+
+/** Returns the refusal for an error that the peer has caused. */
+function toRefusal(error: unknown): Refusal | undefined {
+  if (error instanceof WrongSecretError) return error;
+  if (!isRaftError(error)) return undefined;
+  const { code, message } = error;
+  const isViolation = code === "malformedFrame" || code === "frameTooLarge";
+  return isViolation ? { code, message } : undefined;
 }

@@ -5,6 +5,7 @@
  * @module
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import { isObject } from "../../src/util/is_object.ts";
 import {
   checkPeerAddress,
   type ListenEvents,
@@ -330,7 +331,8 @@ export class LinkTransport implements Transport {
       try {
         return await this.#sockets.listen(at, events);
       } catch (error) {
-        if (!isAddressInUse(error) || clock.now() >= end) throw error;
+        const isInUse = isObject(error) && error.code === "EADDRINUSE";
+        if (!isInUse || clock.now() >= end) throw error;
         await sleep(10, { clock });
       }
     }
@@ -365,9 +367,4 @@ export class LinkTransport implements Transport {
       this.#handler?.refused(remote, code, reason);
     }
   }
-}
-
-function isAddressInUse(error: unknown): boolean {
-  return error instanceof Error && "code" in error &&
-    error.code === "EADDRINUSE";
 }

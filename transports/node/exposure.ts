@@ -20,7 +20,7 @@ export interface ExposureOptions {
 }
 
 /** Says how to protect a transport, at the end of an error message. */
-export const PROTECTION_ADVICE =
+const PROTECTION_ADVICE =
   "Protect it with the option `secret` or `tls` of the transport (for startMember, `secret` or `tcp.tls`). In a network that you trust, use `insecure: true`";
 
 /** Returns true if a transport must be restricted to loopback connections. */
@@ -41,12 +41,9 @@ export function isLocalOnly(
  * @param advice End of the error message: how to protect the port.
  * @throws {RangeError} If other servers can reach the address.
  */
-export async function refuseExposed(
-  address: string,
-  advice: string,
-): Promise<void> {
+export async function refuseExposed(address: string): Promise<void> {
   if (!await isExposed(address, lookup)) return;
   throw new RangeError(
-    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${advice}`,
+    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${PROTECTION_ADVICE}`,
   );
 }

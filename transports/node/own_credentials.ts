@@ -169,6 +169,7 @@ function refuseOtherOptions(tls: TlsCredentials): void {
   );
 }
 
-function isSame(a: TlsCredentials, b: TlsCredentials): boolean {
+/** Returns true if both have the same certificate, key and authorities. */
+export function isSame(a: TlsCredentials, b: TlsCredentials): boolean {
   return a.cert === b.cert && a.key === b.key && a.ca === b.ca;
 }

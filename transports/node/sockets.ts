@@ -8,7 +8,9 @@ import type { Server, Socket } from "node:net";
 import { keepAccepting } from "./deno_bugs.ts";
 import {
   DialError,
+  formatAddress,
   type HostPort,
+  type Listening,
   type RefusalCode,
   RejectedError,
 } from "../link/channel.ts";
@@ -83,7 +85,8 @@ function dialError(
 export function listenOn(
   server: Server,
   at: HostPort & { readonly backlog?: number },
-): Promise<void> {
+): Promise<Listening> {
+  const close = () => new Promise<void>((done) => server.close(() => done()));
   return new Promise((resolve, reject) => {
     server.once("error", reject);
     server.listen({ ...at }, () => {
@@ -91,7 +94,7 @@ export function listenOn(
       // A failed accept affects only one peer, which retries.
       server.on("error", () => {});
       keepAccepting(server, at.backlog);
-      resolve();
+      resolve({ close });
     });
   });
 }
@@ -161,4 +164,10 @@ export class Handshakes<T> {
     this.finish(connection);
     this.#drop(connection, code);
   }
+}
+
+/** Returns the peer's address as `host:port`. */
+export function remoteOf(socket: Socket): string {
+  const { remoteAddress: host = "unknown", remotePort: port = 0 } = socket;
+  return formatAddress({ host, port });
 }

@@ -35,13 +35,14 @@ import { type TlsCredentials, tlsSettings } from "./credentials.ts";
 import { CONFIGURING, type LinkOptions } from "../link/options.ts";
 import { checkMember, isValidFor } from "./member_names.ts";
 import { connectOptions } from "./names.ts";
-import { OwnCredentials } from "./own_credentials.ts";
+import { isSame, OwnCredentials } from "./own_credentials.ts";
 import { namesOf, PeerTrust } from "./peer_trust.ts";
 import {
   connected,
   type HandshakeLimits,
   Handshakes,
   listenOn,
+  remoteOf,
 } from "./sockets.ts";
 import type { HostPort } from "../link/channel.ts";
 import type { Refusal } from "../link/handshake.ts";
@@ -254,13 +255,16 @@ export async function listenTls(
     await options.tls.current(),
   );
   const server = createTcpServer((socket) => listener.accept(socket));
-  await listenOn(server, { ...at, backlog: options.maxHalfOpen });
+  const { close } = await listenOn(server, {
+    ...at,
+    backlog: options.maxHalfOpen,
+  });
   return {
-    close: () =>
-      new Promise((resolve) => {
-        server.close(() => resolve());
-        listener.close();
-      }),
+    close: () => {
+      const closed = close();
+      listener.close();
+      return closed;
+    },
   };
 }
 
@@ -308,9 +312,7 @@ class TlsListener {
   }
 
   accept(socket: Socket): void {
-    const { remoteAddress = "unknown", remotePort = 0 } = socket;
-    const remote = formatAddress({ host: remoteAddress, port: remotePort });
-    this.#remotes.set(socket, remote);
+    this.#remotes.set(socket, remoteOf(socket));
     socket.setNoDelay(true);
     socket.on("error", () => {});
     socket.on("close", () => this.#handshakes.finish(socket));
@@ -335,8 +337,7 @@ class TlsListener {
     const next = await this.#options.tls.current();
     if (socket.destroyed) return;
     try {
-      const { cert, key, ca } = this.#credentials;
-      if (next.cert !== cert || next.key !== key || next.ca !== ca) {
+      if (!isSame(next, this.#credentials)) {
         this.#server.setSecureContext(tlsSettings(next));
         this.#credentials = next;
       }

@@ -24,7 +24,6 @@ import { LinkTransport } from "../link/link_transport.ts";
 import {
   type ExposureOptions,
   isLocalOnly,
-  PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
 import { MEMBER_NAMES } from "../node/member_names.ts";
@@ -79,7 +78,7 @@ const runtimeSockets: SocketFactory = "Deno" in globalThis
 /** The sockets of a transport without authentication. */
 const localSockets: SocketFactory = {
   ...runtimeSockets,
-  checkExposure: (address) => refuseExposed(address, PROTECTION_ADVICE),
+  checkExposure: refuseExposed,
 };
 
 /** Chooses the sockets. Checks the credentials, if there are any. */

@@ -6,13 +6,12 @@
 import { connect, createServer, type Socket } from "node:net";
 import {
   type ByteChannel,
-  formatAddress,
   parseAddress,
   type SocketFactory,
 } from "../link/channel.ts";
 import { streamToChannel } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
-import { connected, listenOn } from "../node/sockets.ts";
+import { connected, listenOn, remoteOf } from "../node/sockets.ts";
 import type { ListenEvents, Listening } from "../link/channel.ts";
 
 export const nodeSockets: SocketFactory = { dial, listen };
@@ -27,19 +26,12 @@ async function listen(
   events: ListenEvents,
 ): Promise<Listening> {
   const server = createServer((socket) => events.accept(toChannel(socket)));
-  await listenOn(server, parseAddress(address));
-  return {
-    close: () => new Promise((resolve) => server.close(() => resolve())),
-  };
+  return await listenOn(server, parseAddress(address));
 }
 
 /** Returns a channel that takes over a connected socket. */
 export function toChannel(socket: Socket): ByteChannel {
-  const { remoteAddress = "unknown", remotePort = 0 } = socket;
   // Nagle's algorithm would delay small frames.
   socket.setNoDelay(true);
-  return streamToChannel(
-    socket,
-    formatAddress({ host: remoteAddress, port: remotePort }),
-  );
+  return streamToChannel(socket, remoteOf(socket));
 }
