@@ -4,6 +4,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
+import { compareBytes, isSameBytes } from "../../util/bytes.ts";
 import type { Content } from "./content.ts";
 import { contains, toSortKey, toSortRange, utf8Length } from "./key_order.ts";
 import {
@@ -71,7 +72,7 @@ export function isTrue(condition: KvCondition, reading: Reading): boolean {
   }
   if (exists !== undefined && exists !== (stored !== undefined)) return false;
   return value === undefined ||
-    stored !== undefined && areEqual(value, stored.value);
+    stored !== undefined && isSameBytes(value, stored.value);
 }
 
 function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
@@ -190,15 +191,9 @@ function compare(
   left: KvComparison["than"],
   right: KvComparison["than"],
 ): number {
-  if (typeof left !== "object" || typeof right !== "object") {
-    return Number(left > right) - Number(left < right);
-  }
-  const length = Math.min(left.length, right.length);
-  for (let at = 0; at < length; at++) {
-    const difference = (left[at] ?? 0) - (right[at] ?? 0);
-    if (difference !== 0) return difference;
-  }
-  return left.length - right.length;
+  return typeof left === "object" && typeof right === "object"
+    ? compareBytes(left, right)
+    : Number(left > right) - Number(left < right);
 }
 
 function isOrdered(order: number, is: KvComparison["is"]): boolean {
@@ -277,15 +272,6 @@ function textBytes(texts: Iterable<string>): number {
   let bytes = 0;
   for (const text of texts) bytes += utf8Length(text) + 3;
   return bytes;
-}
-
-/** Uses a loop, because `every` takes ten times as long for large values. */
-function areEqual(left: Uint8Array, right: Uint8Array): boolean {
-  if (left.length !== right.length) return false;
-  for (let at = 0; at < left.length; at++) {
-    if (left[at] !== right[at]) return false;
-  }
-  return true;
 }
 
 /** Returns the error for a command type from a newer release. */

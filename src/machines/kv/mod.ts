@@ -19,64 +19,6 @@
  */
 export { KvMachine, type KvOptions } from "./machine.ts";
 export { withLock, type WithLockOptions } from "./with_lock.ts";
-export {
-  isKvKey,
-  keyFromBytes,
-  keyToBytes,
-  type KvRange,
-  lockKey,
-} from "./key_order.ts";
+export { isKvKey, keyFromBytes, keyToBytes, lockKey } from "./key_order.ts";
 export { KV_LIMITS } from "./limits.ts";
-export type {
-  KvBatch,
-  KvCommand,
-  KvCompact,
-  KvComparison,
-  KvCondition,
-  KvDelete,
-  KvDeleteRange,
-  KvExpectation,
-  KvGrant,
-  KvKeyCondition,
-  KvKeyOperation,
-  KvLock,
-  KvOperation,
-  KvOperationResult,
-  KvPut,
-  KvRenew,
-  KvResult,
-  KvRevoke,
-  KvSetHistory,
-  KvSingleCommand,
-  KvSingleResult,
-  KvTxn,
-  KvTxnResult,
-  KvUpdate,
-} from "./types.ts";
-export type {
-  KvAnswer,
-  KvChange,
-  KvGet,
-  KvGetAnswer,
-  KvGetQuery,
-  KvItem,
-  KvLeaseAnswer,
-  KvLeaseId,
-  KvLeaseIdsAnswer,
-  KvLeaseIdsQuery,
-  KvLeaseItem,
-  KvLeaseQuery,
-  KvList,
-  KvListAnswer,
-  KvLockAnswer,
-  KvLockHolder,
-  KvLockQuery,
-  KvQuery,
-  KvRangeAnswer,
-  KvRangeQuery,
-  KvRevision,
-  KvUnavailable,
-  KvWatcher,
-  KvWatchFilter,
-  KvWatchOptions,
-} from "./queries.ts";
+export type * from "./types.ts";

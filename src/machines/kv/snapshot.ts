@@ -32,8 +32,15 @@ import { isSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";
 import type { KeyEntry } from "../tree/record_tree.ts";
 import { type Change, Store, type StoreCapture } from "./store.ts";
-import { historyLimit, leaseId, leaseOrNone, name, value } from "./schema.ts";
-import { KV_LIMITS, type KvLeaseId } from "./types.ts";
+import {
+  historyLimit,
+  leaseId,
+  leaseOrNone,
+  name,
+  ttlMs,
+  value,
+} from "./schema.ts";
+import type { KvLeaseId } from "./types.ts";
 
 /** Keeps a long lock queue within the maximum frame size. */
 const CLIENTS_PER_FRAME = 1_000;
@@ -75,11 +82,7 @@ const bodyFrame = z.union([
 ]);
 const item = z.tuple([key, value, id, id, id, leaseOrNone]);
 const change = z.tuple([id, key, z.nullable(value), leaseOrNone]);
-const lease = z.tuple([
-  leaseId,
-  z.int().check(z.minimum(KV_LIMITS.minTtlMs), z.maximum(KV_LIMITS.maxTtlMs)),
-  count,
-]);
+const lease = z.tuple([leaseId, ttlMs, count]);
 const lockClient = z.tuple([id, name]);
 
 /** Encodes captured data in chunks. */
@@ -379,9 +382,6 @@ function parse<T>(schema: z.ZodMiniType<T>, content: unknown): T {
 }
 
 function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError(
-    "corrupt",
-    `Cannot restore a key-value store: ${what}`,
-    cause === undefined ? {} : { cause },
-  );
+  const message = `Cannot restore a key-value store: ${what}`;
+  return new RaftError("corrupt", message, { cause });
 }

@@ -126,15 +126,15 @@ export async function withLock<T>(
 ): Promise<T> {
   const settings = parseOptions("Cannot take a lock", OPTIONS, options);
   const lock = new HeldLock(group, machine, settings);
-  const { lost, token } = await lock.take().catch((error) => {
+  const { lease, lost, token } = await lock.take().catch((error) => {
     // Do not await the release: the group may be unreachable.
     void lock.release();
     throw error;
   });
   const end = joinSignals(settings.signal, lost);
   try {
-    const result = await work(end.signal, token, () => lock.remainingMs());
-    lock.check();
+    const result = await work(end.signal, token, () => lease.remainingMs());
+    lease.check();
     lost.throwIfAborted();
     return result;
   } finally {
@@ -163,7 +163,9 @@ class HeldLock {
    * Waits for the lock. Returns its token and a signal that aborts if it is
    * lost.
    */
-  async take(): Promise<{ token: number; lost: AbortSignal }> {
+  async take(): Promise<
+    { lease: KeptLease; token: number; lost: AbortSignal }
+  > {
     const { signal } = this.#options;
     for (let failures = 1;; failures++) {
       signal?.throwIfAborted();
@@ -178,7 +180,7 @@ class HeldLock {
         // start with the full TTL.
         if (token !== undefined && await renew()) {
           const lost = await lease.keep(signal);
-          if (!lost.aborted) return { token, lost };
+          if (!lost.aborted) return { lease, token, lost };
           if (!lease.hasEnded) throw lost.reason;
         }
         await this.#waitForToken(lease);
@@ -230,16 +232,6 @@ class HeldLock {
         signal?.removeEventListener("abort", abort)
       );
     });
-  }
-
-  /** See {@linkcode KeptLease.check}. */
-  check(): void {
-    this.#lease?.check();
-  }
-
-  /** See {@linkcode KeptLease.remainingMs}. */
-  remainingMs(): number {
-    return this.#lease?.remainingMs() ?? 0;
   }
 
   async release(): Promise<void> {
