@@ -160,7 +160,7 @@ export class BackupReader {
     const bytes = hashing.chunks();
     try {
       const frames = new SnapshotFrameReader(await afterHead(bytes));
-      const frame = manifestFrame.safeParse(await next(frames));
+      const frame = manifestFrame.safeParse(await checked(frames.next()));
       if (!frame.success) throw corrupt("its manifest has an invalid shape");
       const [, deployment, group, index, term, conf, takenAtMs] = frame.data;
       const manifest = {
@@ -197,7 +197,7 @@ export class BackupReader {
   async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
     try {
       for (;;) {
-        const frame = bodyFrame.safeParse(await next(this.#frames));
+        const frame = bodyFrame.safeParse(await checked(this.#frames.next()));
         if (!frame.success) throw corrupt("a frame has an invalid shape");
         const [type, offset] = frame.data;
         if (offset !== this.#bytes) {
@@ -256,7 +256,10 @@ class HashedBytes {
 
   async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
     for await (const chunk of this.#source) {
-      this.#take(chunk);
+      const bytes = joinBytes([this.#held, chunk]);
+      const end = Math.max(0, bytes.length - DIGEST_BYTES);
+      this.#hash.update(bytes.subarray(0, end));
+      this.#held = bytes.slice(end);
       yield chunk;
     }
   }
@@ -264,33 +267,14 @@ class HashedBytes {
   digest(): string {
     return toHex(this.#hash.digest());
   }
-
-  #take(chunk: Uint8Array): void {
-    const fromChunk = Math.max(0, chunk.length - DIGEST_BYTES);
-    const kept = Math.min(
-      this.#held.length,
-      DIGEST_BYTES - (chunk.length - fromChunk),
-    );
-    const done = this.#held.length - kept;
-    this.#hash.update(this.#held.subarray(0, done));
-    this.#hash.update(chunk.subarray(0, fromChunk));
-    const held = new Uint8Array(kept + chunk.length - fromChunk);
-    held.set(this.#held.subarray(done));
-    held.set(chunk.subarray(fromChunk), kept);
-    this.#held = held;
-  }
 }
 
 /** Checks magic and version, and returns the bytes after them. */
 async function afterHead(
   bytes: AsyncGenerator<Uint8Array, void, undefined>,
 ): Promise<AsyncIterable<Uint8Array>> {
-  let start: Uint8Array = new Uint8Array(0);
-  while (start.length < HEAD_BYTES) {
-    const { done, value } = await bytes.next();
-    if (done === true) throw corrupt("it ends within its header");
-    start = joinBytes([start, value]);
-  }
+  const start = await readStart(bytes, HEAD_BYTES);
+  if (start.length < HEAD_BYTES) throw corrupt("it ends within its header");
   if (!startsWith(start, MAGIC)) {
     throw corrupt("it does not start with the magic bytes of a backup");
   }
@@ -301,20 +285,7 @@ async function afterHead(
       `Cannot read the backup: its format version is ${version}, expected ${BACKUP_VERSION}`,
     );
   }
-  const rest = start.subarray(HEAD_BYTES);
-  return (async function* () {
-    yield rest;
-    yield* bytes;
-  })();
-}
-
-async function next(frames: SnapshotFrameReader): Promise<readonly unknown[]> {
-  try {
-    return await frames.next();
-  } catch (error) {
-    if (!isRaftError(error, "corrupt")) throw error;
-    throw corrupt(error.message, error);
-  }
+  return prepend(start.subarray(HEAD_BYTES), bytes);
 }
 
 function parseConf(conf: unknown): ConfState {
@@ -325,8 +296,37 @@ function parseConf(conf: unknown): ConfState {
   }
 }
 
-function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError("corrupt", `Cannot read the backup: ${what}`, {
-    cause,
+/** Creates the error for a damaged backup. */
+export function corrupt(what: string, cause?: unknown): RaftError {
+  return new RaftError("corrupt", `Cannot read the backup: ${what}`, { cause });
+}
+
+/** Reports damaged frames as a damaged backup. */
+export function checked<T>(reading: Promise<T>): Promise<T> {
+  return reading.catch((error) => {
+    throw isRaftError(error, "corrupt") ? corrupt(error.message, error) : error;
   });
+}
+
+/** Reads whole chunks until it has `length` bytes or the stream ends. */
+export async function readStart(
+  bytes: AsyncIterator<Uint8Array>,
+  length: number,
+): Promise<Uint8Array> {
+  let start: Uint8Array = new Uint8Array(0);
+  while (start.length < length) {
+    const { done, value } = await bytes.next();
+    if (done === true) break;
+    start = joinBytes([start, value]);
+  }
+  return start;
+}
+
+/** Yields `start`, and then the chunks of `rest`. */
+export async function* prepend(
+  start: Uint8Array,
+  rest: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  yield start;
+  yield* rest;
 }

@@ -16,9 +16,16 @@
  */
 import * as z from "zod/mini";
 import { sha256 } from "./checksum.ts";
-import { type BackupManifest, BackupReader } from "./backup_format.ts";
+import {
+  type BackupManifest,
+  BackupReader,
+  checked,
+  corrupt,
+  prepend,
+  readStart,
+} from "./backup_format.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
-import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { SnapshotFrameReader, SnapshotFrameWriter } from "./snapshot_frames.ts";
 
 const SET_VERSION = 1;
@@ -106,21 +113,14 @@ async function* splitGroups(
   const bytes = (async function* () {
     yield* source;
   })();
-  async function* after(start: Uint8Array) {
-    yield start;
-    yield* bytes;
-  }
+
   try {
-    let start: Uint8Array = new Uint8Array(0);
-    while (start.length < MAGIC.length) {
-      const { done, value } = await bytes.next();
-      if (done === true) break;
-      start = joinBytes([start, value]);
-    }
+    const start = await readStart(bytes, MAGIC.length);
     if (!startsWith(start, MAGIC)) {
-      return yield after(start);
+      return yield prepend(start, bytes);
     }
-    const frames = new SnapshotFrameReader(after(start.subarray(MAGIC.length)));
+    const rest = prepend(start.subarray(MAGIC.length), bytes);
+    const frames = new SnapshotFrameReader(rest);
     const count = parseGroupCount(await checked(frames.next()));
     for (let at = 0; at < count; at++) yield readGroupData(frames);
     await checked(frames.end());
@@ -152,15 +152,4 @@ async function* readGroupData(
     if (data[0] === "end") return;
     yield data[1];
   }
-}
-
-/** Rewords a frame error so that it names the backup. */
-function checked<T>(reading: Promise<T>): Promise<T> {
-  return reading.catch((error) => {
-    throw isRaftError(error, "corrupt") ? corrupt(error.message, error) : error;
-  });
-}
-
-function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError("corrupt", `Cannot read the backup: ${what}`, { cause });
 }

@@ -93,9 +93,16 @@ export class SnapshotFrameReader {
    * @throws {RaftError} `corrupt` if the frame is missing or damaged.
    */
   async next(): Promise<readonly unknown[]> {
-    const header = readHeader(await this.#take(HEADER_BYTES), this.#ordinal);
-    const payload = await this.#take(header.length);
-    const content = openFrame(payload, header.checksum, this.#ordinal);
+    const header = viewOf(await this.#take(HEADER_BYTES));
+    const length = header.getUint32(0);
+    if (length > MAX_FRAME_BYTES) {
+      throw corruptFrame(
+        this.#ordinal,
+        `it declares ${length} bytes, expected at most ${MAX_FRAME_BYTES}`,
+      );
+    }
+    const payload = await this.#take(length);
+    const content = openFrame(payload, header.getUint32(4), this.#ordinal);
     this.#ordinal += 1;
     return content;
   }
@@ -160,22 +167,6 @@ export class SnapshotFrameReader {
   }
 }
 
-/** Returns the length and the checksum of the payload that follows. */
-function readHeader(
-  header: Uint8Array,
-  ordinal: number,
-): { length: number; checksum: number } {
-  const view = viewOf(header);
-  const length = view.getUint32(0);
-  if (length > MAX_FRAME_BYTES) {
-    throw corruptFrame(
-      ordinal,
-      `it declares ${length} bytes, expected at most ${MAX_FRAME_BYTES}`,
-    );
-  }
-  return { length, checksum: view.getUint32(4) };
-}
-
 /** Checks the checksum of a payload, then decodes the payload. */
 function openFrame(
   payload: Uint8Array,
@@ -206,9 +197,6 @@ function corruptFrame(
   what: string,
   cause?: unknown,
 ): RaftError {
-  return new RaftError(
-    "corrupt",
-    `Cannot read snapshot frame ${ordinal}: ${what}`,
-    cause === undefined ? {} : { cause },
-  );
+  const message = `Cannot read snapshot frame ${ordinal}: ${what}`;
+  return new RaftError("corrupt", message, { cause });
 }

@@ -18,6 +18,7 @@ import type { GroupStatus } from "../contracts/status.ts";
 import type { LogIndex } from "../core/types.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
+import type { Wait } from "../host/calls/pending_call.ts";
 import { declined } from "../host/calls/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { Operation } from "../rpc/calls.ts";
@@ -27,12 +28,7 @@ import {
   SessionSource,
   toCommand,
 } from "../rpc/client_calls.ts";
-import {
-  type Attempt,
-  type CallKind,
-  Failover,
-  type Wait,
-} from "../rpc/failover.ts";
+import { type Attempt, type CallKind, Failover } from "../rpc/failover.ts";
 import type { Clock } from "../util/clock.ts";
 import { decodeAnswer } from "./encoding.ts";
 

@@ -18,6 +18,7 @@ import {
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
+import type { Wait } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import type { Clock } from "../util/clock.ts";
@@ -46,11 +47,6 @@ export type Answer<T> = Failure | {
   /** The leader's address, if the member reveals it. */
   readonly leader?: string | undefined;
 };
-
-export interface Wait {
-  readonly deadline: number;
-  readonly signal: AbortSignal | undefined;
-}
 
 type Scope = (() => string) | undefined;
 

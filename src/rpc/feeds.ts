@@ -11,6 +11,7 @@ import type { Feed, FeedEntry } from "../host/feed/feed.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import { joinBytes } from "../util/bytes.ts";
+import { addCount } from "../util/maps.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep, within } from "../util/timers.ts";
 import { describeError, invalid } from "./bodies.ts";
@@ -113,9 +114,7 @@ export class RemoteFeeds {
   }
 
   #countReader(caller: string, change: 1 | -1): void {
-    const held = (this.#readersByCaller.get(caller) ?? 0) + change;
-    if (held === 0) this.#readersByCaller.delete(caller);
-    else this.#readersByCaller.set(caller, held);
+    addCount(this.#readersByCaller, caller, change);
     this.#readerCount += change;
     if (this.#readerCount === 0) this.#cache.clear();
   }

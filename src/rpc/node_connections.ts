@@ -5,6 +5,7 @@
  * @module
  */
 import { limitChunks, type NodeRequest } from "../host/body_reader.ts";
+import { addCount } from "../util/maps.ts";
 
 export const MAX_PIPELINED = 100;
 
@@ -24,17 +25,11 @@ export class NodeConnections {
       return new Response(null, { status: 503 });
     }
     limitChunks(request);
-    this.#count(socket, 1);
+    addCount(this.#activeCounts, socket, 1);
     try {
       return await respond();
     } finally {
-      this.#count(socket, -1);
+      addCount(this.#activeCounts, socket, -1);
     }
-  }
-
-  #count(socket: NodeRequest["socket"], change: 1 | -1): void {
-    const count = (this.#activeCounts.get(socket) ?? 0) + change;
-    if (count === 0) this.#activeCounts.delete(socket);
-    else this.#activeCounts.set(socket, count);
   }
 }

@@ -9,6 +9,7 @@
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
+import type { Wait } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { ReadOptions } from "../host/options.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -19,7 +20,6 @@ import type {
   CallKind,
   Failover,
   Failure,
-  Wait,
 } from "./failover.ts";
 import {
   type HeaderRecord,

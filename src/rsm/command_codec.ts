@@ -398,6 +398,6 @@ function toCommandError(cause: unknown): RaftError {
 function invalidCommand(what: string, cause?: unknown): RaftError {
   return new RaftError("invalidCommand", `Cannot propose a command: ${what}`, {
     outcome: "notAppended",
-    ...(cause === undefined ? {} : { cause }),
+    cause,
   });
 }

@@ -118,15 +118,18 @@ export function parseLimits(options: SessionLimitOptions): SessionLimits {
   return parseOptions("Cannot limit sessions", SESSION_LIMITS, options);
 }
 
+/** The order of the limits in log entries and snapshots. */
+const NAMES = [
+  "maxClients",
+  "maxRetiredClients",
+  "maxResultsPerClient",
+  "maxResults",
+  "maxResultBytes",
+] as const;
+
 /** Converts limits to their form in the log and in snapshots. */
 export function limitsToArray(limits: SessionLimits): number[] {
-  return [
-    limits.maxClients,
-    limits.maxRetiredClients,
-    limits.maxResultsPerClient,
-    limits.maxResults,
-    limits.maxResultBytes,
-  ];
+  return NAMES.map((name) => limits[name]);
 }
 
 /**
@@ -135,23 +138,12 @@ export function limitsToArray(limits: SessionLimits): number[] {
  * @throws {RangeError} If a limit is missing or out of range.
  */
 export function limitsFromArray(values: readonly number[]): SessionLimits {
-  if (values.length !== 5) {
+  if (values.length !== NAMES.length) {
     throw new RangeError(
-      `Cannot read session limits: found ${values.length}, expected 5`,
+      `Cannot read session limits: found ${values.length}, expected ${NAMES.length}`,
     );
   }
-  const [
-    maxClients,
-    maxRetiredClients,
-    maxResultsPerClient,
-    maxResults,
-    maxResultBytes,
-  ] = values;
-  return parseLimits({
-    maxClients,
-    maxRetiredClients,
-    maxResultsPerClient,
-    maxResults,
-    maxResultBytes,
-  });
+  return parseLimits(
+    Object.fromEntries(NAMES.map((name, at) => [name, values[at]])),
+  );
 }

@@ -262,9 +262,7 @@ function parse<T>(schema: z.ZodMiniType<T>, content: readonly unknown[]): T {
 }
 
 function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError(
-    "corrupt",
-    `Cannot restore a snapshot: ${what}`,
-    cause === undefined ? {} : { cause },
-  );
+  return new RaftError("corrupt", `Cannot restore a snapshot: ${what}`, {
+    cause,
+  });
 }

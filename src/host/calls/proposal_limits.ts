@@ -5,6 +5,7 @@
  * @module
  */
 import type { RaftError } from "../../contracts/errors.ts";
+import type { GroupSettings } from "../options.ts";
 import { notAppended } from "./proposal_errors.ts";
 
 const MAX_CHUNK_COUNT = 1_024;
@@ -35,7 +36,7 @@ export const BYTES_PER_COMMAND = 20_000;
 export function fitsChunk(
   count: number,
   bytes: number,
-  { maxMessageBytes }: ProposalLimits,
+  { maxMessageBytes }: GroupSettings,
 ): boolean {
   if (count === 1) return true;
   return count <= MAX_CHUNK_COUNT && bytes <= MAX_CHUNK_BYTES &&
@@ -49,14 +50,6 @@ export function writeCost(entries: readonly Uint8Array[]): number {
   return cost;
 }
 
-export interface ProposalLimits {
-  readonly maxPendingCount: number;
-  readonly maxPendingBytes: number;
-  readonly maxEntryBytes: number;
-  /** Maximum size of all commands in one message. */
-  readonly maxMessageBytes: number;
-}
-
 /**
  * Returns the error if a command of `bytes` bytes would exceed a limit.
  *
@@ -65,7 +58,7 @@ export interface ProposalLimits {
 export function limitError(
   bytes: number,
   pending: { readonly count: number; readonly bytes: number },
-  { maxEntryBytes, maxPendingBytes, maxPendingCount }: ProposalLimits,
+  { core: { maxEntryBytes }, maxPendingBytes, maxPendingCount }: GroupSettings,
 ): RaftError | null {
   if (bytes > maxEntryBytes) {
     return notAppended(

@@ -24,7 +24,7 @@ import type {
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
-import type { Committed } from "../options.ts";
+import type { Committed, GroupSettings } from "../options.ts";
 import { PendingCalls, type StopError, type Wait } from "./pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
@@ -45,7 +45,6 @@ import {
   fitsChunk,
   limitError,
   MAX_WRITE_BYTES,
-  type ProposalLimits,
   writeCost,
 } from "./proposal_limits.ts";
 import {
@@ -65,7 +64,7 @@ const NONE_PENDING = { count: 0, bytes: 0 };
 export class Proposals<R> {
   readonly shedder: LoadShedder;
   readonly #context: MemberContext;
-  readonly #limits: ProposalLimits;
+  readonly #settings: GroupSettings;
   readonly #calls: PendingCalls<Proposal<R>>;
   /** Commands that have passed {@linkcode reserve}. */
   #heldCount = 0;
@@ -93,14 +92,7 @@ export class Proposals<R> {
   constructor(context: MemberContext) {
     this.#context = context;
     const { clock, core, engine, settings } = context;
-    const { maxMessageBytes, maxPendingBytes, maxPendingCount } = settings;
-    const { maxEntryBytes } = settings.core;
-    this.#limits = {
-      maxEntryBytes,
-      maxMessageBytes,
-      maxPendingBytes,
-      maxPendingCount,
-    };
+    this.#settings = settings;
     this.shedder = new LoadShedder(
       clock,
       settings.timeoutMs,
@@ -169,7 +161,7 @@ export class Proposals<R> {
     batch.isBatch = true;
     batch.callCount = callCount;
     this.#enqueue(batch);
-    const refusal = limitError(batch.bytes, NONE_PENDING, this.#limits);
+    const refusal = limitError(batch.bytes, NONE_PENDING, this.#settings);
     if (refusal !== null) this.#calls.reject(batch, refusal);
   }
 
@@ -303,7 +295,7 @@ export class Proposals<R> {
     const pending = isUnlimited
       ? NONE_PENDING
       : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
-    return limitError(bytes, pending, this.#limits);
+    return limitError(bytes, pending, this.#settings);
   }
 
   #checkLoad(deadline: number): RaftError | null {
@@ -347,7 +339,7 @@ export class Proposals<R> {
       if (!proposal.isSettled) {
         bytes += proposal.bytes;
         if (capacity <= 0) break;
-        if (!fitsChunk(chunk.length + 1, bytes, this.#limits)) break;
+        if (!fitsChunk(chunk.length + 1, bytes, this.#settings)) break;
         chunk.push(proposal);
         capacity -= proposal.callCount;
       }

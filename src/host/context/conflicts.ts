@@ -8,6 +8,7 @@ import type { Envelope } from "../../contracts/transport.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
+import { setNewest } from "../../util/maps.ts";
 
 /** Milliseconds for which a conflict is reported after its last message. */
 const CONFLICT_TTL_MS = 10_000;
@@ -32,11 +33,8 @@ export class Conflicts {
   readonly #byAddress = new Map<string, Conflict & { readonly at: number }>();
 
   add(conflict: Conflict, now: number): void {
-    const known = this.#byAddress;
-    known.delete(conflict.address);
-    known.set(conflict.address, { ...conflict, at: now });
-    const [oldest = ""] = known.keys();
-    if (known.size > MAX_CONFLICTS) known.delete(oldest);
+    const dated = { ...conflict, at: now };
+    setNewest(this.#byAddress, conflict.address, dated, MAX_CONFLICTS);
   }
 
   /** Called when a message from `address` was accepted. */

@@ -17,6 +17,7 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
+import { setNewest } from "../../util/maps.ts";
 import type { Sender } from "../engine/connections.ts";
 import { Conflicts, detectConflict, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
@@ -587,13 +588,7 @@ export class Peers {
   }
 
   #remember(id: MemberId, address: string): void {
-    this.#unknownPeers.delete(id);
-    this.#unknownPeers.set(id, address);
-    if (this.#unknownPeers.size <= MAX_UNKNOWN_PEERS) return;
-    for (const oldest of this.#unknownPeers.keys()) {
-      this.#unknownPeers.delete(oldest);
-      return;
-    }
+    setNewest(this.#unknownPeers, id, address, MAX_UNKNOWN_PEERS);
   }
 }
 

@@ -4,6 +4,7 @@
  * @module
  */
 import type { MemberId } from "../../core/types.ts";
+import { setNewest } from "../../util/maps.ts";
 
 /**
  * Request ids closer together than this belong to the same run of the sender
@@ -66,7 +67,8 @@ export class ReceivedRequests {
 
   /** Returns the run that has used a request id. Adds it if it is new. */
   #findOrAddRun(from: MemberId, requestId: number): Run {
-    const runs = this.#touchSender(from);
+    const runs = this.#runs.get(from) ?? [];
+    setNewest(this.#runs, from, runs, MAX_SENDERS);
     const known = runs.findLast(({ highest }) =>
       Math.abs(requestId - highest) < MAX_PENDING_REQUESTS
     );
@@ -74,18 +76,6 @@ export class ReceivedRequests {
     const run = { highest: 0, missing: [] };
     if (runs.push(run) > MAX_RUNS) runs.shift();
     return run;
-  }
-
-  /** Returns the runs of a member, oldest first. */
-  #touchSender(from: MemberId): Run[] {
-    const runs = this.#runs.get(from) ?? [];
-    this.#runs.delete(from);
-    this.#runs.set(from, runs);
-    if (this.#runs.size > MAX_SENDERS) {
-      const [oldest = from] = this.#runs.keys();
-      this.#runs.delete(oldest);
-    }
-    return runs;
   }
 }
 

@@ -5,16 +5,9 @@
  * @module
  */
 import * as z from "zod/mini";
-import type {
-  GroupId,
-  MemberAddress,
-  MemberId,
-  Term,
-} from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import { wholeNumber } from "../../codec/options.ts";
 import { natural, storageId } from "../../codec/schema.ts";
-import type { InitialMember } from "../options.ts";
 import { GROUP_ID, NAME } from "../settings.ts";
 
 /** Asks what a host knows about a group. The response is a {@linkcode Probed}. */
@@ -22,80 +15,56 @@ export const PROBE = "balsa.probe";
 /** Asks the leader for an id. The response is a {@linkcode JoinResponse}. */
 export const JOIN = "balsa.join";
 
-/** What a host knows about a group. */
-export type Probed =
-  /** The host neither runs the group nor tries to start it. */
-  | { readonly type: "absent" }
-  | {
-    /** The host has no log entries. */
-    readonly type: "empty";
-    /** The initial members it would bootstrap with; empty if it would not. */
-    readonly members: readonly InitialMember[];
-  }
-  | {
-    /** The host has log entries, so the group exists. */
-    readonly type: "member";
-    readonly clusterId: number;
-    readonly term: Term;
-    readonly isLeader: boolean;
-    /** False while a crash could still undo all entries. */
-    readonly hasCommitted: boolean;
-    /** Version of the host's configuration. */
-    readonly version: number;
-    /** The members in that configuration. */
-    readonly members: readonly MemberAddress[];
-    /** The ids that have been removed from it. */
-    readonly removed: readonly MemberId[];
-  };
-
-/** Asks the leader to make the sender a member. */
-export interface JoinRequest {
-  readonly group: GroupId;
-  /**
-   * The configuration version that the sender saw while it had no data. The
-   * request is valid only for this version, so a delayed duplicate cannot evict
-   * the member that the sender has since become.
-   */
-  readonly version: number;
-  /** The sender's storage. The id that it gets is valid only with this one. */
-  readonly storageId: string;
-  /** Set if the sender's `members` list it as a witness. */
-  readonly role?: "witness" | undefined;
-}
-
-/** The id of the new member, or the reason why it has to wait. */
-export type JoinResponse =
-  | { readonly id: MemberId }
-  | { readonly reason: string };
-
 const role = z.optional(z.literal("witness"));
-const members = z.array(
-  z.strictObject({ id: wholeNumber(), address: NAME, role }),
-).check(z.maxLength(MAX_MEMBERS));
+const members = z.readonly(
+  z.array(z.strictObject({ id: wholeNumber(), address: NAME, role })).check(
+    z.maxLength(MAX_MEMBERS),
+  ),
+);
 
-export const PROBED: z.ZodMiniType<Probed> = z.discriminatedUnion("type", [
+/** What a host knows about a group. */
+export const PROBED = z.discriminatedUnion("type", [
+  // The host neither runs the group nor tries to start it.
   z.object({ type: z.literal("absent") }),
+  // The host has no log entries. It would bootstrap with `members`, if any.
   z.object({ type: z.literal("empty"), members }),
+  // The host has log entries, so the group exists.
   z.object({
     type: z.literal("member"),
     clusterId: natural,
     term: natural,
     isLeader: z.boolean(),
+    /** False while a crash could still undo all entries. */
     hasCommitted: z.boolean(),
+    /** Version of the host's configuration. */
     version: natural,
+    /** The members in that configuration. */
     members,
-    removed: z.array(natural),
+    /** The ids that have been removed from it. */
+    removed: z.readonly(z.array(natural)),
   }),
 ]);
+export type Probed = z.output<typeof PROBED>;
 
-export const JOIN_REQUEST: z.ZodMiniType<JoinRequest> = z.object({
+/** Asks the leader to make the sender a member. */
+export const JOIN_REQUEST = z.object({
   group: GROUP_ID,
+  /** Set if the sender's `members` list it as a witness. */
   role,
+  /**
+   * The configuration version that the sender saw while it had no data. The
+   * request is valid only for this version, so a delayed duplicate cannot evict
+   * the member that the sender has since become.
+   */
   version: natural,
+  /** The sender's storage. The id that it gets is valid only with this one. */
   storageId,
 });
+export type JoinRequest = z.output<typeof JOIN_REQUEST>;
 
-export const JOIN_RESPONSE: z.ZodMiniType<JoinResponse> = z.union([
+/** The id of the new member, or the reason why it has to wait. */
+export const JOIN_RESPONSE = z.union([
   z.object({ id: z.int().check(z.minimum(1)) }),
   z.object({ reason: z.string() }),
 ]);
+export type JoinResponse = z.output<typeof JOIN_RESPONSE>;

@@ -197,9 +197,5 @@ function describeRepair({ bytes, file, type }: StorageRepair): string {
       return `moved the damaged snapshot ${file} aside; no data is lost`;
     case "damagedIndex":
       return `replaces the damaged index ${file}; no data is lost`;
-    default: {
-      const unreachable: never = type;
-      return unreachable;
-    }
   }
 }

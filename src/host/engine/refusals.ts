@@ -4,6 +4,8 @@
  * @module
  */
 
+import { setNewest } from "../../util/maps.ts";
+
 /** Minimum milliseconds between two reports about the same peer and code. */
 const PAUSE_MS = 60_000;
 /** Largest number of remembered servers and codes. */
@@ -46,10 +48,7 @@ export class Refusals {
     }
     if (peers.has(address) || peers.size >= MAX_PEERS) return false;
     peers.set(address, now);
-    this.#servers.delete(server);
-    this.#servers.set(server, peers);
-    const [oldest = ""] = this.#servers.keys();
-    if (this.#servers.size > MAX_SERVERS) this.#servers.delete(oldest);
+    setNewest(this.#servers, server, peers, MAX_SERVERS);
     return true;
   }
 
