@@ -84,6 +84,8 @@ export class WatchedMachine
   readonly #member: MemberView;
   readonly #process: SimProcess;
   readonly #random: SimRandom;
+  /** The machine's own reply for each copy that the host has got. */
+  readonly #answers = new WeakMap<object, unknown>();
   /** Whether the machine receives one command at a time. */
   readonly #isSplit: boolean;
   /** `undefined` in runs without injected divergence. */
@@ -117,7 +119,7 @@ export class WatchedMachine
     this.#machine = machine;
     this.commandVersion = machine.commandVersion;
     const internals = internalsOf(machine);
-    const { checkRelease, fork } = internals;
+    const { checkRelease, fork, prerequisiteOf } = internals;
     if (group.world.workload.releaseCount === 2 && fork === undefined) {
       this.#codec = new CommandCodec(machine);
     }
@@ -125,6 +127,8 @@ export class WatchedMachine
       ...internals,
       fork: fork && (() => this.#watchFork(fork())),
       checkRelease: checkRelease && ((bytes) => handlers.checkRelease(bytes)),
+      prerequisiteOf: prerequisiteOf &&
+        ((copy) => prerequisiteOf(this.#answers.get(copy as object))),
       // `Handlers` reports the problems. It also makes handlers slow on purpose,
       // which must not fail their calls.
       problems: undefined,
@@ -274,9 +278,10 @@ export class WatchedMachine
       return tryClone(answer);
     };
     const answer = this.#work(this.#machine.query(query, at));
-    return this.#later(
-      answer instanceof Promise ? answer.then(compared) : compared(answer),
-    );
+    if (answer instanceof Promise) return this.#later(answer.then(compared));
+    const copy = compared(answer);
+    if (this.handlers.isDefined) this.#answers.set(copy as object, answer);
+    return this.#later(copy);
   }
 
   snapshot(): SnapshotSource {

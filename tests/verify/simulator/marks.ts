@@ -330,8 +330,9 @@ export const MARKS = [
 
 export type Mark = (typeof MARKS)[number];
 
-/** Marks of the bank's remote client. */
+/** Marks of the bank's remote client, and of the reader of its salt. */
 export const REMOTE_MARKS = [
+  "initialValueShared",
   // The network.
   "remoteThroughList",
   "remoteThroughBalancer",

@@ -27,6 +27,7 @@ import {
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
 import { startRemoteClient } from "./workloads/remote_client.ts";
+import { startSaltReader } from "./workloads/salt_reader.ts";
 
 interface BuiltinOptions extends SimOptions {
   readonly host: SimOptions["host"] & {
@@ -59,7 +60,9 @@ export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
     run,
     (world) => {
       startRemoteClient(world, marks);
-      if (options.host.definedMachine) setUpBank(world, drawFault(options));
+      if (!options.host.definedMachine) return;
+      setUpBank(world, drawFault(options));
+      for (const group of world.groups) startSaltReader(group, marks);
     },
   );
   return { ...result, marks: addMarks(marks.counts(), result.marks) };

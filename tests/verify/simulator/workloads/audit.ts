@@ -42,10 +42,13 @@ import { checkQuota } from "./quota_checks.ts";
 
 export interface AuditParts {
   /**
-   * Shared by all members: the executions that nobody has verified yet, and
-   * whether one of their handlers was stopped.
+   * Shared by all members: the executions that nobody has verified yet, who ran
+   * them, and whether one of their handlers was stopped.
    */
-  readonly unverified: WeakMap<Execution, { readonly hasStop: boolean }>;
+  readonly unverified: WeakMap<
+    Execution,
+    { readonly hasStop: boolean; readonly leader: Handlers }
+  >;
   /**
    * Set if the release after the last one is faulty. Returns true if this state
    * and all later ones must make a member refuse it.
@@ -94,6 +97,7 @@ export class EffectAudit implements HandlerAudit {
     this.#stops.numbers = undefined;
     unverified.set(execution, {
       hasStop: this.#stops.count !== this.#stopCount,
+      leader: this.#handlers,
     });
     if (isRecord(request) && request.name === FIRE) onTimer(request.input);
   }
@@ -115,7 +119,11 @@ export class EffectAudit implements HandlerAudit {
     const { executions, release, world } = this.#handlers.parts;
     const execution = executions.at(entry);
     if (execution?.release !== release) return;
-    const { hasStop } = unverified.get(execution) ?? {};
+    const { hasStop, leader } = unverified.get(execution) ?? {};
+    // An upgrade may store initial values that only the leader's process knows.
+    const tables = parseEffect(effect)[1].map(([table]) => table);
+    const isUpgrade = tables.includes(META) && tables.includes(FIELDS);
+    if (isUpgrade && leader !== this.#handlers) return;
     if (!unverified.delete(execution)) return;
     if (hasStop && execution.batch === undefined) {
       return this.#checkStoppedTimer(parseEffect(effect), entry.index);

@@ -1,7 +1,8 @@
 /**
  * The built-in machine from `defineMachine`: a bank in three releases. The second
  * one adds a command and a field, and changes a handler. The third one has a new
- * version, which counts all money in cents.
+ * version, which counts all money in cents, and changes the shape of a field. The
+ * last release of a run also adds a field whose initial value differs on each member.
  *
  * @module
  */
@@ -63,6 +64,7 @@ const STATE = {
   /** The stored amount that stands for 1 in a command. */
   unit: 1,
   paysInterest: false,
+  holdCounts: { placed: 0 } as { placed: number; expired?: number },
   /** `ctx.id` of the last successful command. */
   lastId: 0,
   /** The first contradiction that a handler has seen. */
@@ -80,14 +82,21 @@ const TO_CENTS: Migration<Bank> = {
   ledger: (amount) => amount * CENTS,
   holds: (hold) => ({ ...hold, amount: hold.amount * CENTS }),
   notes: null,
-  $fields: (fields) => ({ ...fields, fees: fields.fees * CENTS, unit: CENTS }),
+  $fields: (fields) => ({
+    ...fields,
+    fees: fields.fees * CENTS,
+    unit: CENTS,
+    holdCounts: { ...fields.holdCounts, expired: 0 },
+  }),
 };
+
+const NEW_HOLD_COUNTS = { placed: 0, expired: 0 };
 
 const ACCOUNT = z.int().check(z.minimum(0), z.lt(ACCOUNT_COUNT));
 const AMOUNT = z.int().check(z.minimum(1));
 
 /** Mistakes in a release of version 1 or 2, which follows the second one. */
-export const FAULTS = ["migration", "rename", "schema"] as const;
+export const FAULTS = ["migration", "rename", "schema", "field"] as const;
 type Fault = typeof FAULTS[number];
 /** The only row that a faulty release fails for. Accounts are never deleted. */
 const BAD_ACCOUNT = 1;
@@ -99,6 +108,7 @@ function defineFaulty(fault: Fault): () => AnyMachine {
     migration: { accounts },
     rename: { balances: accounts },
     schema: { accounts: new Table({ key, row: z.unknown() }) },
+    field: { accounts, holdCounts: NEW_HOLD_COUNTS },
   };
   const migration: Migration = {
     accounts: (row, id) => ({ ...row, id: key.parse(id) }),
@@ -107,7 +117,7 @@ function defineFaulty(fault: Fault): () => AnyMachine {
     state: { ...rest, ...tables[fault], auditCount: 0 } as unknown as Bank,
     event: z.object({ type: z.string(), at: z.date() }),
     commands: commandsOf(2),
-    queries: { balance: () => 0, statement: () => [] },
+    queries: { balance: () => 0, statement: () => [], salt: () => null },
     ...(fault === "migration" &&
       { version: 2, migrations: { 2: migration } }) as object,
   });
@@ -119,10 +129,10 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
     releaseCount,
     idempotency: IDEMPOTENCY,
     machine(_, owner) {
-      const { release = 1 } = owner ?? {};
+      const { id = 0, release = 1 } = owner ?? {};
       return fault && release > releaseCount
         ? defineFaulty(fault)()
-        : defineBank(release)();
+        : defineBank(release, release >= releaseCount && { salt: id })();
     },
     next: (random) => drawOperation(random, releaseCount),
     invariant: (state) => checkBank(state as ReadonlyState<Bank>),
@@ -151,7 +161,7 @@ export function setUpBank(world: Simulation, fault?: Fault): void {
   }
 }
 
-function defineBank(release: number): () => AnyMachine {
+function defineBank(release: number, added: object | false): () => AnyMachine {
   const commands = commandsOf(release);
   const { audit: _, ...firstCommands } = commands;
   return defineMachine({
@@ -159,12 +169,15 @@ function defineBank(release: number): () => AnyMachine {
       ...STATE,
       unit: release < 3 ? 1 : CENTS,
       ...release > 1 && { auditCount: 0 },
+      ...release > 2 && { holdCounts: NEW_HOLD_COUNTS },
+      ...added,
     },
     event: z.object({ type: z.string(), at: z.date() }),
     idempotency: IDEMPOTENCY,
     commands: release > 1 ? commands : firstCommands,
     queries: {
       balance: { input: ACCOUNT, run: balanceOf },
+      salt: (state) => Reflect.get(state, "salt"),
       statement: {
         input: ACCOUNT,
         run: (state, account) => [
@@ -243,6 +256,7 @@ const HOLD_COMMANDS = {
     const since = Date.now();
     const until = new Date(since + ms);
     state.holds.set(id, { account, amount, timer, since, until });
+    state.holdCounts.placed++;
     return book(state, account, -amount, ctx);
   }),
   capture: command(z.object({ to: ACCOUNT }), (state, { to }, ctx) => {
@@ -264,6 +278,7 @@ const HOLD_COMMANDS = {
       state.problem ||= `Hold ${id} has expired early`;
     }
     state.holds.delete(id);
+    if (state.unit === CENTS) Object(state.holdCounts).expired++;
     ctx.emit({ type: "expired", at: hold.until });
     // The timer is retried.
     if (Math.random() < 0.2) throw new Error("The line is down");
@@ -299,6 +314,9 @@ function balanceOf(state: ReadonlyState<Bank>, account: number): number {
 
 function checkBank(state: ReadonlyState<Bank>): void {
   if (state.problem !== "") throw new Error(state.problem);
+  if (state.unit === CENTS && !Number.isInteger(state.holdCounts.expired)) {
+    throw new Error("The field holdCounts has not been migrated");
+  }
   let total = state.fees;
   for (const { amount } of state.holds.values()) total += amount;
   for (const [id, { change }] of state.accounts) {

@@ -1,7 +1,7 @@
 /**
  * An operator who reads a row on any member, and later writes the same value
  * back. That breaks the workload's invariant if the repair overwrites a newer row
- * or skips a migration.
+ * or skips a migration. The operator also accepts sound releases that are refused.
  *
  * @module
  */
@@ -42,8 +42,12 @@ export function startRepairs(
   const random = group.random.fork("repairs");
   const connections = new Connections(group, random);
   const draw = () => {
-    const machine = random.pick(group.members).machine?.handlers.machine;
-    if (machine === undefined) return undefined;
+    const handlers = random.pick(group.members).machine?.handlers;
+    if (handlers === undefined) return undefined;
+    const { isFaulty, machine, versions } = handlers;
+    // A sound release may be refused after a rollback.
+    const [, release] = /accept (\w+)$/.exec(versions?.problem ?? "") ?? [];
+    if (release && !isFaulty) return { action: "accept", release };
     const ask = <T>(name: string, input?: unknown) =>
       unwrapReply(machine.query({ name, input })) as T;
     const { name: table } = random.pick(ask<TableSize[]>(LIST_TABLES));
