@@ -48,7 +48,7 @@ export function isExempt(store: Tables, release: Release): boolean {
 
 /** Returns the write that exempts the release with this id. */
 export function accept(store: Tables, id: string): Write {
-  return [META, acceptanceKey(id), store.versions[0], encodeCbor(true)];
+  return [META, acceptanceKey(id), store.versions[0], encodeCbor(null)];
 }
 
 export function writeStamp(

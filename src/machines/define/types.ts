@@ -34,7 +34,8 @@ export interface MachineDefinition<
    * The parts of the state: {@linkcode Table}s, and plain fields with their
    * initial values. A release can add parts freely. An initial value applies
    * only until the group has stored the field, which happens as soon as the
-   * release leads.
+   * release leads or a query reads the field. A field must keep the type and the
+   * properties of that value, unless {@linkcode field} gives it a schema.
    *
    * Fields and rows are plain data: `null`, `undefined`, booleans, numbers,
    * bigints, strings, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s and

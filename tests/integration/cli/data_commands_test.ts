@@ -1,12 +1,17 @@
 /** Browses and repairs a named group with `balsa`, through the admin app. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { describe, it } from "node:test";
-import { type GroupOf, RaftHost } from "@balsa/raft";
+import { defineMachine, type GroupOf, RaftHost, Table } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
-import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import {
+  MemoryNetwork,
+  MemoryStorage,
+  startTestCluster,
+} from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
 import type { Hono } from "hono";
+import * as z from "zod";
 import { assertRefused, call } from "../../support/admin/cluster.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
@@ -138,6 +143,21 @@ describe("balsa data", () => {
       assertMatch(await run("data", "misc"), /^1150 more/m);
     }));
 
+  it("corrects a field, but only to a valid value", () =>
+    withGroup(async ({ member, run }) => {
+      await member.commands.connect();
+      const shown = await run("data", "$fields", "--key", "isOnline");
+      assert(!shown.includes("row delete"), shown);
+      const target = ["$fields", "isOnline"];
+      const expect = `${/--expect=\S+/.exec(shown)}`;
+      assertMatch(await run("row", "delete", ...target, expect), /^1: /);
+      const set = (value: string) =>
+        run("row", "set", ...target, value, expect);
+      assertMatch(await set("0"), /^1: .*expected boolean/);
+      assertMatch(await set("false"), /^committed/);
+      assertMatch(await run("data"), /"isOnline" +false/);
+    }));
+
   it("runs calls, and retries and cancels timers", () =>
     withGroup(async ({ member, run }) => {
       assertEquals(await run("call", "add", '{"a":"b"}'), "done");
@@ -154,4 +174,38 @@ describe("balsa data", () => {
       assertMatch(await run("timers", "cancel", id), /^committed/);
       assertEquals(await run("timers", "--json"), "");
     }));
+});
+
+describe("balsa release accept", () => {
+  const newCalendar = (from: Date) =>
+    defineMachine({
+      state: { due: new Table({ key: z.int(), row: z.date().min(from) }) },
+      commands: {
+        add: {
+          input: z.date(),
+          run: ({ due }, at, ctx) => due.set(ctx.id, at),
+        },
+      },
+    });
+
+  it("takes the command from the refusal, and makes the member serve", async () => {
+    const [now, later] = [new Date(), new Date(Date.now() + 1)];
+    await using cluster = await startTestCluster(newCalendar(now), { size: 1 });
+    await cluster.member(1).commands.add(now);
+    const member = await cluster.restart(1, newCalendar(later));
+    const { fetch } = adminApp(member, { insecure: true });
+    const listener = getRequestListener(fetch, {
+      overrideGlobalObjects: false,
+    });
+    await withServer(listener, async (address) => {
+      const run = (...args: string[]) => balsa(...args, "--endpoint", address);
+      const { out } = await run("explain");
+      const [, id = ""] = /balsa release accept (\w+)/.exec(out) ?? [];
+      assertMatch((await run("release", "accept", "x")).err, /ID from/);
+      assertMatch((await run("release", "accept", id)).out, /^committed/);
+      await member.commands.add(later);
+      assert(member.status().ready);
+      assertMatch((await run("explain")).out, /rejects 1 row of due/);
+    });
+  });
 });

@@ -300,8 +300,8 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: READS,
       find: `if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
-    this.#calls.resolve(read, answer);`,
-      replace: `this.#calls.resolve(read, answer);`,
+    const { core, runner }`,
+      replace: `const { core, runner }`,
     }],
   },
   {

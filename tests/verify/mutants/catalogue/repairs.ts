@@ -1,5 +1,6 @@
 /**
- * Bugs in how operators browse and repair data.
+ * Bugs in how operators browse and repair data, and in what keeps data valid
+ * across releases.
  *
  * @module
  */
@@ -104,6 +105,62 @@ export const REPAIRS: readonly Mutant[] = [
       file: "src/admin/tables/routes.ts",
       find: `"/data/rows", guard, "operate"`,
       replace: `"/data/rows", guard, "read"`,
+    }],
+  },
+  {
+    id: "field-shape-not-in-fingerprint",
+    hazard: "–",
+    what: "a release that only changes a field is not checked",
+    tests: ["tests/unit/machines/define/fields_test.ts"],
+    patches: [{
+      file: "src/machines/define/release.ts",
+      find: `["field", fields.get(name)?.demands]`,
+      replace: `["field", fields.size]`,
+    }],
+  },
+  {
+    id: "pinned-value-ignored",
+    hazard: "–",
+    what:
+      "the leader stores its own initial value after a query has read another",
+    tests: ["tests/unit/machines/define/fields_test.ts"],
+    patches: [{
+      file: "src/machines/define/migrations.ts",
+      find: `const isPinned = meta.has(pinKey());`,
+      replace: `const isPinned = meta.has(key);`,
+    }],
+  },
+  {
+    id: "last-pin-wins",
+    hazard: "–",
+    what: "a second member's initial value replaces the first",
+    tests: ["tests/unit/machines/define/fields_test.ts"],
+    patches: [{
+      file: "src/machines/define/repair.ts",
+      find: `return first ? [] :`,
+      replace: `return first && !value ? [] :`,
+    }],
+  },
+  {
+    id: "edited-migration-allowed",
+    hazard: "–",
+    what: "a table can be added to a migration that has run",
+    tests: ["tests/unit/machines/define/invalid_data_test.ts"],
+    patches: [{
+      file: "src/machines/define/stamp.ts",
+      find: `if (added !== undefined) {`,
+      replace: `if (added === "") {`,
+    }],
+  },
+  {
+    id: "rollback-forgotten-on-restart",
+    hazard: "–",
+    what: "invalid rows are no longer listed after a restart",
+    tests: ["tests/unit/machines/define/invalid_data_test.ts"],
+    patches: [{
+      file: "src/machines/define/stamp.ts",
+      find: `if (own === current) return wasExempt;`,
+      replace: `if (own === current) return wasExempt && false;`,
     }],
   },
 ];

@@ -280,8 +280,9 @@ export const TABLES: readonly Mutant[] = [
     tests: CHECK_TESTS,
     patches: [{
       file: `${DEFINE}/release_check.ts`,
-      find: `if (write.length === 4) this.#written.push([write[0], write[1]]);`,
-      replace: `void write;`,
+      find:
+        `if (write.length === 4 && isSuspect) this.#written.push([table, key]);`,
+      replace: `void [key, isSuspect];`,
     }],
   },
   {
@@ -290,9 +291,9 @@ export const TABLES: readonly Mutant[] = [
     what: "repairing one bad row hides the others",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/release_check.ts`,
-      find: `if (!isClean) this.#startOver();`,
-      replace: `if (!isClean) this.#scan = "done", this.#written = [];`,
+      file: `${DEFINE}/findings.ts`,
+      find: `write.length === 4 ? [table, key] : write`,
+      replace: `write.length === 4 ? [table, key && "", "u"] : write`,
     }],
   },
   {
