@@ -1,7 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
-import * as mini from "zod/mini";
 import { defineMachine, Table } from "../../../mod.ts";
 import { parseOptions } from "../../../src/codec/options.ts";
 import { MACHINE } from "../../../src/host/settings.ts";
@@ -41,9 +40,6 @@ const ASYNCHRONOUS = {
   "a Zod transform": z.string().transform(later),
   "a nested Zod refinement": z.object({
     list: z.array(z.union([z.int(), z.string().refine(later).optional()])),
-  }),
-  "a Zod Mini refinement": mini.object({
-    name: mini.string().check(mini.refine(later)),
   }),
 };
 

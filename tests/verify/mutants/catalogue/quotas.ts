@@ -38,7 +38,7 @@ export const QUOTAS: readonly Mutant[] = [
     tests: QUOTA_TESTS,
     patches: [{
       file: "src/machines/define/growth.ts",
-      find: `return isInternal ? 0 : measureRecord(key, value);`,
+      find: `return isInternal(table) ? 0 : measureRecord(key, value);`,
       replace: `return measureRecord(key, value);`,
     }],
   },
