@@ -1,7 +1,7 @@
 /**
  * A connection that runs the application's SQL. Many callers share it, so it
  * refuses every statement that would leave state behind outside the database
- * file.
+ * file. A migration is exempt, because the connection is closed after it.
  *
  * @module
  */
@@ -13,7 +13,7 @@ import { closedError } from "./files.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
 import { readPreview } from "./preview.ts";
-import { SqlError, SQLITE, withErrcode } from "./sql_error.ts";
+import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
 
@@ -37,6 +37,11 @@ export interface Rules {
    * recursive queries.
    */
   readonly isForwarded?: boolean;
+  /**
+   * True inside `Scratch.isolate`, which undoes commits and the state of the
+   * connection.
+   */
+  readonly isIsolated?: boolean;
 }
 
 /** The methods of Node 24 that the type declarations of Deno 2.9 lack. */
@@ -53,6 +58,7 @@ type Name = string | null;
 const AUTH = {
   OK: 0,
   DENY: 1,
+  IGNORE: 2,
   DELETE: 9,
   DROP_INDEX: 10,
   DROP_TABLE: 11,
@@ -65,6 +71,7 @@ const AUTH = {
   ATTACH: 24,
   DETACH: 25,
   ALTER_TABLE: 26,
+  CREATE_VTABLE: 29,
   FUNCTION: 31,
   SAVEPOINT: 32,
   RECURSIVE: 33,
@@ -92,6 +99,18 @@ const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
 const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
 const READABLE_PRAGMAS =
   /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
+/** Settings that change what SQL does, which an isolated script may use. */
+const SCRIPT_PRAGMAS =
+  /^(?:legacy_alter_table|recursive_triggers|ignore_check_constraints|secure_delete)$/i;
+/** Settings that never change the content, which an isolated script skips. */
+const TUNING_PRAGMAS =
+  /^(?:(?:journal|locking)_mode|(?:cache|mmap|page)_size|\w+_limit|wal_(?:auto)?checkpoint|auto_vacuum|automatic_index|busy_timeout|cache_spill|encoding|(?:checkpoint_)?fullfsync|synchronous|temp_store|threads|trusted_schema)$/i;
+/** Allowed PRAGMAs that describe a member instead of the database. */
+const LOCAL_PRAGMAS =
+  /^(?:(?:collation|database|function|module|pragma)_list|compile_options)$/i;
+/** Virtual tables that describe a member's connection or file. */
+const LOCAL_TABLES =
+  /^(?:dbstat|pragma_data_version|sqlite_(?:dbpage|memstat|stmt))$/i;
 
 export class Connection {
   /**
@@ -126,6 +145,8 @@ export class Connection {
       readOnly: this.#isReader,
       // This enables only the C function, not `load_extension()` in SQL.
       allowExtension: extensions.length > 0,
+      // SQLite's own default, on which existing triggers and views rely.
+      enableDoubleQuotedStringLiterals: true,
     });
     this.#database = database;
     try {
@@ -147,6 +168,9 @@ export class Connection {
         if (!this.#isRunningUserSql) return AUTH.OK;
         this.isPlain &&= PLAIN_ACTIONS.has(action);
         this.#recordEffect(action, first ?? "", second);
+        const isSkipped = this.#rules.isIsolated && action === AUTH.PRAGMA &&
+          second !== null && TUNING_PRAGMAS.test(first ?? "");
+        if (isSkipped) return AUTH.IGNORE;
         const why = this.#denialReason(
           action,
           first ?? "",
@@ -198,11 +222,7 @@ export class Connection {
       try {
         return this.run(statement);
       } catch (error) {
-        if (!(error instanceof SqlError) || statements.length === 1) {
-          throw error;
-        }
-        const place = `statement ${at + 1} of ${statements.length}`;
-        throw new SqlError(error.errcode, `${error.message} (${place})`);
+        throw withPlace(error, at, statements.length);
       }
     });
   }
@@ -230,20 +250,18 @@ export class Connection {
   }
 
   /** Begins a transaction. {@linkcode end} must follow. */
-  begin(rules: Rules, keys?: "off"): void {
+  begin(rules: Rules, keys?: "off"): ForeignKeys {
     const { foreignKeys = true } = rules;
     const areKeysOn = foreignKeys && keys !== "off";
     this.#rules = rules;
     this.#hasWritten = false;
-    this.isPlain = areKeysOn;
+    this.isPlain = areKeysOn && !rules.isIsolated;
     // Reset first, because the queries below can fail.
     this.#keys = undefined;
-    if (!areKeysOn) {
-      this.#prepared.clear();
-      this.#database.exec("PRAGMA foreign_keys = OFF");
-    }
+    if (!this.isPlain) this.#prepared.clear();
+    if (!areKeysOn) this.#database.exec("PRAGMA foreign_keys = OFF");
     this.control("BEGIN");
-    this.#keys = new ForeignKeys(this.#query, areKeysOn, foreignKeys);
+    return this.#keys = new ForeignKeys(this.query, areKeysOn, foreignKeys);
   }
 
   commit(): void {
@@ -259,6 +277,21 @@ export class Connection {
     }
   }
 
+  /** Throws if the application could not run a statement. Does not run it. */
+  compile(sql: string): void {
+    this.#thrown = undefined;
+    // A query may read what a write may not, because it runs on the reader.
+    this.#isRunningUserSql = !sql.startsWith("SELECT");
+    try {
+      this.#database.exec(`EXPLAIN ${sql}`);
+    } catch (cause) {
+      this.#thrown ??= { error: this.#translate(withErrcode(cause)) };
+      throw this.#thrown.error;
+    } finally {
+      this.#isRunningUserSql = false;
+    }
+  }
+
   /** Adds a virtual table whose shadow tables already exist, as in a dump. */
   declareVirtualTable(name: string, sql: string): void {
     // The placeholder refuses a duplicate name, and raises the schema version.
@@ -266,7 +299,7 @@ export class Connection {
     this.#database.enableDefensive?.(false);
     try {
       this.#database.exec("PRAGMA writable_schema = ON");
-      this.#query(
+      this.query(
         "UPDATE sqlite_schema SET type = 'table', sql = ? WHERE type = 'view' AND name = ?",
         sql,
         name,
@@ -278,7 +311,7 @@ export class Connection {
     const { failure } = this;
     try {
       // Fails if the module is missing, or rejects the definition.
-      this.#query("SELECT * FROM pragma_table_info(?)", name);
+      this.query("SELECT * FROM pragma_table_info(?)", name);
     } catch (error) {
       const message = messageOf(error);
       if (!message.startsWith("malformed database schema")) throw error;
@@ -299,14 +332,15 @@ export class Connection {
 
   /** Runs an internal statement, and returns its first row. */
   control(sql: string): readonly SqlValue[] {
-    return this.#query(sql)[0] ?? [];
+    return this.query(sql)[0] ?? [];
   }
 
   close(): void {
     this.#database.close();
   }
 
-  readonly #query = (sql: string, ...values: string[]): SqlValue[][] => {
+  /** Runs an internal statement, and returns all its rows. */
+  readonly query = (sql: string, ...values: string[]): SqlValue[][] => {
     if (!this.#database.isOpen) throw closedError();
     try {
       if (this.#own.size > MAX_PREPARED) this.#own.clear();
@@ -409,15 +443,21 @@ export class Connection {
     if (this.#rules.isForwarded && action === AUTH.RECURSIVE) {
       return "Cannot run a recursive query for another member";
     }
+    const source = action === AUTH.CREATE_VTABLE ? second ?? "" : first;
+    if (!this.#isReader && isLocal(action, source)) {
+      return `Cannot use ${source} in a write or transaction, because it describes one member instead of the database. Read it with all() or get()`;
+    }
+    const { isIsolated } = this.#rules;
     switch (action) {
       case AUTH.TRANSACTION:
       case AUTH.SAVEPOINT:
+        if (isIsolated && action === AUTH.SAVEPOINT) return undefined;
         return "Cannot begin or end a transaction or savepoint in SQL. Use transaction() or batch(); a script is already one transaction";
       case AUTH.ATTACH:
       case AUTH.DETACH:
         return "Cannot use another database file, because it would not be replicated. Use the option importFrom, or a backup";
       case AUTH.INSERT:
-        if (schema !== "temp") return undefined;
+        if (schema !== "temp" || isIsolated) return undefined;
         return "Cannot create a temporary object, because it would not be replicated. Use an ordinary one, or a WITH clause";
       case AUTH.FUNCTION:
         if (trigger !== null || !COUNTERS.test(second ?? "")) return undefined;
@@ -426,6 +466,7 @@ export class Connection {
         return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
       case AUTH.PRAGMA:
         if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
+        if (isIsolated && SCRIPT_PRAGMAS.test(first)) return undefined;
         if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
         if (first.toLowerCase() !== "foreign_keys") {
           return `Cannot run PRAGMA ${first}: Balsa manages the settings of the connection. Remove the statement`;
@@ -455,4 +496,14 @@ export class Connection {
     }
     return error;
   }
+}
+
+/** Returns true if the action reads something that differs between members. */
+function isLocal(action: number, name: string): boolean {
+  // A table-valued PRAGMA is reported as a table when it is compiled, though not
+  // in every join, and as a PRAGMA whenever it runs.
+  if (action === AUTH.PRAGMA) return LOCAL_PRAGMAS.test(name);
+  if (action !== AUTH.READ && action !== AUTH.CREATE_VTABLE) return false;
+  return LOCAL_TABLES.test(name) ||
+    /^pragma_/i.test(name) && LOCAL_PRAGMAS.test(name.slice("pragma_".length));
 }

@@ -220,7 +220,9 @@ class MemberDatabase extends Handle implements Database {
     options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
-    await withCallerStack(migrate(this, scripts, withLongTimeout(options)));
+    await withCallerStack(
+      migrate(this.#context, scripts, withLongTimeout(options)),
+    );
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {

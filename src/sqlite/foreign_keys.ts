@@ -5,6 +5,8 @@
  * call begins with the keys on, and starts over with them off if the authorizer
  * shows that it needs to. Statements that would then miss a cascade are refused.
  *
+ * A migration may commit along the way, so it really switches them.
+ *
  * @module
  */
 import { SqlError, SQLITE } from "./sql_error.ts";
@@ -23,6 +25,8 @@ type Query = (sql: string, ...values: string[]) => SqlValue[][];
 type Orphans = Map<unknown, unknown> | "mismatch";
 
 const TABLES = "SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'";
+/** Lets a commit pass. Only safe if `checkCommit` looks for orphans itself. */
+const FORGET_VIOLATIONS = "PRAGMA defer_foreign_keys = OFF";
 const TRUE = /^(?:on|yes|true|0*[1-9]\d*)$/i;
 /** For each key that refers to a table: a query for a row that uses the key. */
 const REFERENCES = `
@@ -47,7 +51,7 @@ const MISSING_KEYS = `
 export class ForeignKeys {
   /** True if a statement was refused only because the keys are on. */
   mustBeOff = false;
-  readonly areOn: boolean;
+  areOn: boolean;
   readonly #query: Query;
   /** The setting that the application's SQL expects at this point. */
   #areExpected: boolean;
@@ -58,6 +62,7 @@ export class ForeignKeys {
   /** The root pages of the tables that need no scan, which would block the member. */
   #unaffected: Map<unknown, unknown> | undefined;
   readonly #changed = new Set<string>();
+  #maySwitch = false;
 
   constructor(query: Query, areOn: boolean, areExpected: boolean) {
     this.#query = query;
@@ -65,6 +70,26 @@ export class ForeignKeys {
     this.#areExpected = areExpected;
     this.#mustCheck = !areOn;
     if (!areOn) this.#unaffected = this.#queryMap(TABLES);
+  }
+
+  /** Allows commits along the way. Must be called before the first statement. */
+  allowSwitching(): void {
+    this.#maySwitch = this.#mustCheck = true;
+    this.#unaffected ??= this.#queryMap(TABLES);
+  }
+
+  /** Applies a setting, by default the expected one, if switching is allowed. */
+  switchTo(areOn = this.#areExpected): void {
+    this.#areExpected = areOn;
+    this.#switch({ areOn });
+  }
+
+  /** Runs a statement that only works between two transactions. */
+  interrupt(sql: string): void {
+    const [isDeferred] = this.#query("SELECT * FROM pragma_defer_foreign_keys");
+    this.#query(FORGET_VIOLATIONS);
+    for (const it of ["COMMIT", sql, "BEGIN"]) this.#query(it);
+    this.#query(`PRAGMA defer_foreign_keys = ${isDeferred}`);
   }
 
   /** Must be called between preparing a statement and running it. */
@@ -100,6 +125,7 @@ export class ForeignKeys {
 
   checkCommit(): void {
     if (!this.#mustCheck) return;
+    if (this.#maySwitch) this.#query(FORGET_VIOLATIONS);
     const old = this.#oldOrphans;
     for (const [table, rootPage] of this.#query(TABLES)) {
       if (this.#unaffected?.has(table)) continue;
@@ -120,6 +146,12 @@ export class ForeignKeys {
     }
   }
 
+  #switch({ areOn }: { readonly areOn: boolean }): void {
+    if (!this.#maySwitch || areOn === this.areOn) return;
+    this.interrupt(`PRAGMA foreign_keys = ${areOn}`);
+    this.areOn = areOn;
+  }
+
   #checkPragma(name: string, value: string): void {
     if (name === "defer_foreign_keys") {
       this.#unaffected ??= this.#queryMap(TABLES);
@@ -128,7 +160,7 @@ export class ForeignKeys {
     }
     if (name !== "foreign_keys") return;
     this.#areExpected = TRUE.test(value);
-    if (this.#areExpected || !this.areOn) return;
+    if (this.#maySwitch || this.#areExpected || !this.areOn) return;
     this.mustBeOff = true;
     throw new SqlError(
       SQLITE.auth,
@@ -142,6 +174,7 @@ export class ForeignKeys {
     const [child] = this.#findChildren(table).find(([it]) => it !== table) ??
       [];
     if (child === undefined) return;
+    if (this.#maySwitch) return this.#switch({ areOn: false });
     this.mustBeOff = true;
     throw new SqlError(
       SQLITE.foreignKey,
@@ -155,7 +188,7 @@ export class ForeignKeys {
     if (child === undefined) return;
     throw new SqlError(
       SQLITE.auth,
-      `Cannot write to ${table}: the change would not cascade to ${child}, because another part of the transaction needs foreign keys off. Move the statement to its own call or migration, or put PRAGMA foreign_keys = OFF before it`,
+      `Cannot write to ${table}: the change would not cascade to ${child}, because another part of the transaction needs foreign keys off. Move the statement to its own call, use migrate(), or put PRAGMA foreign_keys = OFF before it`,
     );
   }
 

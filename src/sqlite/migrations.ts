@@ -1,32 +1,48 @@
 /**
  * Applies each migration once, however many members try at the same time.
  *
+ * A script runs as on plain SQLite, and only its result is judged. It is atomic
+ * because its round is: the other members get all of its commits or none.
+ *
  * @module
  */
+import { findControl } from "../codec/sql_text.ts";
+import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
-import { SqlError, SQLITE } from "./sql_error.ts";
-import { normalize } from "./statements.ts";
-import type {
-  DrizzleMigration,
-  ExecOptions,
-  Row,
-  Transaction,
-} from "./types.ts";
+import type { Connection, Result } from "./connection.ts";
+import { findDefects } from "./defects.ts";
+import type { ForeignKeys } from "./foreign_keys.ts";
+import { Script } from "./operator.ts";
+import { SqlError, withPlace } from "./sql_error.ts";
+import {
+  bind,
+  normalize,
+  parseStatement,
+  split,
+  type Statement,
+} from "./statements.ts";
+import type { DrizzleMigration, ExecOptions, SqlValue } from "./types.ts";
+import type { Caller, Context } from "./writer.ts";
 
 /** A list of migrations, and the table that records the applied ones. */
 interface History {
   readonly table: string;
   readonly columns: string;
+  /** The column that identifies a migration. */
+  readonly key: string;
   readonly scripts: readonly string[];
-  countApplied(rows: Row[]): number;
-  record(tx: Transaction, at: number): Promise<unknown>;
+  countApplied(keys: SqlValue[]): number;
+  record(at: number): Statement;
 }
+
+/** Scripts that may need to commit along the way, which costs a scan for orphans. */
+const MAY_COMMIT = /foreign_keys|\bdrop\b|\bvacuum\b/i;
 
 /** See `migrate` of `Database`. */
 export async function migrate(
-  db: Transaction,
+  { group, machine: { scratch }, writer }: Context,
   migrations: readonly string[] | readonly DrizzleMigration[],
-  { foreignKeys, ...wait }: ExecOptions,
+  { foreignKeys = true, ...wait }: ExecOptions,
 ): Promise<void> {
   if (!Array.isArray(migrations)) {
     throw new TypeError(
@@ -36,30 +52,99 @@ export async function migrate(
   const history = migrations.every((it) => Array.isArray(it?.sql))
     ? drizzleHistory(migrations)
     : scriptHistory(migrations);
-  const { columns, scripts, table } = history;
-  const countApplied = async (view: Transaction) => {
-    const schema = "SELECT 1 FROM sqlite_schema WHERE name = ?";
-    if (await view.get(schema, [table], wait) === undefined) return 0;
-    const select = `SELECT * FROM ${table} ORDER BY rowid`;
-    return history.countApplied(await view.all(select, [], wait));
-  };
-  const appliedCount = await countApplied(db);
-  for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
-    await db.transaction(async (tx) => {
-      if (await countApplied(tx) > at) return;
-      await tx.exec(`CREATE TABLE IF NOT EXISTS ${table} (${columns})`);
-      await runScript(tx, script);
-      await history.record(tx, at);
-    }, { ...wait, foreignKeys }).catch((error) => {
-      if (!(error instanceof SqlError)) throw error;
-      let message = `Cannot apply migration ${at + 1}: ${error.message}`;
-      if (at === 0 && message.includes("already exists")) {
-        message +=
-          `. No applied migration is recorded in ${table}. To adopt an existing schema, move its history there, or use CREATE ... IF NOT EXISTS`;
-      }
-      throw new SqlError(error.errcode, message);
-    });
+  const answer = await group.read([selectKeys(history), [], {}], wait);
+  // The table may be missing. Any other error recurs in the write.
+  let count = "value" in answer
+    ? history.countApplied((answer.value as Result)[1].flat())
+    : 0;
+  const work = (caller: Caller) =>
+    scratch.isolate((it) => applyNext(it, history, { foreignKeys }, caller));
+  while (count < history.scripts.length) {
+    count = await writer.submit(work, { ...wait, isAlone: true }) as number;
   }
+}
+
+function selectKeys({ key, table }: History): string {
+  return `SELECT ${key} FROM ${table} ORDER BY rowid`;
+}
+
+/**
+ * Applies the next script, and further ones until the database is sound again.
+ * Returns the number of applied migrations.
+ */
+function applyNext(
+  connection: Connection,
+  history: History,
+  { foreignKeys }: { readonly foreignKeys: boolean },
+  caller: Caller,
+): number {
+  const { columns, scripts, table } = history;
+  const keys = connection.begin({ isIsolated: true });
+  connection.control(`CREATE TABLE IF NOT EXISTS ${table} (${columns})`);
+  let at = history.countApplied(connection.query(selectKeys(history)).flat());
+  if (at >= scripts.length) return at;
+  if (!foreignKeys || scripts.slice(at).some((it) => MAY_COMMIT.test(it))) {
+    keys.allowSwitching();
+  }
+  const oldDefects = findDefects(connection);
+  const hasTemporaries = () =>
+    connection.control("SELECT 1 FROM sqlite_temp_schema").length > 0;
+  let culprit: number | undefined;
+  try {
+    for (;; at++) {
+      keys.switchTo(foreignKeys);
+      runScript(connection, keys, scripts[at] as string);
+      keys.switchTo(true);
+      connection.run(history.record(at));
+      caller.check();
+      const isLast = at === scripts.length - 1;
+      try {
+        keys.checkCommit();
+        for (const [reason, defect] of findDefects(connection)) {
+          if (!oldDefects.has(reason)) throw defect;
+        }
+        culprit = undefined;
+        if (!isLast && hasTemporaries()) continue;
+        connection.control("COMMIT");
+        return at + 1;
+      } catch (error) {
+        culprit ??= at;
+        if (!isLast && !connection.failure) continue;
+        at = culprit;
+        throw error;
+      }
+    }
+  } catch (error) {
+    if (!(error instanceof SqlError)) throw error;
+    let message = `Cannot apply migration ${at + 1}: ${error.message}`;
+    if (at === 0 && message.includes("already exists")) {
+      message +=
+        `. No applied migration is recorded in ${table}. To adopt an existing schema, move its history there, or use CREATE ... IF NOT EXISTS`;
+    }
+    throw new SqlError(error.errcode, message);
+  }
+}
+
+function runScript(connection: Connection, keys: ForeignKeys, text: string) {
+  const script = new Script(connection);
+  const statements = [...split(text)];
+  for (const [at, [sql, tokens]] of statements.entries()) {
+    const control = findControl(tokens);
+    // As in SQLite, this PRAGMA does nothing in the script's own transaction.
+    if (script.isOpen && /^pragma\b.*\bforeign_keys\b/is.test(sql)) continue;
+    try {
+      if (control !== undefined) script.control(control);
+      else if (/^vacuum$/i.test(tokens.join(" "))) keys.interrupt("VACUUM");
+      else script.run(bind(sql, tokens, [])[0], "all");
+    } catch (error) {
+      // A commit along the way has released all savepoints.
+      const isRelease = control === "commit" || /^release\b/i.test(sql);
+      if (isRelease && /^no such savepoint/.test(messageOf(error))) continue;
+      throw withPlace(error, at, statements.length);
+    }
+    keys.switchTo();
+  }
+  script.finish();
 }
 
 function scriptHistory(scripts: readonly string[]): History {
@@ -70,18 +155,19 @@ function scriptHistory(scripts: readonly string[]): History {
     table,
     columns:
       "number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL",
+    key: "sql",
     scripts,
-    countApplied(rows) {
-      const edited = rows.slice(0, texts.length)
-        .findIndex(({ sql }, at) => normalize(String(sql)) !== texts[at]);
-      if (edited === -1) return rows.length;
+    countApplied(applied) {
+      const edited = applied.slice(0, texts.length)
+        .findIndex((sql, at) => normalize(String(sql)) !== texts[at]);
+      if (edited === -1) return applied.length;
       throw new RangeError(
         `Cannot migrate: migration ${
           edited + 1
         } differs from the applied one in the table ${table}. Restore it, and append a new migration`,
       );
     },
-    record: (tx, at) => tx.run(insert, [at + 1, scripts[at] as string]),
+    record: (at) => parseStatement(insert, [at + 1, scripts[at] as string]),
   };
 }
 
@@ -98,8 +184,9 @@ function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
     table,
     columns: "id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric",
     scripts: migrations.map((it) => it.sql.join("\n;")),
-    countApplied(rows) {
-      const applied = rows.map((row) => Number(row["created_at"]));
+    key: "created_at",
+    countApplied(keys) {
+      const applied = keys.map(Number);
       // Merging branches can leave the timestamps out of order.
       const isApplied = times.map((time) => applied.includes(time));
       const count = isApplied.lastIndexOf(true) + 1;
@@ -119,29 +206,10 @@ function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
         } to ${table}`,
       );
     },
-    record(tx, at) {
+    record(at) {
       const { folderMillis, hash } = migrations[at] as DrizzleMigration;
       const insert = `INSERT INTO ${table} (hash, created_at) VALUES (?, ?)`;
-      return tx.run(insert, [hash, folderMillis]);
+      return parseStatement(insert, [hash, folderMillis]);
     },
   };
-}
-
-/** SQLite's own check overlooks a missing parent table while the child is empty. */
-async function runScript(tx: Transaction, script: string): Promise<void> {
-  const listKeys = () =>
-    tx.all<{ child: string; parent: string; isIntact: number }>(`
-      SELECT name AS child, "table" AS parent,
-        min("table" COLLATE NOCASE IN (SELECT name FROM sqlite_schema)) AS isIntact
-      FROM sqlite_schema, pragma_foreign_key_list(name) GROUP BY name`);
-  const intact = (await listKeys()).filter((it) => it.isIntact);
-  await tx.exec(script);
-  const broken = (await listKeys()).find(({ child, isIntact }) =>
-    !isIntact && intact.some((it) => it.child === child)
-  );
-  if (broken === undefined) return;
-  throw new SqlError(
-    SQLITE.foreignKey,
-    `FOREIGN KEY constraint failed: ${broken.child} refers to the missing table ${broken.parent}. To rebuild a table, create a new one, copy the rows, drop the old one, and then rename the new one`,
-  );
 }

@@ -10,7 +10,7 @@ import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
 import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import type { Connection, Result } from "./connection.ts";
 import { Preview } from "./preview.ts";
-import { SqlError, SQLITE } from "./sql_error.ts";
+import { SqlError, SQLITE, withPlace } from "./sql_error.ts";
 import { bind, type Extent, split, type Statement } from "./statements.ts";
 import type { Caller, Context } from "./writer.ts";
 
@@ -90,9 +90,7 @@ async function attempt(
           if (control === undefined) script.run(sql, extent);
           else script.control(control);
         } catch (error) {
-          if (!(error instanceof SqlError) || steps.length === 1) throw error;
-          const place = `statement ${at + 1} of ${steps.length}`;
-          throw new SqlError(error.errcode, `${error.message} (${place})`);
+          throw withPlace(error, at, steps.length);
         }
       },
     );
@@ -111,7 +109,7 @@ async function attempt(
 }
 
 /** Runs inside a transaction, so the script's own become savepoints. */
-class Script {
+export class Script {
   readonly #connection: Connection;
   readonly #output = new Output();
   /** Declared at COMMIT, because that makes their shadow tables read-only. */
@@ -123,12 +121,17 @@ class Script {
     this.#connection = connection;
   }
 
+  /** True between the script's own BEGIN and COMMIT. */
+  get isOpen(): boolean {
+    return this.#changesAtBegin !== undefined;
+  }
+
   run(sql: string, extent: Extent): void {
     if (UNNEEDED.test(sql)) return;
     const virtual = VIRTUAL_TABLE.exec(sql)?.map((it) =>
       it.replaceAll("''", "'")
     );
-    if (virtual && this.#changesAtBegin !== undefined) {
+    if (virtual && this.isOpen) {
       return void this.#virtualTables.push(virtual);
     }
     try {

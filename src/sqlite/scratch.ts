@@ -11,6 +11,7 @@ import { closeSync, existsSync, openSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
 import { viewOf } from "../util/bytes.ts";
 import { Connection, type ConnectionOptions } from "./connection.ts";
+import { findDefects } from "./defects.ts";
 import {
   type CacheDirectory,
   type CacheFile,
@@ -41,6 +42,8 @@ export class Scratch {
   readonly #source: { readonly state: StateFile };
   readonly #directory: CacheDirectory;
   readonly #options: ConnectionOptions;
+  /** The outcome of {@linkcode isolate}, if the current round has called it. */
+  #isolated: "failed" | "succeeded" | undefined;
   #created: CacheFile | undefined;
   #connection: Connection | undefined;
   /** Blocks below this number match the state, except those in `#stale`. */
@@ -81,6 +84,7 @@ export class Scratch {
 
   /** Marks the copy as up to date after its last round was accepted. */
   confirm(): void {
+    if (this.#isolated === "failed") return;
     this.#stale.clear();
     this.#copiedCount = this.#source.state.blockCount;
   }
@@ -90,6 +94,7 @@ export class Scratch {
     const { blockCount } = this.#source.state;
     const size = blockCount * BLOCK_BYTES;
     this.isImport = false;
+    this.#isolated = undefined;
     let budget = PREFETCH_BLOCKS;
     for (; this.#copiedCount < blockCount; budget -= RUN_BLOCKS) {
       if (budget <= 0) return false;
@@ -112,6 +117,21 @@ export class Scratch {
     return this.#source.state.prefetch(this.#copiedCount);
   }
 
+  /**
+   * Runs work that may commit several times, and leave state on the connection.
+   * If it throws, the round has no changes, so it must have the round to itself.
+   */
+  isolate<T>(work: (connection: Connection) => T): T {
+    this.#isolated = "failed";
+    try {
+      const value = work(this.connection);
+      this.#isolated = "succeeded";
+      return value;
+    } finally {
+      this.connection.end();
+    }
+  }
+
   /** Imports an SQLite file into the copy. The database must be empty. */
   async import(path: string): Promise<void> {
     this.discard();
@@ -120,10 +140,6 @@ export class Scratch {
     }
     const source = new DatabaseSync(path, { readOnly: true });
     try {
-      const { quick_check: result } = {
-        ...source.prepare("PRAGMA quick_check(1)").get(),
-      };
-      if (result !== "ok") throw new Error(`The file is damaged: ${result}`);
       if (source.prepare("SELECT 1 FROM sqlite_schema").all().length === 0) {
         throw new Error(
           "The file has no tables. If you copied it without its -wal file, use .backup in the sqlite3 shell instead",
@@ -131,6 +147,15 @@ export class Scratch {
       }
       // Unlike a file copy, a backup includes the content of the source's WAL.
       await backup(source, this.#file.path);
+      // The checks need the program's functions and extensions.
+      const { connection } = this;
+      const [result] = connection.control("PRAGMA quick_check(1)");
+      if (result !== "ok") throw new Error(`The file is damaged: ${result}`);
+      // Many files have broken foreign keys, which a migration can repair.
+      connection.begin({ foreignKeys: false });
+      const [defect] = findDefects(connection).values();
+      connection.end();
+      if (defect !== undefined) throw defect;
       this.isImport = true;
     } catch (error) {
       this.discard();
@@ -157,6 +182,11 @@ export class Scratch {
     }
     for (const block of touched) this.invalidate(block);
     this.invalidateFrom(blockCount);
+    // Not earlier, because closing deletes the WAL.
+    if (this.#isolated !== undefined) this.#disconnect();
+    if (this.#isolated === "failed") {
+      return { blockCount: oldCount, blocks: new Uint32Array() };
+    }
     const blocks = Uint32Array.from(touched).filter((it) => it < blockCount);
     return { blockCount, blocks: blocks.sort() };
   }

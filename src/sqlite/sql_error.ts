@@ -68,6 +68,13 @@ export function withErrcode(error: unknown): unknown {
   return Object.assign(error, { errcode: NAMES.indexOf(name) });
 }
 
+/** Adds the position of the failed statement, if there are several. */
+export function withPlace(error: unknown, at: number, count: number): unknown {
+  if (!(error instanceof SqlError) || count === 1) return error;
+  const place = `statement ${at + 1} of ${count}`;
+  return new SqlError(error.errcode, `${error.message} (${place})`);
+}
+
 /** An error keeps the stack of the innermost call that it has passed through. */
 const traced = new WeakSet<SqlError>();
 

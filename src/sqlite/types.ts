@@ -36,7 +36,8 @@ export interface DatabaseOptions extends
   /**
    * Path of an SQLite file from which a new group starts. It is imported once
    * and never changed, so the option can stay. `openDatabase` then waits for a
-   * quorum, and fails if the group has a database that was not imported.
+   * quorum, and fails if the group has a database that was not imported, or if
+   * the file's schema needs a function that `setup` and `extensions` lack.
    */
   readonly importFrom?: string | undefined;
   /**
@@ -191,15 +192,18 @@ export interface Database extends Transaction, AsyncDisposable {
   /** The member, for its status, backups, membership changes and the admin app. */
   readonly group: AnyGroup;
   /**
-   * Applies the scripts that the database has not seen yet, each in a
-   * transaction. Call it on every member at every start, and only ever append
-   * to the list; a release with a shorter list still starts. The default
-   * timeout is 10 minutes.
+   * Applies the scripts that the database has not seen yet, each one
+   * atomically. Call it on every member at every start, and only ever append
+   * to the list; a release with a shorter list still starts. A script may have
+   * its own transactions and temporary tables. The default timeout is 10
+   * minutes.
    *
    * Drizzle's migrations are tracked by timestamp in `__drizzle_migrations`, so
    * an imported database continues where it left off.
    *
    * @throws {RangeError} If a plain script differs from the one that was applied.
+   * @throws {SqlError} If a script fails, or if the last one leaves new orphan
+   * rows or an unusable table or view.
    */
   migrate(
     scripts: readonly string[] | readonly DrizzleMigration[],

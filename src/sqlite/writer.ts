@@ -59,9 +59,14 @@ export interface Caller {
 /** Statements for one transaction, or a function that uses the scratch copy. */
 export type Work = readonly Statement[] | ((caller: Caller) => unknown);
 
+interface CallOptions extends TransactionOptions {
+  /** True if the call needs a round to itself. */
+  readonly isAlone?: boolean;
+}
+
 interface Call extends Caller {
   readonly work: Work;
-  readonly options: TransactionOptions;
+  readonly options: CallOptions;
   readonly deadline: number;
   readonly ticket: number;
   turnMs: number;
@@ -126,7 +131,7 @@ export class Writer {
   }
 
   /** Resolves with the result of `work` once its round is accepted. */
-  submit(work: Work, options: TransactionOptions): Promise<unknown> {
+  submit(work: Work, options: CallOptions): Promise<unknown> {
     const { clock, timeoutMs } = this.#settings;
     const { signal, turnMs = this.#settings.turnMs } = options;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
@@ -289,15 +294,18 @@ export class Writer {
     const machine = this.#machine;
     const { scratch, state: { blockCount }, summary: { version } } = machine;
     const hasTime = this.#startSlice();
+    let isAlone = false;
     for (const call of this.#calls) {
       // A call that needs a longer turn begins a round of its own.
       if (call.turnMs > turnMs) break;
+      if (call.options.isAlone && this.#outcomes.size > 0) break;
+      isAlone = call.options.isAlone === true;
       const outcome = await this.#budget.run(() => this.#execute(call), this);
       this.#outcomes.set(call, outcome);
-      if (!hasTime()) break;
+      if (isAlone || !hasTime()) break;
     }
     this.#turnEndsAt = Infinity;
-    const batches = [...this.#batches.keys()];
+    const batches = isAlone ? [] : [...this.#batches.keys()];
     const receipts = await this.#runBatches(batches, version);
     if (scratch.connection.failure) throw scratch.connection.failure;
     if (!await this.#propose(version, blockCount, receipts)) return false;

@@ -111,7 +111,7 @@ describe("The shared connections of a database", () => {
     await assertRejects(
       () => db.migrate(migrations),
       SqlError,
-      "missing table old",
+      "o would be unusable: no such table: main.old",
     );
   });
 

@@ -18,6 +18,7 @@ import {
   FILE,
   KEYS_OFF,
   KEYS_ON,
+  MIGRATION,
   TABLES,
 } from "./programs.ts";
 
@@ -135,24 +136,26 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   }
 }
 
+function listOrphans(db: DatabaseSync): string[] {
+  return TABLES.flatMap((it) =>
+    selectPlain(
+      db,
+      `
+      SELECT t.parent, row_number() OVER (PARTITION BY t.parent) n
+      FROM pragma_foreign_key_check('${it}') k JOIN ${it} t ON t.rowid = k.rowid`,
+    ).map((row) => it + JSON.stringify(row))
+  );
+}
+
 /** Makes a call on the file at `path`, and describes what it did. */
 async function predict(path: string, call: Call) {
   using db = openPlain(path);
-  const listOrphans = () =>
-    TABLES.flatMap((it) =>
-      selectPlain(
-        db,
-        `
-      SELECT t.parent, row_number() OVER (PARTITION BY t.parent) n
-      FROM pragma_foreign_key_check('${it}') k JOIN ${it} t ON t.rowid = k.rowid`,
-      ).map((row) => it + JSON.stringify(row))
-    );
-  const before = listOrphans();
+  const before = listOrphans(db);
   const script = "script" in call ? call.script : [];
   const hasKeysOff = script.some((sql) => sql === KEYS_OFF || DROP.test(sql));
   return {
     outcome: await settle(() => performOnPlain(db, call)),
-    addsOrphans: listOrphans().some((it) => !before.includes(it)),
+    addsOrphans: listOrphans(db).some((it) => !before.includes(it)),
     hasKeysOff,
     isMixed: hasKeysOff &&
       (script[0] !== KEYS_OFF || script.at(-1) !== KEYS_ON),
@@ -188,7 +191,8 @@ async function compare(file: string, calls: Call[]) {
       return undefined;
     });
     const { error = "" } = actual;
-    const isRefused = isMixed && error.includes("would not cascade") ||
+    const isRefused = isMixed && call.kind !== "migrate" &&
+        error.includes("would not cascade") ||
       hasKeysOff && addsOrphans && error.includes("FOREIGN KEY");
     const isCheckedLater = isMixed && outcome.error?.includes("FOREIGN KEY");
     // The violation was gone by the commit, so plain SQLite cannot follow.
@@ -204,11 +208,56 @@ async function compare(file: string, calls: Call[]) {
   }
 }
 
+/** Runs each script as it is, without a transaction around it. */
+async function compareMigrations(file: string, scripts: string[]) {
+  const folder = temporaryDirectory();
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const [path, trial] = [`${folder}/plain`, `${folder}/trial`];
+  {
+    using plain = openPlain(path);
+    plain.exec(`${KEYS_OFF}; ${file}`);
+  }
+  const directory = `${folder}/member`;
+  await using db = await openDatabase(
+    alone({ directory, importFrom: path, tuning: { tickMs: 10 } }),
+  );
+  const applied: string[] = [];
+  for (const script of scripts) {
+    copyFileSync(path, trial);
+    using plain = openPlain(trial);
+    const before = listOrphans(plain);
+    const expected = await settle(() => plain.exec(script));
+    const { error } = await settle(() => db.migrate([...applied, script]));
+    // The violation was gone by the end, so plain SQLite cannot follow.
+    if (expected.error?.includes("FOREIGN KEY") && !error) return;
+    const addsOrphans = listOrphans(plain).some((it) => !before.includes(it));
+    assertEquals(
+      !error,
+      !expected.error && !addsOrphans,
+      `${script}: ${error}`,
+    );
+    if (!error) {
+      applied.push(script);
+      copyFileSync(trial, path);
+    }
+    using kept = openPlain(path);
+    for (const sql of CONTENTS) {
+      assertEquals(await db.all(sql), selectPlain(kept, sql), script);
+    }
+  }
+}
+
 // Both counts scale, so that the full effort runs far more programs than CI.
 for (let seed = SEED; seed < SEED + scaled(20); seed++) {
   it(`gives the results and contents of plain SQLite, or a documented refusal (seed ${seed})`, () =>
     fc.assert(
       fc.asyncProperty(FILE, listOf(CALL, 30), compare),
+      { seed, numRuns: scaled(20), endOnFailure: true },
+    ));
+
+  it(`migrates as plain SQLite does, or changes nothing (seed ${seed})`, () =>
+    fc.assert(
+      fc.asyncProperty(FILE, listOf(MIGRATION, 12), compareMigrations),
       { seed, numRuns: scaled(20), endOnFailure: true },
     ));
 }

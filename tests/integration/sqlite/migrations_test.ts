@@ -58,16 +58,17 @@ describe("migrate", () => {
     await assertValues(db, []);
   });
 
-  it("cascades after PRAGMA foreign_keys = ON, or refuses the script", async () => {
+  it("cascades after PRAGMA foreign_keys = ON, which exec refuses", async () => {
     await using db = await openDatabase(alone());
     const schema =
       `CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE other (a);
       CREATE TABLE t (a REFERENCES p ON DELETE CASCADE);
       INSERT INTO p VALUES (1); ${ROW}`;
-    const script = `PRAGMA foreign_keys = ON; DROP TABLE other;
-      DELETE FROM p; INSERT INTO p DEFAULT VALUES`;
+    const script = `PRAGMA foreign_keys = OFF; PRAGMA foreign_keys = ON;
+      DROP TABLE other; DELETE FROM p; INSERT INTO p DEFAULT VALUES`;
+    await db.migrate([schema]);
     await assertRejects(
-      () => db.migrate([schema, `PRAGMA foreign_keys = OFF; ${script}`]),
+      () => db.exec(script),
       SqlError,
       "not cascade",
     );

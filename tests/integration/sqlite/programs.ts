@@ -80,6 +80,41 @@ const script = fc.oneof(
     ) => [...first, KEYS_OFF, ...middle, KEYS_ON, ...last]),
 );
 
+const backup = table.map((name) => [
+  `CREATE TEMP TABLE kept AS SELECT value FROM ${name}`,
+  "INSERT INTO log SELECT * FROM kept",
+  "DROP TABLE kept",
+]);
+const writes = fc.array(write, { minLength: 1, maxLength: 2 });
+const enclose = (body: fc.Arbitrary<string[]>, ...pairs: [string, string][]) =>
+  fc.tuple(pick(...pairs), body)
+    .map(([[first, last], middle]) => [first, ...middle, last]);
+const COMMITS: [string, string][] = [
+  ["", ""],
+  ["BEGIN", "COMMIT"],
+  ["BEGIN IMMEDIATE; PRAGMA defer_foreign_keys = ON", "END"],
+  [`BEGIN; ${KEYS_OFF}`, "COMMIT"],
+  ["SAVEPOINT s", "RELEASE s"],
+];
+
+/** A script for a connection of its own, as other migration tools run it. */
+export const MIGRATION: fc.Arbitrary<string> = fc.array(
+  fc.oneof(
+    enclose(fc.oneof(writes, backup), ...COMMITS),
+    enclose(writes, ["BEGIN", "ROLLBACK"], [
+      "SAVEPOINT s",
+      "ROLLBACK TO s; RELEASE s",
+    ]),
+    enclose(enclose(fc.oneof(rebuild, writes), ...COMMITS), [
+      KEYS_OFF,
+      KEYS_ON,
+    ]),
+    fc.array(pick("PRAGMA recursive_triggers = ON", "PRAGMA cache_size = 9")),
+    fc.array(trigger, { maxLength: 1 }),
+  ),
+  { minLength: 1, maxLength: 3 },
+).map((parts) => parts.flat().join(";\n"));
+
 function transaction(depth: number): fc.Arbitrary<Call> {
   const call = fc.oneof(
     fc.record({ kind: pick("run", "all", "get"), sql: statement }),

@@ -49,6 +49,7 @@ const RUNTIME_DEPENDENT = [
     "rpc/sockets",
     "service",
     "sqlite/connection",
+    "sqlite/existing",
     "sqlite/files",
     "sqlite/traps",
     "storage/kv/sqlite",

@@ -64,6 +64,28 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "sqlite-failed-migration-shares-round",
+    hazard: "–",
+    what: "a failed migration undoes the earlier calls of its round",
+    tests: ["tests/integration/sqlite/existing_test.ts"],
+    patches: [{
+      file: "src/sqlite/writer.ts",
+      find: `if (call.options.isAlone && this.#outcomes.size > 0) break;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keeps-failed-migration",
+    hazard: "–",
+    what: "the commits of a failed migration stay in the scratch copy",
+    tests: ["tests/integration/sqlite/existing_test.ts"],
+    patches: [{
+      file: "src/sqlite/scratch.ts",
+      find: `if (this.#isolated === "failed") return;`,
+      replace: ``,
+    }],
+  },
+  {
     id: "sqlite-mixes-rounds",
     hazard: "–",
     what: "a part continues the staged parts of another round",
