@@ -36,6 +36,7 @@ const { data: env, error } = z.object({
   PUBLIC_URLS: z.string().transform((list) => list.split(","))
     .pipe(z.array(z.url({ protocol: /^https?$/ }))).optional(),
   DEPLOYMENT: z.string().default("queue"),
+  JOIN: z.stringbool().optional(),
   DATA_DIRECTORY: z.string().default("data"),
   BACKUP_DIRECTORY: z.string().min(1).optional(),
   DRAIN_MS: z.coerce.number().optional(),
@@ -53,6 +54,7 @@ const queue = await startMember({
     : { dns: env.MEMBERS, expect: env.EXPECT },
   secret: env.RAFT_SECRET,
   deployment: env.DEPLOYMENT,
+  join: env.JOIN,
   directory: env.DATA_DIRECTORY,
   machine: newQueue(),
 }).catch(exitWithError);

@@ -22,6 +22,7 @@ const env = z.object({
   ADMIN_TOKEN: z.string(),
   HOST_NAMES: z.string().optional(),
   DEPLOYMENT: z.string().default("shop"),
+  JOIN: z.stringbool().optional(),
   DATA_DIRECTORY: z.string().default("data"),
   DRAIN_MS: z.coerce.number().optional(),
 }).parse(process.env);
@@ -32,6 +33,7 @@ const db = await openDatabase({
   members: env.MEMBERS.split(","),
   secret: env.RAFT_SECRET,
   deployment: env.DEPLOYMENT,
+  join: env.JOIN,
   directory: env.DATA_DIRECTORY,
 }).catch(exitWithError);
 const migrationsFolder = `${import.meta.dirname}/migrations`;

@@ -127,6 +127,7 @@ export async function runRestore(call: Call): Promise<ExitCode> {
     `restored to ${outcome.directory} for member ${id} at ${address}, voters ${
       outcome.conf.voters.join(",")
     }`,
+    `start every server with deployment "${options.deployment}" and the join option, so that a wrong path cannot bootstrap an empty cluster`,
   ]);
   return EXIT.ok;
 }

@@ -317,8 +317,9 @@ const RESTORE: Command = {
   ],
   notes:
     `Restore the same backup on each member, and then start the members with the
-new deployment name. If --members contains no IDs, the members are numbered
-from 1 in the sorted order of their addresses.`,
+new deployment name and the join option, so that a wrong --data cannot bootstrap
+an empty cluster. If --members contains no IDs, the members are numbered from 1
+in the sorted order of their addresses.`,
   run: tool("restore"),
 };
 

@@ -118,7 +118,7 @@ export async function runForce(call: Call): Promise<ExitCode> {
     (progress) => forceNewCluster({ ...options, progress }),
   );
   const starts = outcome.groups.map(({ address }) =>
-    `start member ${id} with members ${id}=${address} and deployment "${outcome.deployment}"`
+    `start member ${id} at ${address} with deployment "${outcome.deployment}" and the join option`
   );
   call.print(outcome, [
     ...describeForce(outcome, call),

@@ -433,7 +433,7 @@ describe("balsa force-new-cluster", () => {
       assertEquals(done.code, 0, done.err);
       assertMatch(
         done.out,
-        /start member 7 with members 7=a:1 and deployment "orders-2"$/,
+        /start member 7 at a:1 with deployment "orders-2" and the join option$/,
       );
       const { out } = await balsa("inspect", directory);
       assertMatch(out, /group 2, member 7/);

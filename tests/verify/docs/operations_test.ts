@@ -8,6 +8,11 @@
  */
 import { describePages } from "../../support/e2e/docs/shell_pages.ts";
 
+const [, RESTORE = "", START = ""] = Array.from(
+  Deno.readTextFileSync("docs/runbooks/restore.md").matchAll(/```sh(.*?)```/gs),
+  ([, commands]) => commands,
+);
+
 /** For each section with commands, the shell commands that set it up. */
 const SITUATIONS: Readonly<Record<string, string>> = {
   "The balsa command": "cluster",
@@ -53,6 +58,13 @@ const SITUATIONS: Readonly<Record<string, string>> = {
     cluster
     balsa backup orders.backup
     lose 1 2 3`,
+  "If the servers keep waiting": `
+    cluster
+    balsa backup orders.backup
+    lose 1 2 3
+    ${RESTORE.replace("data/server-1", "data/sever-1")}
+    ${START}
+    if grep ^ready $(cat units/*); then exit 1; fi`,
   "Replace a member": "cluster",
   "Add or remove a server": "cluster",
   "Replace members automatically": `

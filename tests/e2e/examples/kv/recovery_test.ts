@@ -105,7 +105,7 @@ for (const [name, recover] of Object.entries(recoveries)) {
         "serve",
         ...["--id", "4", "--raft", member.address],
         ...["--http", `127.0.0.1:${http}`, "--data", directory],
-        ...["--deployment", "new"],
+        ...["--deployment", "new", "--join"],
       ]);
       await server.line(/^ready/);
       const url = `http://127.0.0.1:${http}`;

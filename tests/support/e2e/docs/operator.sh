@@ -13,8 +13,9 @@ balsa() {
     BALSA_TOKEN_FILE=${BALSA_TOKEN_FILE:-admin-token} $BALSA "$@"
 }
 
-# Starts a server, which continues in the background once it is ready. All servers
-# end when the test closes the pipe `alive`, even if the test crashes.
+# Starts a server, which continues in the background once it is ready or has
+# refused to bootstrap. All servers end when the test closes the pipe `alive`, even
+# if the test crashes.
 launch() {
   log=$(mktemp logs/XXXXXX)
   {
@@ -22,7 +23,7 @@ launch() {
     sh -c 'echo $$ >"$0"; exec "$@"' "pids/${log#*/}" "$@" <alive || code=$?
     echo "exit code $code"
   } >"$log" 2>&1 &
-  until grep -q '^ready\|^exit code' "$log"; do sleep 0.1; done
+  until grep -q '^ready\|^exit code\|this host could join' "$log"; do sleep 0.1; done
   ! grep -q '^exit code' "$log"
 }
 

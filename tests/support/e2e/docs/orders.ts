@@ -25,6 +25,7 @@ const env = z.object({
   ADMIN_TOKEN: z.string(),
   DEPLOYMENT: z.string().default("orders"),
   MOVED: z.stringbool().optional(),
+  JOIN: z.stringbool().optional(),
   JOIN_AS: z.coerce.number().optional(),
   SNAPSHOT_ENTRIES: z.coerce.number().optional(),
   AUTOPILOT: z.stringbool().optional(),
@@ -75,7 +76,9 @@ const members = env.MEMBERS.includes("=")
   : listed;
 const member = await startMember({
   address: env.RAFT_ADDRESS,
-  ...env.JOIN_AS === undefined ? { members } : { id: env.JOIN_AS, join: true },
+  ...env.JOIN_AS === undefined
+    ? { members, join: env.JOIN }
+    : { id: env.JOIN_AS, join: true },
   deployment: env.DEPLOYMENT,
   directory: env.DATA_DIRECTORY,
   machine: new Orders(),
