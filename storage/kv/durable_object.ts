@@ -21,9 +21,8 @@
  */
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
-import { closedError, fencedError, lockedError } from "./errors.ts";
+import { closedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
-import { isSameBytes } from "../../src/util/bytes.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -32,8 +31,13 @@ import type {
   RowOperation,
   RowRange,
 } from "./ordered_kv.ts";
-import { toOwnBytes } from "./own_bytes.ts";
 import { pageRows } from "./paging.ts";
+import {
+  createTableSql,
+  type SqliteStatement,
+  type SqliteValue,
+  SqlTable,
+} from "./sql_table.ts";
 
 /**
  * The part of `DurableObjectState.storage` that the engine uses.
@@ -119,6 +123,7 @@ class DurableObjectKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
   readonly #storage: DurableObjectStorage;
+  readonly #table: SqlTable;
   readonly #release: () => void;
   #isClosed = false;
 
@@ -130,27 +135,25 @@ class DurableObjectKv implements OrderedKv {
     this.#storage = storage;
     this.name = table;
     this.#release = release;
-    this.#query(
-      `CREATE TABLE IF NOT EXISTS ${table} (k BLOB PRIMARY KEY, v BLOB NOT NULL) WITHOUT ROWID`,
-    );
+    const prepare = (sql: string): SqliteStatement => {
+      const all = (...values: SqliteValue[]) =>
+        storage.sql.exec(sql, ...values).toArray();
+      return { all, run: all, get: (...values) => all(...values)[0] };
+    };
+    prepare(createTableSql(table)).run();
+    this.#table = new SqlTable(table, table, prepare);
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     this.#requireOpen();
-    return this.#read(key);
+    return this.#table.get(key);
   }
 
   list(range: RowRange): AsyncIterable<KvRow> {
-    const order = range.reverse === true ? "DESC" : "ASC";
-    const query =
-      `SELECT k, v FROM ${this.name} WHERE k >= ? AND k < ? ORDER BY k ${order} LIMIT ?`;
-    return pageRows(range, ({ start, end, limit }) => {
+    return pageRows(range, (page) => {
       this.#requireOpen();
-      return this.#query(query, start, end, limit).map((row): KvRow => [
-        toOwnBytes(this.name, readField(row, "k")),
-        toOwnBytes(this.name, readField(row, "v")),
-      ]);
+      return this.#table.page(page);
     });
   }
 
@@ -160,7 +163,7 @@ class DurableObjectKv implements OrderedKv {
   ): Promise<void> {
     this.#requireOpen();
     try {
-      this.#storage.transactionSync(() => this.#apply(operations, guard));
+      this.#storage.transactionSync(() => this.#table.apply(operations, guard));
       await this.#storage.sync();
     } catch (error) {
       throw failed(`write to "${this.name}"`, error);
@@ -174,42 +177,7 @@ class DurableObjectKv implements OrderedKv {
     this.#release();
   }
 
-  #apply(operations: readonly RowOperation[], guard?: KvGuard): void {
-    if (guard !== undefined) {
-      const found = this.#read(guard.key);
-      if (!isSameBytes(found, guard.value)) throw fencedError(this.name);
-    }
-    for (const operation of operations) {
-      if (operation.type === "delete") {
-        this.#query(`DELETE FROM ${this.name} WHERE k = ?`, operation.key);
-      } else {
-        this.#query(
-          `INSERT INTO ${this.name} (k, v) VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v`,
-          operation.key,
-          operation.value,
-        );
-      }
-    }
-  }
-
-  #read(key: Uint8Array): Uint8Array | undefined {
-    const [row] = this.#query(`SELECT v FROM ${this.name} WHERE k = ?`, key);
-    return row === undefined
-      ? undefined
-      : toOwnBytes(this.name, readField(row, "v"));
-  }
-
-  #query(sql: string, ...bindings: (Uint8Array | number)[]): unknown[] {
-    return this.#storage.sql.exec(sql, ...bindings).toArray();
-  }
-
   #requireOpen(): void {
     if (this.#isClosed) throw closedError(this.name);
   }
-}
-
-function readField(row: unknown, name: string): unknown {
-  return typeof row === "object" && row !== null
-    ? Reflect.get(row, name)
-    : undefined;
 }

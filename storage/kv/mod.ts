@@ -1,26 +1,30 @@
 /**
  * Provides a storage for any ordered key-value engine with atomic commits.
  *
- * The engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv},
- * {@linkcode useDurableObjectKv} and {@linkcode MemoryKv}.
- * For any other engine, implement {@linkcode OrderedKv}. No `node:` module is
- * loaded until an engine opens a file.
+ * The engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv} and
+ * {@linkcode useDurableObjectKv}. For any other engine, implement
+ * {@linkcode OrderedKv}. No `node:` module is loaded until an engine opens a
+ * file.
  *
  * ```ts
  * import { assertEquals } from "@std/assert";
- * import { KvStorage, MemoryKv } from "@balsa/raft/storage/kv";
+ * import { mkdtempSync, rmSync } from "node:fs";
+ * import { tmpdir } from "node:os";
+ * import { join } from "node:path";
+ * import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
  *
- * const engine = new MemoryKv();
- * const storage = new KvStorage({ open: () => engine.open() });
+ * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
+ * const path = join(directory, "raft.db");
+ * const storage = new KvStorage({ open: () => openSqliteKv({ path }) });
  * const { groups } = await storage.open({ deployment: "orders" });
  * assertEquals(groups, []);
  * await storage.close();
+ * rmSync(directory, { recursive: true });
  * ```
  *
  * @module
  */
 export { KvStorage, type KvStorageOptions } from "./kv_storage.ts";
-export { MemoryKv, type MemoryKvOptions } from "./memory.ts";
 export type {
   KvGuard,
   KvLimits,

@@ -23,6 +23,7 @@ export interface RowPage {
    * the range.
    */
   readonly limit: number;
+  readonly reverse: boolean;
 }
 
 /** Yields the rows of a range, page by page. */
@@ -30,12 +31,13 @@ export async function* pageRows(
   range: RowRange,
   read: (page: RowPage) => readonly KvRow[] | Promise<readonly KvRow[]>,
 ): AsyncGenerator<KvRow> {
+  const { reverse = false } = range;
   let { start, end } = range;
   let left = range.limit ?? Infinity;
   let size = FIRST_PAGE_ROWS;
   while (left > 0) {
     const limit = Math.min(left, size);
-    const rows = await read({ start, end, limit });
+    const rows = await read({ start, end, limit, reverse });
     let bytes = 1;
     for (const row of rows) {
       bytes += row[0].length + row[1].length;
@@ -44,7 +46,7 @@ export async function* pageRows(
     const last = rows.at(-1);
     if (last === undefined || rows.length < limit) return;
     left -= rows.length;
-    if (range.reverse === true) end = last[0];
+    if (reverse) end = last[0];
     // The smallest key after the last row.
     else start = joinBytes([last[0], ZERO]);
     const fitting = Math.floor(PAGE_BYTES * rows.length / bytes);

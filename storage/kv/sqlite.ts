@@ -35,10 +35,9 @@ import {
 } from "../../src/codec/options.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
-import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
+import { closedError, fullError, lockedError } from "./errors.ts";
 import { isFlushDurable } from "../common/durability.ts";
 import { failed } from "../common/errors.ts";
-import { isSameBytes } from "../../src/util/bytes.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -47,32 +46,13 @@ import type {
   RowOperation,
   RowRange,
 } from "./ordered_kv.ts";
-import { toOwnBytes } from "./own_bytes.ts";
 import { pageRows } from "./paging.ts";
-
-/** A parameter of a statement. */
-export type SqliteValue = Uint8Array | number;
-
-/**
- * The part of a prepared statement that the engine uses. All drivers have it.
- *
- * @internal
- */
-export interface SqliteStatement {
-  /** Executes the statement. */
-  run(...values: SqliteValue[]): unknown;
-  /**
-   * Returns the first row as an object. If there is no row, returns `undefined`
-   * or `null`.
-   */
-  get(...values: SqliteValue[]): unknown;
-  /** Returns all rows as objects. */
-  all(...values: SqliteValue[]): unknown[];
-  /**
-   * Frees the statement. Some drivers need this before they close the database.
-   */
-  finalize?(): unknown;
-}
+import {
+  createTableSql,
+  readField,
+  type SqliteStatement,
+  SqlTable,
+} from "./sql_table.ts";
 
 /** The part of an open database that the engine uses. All drivers have it. */
 export interface SqliteDatabase {
@@ -183,11 +163,7 @@ function setUp(database: SqliteDatabase, path: string): void {
   for (const pragma of HARDEN) database.exec(pragma);
   // The first access takes the exclusive lock, which lasts until `close`.
   database.exec("BEGIN IMMEDIATE");
-  if (isNew) {
-    database.exec(
-      "CREATE TABLE IF NOT EXISTS balsa_rows (k BLOB PRIMARY KEY, v BLOB NOT NULL) WITHOUT ROWID",
-    );
-  }
+  if (isNew) database.exec(createTableSql("balsa_rows"));
   database.exec("COMMIT");
   checkpointWal(database);
 }
@@ -240,11 +216,7 @@ class SqliteKv implements OrderedKv {
   readonly problems: OrderedKv["problems"];
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
-  readonly #get: SqliteStatement;
-  readonly #set: SqliteStatement;
-  readonly #delete: SqliteStatement;
-  readonly #forward: SqliteStatement;
-  readonly #backward: SqliteStatement;
+  readonly #table: SqlTable;
   #isClosed = false;
 
   constructor(
@@ -257,34 +229,23 @@ class SqliteKv implements OrderedKv {
     this.name = path;
     this.#lock = lock;
     this.#database = database;
-    this.#get = database.prepare("SELECT v FROM balsa_rows WHERE k = ?");
-    this.#set = database.prepare(
-      "INSERT INTO balsa_rows (k, v) VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v",
+    this.#table = new SqlTable(
+      path,
+      "balsa_rows",
+      (sql) => database.prepare(sql),
     );
-    this.#delete = database.prepare("DELETE FROM balsa_rows WHERE k = ?");
-    const range = "SELECT k, v FROM balsa_rows WHERE k >= ? AND k < ?";
-    this.#forward = database.prepare(`${range} ORDER BY k LIMIT ?`);
-    this.#backward = database.prepare(`${range} ORDER BY k DESC LIMIT ?`);
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     this.#requireOpen();
-    return guarded(this.name, () => this.#read(key));
+    return guarded(this.name, () => this.#table.get(key));
   }
 
   list(range: RowRange): AsyncIterable<KvRow> {
-    const statement = range.reverse === true ? this.#backward : this.#forward;
-    return pageRows(range, ({ start, end, limit }) => {
+    return pageRows(range, (page) => {
       this.#requireOpen();
-      return guarded(
-        this.name,
-        () =>
-          statement.all(start, end, limit).map((row): KvRow => [
-            toOwnBytes(this.name, readField(row, "k")),
-            toOwnBytes(this.name, readField(row, "v")),
-          ]),
-      );
+      return guarded(this.name, () => this.#table.page(page));
     });
   }
 
@@ -298,7 +259,7 @@ class SqliteKv implements OrderedKv {
     guarded(this.name, () => {
       this.#database.exec("BEGIN IMMEDIATE");
       try {
-        this.#apply(operations, guard);
+        this.#table.apply(operations, guard);
         this.#database.exec("COMMIT");
       } catch (error) {
         this.#rollBack();
@@ -312,39 +273,11 @@ class SqliteKv implements OrderedKv {
     this.#isClosed = true;
     try {
       guarded(this.name, () => {
-        for (const statement of this.#statements()) statement.finalize?.();
+        this.#table.finalize();
         this.#database.close();
       });
     } finally {
       await this.#lock?.release();
-    }
-  }
-
-  #statements(): readonly SqliteStatement[] {
-    return [
-      this.#get,
-      this.#set,
-      this.#delete,
-      this.#forward,
-      this.#backward,
-    ];
-  }
-
-  #read(key: Uint8Array): Uint8Array | undefined {
-    const row = this.#get.get(key);
-    return row === undefined || row === null
-      ? undefined
-      : toOwnBytes(this.name, readField(row, "v"));
-  }
-
-  #apply(operations: readonly RowOperation[], guard?: KvGuard): void {
-    if (guard !== undefined) {
-      const found = this.#read(guard.key);
-      if (!isSameBytes(found, guard.value)) throw fencedError(this.name);
-    }
-    for (const operation of operations) {
-      if (operation.type === "delete") this.#delete.run(operation.key);
-      else this.#set.run(operation.key, operation.value);
     }
   }
 
@@ -369,8 +302,10 @@ class SqliteKv implements OrderedKv {
  */
 export function runtimeDriver(): (path: string) => SqliteDatabase {
   for (const [module, name] of DRIVERS) {
-    const found: unknown = readField(builtinModule(module), name);
-    if (isDatabaseClass(found)) return (path) => new found(path);
+    const found = readField(builtinModule(module), name);
+    if (typeof found === "function") {
+      return (path) => Reflect.construct(found, [path]);
+    }
   }
   throw new RaftError(
     "unsupported",
@@ -385,26 +320,12 @@ const DRIVERS = [
 
 /** Loads a built-in module of the runtime, if it exists. */
 function builtinModule(name: string): unknown {
-  const process: unknown = Reflect.get(globalThis, "process");
-  const load = readField(process, "getBuiltinModule");
-  if (typeof load !== "function") return undefined;
   try {
-    return Reflect.apply(load, process, [name]);
+    return Reflect.get(globalThis, "process")?.getBuiltinModule?.(name);
   } catch {
     // Some runtimes throw if the module does not exist.
     return undefined;
   }
-}
-
-function isDatabaseClass(
-  value: unknown,
-): value is new (path: string) => SqliteDatabase {
-  return typeof value === "function";
-}
-
-function readField(value: unknown, name: string): unknown {
-  const isObject = typeof value === "object" || typeof value === "function";
-  return isObject && value !== null ? Reflect.get(value, name) : undefined;
 }
 
 /**
@@ -431,11 +352,8 @@ function guarded<T>(path: string, action: () => T): T {
 }
 
 function damaged(path: string, what: string, cause?: unknown): RaftError {
-  const at = { file: path, offset: 0 };
-  return new RaftError("corrupt", `Cannot read "${path}": ${what}`, {
-    ...at,
-    cause,
-  });
+  const options = { file: path, offset: 0, cause };
+  return new RaftError("corrupt", `Cannot read "${path}": ${what}`, options);
 }
 
 const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([

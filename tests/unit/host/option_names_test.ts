@@ -19,11 +19,10 @@ import { RawNode } from "../../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../../src/admin/metrics/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
 import { useDurableObjectKv } from "../../../storage/kv/durable_object.ts";
-import { KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
+import { KvStorage } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { fetchBackup, restore } from "../../../storage/tools/mod.ts";
-import { dump } from "../../../storage/tools/dump.ts";
 import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
@@ -36,6 +35,7 @@ import {
   withWorld,
   type World,
 } from "../../support/host/world.ts";
+import { MemoryKv } from "../../support/storage/kv/memory_kv.ts";
 import { adding } from "../../verify/simulator/adder.ts";
 
 /**
@@ -228,7 +228,6 @@ const takers: readonly Taker[] = [
     call: (options) =>
       new KvStorage({ open: () => new MemoryKv().open(), ...options }),
   },
-  { name: "MemoryKv", call: (options) => new MemoryKv(options) },
   {
     name: "useDurableObjectKv()",
     call: (options) => useDurableObjectKv(Object.create(null), options),
@@ -255,14 +254,6 @@ const takers: readonly Taker[] = [
   {
     name: "MemoryNetwork.transport()",
     call: (options) => new MemoryNetwork().transport(options),
-  },
-  {
-    name: "MemoryNetwork.setFaults()",
-    call: (options) => new MemoryNetwork().setFaults(options),
-  },
-  {
-    name: "dump()",
-    call: (options) => dump("none", { group: 1, ...options }).next(),
   },
   {
     name: "fetchBackup()",

@@ -8,8 +8,8 @@ import { KvStorage } from "@balsa/raft/storage/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { isFlushDurable } from "../../../storage/common/durability.ts";
-import { MemoryKv } from "../../../storage/kv/memory.ts";
 import { RecordingLogger } from "../../support/logger.ts";
+import { MemoryKv } from "../../support/storage/kv/memory_kv.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 async function runOnPlatform<T>(

@@ -8,10 +8,10 @@ import {
 import {
   KvStorage,
   type KvStorageOptions,
-  type MemoryKv,
   type OrderedKv,
 } from "../../../../storage/kv/mod.ts";
 import { numberedKey, PART } from "../../../../storage/kv/keys.ts";
+import type { MemoryKv } from "./memory_kv.ts";
 
 export const STORAGE_ID: string = "0123456789abcdef".repeat(2);
 

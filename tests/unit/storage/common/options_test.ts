@@ -1,10 +1,11 @@
 import { describe, it } from "node:test";
 import { assertNotEquals, assertThrows } from "@std/assert";
 import { randomId } from "../../../../storage/common/options.ts";
-import { KvStorage, MemoryKv } from "../../../../storage/kv/mod.ts";
+import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 import { WalStorage } from "../../../../storage/wal/mod.ts";
 import { inTwoSeededRuns } from "../../../support/seeded_runtime.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 const directory = "data";
 const open = () => new MemoryKv().open();

@@ -1,11 +1,11 @@
 /** Tests the storage contract on an engine in memory. */
 import { describe, it } from "node:test";
 import { storageCases } from "../../../../src/testing/mod.ts";
-import { MemoryKv } from "../../../../storage/kv/mod.ts";
 import {
   memoryUnderTest,
   SMALL_LIMITS,
 } from "../../../support/storage/kv/kv_bench.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 describe("KvStorage in memory", () => {
   const create = () => memoryUnderTest(() => new MemoryKv());

@@ -10,11 +10,8 @@ import {
   createGroup,
   DEPLOYMENT,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import {
-  KvStorage,
-  MemoryKv,
-  type OrderedKv,
-} from "../../../../storage/kv/mod.ts";
+import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 import {
   expectedStates,
   openAndDescribe,

@@ -15,7 +15,7 @@ import {
   metaAt,
   RICH_CONF,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { KvStorage, MemoryKv } from "../../../../storage/kv/mod.ts";
+import { KvStorage } from "../../../../storage/kv/mod.ts";
 import {
   EPOCH_KEY,
   IDENTITY_KEY,
@@ -27,6 +27,7 @@ import {
   STORAGE_ID,
   storageOn,
 } from "../../../support/storage/kv/kv_bench.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 /** Key and value of every row, in hexadecimal. */
 const GOLDEN = `

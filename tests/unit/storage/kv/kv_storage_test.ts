@@ -13,11 +13,11 @@ import {
 } from "../../../../src/testing/suites/storage_samples.ts";
 import {
   KvStorage,
-  MemoryKv,
   type OrderedKv,
   type RowOperation,
 } from "../../../../storage/kv/mod.ts";
 import { numberedKey, PART } from "../../../../storage/kv/keys.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 import { SystemError } from "../../../support/storage/wal/fake_file_system.ts";
 import {
   inspect,

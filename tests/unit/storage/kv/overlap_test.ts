@@ -11,9 +11,9 @@ import {
   metaAt,
   RICH_CONF,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { MemoryKv } from "../../../../storage/kv/mod.ts";
 import { PART } from "../../../../storage/kv/keys.ts";
 import { storageOn } from "../../../support/storage/kv/kv_bench.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 /** Blocks a commit until the test releases it. */
 class Gate {

@@ -13,7 +13,7 @@ import {
   DEPLOYMENT,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { type KvRow, KvStorage, MemoryKv } from "../../../../storage/kv/mod.ts";
+import { type KvRow, KvStorage } from "../../../../storage/kv/mod.ts";
 import {
   chunkKey,
   MARKER_KEY,
@@ -23,6 +23,7 @@ import {
 } from "../../../../storage/kv/keys.ts";
 import { RowCodec } from "../../../../storage/kv/rows.ts";
 import { crc32 } from "../../../../src/codec/checksum.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 import { recordedBatches } from "../../../support/storage/wal/bench.ts";
 import {
   SMALL_LIMITS,

@@ -7,7 +7,7 @@ import type {
   Transport,
   TransportHandler,
 } from "../../../../src/contracts/transport.ts";
-import { KvStorage, MemoryKv } from "../../../../storage/kv/mod.ts";
+import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   memberAt,
@@ -15,6 +15,7 @@ import {
   watch,
   World,
 } from "../../../support/host/world.ts";
+import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 const TICK_MS = 5;
 

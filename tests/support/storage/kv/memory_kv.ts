@@ -9,9 +9,17 @@ import {
   type OptionShape,
   parseOptions,
   wholeNumber,
-} from "../../src/codec/options.ts";
-import { compareBytes, copyBytes, isSameBytes } from "../../src/util/bytes.ts";
-import { closedError, fencedError, lockedError } from "./errors.ts";
+} from "../../../../src/codec/options.ts";
+import {
+  compareBytes,
+  copyBytes,
+  isSameBytes,
+} from "../../../../src/util/bytes.ts";
+import {
+  closedError,
+  fencedError,
+  lockedError,
+} from "../../../../storage/kv/errors.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -19,7 +27,7 @@ import type {
   OrderedKv,
   RowOperation,
   RowRange,
-} from "./ordered_kv.ts";
+} from "../../../../storage/kv/ordered_kv.ts";
 
 /** Options of {@linkcode MemoryKv}. */
 export interface MemoryKvOptions {
