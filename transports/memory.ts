@@ -46,19 +46,6 @@ export interface MemoryNetworkOptions {
    * this limit, `send` returns `false`. Default 32 MiB.
    */
   readonly maxQueueBytes?: number | undefined;
-  /**
-   * Returns uniform random numbers in `[0, 1)`. They decide which frames are
-   * lost or duplicated.
-   */
-  readonly random?: (() => number) | undefined;
-}
-
-/** Fault probabilities in `[0, 1]`. */
-export interface MemoryFaults {
-  /** Probability that a frame is lost. Default 0. */
-  readonly loss?: number | undefined;
-  /** Probability that a frame is delivered twice. Default 0. */
-  readonly duplication?: number | undefined;
 }
 
 /** Options of one transport. */
@@ -74,7 +61,6 @@ const NETWORK_OPTIONS = z.strictObject(
     schedule: z.optional(callback<(deliver: () => void) => void>()),
     wire: z._default(z.boolean(), false),
     maxQueueBytes: z._default(wholeNumber(), 32 << 20),
-    random: z._default(callback<() => number>(), () => Math.random),
   } satisfies OptionShape<MemoryNetworkOptions>,
 );
 
@@ -85,15 +71,6 @@ const TRANSPORT_OPTIONS = z.strictObject(
       PROTOCOL_VERSIONS,
     ),
   } satisfies OptionShape<MemoryTransportOptions>,
-);
-
-const PROBABILITY = z.optional(z.number().check(z.minimum(0), z.maximum(1)));
-
-const FAULTS = z.strictObject(
-  {
-    loss: PROBABILITY,
-    duplication: PROBABILITY,
-  } satisfies OptionShape<MemoryFaults>,
 );
 
 /** A started transport. */
@@ -111,7 +88,7 @@ interface Endpoint {
  *
  * Give each member its own `transport()`. Addresses are only names, and no port
  * is opened. Messages arrive asynchronously and in order, until you inject
- * faults with `partition`, `block` or `setFaults`.
+ * faults with `partition` or `block`.
  *
  * `startTestCluster` creates one for you as `cluster.network`. See
  * `docs/guides/testing.md`.
@@ -130,13 +107,9 @@ interface Endpoint {
  */
 export class MemoryNetwork {
   readonly #endpoints = new Map<string, Endpoint>();
-  readonly #schedule: ((deliver: () => void) => void) | undefined;
-  readonly #wire: boolean;
-  readonly #maxQueueBytes: number;
-  readonly #random: () => number;
+  readonly #options: z.output<typeof NETWORK_OPTIONS>;
   /** Blocked links, as `from to`. */
   readonly #cut = new Set<string>();
-  #faults: MemoryFaults = {};
   /** Pending deliveries in order. */
   #queue: (() => void)[] = [];
   #isScheduled = false;
@@ -152,15 +125,11 @@ export class MemoryNetwork {
    * @throws {RangeError} If `maxQueueBytes` is not a positive integer.
    */
   constructor(options: MemoryNetworkOptions = {}) {
-    const parsed = parseOptions(
+    this.#options = parseOptions(
       "Cannot create a network",
       NETWORK_OPTIONS,
       options,
     );
-    this.#schedule = parsed.schedule;
-    this.#wire = parsed.wire;
-    this.#maxQueueBytes = parsed.maxQueueBytes;
-    this.#random = parsed.random;
   }
 
   /** Creates a transport on this network. */
@@ -177,11 +146,6 @@ export class MemoryNetwork {
       find: (from, to) => this.#find(from, to),
       later: (report) => this.#later(report),
     });
-  }
-
-  /** Sets the fault probabilities. `{}` disables all faults. */
-  setFaults(faults: MemoryFaults): void {
-    this.#faults = parseOptions("Cannot set faults", FAULTS, faults);
   }
 
   /**
@@ -287,23 +251,19 @@ export class MemoryNetwork {
     target: Endpoint,
     envelopes: readonly Envelope[],
   ): boolean {
-    const { loss = 0, duplication = 0 } = this.#faults;
-    if (loss > 0 && this.#random() < loss) return true;
-    const twice = duplication > 0 && this.#random() < duplication;
     const bytes = envelopesBytes(envelopes);
-    for (let copy = 0; copy < (twice ? 2 : 1); copy++) {
-      // A frame counts as sent even if its duplicate does not fit. An empty
-      // queue accepts any size, or oversized commands could never be sent.
-      const queued = target.queuedBytes;
-      if (queued > 0 && queued + bytes > this.#maxQueueBytes) return copy > 0;
-      const deliver = this.#delivery(from, target, envelopes);
-      if (deliver === undefined) return false;
-      target.queuedBytes += bytes;
-      this.#later(() => {
-        target.queuedBytes -= bytes;
-        deliver();
-      });
+    const queued = target.queuedBytes;
+    // An empty queue accepts any size, or oversized commands could never be sent.
+    if (queued > 0 && queued + bytes > this.#options.maxQueueBytes) {
+      return false;
     }
+    const deliver = this.#delivery(from, target, envelopes);
+    if (deliver === undefined) return false;
+    target.queuedBytes += bytes;
+    this.#later(() => {
+      target.queuedBytes -= bytes;
+      deliver();
+    });
     return true;
   }
 
@@ -317,7 +277,7 @@ export class MemoryNetwork {
     envelopes: readonly Envelope[],
   ): (() => void) | undefined {
     const { identity } = from;
-    if (!this.#wire) {
+    if (!this.#options.wire) {
       const copies = envelopes.map(copyEnvelope);
       return () => deliver(target, identity, copies);
     }
@@ -334,8 +294,9 @@ export class MemoryNetwork {
     this.#queue.push(deliver);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    if (this.#schedule === undefined) this.#wake();
-    else this.#schedule(() => this.#deliverAll());
+    const { schedule } = this.#options;
+    if (schedule === undefined) this.#wake();
+    else schedule(() => this.#deliverAll());
   }
 
   /**

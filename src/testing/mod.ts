@@ -44,7 +44,6 @@ export {
   type MemoryStorageOptions,
 } from "../../storage/memory.ts";
 export {
-  type MemoryFaults,
   MemoryNetwork,
   type MemoryNetworkOptions,
   type MemoryTransportOptions,

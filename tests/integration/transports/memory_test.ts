@@ -174,16 +174,6 @@ describe("MemoryNetwork", () => {
     }
   }
 
-  it("uses `random` to decide which frames to drop or duplicate", async () => {
-    const draws = [0.1, 0.9, 0.9, 0.9, 0.1];
-    const random = () => draws.shift() ?? 1;
-    const { network, a, b, deliver } = await manual({ random });
-    network.setFaults({ loss: 0.5, duplication: 0.5 });
-    for (const round of [1, 2, 3]) a.send("b", beat(round));
-    deliver();
-    assertEquals(b.rounds, [2, 3, 3]);
-  });
-
   it("drops frames beyond the queue limit of a receiver (H126)", async () => {
     const { a, b, deliver } = await manual({ maxQueueBytes: 64 });
     const taken = [1, 2, 3].map((round) => a.send("b", beat(round)));
