@@ -4,7 +4,7 @@
  * @module
  */
 import { resolve } from "node:path";
-import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import {
   nodeFileSystem,
@@ -12,17 +12,18 @@ import {
   type WalFileSystem,
 } from "../node/file_system.ts";
 import { WalStorage } from "../wal/mod.ts";
-import { errorCode, failed } from "../common/errors.ts";
+import { corruption, errorCode, failed } from "../common/errors.ts";
 import { describeSwap, holdsLog, unfinishedSwap } from "../wal/directory.ts";
 import { readIfExists } from "../wal/durable_file.ts";
 import {
   decodeHeader,
   encodeHeader,
   type HeaderReading,
+  headerSeed,
   IDENTITY_PLACE,
   MAX_HEADER_BYTES,
 } from "../wal/format.ts";
-import { identityPath } from "../wal/identity.ts";
+import { identityPath, requireValid } from "../wal/identity.ts";
 import { lockHolder } from "../node/lock.ts";
 import { listSegments, segmentPath } from "../wal/segment.ts";
 import { listIfExists } from "../wal/snapshots/group_folder.ts";
@@ -75,42 +76,29 @@ export async function readOwner(
   requireDataDirectory(fileSystem, directory);
   const file = identityPath(directory);
   const reading = await readHeader(fileSystem, file);
-  if (reading === undefined) throw corrupt(file, "the file is missing");
-  return toOwner(reading, file);
-}
-
-/**
- * Returns the owner that the identity file names.
- *
- * @throws {RaftError} `corrupt` or `unsupportedFormat`.
- */
-export function toOwner(reading: HeaderReading, file: string): DirectoryOwner {
-  if (reading.type === "unknownVersion") {
-    throw new RaftError(
-      "unsupportedFormat",
-      `Cannot read "${file}": its format version is ${reading.version}`,
-      { file, offset: 0 },
-    );
+  if (reading === undefined) {
+    throw corruption({ file, offset: 0 }, "the file is missing");
   }
-  if (reading.type === "damaged") throw corrupt(file, "its header is damaged");
-  return { ...reading.identity, recordSeed: reading.seed };
+  const { identity, seed } = requireValid(reading, file);
+  return { ...identity, recordSeed: seed };
 }
 
 /**
- * Rebuilds a lost identity file from a segment header. Returns `undefined` if
- * no segment has a valid one.
+ * Finds the owner in a segment header, for a lost identity file. Returns
+ * `undefined` if no segment has a valid one.
  *
  * @throws {RaftError} `storageFailed` if a segment cannot be read.
  */
-export async function rebuildIdentity(
+export async function rebuildOwner(
   fileSystem: WalFileSystem,
   directory: string,
-): Promise<Uint8Array | undefined> {
+): Promise<DirectoryOwner | undefined> {
   for (const sequence of listSegments(fileSystem, directory)) {
     const path = segmentPath(directory, sequence);
     const reading = await readHeader(fileSystem, path);
     if (reading?.type !== "valid") continue;
-    return encodeHeader(reading.identity, IDENTITY_PLACE);
+    const header = encodeHeader(reading.identity, IDENTITY_PLACE);
+    return { ...reading.identity, recordSeed: headerSeed(header) };
   }
   return undefined;
 }
@@ -248,13 +236,6 @@ async function readHeader(
   } catch (error) {
     throw failed(`read "${path}"`, error);
   }
-}
-
-function corrupt(file: string, what: string): RaftError {
-  return new RaftError("corrupt", `Cannot read "${file}": ${what}`, {
-    file,
-    offset: 0,
-  });
 }
 
 /** Returns the size of a file in bytes. Throws if it cannot be opened. */

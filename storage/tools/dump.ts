@@ -4,7 +4,6 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
-import * as z from "zod/mini";
 import { decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   ConfChange,
@@ -14,11 +13,6 @@ import type {
   Term,
 } from "../../src/core/types.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
-import {
-  type OptionShape,
-  parseOptions,
-  wholeNumber,
-} from "../../src/codec/options.ts";
 import { decodeEntry } from "../../src/rsm/command_codec.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
@@ -38,14 +32,6 @@ export interface DumpOptions {
   /** Index of the last entry. @default {the last entry of the log} */
   readonly through?: LogIndex | undefined;
 }
-
-const OPTIONS = z.strictObject(
-  {
-    group: wholeNumber(0),
-    from: z.optional(wholeNumber(0)),
-    through: z.optional(wholeNumber(0)),
-  } satisfies OptionShape<DumpOptions>,
-);
 
 /** A log entry in a form that JSON can represent. */
 export interface DumpedEntry {
@@ -91,7 +77,7 @@ export async function* dump(
   directory: string,
   options: DumpOptions,
 ): AsyncGenerator<DumpedEntry, void, undefined> {
-  let { from } = parseOptions("Cannot dump", OPTIONS, options);
+  let { from } = options;
   for (let attempt = 1;; attempt++) {
     const log = await openReadOnly(directory);
     try {

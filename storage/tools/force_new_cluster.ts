@@ -20,7 +20,6 @@ import type {
   MemberId,
   Term,
 } from "../../src/core/types.ts";
-import { EMPTY_CONF } from "../../src/core/types.ts";
 import {
   callback,
   type OptionShape,
@@ -35,13 +34,12 @@ import {
   type StoredGroup,
 } from "../../src/contracts/storage.ts";
 import {
-  hostRecordEntry,
   parseHostRecord,
   TOMBSTONE_GROUP,
 } from "../../src/codec/host_records.ts";
 import {
+  appendHostRecord,
   copyGroup,
-  createGroup,
   DEFAULT_SKIP,
   MAX_SKIP,
   type ProgressListener,
@@ -265,27 +263,19 @@ function createFill(
 async function copyHostRecords(
   log: ReadOnlyLog,
   { asGroup, groups }: ForcePlan,
-  storage: Pick<Storage, "write">,
+  storage: Pick<Storage, "readGroup" | "write">,
 ): Promise<void> {
-  const group = TOMBSTONE_GROUP;
-  const stored = log.opened.groups.find((it) => it.group === group);
+  const stored = log.opened.groups.find((it) => it.group === TOMBSTONE_GROUP);
   if (stored === undefined) return;
-  const entries: Entry[] = [];
-  for await (const entry of streamEntries(log.storage, stored, {})) {
+  for await (const entry of streamEntries(log.storage, stored)) {
     const record = parseHostRecord(entry);
     if (record === undefined) continue;
-    if ("own" in record) {
-      entries.push(hostRecordEntry(entries.length + 1, record));
-      continue;
-    }
+    if ("own" in record) await appendHostRecord(storage, record);
     if (!("divergence" in record)) continue;
     if (!groups.some((it) => it.group === record.group)) continue;
-    const moved = { ...record, group: asGroup ?? record.group };
-    entries.push(hostRecordEntry(entries.length + 1, moved));
+    const group = asGroup ?? record.group;
+    await appendHostRecord(storage, { ...record, group });
   }
-  if (entries.length === 0) return;
-  await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
-  await storage.write([{ group, entries }]);
 }
 
 async function planFor(

@@ -15,9 +15,7 @@ import {
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
-import { decodeHeader } from "../wal/format.ts";
 import type { GroupState } from "../wal/groups.ts";
-import { identityPath } from "../wal/identity.ts";
 import { readEntries, type ReadSource } from "../wal/reader.ts";
 import { SnapshotStore } from "../wal/snapshots/store.ts";
 import type { GroupTrace, GroupTraces } from "./check_segment.ts";
@@ -27,8 +25,7 @@ import {
   openFrozen,
   type ReadOnlyLog,
   readOwner,
-  rebuildIdentity,
-  toOwner,
+  rebuildOwner,
 } from "./data_directory.ts";
 import { streamEntries } from "./dump.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
@@ -213,13 +210,11 @@ async function findOwner(
   } catch (error) {
     if (!isRaftError(error, "corrupt")) throw error;
   }
-  const header = await rebuildIdentity(view, directory);
-  if (header === undefined) {
-    throw new ToolError(
-      `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
-    );
-  }
-  return toOwner(decodeHeader(header), identityPath(directory));
+  const owner = await rebuildOwner(view, directory);
+  if (owner !== undefined) return owner;
+  throw new ToolError(
+    `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
+  );
 }
 
 /**

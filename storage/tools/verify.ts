@@ -16,7 +16,7 @@ import {
   shutdownMarkerPath,
 } from "../wal/shutdown_marker.ts";
 import { describeIoError, errorCode } from "../common/errors.ts";
-import { decodeHeader, FRAME, type FrameHead } from "../wal/format.ts";
+import { FRAME, type FrameHead } from "../wal/format.ts";
 import { identityPath } from "../wal/identity.ts";
 import {
   indexPath,
@@ -49,8 +49,7 @@ import {
   MAX_ATTEMPTS,
   openFrozen,
   readOwner,
-  rebuildIdentity,
-  toOwner,
+  rebuildOwner,
 } from "./data_directory.ts";
 import type {
   FrozenFileSystem,
@@ -233,11 +232,9 @@ async function findOwner(
     return await readOwner(fileSystem, directory);
   } catch (error) {
     if (!isRaftError(error)) throw error;
-    const file = identityPath(directory);
-    problems.push(toProblem(error, file));
+    problems.push(toProblem(error, identityPath(directory)));
     if (error.code !== "corrupt") return undefined;
-    const header = await rebuildIdentity(fileSystem, directory);
-    return header && toOwner(decodeHeader(header), file);
+    return await rebuildOwner(fileSystem, directory);
   }
 }
 

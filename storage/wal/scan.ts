@@ -236,7 +236,12 @@ function applyFrame(
   const to = from + head.bodyBytes;
   const view = viewOf(window.bytes);
   for (let start = from; start < to;) {
-    const record = parseRecord(at, view, { start, to, bytes: window.bytes });
+    let record: RecordView;
+    try {
+      record = readRecord(window.bytes, view, start, to);
+    } catch (error) {
+      throw corruption(at, "its records do not fit their frame", error);
+    }
     start = record.end;
     if (!isKnownRecord(record.type)) {
       throw unsupported(at, `its record type ${record.type} is unknown`);
@@ -258,18 +263,6 @@ function applyRecord(
   if (isStart) groups.load(record);
   else if (head.type === FRAME.checkpoint) groups.compare(record);
   else groups.apply(record, source);
-}
-
-function parseRecord(
-  at: { readonly file: string; readonly offset: number },
-  view: DataView,
-  place: { readonly bytes: Uint8Array; readonly start: number; to: number },
-): RecordView {
-  try {
-    return readRecord(place.bytes, view, place.start, place.to);
-  } catch (error) {
-    throw corruption(at, "its records do not fit their frame", error);
-  }
 }
 
 /** The bytes after the last valid frame. */

@@ -123,14 +123,14 @@ export function readSnapshotHead(bytes: Uint8Array): HeadReading {
   return { type: "valid", headerBytes: HEADER_FIXED_BYTES + length + 4 };
 }
 
-/** Decodes a header. Returns `undefined` if it is damaged. */
+/** Decodes a header. Throws if it is damaged. */
 export function decodeSnapshotHeader(
   bytes: Uint8Array,
-): SnapshotHeader | undefined {
+): SnapshotHeader {
   const end = bytes.length - 4;
   const view = viewOf(bytes);
   if (view.getUint32(end, true) !== checksum(bytes, 0, end, 0)) {
-    return undefined;
+    throw new Error("Cannot read a snapshot's header: its checksum is wrong");
   }
   const cbor = decodeCbor(bytes.subarray(HEADER_FIXED_BYTES, end));
 

@@ -11,7 +11,6 @@ import {
   corruption,
   errorCode,
   failed,
-  type FileOffset,
   unsupported,
 } from "../../common/errors.ts";
 import {
@@ -175,21 +174,12 @@ export async function readHeader(
   }
   const bytes = new Uint8Array(reading.headerBytes);
   const length = await readFully(fileSystem, file, bytes, 0);
-  const header = decodeHeader(bytes.subarray(0, length), at);
   const start = { seed: headerSeed(bytes), position: bytes.length };
-  return { header, start };
-}
-
-/** @throws {RaftError} `corrupt`. */
-function decodeHeader(bytes: Uint8Array, at: FileOffset): SnapshotHeader {
-  let cause: unknown;
   try {
-    const header = decodeSnapshotHeader(bytes);
-    if (header !== undefined) return header;
-  } catch (error) {
-    cause = error;
+    return { header: decodeSnapshotHeader(bytes.subarray(0, length)), start };
+  } catch (cause) {
+    throw corruption(at, "its header is damaged", cause);
   }
-  throw corruption(at, "its header is damaged", cause);
 }
 
 function requireOwner(
