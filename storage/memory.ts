@@ -116,7 +116,7 @@ interface Disk {
   /** The open storage that uses the data, if any. */
   owner: MemoryStorage | undefined;
   /** Suspended snapshots, at most one per group. */
-  readonly suspended: Map<GroupId, SuspendedSnapshot>;
+  readonly suspended: Map<GroupId, UnfinishedSnapshot>;
 }
 
 /** The data of a snapshot. */
@@ -127,10 +127,10 @@ interface SnapshotBytes {
 }
 
 /** The stored part of an unfinished snapshot. */
-interface SuspendedSnapshot {
-  readonly token: string;
+interface UnfinishedSnapshot {
+  readonly token: string | undefined;
   readonly meta: SnapshotMeta;
-  readonly chunks: readonly Uint8Array[];
+  readonly chunks: Uint8Array[];
 }
 
 /** An immutable, validated change to one group. */
@@ -186,7 +186,7 @@ export class MemoryStorage implements Storage {
   #queue = this.#newQueue();
   #flushCount = 0;
   /** Snapshots that are being written. */
-  readonly #collecting = new Map<GroupId, SnapshotCollector>();
+  readonly #collecting = new Map<GroupId, SnapshotWriter>();
   /** Calls reject with this error. `undefined` while the storage is open. */
   #refusal: RaftError | undefined = new RaftError(
     "stopped",
@@ -353,24 +353,52 @@ export class MemoryStorage implements Storage {
     if (token !== undefined) suspended.delete(group);
     const isSame = known !== undefined && known.token === token &&
       isSameMeta(known.meta, own);
-    const collector = new SnapshotCollector({
-      add: (bytes) => {
+    const chunks = isSame ? [...known.chunks] : [];
+    const writer = this.#collect(group, { token, meta: own, chunks });
+    this.#collecting.set(group, writer);
+    return writer;
+  }
+
+  /** Returns a writer that appends copies of its data to `chunks`. */
+  #collect(
+    group: GroupId,
+    { chunks, meta, token }: UnfinishedSnapshot,
+  ): SnapshotWriter {
+    let offset = chunks.reduce((sum, { length }) => sum + length, 0);
+    const isOpen = () => this.#collecting.get(group) === writer;
+    const writer: SnapshotWriter = {
+      get offset() {
+        return offset;
+      },
+      write(chunk, at = offset) {
+        if (!isOpen()) return Promise.reject(writerEnded());
+        if (at > offset) return Promise.resolve(false);
+        const added = copyBytes(chunk.subarray(offset - at));
+        chunks.push(added);
+        offset += added.length;
+        return Promise.resolve(true);
+      },
+      commit: async () => {
+        if (!isOpen()) throw writerEnded();
+        this.#collecting.delete(group);
         this.#requireOpen();
-        const added = { meta: own, data: { bytes, token: randomId() } };
+        const data = { bytes: joinBytes(chunks), token: randomId() };
         const before = this.#live.require(group).contents;
-        return this.#submit([{
-          group,
-          contents: afterSnapshot(before, added),
-        }]);
+        const contents = afterSnapshot(before, { meta, data });
+        await this.#submit([{ group, contents }]);
       },
-      keep: (chunks) => {
-        if (token === undefined) return;
-        suspended.set(group, { token, meta: own, chunks });
+      abort: () => {
+        if (isOpen()) this.#collecting.delete(group);
+        return Promise.resolve();
       },
-      end: () => void this.#collecting.delete(group),
-    }, isSame ? known.chunks : []);
-    this.#collecting.set(group, collector);
-    return collector;
+      suspend: () => {
+        if (isOpen() && token !== undefined) {
+          this.#disk.suspended.set(group, { token, meta, chunks });
+        }
+        return writer.abort();
+      },
+    };
+    return writer;
   }
 
   /** See {@linkcode Storage.snapshotReader}. */
@@ -392,7 +420,7 @@ export class MemoryStorage implements Storage {
     this.#disk.suspended.delete(group);
     // Abort an unfinished snapshot. Otherwise its writer could add it to a new
     // group with the same id.
-    this.#collecting.get(group)?.abort();
+    this.#collecting.delete(group);
     return this.#submit([{ group, contents: undefined }]);
   }
 
@@ -615,72 +643,6 @@ function damage(group: GroupId, index: LogIndex): RaftError {
     `Cannot read entry ${index} of group ${group}: it is damaged`,
     { file: `memory:group-${group}`, offset: index },
   );
-}
-
-/** The destination of a writer. */
-interface CollectorTarget {
-  /** Makes the data durable and visible. */
-  readonly add: (data: Uint8Array) => Promise<void>;
-  /** Keeps the chunks if the snapshot can be resumed. */
-  readonly keep: (chunks: readonly Uint8Array[]) => void;
-  /** Called when the writer has finished, with or without success. */
-  readonly end: () => void;
-}
-
-/** Collects the chunks of one snapshot. */
-class SnapshotCollector implements SnapshotWriter {
-  readonly #target: CollectorTarget;
-  readonly #chunks: Uint8Array[];
-  #offset: number;
-  #hasEnded = false;
-
-  /** Creates a writer that continues after the stored `chunks`. */
-  constructor(target: CollectorTarget, chunks: readonly Uint8Array[] = []) {
-    this.#target = target;
-    this.#chunks = [...chunks];
-    this.#offset = chunks.reduce((sum, { length }) => sum + length, 0);
-  }
-
-  get offset(): number {
-    return this.#offset;
-  }
-
-  /** Appends a copy of the chunk, without the part that is already stored. */
-  write(chunk: Uint8Array, at: number = this.#offset): Promise<boolean> {
-    if (this.#hasEnded) return Promise.reject(writerEnded());
-    if (at > this.#offset) return Promise.resolve(false);
-    const added = copyBytes(chunk.subarray(this.#offset - at));
-    this.#chunks.push(added);
-    this.#offset += added.length;
-    return Promise.resolve(true);
-  }
-
-  /** Makes the snapshot durable and visible. */
-  async commit(): Promise<void> {
-    if (this.#hasEnded) throw writerEnded();
-    this.#end();
-    await this.#target.add(joinBytes(this.#chunks));
-  }
-
-  /** Discards the snapshot. Does nothing after the writer has finished. */
-  abort(): Promise<void> {
-    if (!this.#hasEnded) this.#end();
-    return Promise.resolve();
-  }
-
-  /** Keeps the chunks for later. Does nothing after the writer has finished. */
-  suspend(): Promise<void> {
-    if (!this.#hasEnded) {
-      this.#target.keep(this.#chunks);
-      this.#end();
-    }
-    return Promise.resolve();
-  }
-
-  #end(): void {
-    this.#hasEnded = true;
-    this.#target.end();
-  }
 }
 
 /** Creates a reader for a stored snapshot. It yields copies of the data. */
