@@ -270,6 +270,11 @@ export function simulate<
   return simulateWith({}, options);
 }
 
+interface RunExtras extends WorldExtras {
+  /** Called before the run starts. */
+  readonly addActors?: (simulation: Simulation) => void;
+}
+
 /** Like {@linkcode simulate}, with the extras that only our own tests use. */
 export async function simulateWith<
   Command,
@@ -279,7 +284,7 @@ export async function simulateWith<
   Machine = unknown,
   Upgrade = never,
 >(
-  extras: Omit<WorldExtras, "onEvent">,
+  extras: Omit<RunExtras, "onEvent">,
   given: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
 ): Promise<SimResult> {
   const {
@@ -312,8 +317,7 @@ export async function simulateWith<
 export async function runWorkload(
   options: SimOptions,
   workload: AnyWorkload,
-  extras: WorldExtras,
-  addActors?: (simulation: Simulation) => void,
+  { addActors, ...extras }: RunExtras,
 ): Promise<SimResult> {
   for (const flags of [{}, ...options.flags.flat()]) {
     resolveConfig({ ...options.core, ...flags });

@@ -73,7 +73,6 @@ export class Simulation extends World {
    */
   async runFaults(): Promise<void> {
     const { clock, ticks } = this.options;
-    this.#markOptions();
     for (const host of this.hosts) host.start();
     for (const clients of this.clients) clients.start();
     for (const reader of this.readers) reader.start();
@@ -84,15 +83,5 @@ export class Simulation extends World {
     for (const { autopilots } of this.#actors) autopilots.stop();
     this.#emptyHosts.endAdded();
     this.isCalm = true;
-  }
-
-  #markOptions(): void {
-    const { flags, groups } = this.options;
-    const all = flags.flat();
-    const isMixed = all.some((one) =>
-      one.preVote !== all[0]?.preVote || one.checkQuorum !== all[0]?.checkQuorum
-    );
-    if (isMixed) this.marks.hit("mixedFlags");
-    if (groups > 1) this.marks.hit("severalGroups");
   }
 }

@@ -25,10 +25,8 @@ import {
   rolesKey,
   votesIn,
 } from "./conf_model.ts";
-import type { CommittedLog, ConfAt } from "./logs.ts";
+import type { CommittedLog } from "./logs.ts";
 import type { MemberView } from "./member_view.ts";
-
-type Role = "voters" | "learners" | "learnersNext" | "staging";
 
 export class ConfChecks {
   readonly #members: readonly MemberView[];
@@ -134,20 +132,6 @@ export class ConfChecks {
   }
 
   /**
-   * Called when the entries after `index` were committed. Counts their
-   * configuration changes.
-   */
-  committed(index: LogIndex): void {
-    const { confs } = this.#committed;
-    for (const [at, after] of confs.entries()) {
-      const before = confs[at - 1];
-      if (before !== undefined && after.index > index) {
-        this.#markChange(before, after);
-      }
-    }
-  }
-
-  /**
    * Called when the configuration of a leader has changed. A leader without a
    * vote may lead until it has a successor (thesis §4.2.2). A witness must not
    * lead.
@@ -158,33 +142,6 @@ export class ConfChecks {
       "leaderEligible",
       `Member ${member.id} leads term ${term}, but is a witness`,
     );
-  }
-
-  #markChange(before: ConfAt, after: ConfAt): void {
-    const marks = this.#marks;
-    const isNow = (list: Role, from: Role) =>
-      after.conf[list].some((id) => before.conf[from].includes(id));
-    if (isNow("voters", "staging")) marks.hit("stagingPromoted");
-    if (isNow("voters", "learners")) marks.hit("learnerPromoted");
-    if (isNow("learners", "voters") || isNow("learnersNext", "voters")) {
-      marks.hit("voterDemoted");
-    }
-    if (after.conf.witnesses.length > before.conf.witnesses.length) {
-      marks.hit("witnessAdded");
-    }
-    if (after.conf.removed.length > before.conf.removed.length) {
-      marks.hit("memberRemoved");
-    }
-    if (after.conf.voters.length === 1 && before.conf.voters.length > 1) {
-      marks.hit("downToOneVoter");
-    }
-    const termAt = (index: LogIndex) => this.#committed.termAt(index);
-    const { votersOutgoing } = before.conf;
-    if (votersOutgoing.length === 0) return;
-    marks.hit("jointLeft");
-    if (termAt(before.index) !== termAt(after.index)) {
-      marks.hit("jointLeftByAnother");
-    }
   }
 
   #checkOverlaps(member: MemberView, core: RawNode): void {

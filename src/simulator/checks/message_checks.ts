@@ -16,10 +16,8 @@ import type {
   TimeoutNow,
 } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { LogIndex, MemberId } from "../../core/types.ts";
-import type { MarkCounter } from "../base/marks.ts";
+import type { MemberId } from "../../core/types.ts";
 import { fail } from "../base/violation.ts";
-import { MAX_ID, type Packet } from "../platform/network.ts";
 import { votesIn } from "./conf_model.ts";
 import { type CommittedLog, type LeaderLog, leaderLogTermAt } from "./logs.ts";
 import type { MemberView } from "./member_view.ts";
@@ -28,33 +26,24 @@ import type { Oracle } from "./oracle.ts";
 export class MessageChecks {
   readonly #oracle: Oracle;
   readonly #members: readonly MemberView[];
-  readonly #marks: MarkCounter;
   readonly #transfers: TransferChecks;
-  /** Highest acknowledged index, by term and follower. */
-  readonly #acknowledged = new Map<number, LogIndex>();
 
   constructor(
     oracle: Oracle,
     members: readonly MemberView[],
-    marks: MarkCounter,
   ) {
     this.#oracle = oracle;
     this.#members = members;
-    this.#marks = marks;
     this.#transfers = new TransferChecks(oracle.committed);
   }
 
   check(member: MemberView, message: Message): void {
     switch (message.type) {
       case "requestVoteResponse":
-        if (message.reject) this.#marks.hit("voteRejected");
-        else this.#checkVote(member, message);
+        if (!message.reject) this.#checkVote(member, message);
         return;
       case "requestVote":
         return this.#checkCandidate(member, message);
-      case "requestPreVoteResponse":
-        if (!message.reject) this.#marks.hit("preVoteGranted");
-        return;
       case "appendEntriesResponse":
         return this.#checkResponse(member, message);
       case "appendEntries":
@@ -64,7 +53,6 @@ export class MessageChecks {
       case "installSnapshot":
         return this.#checkInstall(member, message);
       case "timeoutNow":
-        this.#marks.hit("transferTriggered");
         this.#checkLeads(member, message, "sends `timeoutNow`");
         this.#transfers.named(message);
         return;
@@ -132,10 +120,7 @@ export class MessageChecks {
         `Member ${member.id} responds in term ${term}, but its disk has term ${hardState.term}`,
       );
     }
-    if (reject) {
-      if (index - message.hintIndex > 1) this.#marks.hit("fastBacktrack");
-      return;
-    }
+    if (reject) return;
     // In a later term, the member may have replaced the entries.
     if (hardState.term > term || index === 0) return;
     const leadership = this.#oracle.leaderLogs.get(term);
@@ -204,17 +189,12 @@ export class MessageChecks {
       `The snapshot from member ${member.id}`,
       snapshot,
     );
-    this.#marks.hit("snapshotSent");
-    if (snapshot.conf.votersOutgoing.length > 0) {
-      this.#marks.hit("jointSnapshotSent");
-    }
   }
 
   /**
    * Members send `removed` only to members that the group has removed (H80).
    */
   #checkRemoved(member: MemberView, { to, reason, version }: Removed): void {
-    this.#marks.hit("removedTold");
     // An outsider is a host started with an empty disk and a different list of
     // initial members.
     const isOutsider = !this.#members.some(({ id }) => id === to);
@@ -254,45 +234,6 @@ export class MessageChecks {
         isWitness ? "a payload to the witness" : "no payload to the data member"
       } ${to} at index ${entry.index}`,
     );
-  }
-
-  /**
-   * Called before a packet reaches `core`. The packet may be late or a
-   * duplicate.
-   */
-  arrives(packet: Packet, core: RawNode): void {
-    const { message, life } = packet;
-    if (message.type === "host") return;
-    const sender = this.#members.find(({ id }) => id === message.from);
-    if (life < (sender?.life ?? 0)) this.#marks.hit("oldLifeMessage");
-    if (message.term > 0 && message.term < core.term) {
-      this.#marks.hit("oldTermMessage");
-    } else if (message.type === "appendEntriesResponse") {
-      this.#noteResponse(message);
-    } else this.#noteRequest(message, packet.copy, core);
-  }
-
-  #noteResponse({ term, from, index, reject }: AppendEntriesResponse): void {
-    const key = term * MAX_ID + from;
-    const newest = this.#acknowledged.get(key) ?? 0;
-    if (reject) {
-      if (index <= newest) this.#marks.hit("staleRejection");
-      return;
-    }
-    if (index < newest) this.#marks.hit("staleAck");
-    else this.#acknowledged.set(key, index);
-  }
-
-  #noteRequest(message: Message, copy: boolean, core: RawNode): void {
-    if (message.type === "propose" && copy) this.#marks.hit("proposalRepeated");
-    if (message.type !== "appendEntries" || core.role !== "follower") return;
-    const { entries, prevLogIndex, prevLogTerm } = message;
-    if (entries.length === 0) this.#marks.hit("emptyAppend");
-    if (
-      prevLogIndex >= core.commitIndex &&
-      prevLogIndex + entries.length < core.lastIndex &&
-      (core.termAt(prevLogIndex) ?? 0) === prevLogTerm
-    ) this.#marks.hit("shortAppendAfterLonger");
   }
 
   #checkLeads(

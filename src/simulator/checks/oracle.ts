@@ -67,7 +67,6 @@ export class Oracle {
   readonly confs: ConfChecks;
   readonly #skipsOwnTermCheck: boolean;
   readonly #seen: Seen[] = [];
-  readonly #candidates = new Map<Term, Set<MemberId>>();
   /** The newest term that had a leader. */
   newestTerm: Term = 0;
   #unchecked = 0;
@@ -114,8 +113,8 @@ export class Oracle {
         `Member ${member.id} went back from term ${seen.term} to ${term}`,
       );
     }
-    if (role !== seen.role || term !== seen.term) {
-      this.#roleChanged(member, core, seen);
+    if (role === "leader" && (role !== seen.role || term !== seen.term)) {
+      this.#elected(member, core, seen);
     }
     if (role === "leader") this.#leads(member, core, seen);
     if (commitIndex !== seen.commit) {
@@ -273,30 +272,6 @@ export class Oracle {
     return seen;
   }
 
-  #roleChanged(member: MemberView, core: RawNode, seen: Seen): void {
-    const { role, term } = core;
-    if (role === "leader") this.#elected(member, core, seen);
-    if (seen.role === "leader") {
-      this.#marks.hit("leaderSteppedDown");
-      if (term === seen.term) this.#marks.hit("leaderLostQuorum");
-    }
-    if (seen.role === "candidate" && role !== "leader") {
-      this.#marks.hit("candidateFailed");
-      if (
-        (this.#candidates.get(seen.term)?.size ?? 0) > 1 &&
-        !this.leaderLogs.has(seen.term)
-      ) {
-        this.#marks.hit("splitVote");
-      }
-    }
-    if (role === "candidate") {
-      const others = this.#candidates.get(term);
-      if (others === undefined) {
-        this.#candidates.set(term, new Set([member.id]));
-      } else others.add(member.id);
-    }
-  }
-
   #elected(member: MemberView, core: RawNode, seen: Seen): void {
     const { term } = core;
     const before = this.leaderLogs.get(term);
@@ -322,7 +297,6 @@ export class Oracle {
       lastIndex: core.lastIndex,
     });
     this.newestTerm = Math.max(this.newestTerm, term);
-    this.#markElection(core, inherited.length);
   }
 
   /** Terms of the entries before the first entry of `term`. */
@@ -348,22 +322,6 @@ export class Oracle {
         this.committed.termAt(index)
       } was committed`,
     );
-  }
-
-  #markElection(core: RawNode, inheritedIndex: LogIndex): void {
-    this.#marks.hit("leaderElected");
-    if (this.leaderLogs.size > 1) this.#marks.hit("leaderOfLaterTerm");
-    if (inheritedIndex > this.committed.lastIndex) {
-      this.#marks.hit("priorTermEntriesAtElection");
-      const next = this.committed.lastIndex + 1;
-      if (this.onQuorum(core.conf, next, core.termAt(next) ?? 0)) {
-        this.#marks.hit("figure8Threat");
-      }
-    }
-    const longer = this.#members.some(({ disk }) =>
-      disk.durable.lastIndex > inheritedIndex
-    );
-    if (longer) this.#marks.hit("shorterLogElected");
   }
 
   #leads(member: MemberView, core: RawNode, seen: Seen): void {
@@ -485,7 +443,6 @@ export class Oracle {
     if (durable.lastIndex < index) this.#marks.hit("commitWithoutLeaderDisk");
     if (core.conf.votersOutgoing.length > 0) this.#marks.hit("jointCommit");
     this.committed.extend(written, index, term);
-    this.confs.committed(last);
   }
 }
 

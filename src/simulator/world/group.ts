@@ -84,6 +84,8 @@ const HAND_OVER_TIMEOUTS = 5;
 export interface GroupListener {
   /** Called for each message that a member sends. */
   sees?(message: Message): void;
+  /** Called before a packet is delivered. It may be late or a duplicate. */
+  arrives?(packet: Packet): void;
   /** Called with the new machine of a starting member, before its first use. */
   installed?(id: MemberId, handlers: Handlers): void;
   started?(member: SimMember, handle: GroupHandle): void;
@@ -146,7 +148,6 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { electionTicks = 10 } = options.core;
     const { members } = this;
     this.conf = initialConf(options);
-    if (this.conf.witnesses.length > 0) marks.hit("initialWitness");
     this.oracle = new Oracle({
       members,
       conf: this.conf,
@@ -162,7 +163,7 @@ export class SimGroup implements GroupContext, MemberProgram {
       ? new CommandChecks(new KeyChecks(marks, world.workload.idempotency))
       : undefined;
     this.sessions = createSessionChecks(options, marks, isDefined);
-    this.#messages = new MessageChecks(this.oracle, members, marks);
+    this.#messages = new MessageChecks(this.oracle, members);
     this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
     this.writes = new WriteCounts(machine, {
@@ -481,10 +482,6 @@ export class SimGroup implements GroupContext, MemberProgram {
     const sender = this.memberOf(from);
     if (sender === undefined) return;
     for (const listener of this.#listeners) listener.sees?.(message);
-    if (message.type === "requestPreVoteResponse" && message.reject) {
-      const isLed = (sender.core?.leader ?? null) !== null;
-      this.marks.hit(isLed ? "preVoteRejectedWhileLed" : "preVoteRejected");
-    }
     try {
       this.#messages.check(sender, message);
     } catch (error) {
@@ -493,8 +490,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   arrives(packet: Packet): void {
-    const core = this.memberOf(packet.message.to)?.core;
-    if (core !== undefined) this.#messages.arrives(packet, core);
+    for (const listener of this.#listeners) listener.arrives?.(packet);
   }
 
   prepareStart(member: SimMember): MemberOptions {

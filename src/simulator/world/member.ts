@@ -11,7 +11,7 @@ import type { Message } from "../../core/message.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready } from "../../core/ready.ts";
-import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import type { MachineDisk } from "../base/workload.ts";
 import { type Callee, expectSettled } from "../checks/call_deadlines.ts";
 import {
@@ -36,7 +36,7 @@ export interface MemberHost extends Callee {
 }
 
 /** Methods that change a core. */
-const STEPS = [
+export const STEPS = [
   "campaign",
   "propose",
   "proposeConfChange",
@@ -53,12 +53,6 @@ const STEPS = [
   "suspectLeader",
   "wake",
 ] as const;
-
-/** If two ticks of a member are further apart than this, ticks were skipped. */
-const TICK_GAP_MS = 300;
-
-/** Ticks between two samples of a leader's view of its followers. */
-const SAMPLE_TICKS = 20;
 
 /** One member of one group. The object is kept when its process restarts. */
 export class SimMember implements CheckedMember {
@@ -93,8 +87,6 @@ export class SimMember implements CheckedMember {
   readonly #reads: ReadChecks;
   /** Tells the host to process the next Ready of the core. */
   #wake: () => void = () => {};
-  #ticks = 0;
-  #tickedAt = 0;
 
   constructor(host: MemberHost, team: GroupContext) {
     this.id = host.id;
@@ -195,7 +187,6 @@ export class SimMember implements CheckedMember {
   /** Lets the checkers observe all calls to a core. */
   #watch(core: RawNode): void {
     const { checks, members, oracle } = this.#team;
-    const { marks } = this.#team.world;
     for (const name of STEPS) {
       around(core, name, (run, ..._parameters) => {
         const result = run();
@@ -207,14 +198,13 @@ export class SimMember implements CheckedMember {
     around(core, "tick", (tick) => {
       const before = core.lastIndex;
       tick();
-      this.#ticked(core, before);
+      this.#check(() => checks.ticked(this, core, before));
     });
     around(core, "step", (step, message) => {
       // The host can hold back a forwarded proposal long after its arrival.
       if (message.type !== "propose") {
         this.#heardAt.set(message.from, this.host.process.now());
       }
-      const before = core.commitIndex;
       this.#check(() => {
         // The core ignores a late vote of an earlier campaign.
         const isCounted = message.type === "requestVoteResponse" &&
@@ -226,8 +216,6 @@ export class SimMember implements CheckedMember {
         checks.hears(message);
       });
       const result = step();
-      const isNews = message.type === "heartbeat" && core.commitIndex > before;
-      if (isNews) marks.hit("commitByHeartbeat");
       this.#check(() => {
         checkHeard(core, message);
         checks.heard(core, message);
@@ -250,11 +238,10 @@ export class SimMember implements CheckedMember {
       this.#grants.record(taken, this.#team.world.time.now);
       return this.#readyTaken(core, taken);
     });
-    this.#markCalls(core);
+    this.#watchReads(core);
   }
 
-  /** Records the coverage marks for the host's calls to the core. */
-  #markCalls(core: RawNode): void {
+  #watchReads(core: RawNode): void {
     const { marks } = this.#team.world;
     around(core, "readIndex", (readIndex, context) => {
       this.#reads.asks(context);
@@ -264,62 +251,11 @@ export class SimMember implements CheckedMember {
       if (result === "dropped") marks.hit("readDropped");
       return result;
     });
-    around(core, "reportSnapshot", (report, _, wasDelivered) => {
-      if (!wasDelivered) marks.hit("snapshotReportedFailed");
-      report();
-    });
-    around(core, "transferLeadership", (transfer, to) => {
-      const { own = 0, stored = 0 } = this.machine?.handlers.versions ?? {};
-      if (core.role === "leader" && own !== stored) {
-        const version = this.handle?.status().members
-          .find(({ id }) => id === to)?.version ?? -1;
-        if (version >= stored && own < stored) {
-          marks.hit("handedOverByOutdated");
-        }
-        if (version >= stored && version < own) {
-          marks.hit("handedToOlderRelease");
-        }
-      }
-      return transfer();
-    });
-    around(core, "suspectLeader", (suspect, id) => {
-      if (core.leader === id) marks.hit("leaderRefused");
-      suspect();
-    });
-    around(core, "wake", (wake) => {
-      if (core.absent.length > 0) marks.hit("quiescedWithoutMember");
-      wake();
-    });
-    around(core, "dropLease", (drop) => {
-      marks.hit("clockJumped");
-      drop();
-    });
-  }
-
-  #ticked(core: RawNode, before: LogIndex): void {
-    const { checks } = this.#team;
-    const { marks, time: { now } } = this.#team.world;
-    if (now - this.#tickedAt > TICK_GAP_MS) marks.hit("ticksLeftOut");
-    this.#tickedAt = now;
-    if (this.#ticks++ % SAMPLE_TICKS === 0 && core.role === "leader") {
-      const { progress } = core.status();
-      if (progress.some(({ paused }) => paused)) marks.hit("appendWindowFull");
-    }
-    this.#check(() => checks.ticked(this, core, before));
   }
 
   #readyTaken(core: RawNode, taken: Ready): Ready {
     const ready = this.#hooked(core, taken);
     const { checks, oracle } = this.#team;
-    const { marks } = this.#team.world;
-    if (ready.bootstrapConf !== undefined) marks.hit("bootstrapLearned");
-    for (const { purpose } of ready.loads) {
-      marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
-    }
-    const first = ready.entries[0];
-    if (first !== undefined && first.index > core.stableIndex + 1) {
-      marks.hit("readysOverlapped");
-    }
     this.#check(() => {
       for (const message of ready.messages) {
         if (message.type === "installSnapshot") {
@@ -371,7 +307,7 @@ type WatchedMethod =
  * Replaces a method of one core by a wrapper. This also works for cores that a
  * test creates.
  */
-function around<Name extends WatchedMethod>(
+export function around<Name extends WatchedMethod>(
   core: RawNode,
   name: Name,
   call: (

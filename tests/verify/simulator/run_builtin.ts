@@ -17,7 +17,13 @@ import {
   type SimResult,
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
-import { addMarks, type Coverage, type RemoteMark } from "./marks.ts";
+import { watchCoverage } from "./coverage.ts";
+import {
+  addMarks,
+  type Coverage,
+  type Mark,
+  type RemoteMark,
+} from "./marks.ts";
 import {
   BANK_ENTRY_BYTES,
   bankWorkload,
@@ -53,18 +59,17 @@ export interface BuiltinResult extends SimResult {
 
 export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
   const options = resolveOptions(run);
-  const marks = new MarkCounter<RemoteMark>();
-  const result = await runWorkload(
-    options,
-    createWorkload(options),
-    run,
-    (world) => {
+  const marks = new MarkCounter<Mark | RemoteMark>();
+  const result = await runWorkload(options, createWorkload(options), {
+    ...run,
+    addActors(world) {
+      watchCoverage(world, marks);
       startRemoteClient(world, marks);
       if (!options.host.definedMachine) return;
       setUpBank(world, drawFault(options));
       for (const group of world.groups) startSaltReader(group, marks);
     },
-  );
+  });
   return { ...result, marks: addMarks(marks.counts(), result.marks) };
 }
 

@@ -86,7 +86,6 @@ describe("Members with a lost disk (H80)", () => {
     const checks = new MessageChecks(
       new Oracle({ members, conf: CONF, marks, handOverTicks: 1, mute: [] }),
       members,
-      marks,
     );
     const notice = {
       type: "removed",

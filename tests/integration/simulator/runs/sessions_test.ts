@@ -13,6 +13,9 @@ import {
   simulate,
 } from "../../../../src/simulator/mod.ts";
 import { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { simulateWith } from "../../../../src/simulator/simulate.ts";
+import type { World } from "../../../../src/simulator/world/world.ts";
+import { watchCoverage } from "../../../verify/simulator/coverage.ts";
 import {
   type Coverage,
   type Mark,
@@ -315,7 +318,9 @@ describe("Simulated clients with sessions", () => {
     let repeated = 0;
     let resent = 0;
     for (let seed = 1; seed <= 12 && repeated * resent === 0; seed++) {
-      const { failure, marks } = await simulate({
+      const coverage = new MarkCounter();
+      const addActors = (world: World) => watchCoverage(world, coverage);
+      const { failure, marks } = await simulateWith({ addActors }, {
         ...adding(),
         checkHistory: checkSums,
         seed,
@@ -329,7 +334,7 @@ describe("Simulated clients with sessions", () => {
         },
       });
       assertEquals(failure, undefined, `seed ${seed}`);
-      repeated += marks.proposalRepeated ?? 0;
+      repeated += coverage.counts().proposalRepeated ?? 0;
       resent += marks.sessionResent ?? 0;
     }
     assert(repeated > 0 && resent > 0, `${repeated}, ${resent}`);
