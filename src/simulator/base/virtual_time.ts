@@ -149,36 +149,21 @@ export class VirtualTime {
 }
 
 /**
- * Maximum virtual duration of a run: 2^23 ms. Beyond it, heap keys would exceed
- * 2^53 and lose precision.
- */
-export const MAX_TIME_MS = 8_388_608;
-
-const MAX_EVENTS = 2 ** 30;
-
-/**
  * A queue of events in virtual time. Events of the same millisecond keep the
  * order in which they were scheduled, so the order is deterministic.
  */
 export class EventQueue<T> {
-  /** A binary heap of `time * 2^30 + sequence`. All keys are unique. */
-  readonly #keys: number[] = [];
-  readonly #events = new Map<number, T>();
-  #sequence = 0;
+  /** The next event comes last. Most delays are short, so few items shift. */
+  readonly #items: { readonly time: number; readonly event: T }[] = [];
   #now = 0;
 
   get now(): number {
     return this.#now;
   }
 
-  get size(): number {
-    return this.#keys.length;
-  }
-
   /** The time of the next event; `Infinity` if the queue is empty. */
   get nextTime(): number {
-    const key = this.#keys[0];
-    return key === undefined ? Infinity : Math.floor(key / MAX_EVENTS);
+    return this.#items.at(-1)?.time ?? Infinity;
   }
 
   /** Moves the time forward, but not beyond the next event. */
@@ -189,66 +174,28 @@ export class EventQueue<T> {
   /**
    * Schedules `event` after `delayMs` whole milliseconds.
    *
-   * @throws {RangeError} If `delayMs` is negative or not an integer, or if the
-   * queue has reached its limit of time or events.
+   * @throws {RangeError} If `delayMs` is negative or not an integer.
    */
   schedule(delayMs: number, event: T): void {
     const time = this.#now + delayMs;
-    if (!Number.isSafeInteger(time) || delayMs < 0 || time >= MAX_TIME_MS) {
+    if (!Number.isSafeInteger(time) || delayMs < 0) {
       throw new RangeError(
-        `Cannot schedule an event: its time is ${time} ms, expected an integer from ${this.#now} to ${
-          MAX_TIME_MS - 1
-        }`,
+        `Cannot schedule an event: its time is ${time} ms, expected an integer of at least ${this.#now}`,
       );
     }
-    if (this.#sequence >= MAX_EVENTS) {
-      throw new RangeError(
-        `Cannot schedule an event: ${this.#sequence} events were scheduled already, which is the limit`,
-      );
+    let [low, high] = [0, this.#items.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if ((this.#items[middle]?.time ?? 0) > time) low = middle + 1;
+      else high = middle;
     }
-    this.#push(time * MAX_EVENTS + this.#sequence++, event);
+    this.#items.splice(low, 0, { time, event });
   }
 
   /** Removes and returns the next event; `undefined` if the queue is empty. */
   next(): T | undefined {
-    const key = this.#keys[0];
-    if (key === undefined) return undefined;
-    this.#now = Math.floor(key / MAX_EVENTS);
-    const event = this.#events.get(key);
-    this.#events.delete(key);
-    this.#removeFirst();
-    return event;
-  }
-
-  #push(key: number, event: T): void {
-    const keys = this.#keys;
-    this.#events.set(key, event);
-    let at = keys.length;
-    while (at > 0) {
-      const parent = (at - 1) >> 1;
-      const parentKey = keys[parent];
-      if (parentKey === undefined || parentKey < key) break;
-      keys[at] = parentKey;
-      at = parent;
-    }
-    keys[at] = key;
-  }
-
-  #removeFirst(): void {
-    const keys = this.#keys;
-    const key = keys.pop();
-    if (key === undefined || keys.length === 0) return;
-    let at = 0;
-    for (;;) {
-      let child = 2 * at + 1;
-      const left = keys[child];
-      if (left === undefined) break;
-      if ((keys[child + 1] ?? Infinity) < left) child++;
-      const childKey = keys[child];
-      if (childKey === undefined || key < childKey) break;
-      keys[at] = childKey;
-      at = child;
-    }
-    keys[at] = key;
+    const item = this.#items.pop();
+    this.#now = item?.time ?? this.#now;
+    return item?.event;
   }
 }

@@ -4,7 +4,6 @@ import { SimRandom } from "../../../../src/simulator/mod.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
 import {
   EventQueue,
-  MAX_TIME_MS,
   VirtualTime,
 } from "../../../../src/simulator/base/virtual_time.ts";
 import { newTime } from "../../../verify/simulator/bench.ts";
@@ -102,7 +101,6 @@ describe("EventQueue", () => {
       model = rest;
       assertEquals(queue.nextTime, first?.time ?? Infinity);
       assertEquals(queue.next(), first?.id);
-      assertEquals(queue.size, model.length);
     }
   });
 
@@ -117,9 +115,9 @@ describe("EventQueue", () => {
 
   it("rejects invalid delays", () => {
     const queue = new EventQueue<string>();
-    for (const delay of [-1, 0.5, NaN, Infinity, MAX_TIME_MS]) {
+    for (const delay of [-1, 0.5, NaN, Infinity]) {
       assertThrows(() => queue.schedule(delay, "x"), RangeError, "its time is");
     }
-    assertEquals(queue.size, 0);
+    assertEquals(queue.nextTime, Infinity);
   });
 });
