@@ -29,7 +29,6 @@ import { addressOf } from "../platform/wiring.ts";
 import type { SimClients } from "../workloads/clients.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
-import type { ProtocolStep } from "./protocol_step.ts";
 import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
 
 /**
@@ -66,16 +65,23 @@ export class ProtocolNemesis {
     this.#random = random;
     this.#nextId = group.options.members + 1;
     this.#figureEight = new FigureEight(group, random.fork("figure 8"));
-    this.#stranding = new Stranding(group, clients, random, (delayMs, step) => {
-      this.#after(delayMs, step);
-    });
+    this.#stranding = new Stranding(
+      group,
+      clients,
+      random,
+      (...step) => this.#after(...step),
+    );
     group.listen({ sees: (message) => this.#sees(message) });
   }
 
   start(): void {
     const { kinds, gapMs } = this.#group.options.protocol;
     if (kinds.length === 0) return;
-    this.#after(this.#random.below(gapMs + 1), { type: "next" });
+    this.#after(this.#random.below(gapMs + 1), "next", () => {
+      this.#tidy();
+      this.#make(this.#random.pick(kinds));
+      this.start();
+    });
   }
 
   /** Stops all actions. Planned steps are dropped. */
@@ -84,44 +90,6 @@ export class ProtocolNemesis {
     this.#trap = undefined;
     this.#stranding.disarm();
     this.#figureEight.stop();
-  }
-
-  #step(step: ProtocolStep): void {
-    const { network } = this.#group;
-    switch (step.type) {
-      case "crash":
-        return this.#crash(step.id);
-      case "restart":
-        return this.#group.world.ensureHost(step.id).start();
-      case "isolate":
-        return this.#isolate(step.id);
-      case "cut":
-        return network.cut(step.links);
-      case "heal":
-        return network.heal(step.links);
-      case "bounce":
-        return this.#bounce(step.id);
-      case "campaign":
-        this.#group.memberOf(step.id)?.act((core) => core.campaign());
-        return;
-      case "read":
-        return this.#stranding.ask(step.id);
-      case "change":
-        return this.#propose(step.id, this.#random.pick(MEMBERSHIP_KINDS));
-      case "join":
-        return this.#group.join(step.id);
-      case "next":
-        this.#tidy();
-        this.#make(this.#random.pick(this.#group.options.protocol.kinds));
-        return this.start();
-      case "figureEight":
-        if (this.#figureEight.advance()) this.#nextFigure();
-        return;
-      default: {
-        const unreachable: never = step;
-        return unreachable;
-      }
-    }
   }
 
   #sees(message: Message): void {
@@ -245,7 +213,7 @@ export class ProtocolNemesis {
     this.#nextId = Math.max(this.#nextId, id + 1);
     const { gapMs } = this.#group.options.protocol;
     const delay = this.#random.chance(0.5) ? 0 : this.#random.below(gapMs + 1);
-    this.#after(delay, { type: "join", id });
+    this.#after(delay, `join ${id}`, () => this.#group.join(id));
   }
 
   /**
@@ -270,15 +238,22 @@ export class ProtocolNemesis {
     if (!this.#random.chance(0.5)) this.#trap = undefined;
     this.#group.marks.hit("hastyChangeProposed");
     const delay = this.#random.below(HASTE_MS);
-    this.#after(delay, { type: "change", id });
+    this.#after(
+      delay,
+      `change ${id}`,
+      () => this.#propose(id, this.#random.pick(MEMBERSHIP_KINDS)),
+    );
     if (this.#random.chance(0.3)) return;
-    const type = this.#random.chance(0.5) ? "crash" : "isolate";
-    this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, id });
+    const isCrash = this.#random.chance(0.5);
+    const failMs = delay + this.#random.below(MAX_CRASH_DELAY_MS);
+    if (isCrash) this.#after(failMs, `crash ${id}`, () => this.#crash(id));
+    else this.#after(failMs, `isolate ${id}`, () => this.#isolate(id));
   }
 
   #crashSoon(id: MemberId, maxDelayMs: number): void {
     this.#trap = undefined;
-    this.#after(this.#random.below(maxDelayMs), { type: "crash", id });
+    const delayMs = this.#random.below(maxDelayMs);
+    this.#after(delayMs, `crash ${id}`, () => this.#crash(id));
   }
 
   #campaign(member: SimMember): void {
@@ -317,14 +292,18 @@ export class ProtocolNemesis {
 
   #nextFigure(): void {
     const { electionMs } = this.#group.world;
-    this.#after(Math.floor(electionMs / 4), { type: "figureEight" });
+    this.#after(Math.floor(electionMs / 4), "figureEight", () => {
+      if (this.#figureEight.advance()) this.#nextFigure();
+    });
   }
 
   #crash(id: MemberId): void {
-    const member = this.#group.memberOf(id);
-    if (member?.core === undefined) return;
+    if (this.#group.memberOf(id)?.core === undefined) return;
     this.#group.crash(id);
-    this.#later({ type: "restart", id });
+    this.#later(
+      `restart ${id}`,
+      () => this.#group.world.ensureHost(id).start(),
+    );
   }
 
   /**
@@ -349,28 +328,22 @@ export class ProtocolNemesis {
     });
   }
 
-  #bounce(id: MemberId): void {
-    if (this.#group.memberOf(id)?.core === undefined) return;
-    this.#group.crash(id);
-    this.#after(1, { type: "restart", id });
-  }
-
   #isolate(id: MemberId): void {
     const links = linksOf(id, this.#group.ids);
     this.#group.network.cut(links);
-    this.#later({ type: "heal", links });
+    this.#later(`heal ${id}`, () => this.#group.network.heal(links));
   }
 
-  #later(step: ProtocolStep): void {
+  #later(step: string, action: () => void): void {
     const { lastMs } = this.#group.options.faults;
-    this.#after(this.#random.below(lastMs + 1), step);
+    this.#after(this.#random.below(lastMs + 1), step, action);
   }
 
-  #after(delayMs: number, step: ProtocolStep): void {
+  #after(delayMs: number, step: string, action: () => void): void {
     const { group, time } = this.#group;
     const about = { group, step };
     time.later(delayMs, { type: "protocolFault", about }, () => {
-      if (!this.#isStopped) this.#step(step);
+      if (!this.#isStopped) action();
     });
   }
 }
@@ -446,10 +419,6 @@ function drawStep(
       const step = pickStep(random, members, "update");
       const address = addressOf(step?.id ?? 0, random.between(1, 1_000));
       return step && { ...step, address };
-    }
-    default: {
-      const unreachable: never = kind;
-      return unreachable;
     }
   }
 }

@@ -17,7 +17,6 @@ import type { ConfRoles } from "../checks/conf_model.ts";
 import { type Link, linksBetween, linksOf } from "../platform/network.ts";
 import type { SimClients } from "../workloads/clients.ts";
 import type { SimGroup } from "../world/group.ts";
-import type { ProtocolStep } from "./protocol_step.ts";
 
 /**
  * Draws the members to cut off from a leader: the smallest possible majority of
@@ -146,11 +145,14 @@ const LONG_TIMEOUTS = 12;
  */
 const JOINT_STEPS = 5;
 
+/** Plans an action, which `step` names in the trace. It is dropped if the faults end first. */
+type After = (delayMs: number, step: string, action: () => void) => void;
+
 export class Stranding {
   readonly #group: SimGroup;
   readonly #clients: SimClients;
   readonly #random: SimRandom;
-  readonly #after: (delayMs: number, step: ProtocolStep) => void;
+  readonly #after: After;
   /** The change whose commit triggers the isolation of the leader. */
   #trap: JointTrap | undefined;
 
@@ -158,7 +160,7 @@ export class Stranding {
     group: SimGroup,
     clients: SimClients,
     random: SimRandom,
-    after: (delayMs: number, step: ProtocolStep) => void,
+    after: After,
   ) {
     this.#group = group;
     this.#random = random;
@@ -204,11 +206,12 @@ export class Stranding {
     fromMs: number,
   ): void {
     for (const id of outside) {
-      this.#after(fromMs + this.#random.below(LAST_FAULT_MS), { type, id });
+      const delayMs = fromMs + this.#random.below(LAST_FAULT_MS);
+      if (type === "bounce") this.#bounce(id, delayMs);
+      else this.#campaign(id, delayMs);
     }
     const [id] = outside;
-    if (id === undefined) return;
-    this.#after(fromMs + 2 * LAST_FAULT_MS, { type: "campaign", id });
+    if (id !== undefined) this.#campaign(id, fromMs + 2 * LAST_FAULT_MS);
   }
 
   /**
@@ -232,16 +235,15 @@ export class Stranding {
       network.clog({ from: to, to: from }, untilMs);
     }
     this.#read(leader);
-    this.#after(cutMs, { type: "cut", links: outwards });
-    this.#after(cutMs + lastMs, { type: "heal", links: outwards });
+    this.#after(cutMs, "cut", () => network.cut(outwards));
+    this.#after(cutMs + lastMs, "heal", () => network.heal(outwards));
     this.#disturb(
       outside,
       this.#random.chance(0.7) ? "bounce" : "campaign",
       cutMs,
     );
     for (let i = 1; i <= HELD_READS; i++) {
-      const delayMs = cutMs + i * HELD_MS / (HELD_READS + 1);
-      this.#after(delayMs, { type: "read", id: leader });
+      this.#ask(leader, cutMs + i * HELD_MS / (HELD_READS + 1));
     }
   }
 
@@ -263,36 +265,51 @@ export class Stranding {
     this.#strand(outside, lastMs);
     const canBounce = this.#random.chance(0.5);
     for (const id of canBounce ? outside : []) {
-      this.#after(this.#random.below(LAST_FAULT_MS), { type: "bounce", id });
+      this.#bounce(id, this.#random.below(LAST_FAULT_MS));
     }
     const stepMs = Math.ceil(electionMs / JOINT_STEPS);
     for (let delay = stepMs; delay < busyMs; delay += stepMs) {
-      const id = this.#random.pick(outside);
-      this.#after(delay, { type: "campaign", id });
-      const readMs = delay + this.#random.below(stepMs);
-      this.#after(readMs, { type: "read", id: leader });
+      this.#campaign(this.#random.pick(outside), delay);
+      this.#ask(leader, delay + this.#random.below(stepMs));
     }
   }
 
-  /** Sends a read to an isolated leader. */
-  ask(id: MemberId): void {
-    const core = this.#group.memberOf(id)?.core;
-    const isReplaced = core?.role === "leader" &&
-      core.term < this.#group.oracle.newestTerm;
-    if (isReplaced) {
-      this.#group.marks.hit(
-        core.conf.votersOutgoing.length > 0
-          ? "replacedInJointAsked"
-          : "replacedInRoundAsked",
-      );
-    }
-    this.#read(id);
+  #bounce(id: MemberId, delayMs: number): void {
+    const group = this.#group;
+    this.#after(delayMs, `bounce ${id}`, () => {
+      if (group.memberOf(id)?.core === undefined) return;
+      group.crash(id);
+      this.#after(1, `restart ${id}`, () => group.world.ensureHost(id).start());
+    });
+  }
+
+  #campaign(id: MemberId, delayMs: number): void {
+    this.#after(delayMs, `campaign ${id}`, () => {
+      this.#group.memberOf(id)?.act((core) => core.campaign());
+    });
+  }
+
+  /** Plans a read from an isolated leader. */
+  #ask(id: MemberId, delayMs: number): void {
+    this.#after(delayMs, `read ${id}`, () => {
+      const core = this.#group.memberOf(id)?.core;
+      const isReplaced = core?.role === "leader" &&
+        core.term < this.#group.oracle.newestTerm;
+      if (isReplaced) {
+        this.#group.marks.hit(
+          core.conf.votersOutgoing.length > 0
+            ? "replacedInJointAsked"
+            : "replacedInRoundAsked",
+        );
+      }
+      this.#read(id);
+    });
   }
 
   #strand(outside: readonly MemberId[], lastMs: number): void {
     const links = this.#linksTo(outside);
     this.#group.network.cut(links);
-    this.#after(lastMs, { type: "heal", links });
+    this.#after(lastMs, "heal", () => this.#group.network.heal(links));
   }
 
   /** The links between the members in `outside` and all other members. */

@@ -48,7 +48,8 @@ const MAX_MEMBERS = 7;
 const MAX_JOINERS = 8;
 
 export function drawOptions(seed: number): SimOptions {
-  const random = new SimRandom(seed).fork("options");
+  const stream = (label: string) => new SimRandom(seed).fork(label);
+  const random = stream("options");
   const members = random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 6, 7]);
   const groups = drawGroups(random);
   const electionTicks = random.pick([6, 10, 10, 20]);
@@ -63,36 +64,26 @@ export function drawOptions(seed: number): SimOptions {
     disk: drawDisk(random),
     host: {
       ...drawHost(random),
-      witnessCount: drawWitnessCount(new SimRandom(seed).fork("witnesses")),
+      witnessCount: drawWitnessCount(stream("witnesses")),
       hasSmallQuotas: false,
     },
     clock: {
       ...drawClock(random, members),
-      roundsDown: new SimRandom(seed).fork("timers").chance(0.15),
+      roundsDown: stream("timers").chance(0.15),
     },
     clients: drawClients(random),
-    sessions: drawSessions(new SimRandom(seed).fork("sessions")),
-    limits: drawLimits(new SimRandom(seed).fork("limits")),
-    faults: drawFaults(
-      random,
-      members,
-      electionTicks,
-      new SimRandom(seed).fork("machines"),
-    ),
+    sessions: drawSessions(stream("sessions")),
+    limits: drawLimits(stream("limits")),
+    faults: drawFaults(random, members, electionTicks, stream("machines")),
     protocol: drawProtocol(
-      new SimRandom(seed).fork("protocol"),
+      stream("protocol"),
       members,
       electionTicks * TICK_MS,
     ),
     tail: random.pick(TAIL_SHAPES),
   };
-  return withWrongStates(
-    new SimRandom(seed).fork("states"),
-    withIdleLinks(
-      new SimRandom(seed).fork("idle"),
-      withLeases(random, options),
-    ),
-  );
+  const varied = withIdleLinks(stream("idle"), withLeases(random, options));
+  return withWrongStates(stream("states"), varied);
 }
 
 function drawWitnessCount(random: SimRandom): number {
