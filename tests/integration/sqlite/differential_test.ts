@@ -230,12 +230,9 @@ async function compareMigrations(file: string, scripts: string[]) {
     const { error } = await settle(() => db.migrate([...applied, script]));
     // The violation was gone by the end, so plain SQLite cannot follow.
     if (expected.error?.includes("FOREIGN KEY") && !error) return;
-    const addsOrphans = listOrphans(plain).some((it) => !before.includes(it));
-    assertEquals(
-      !error,
-      !expected.error && !addsOrphans,
-      `${script}: ${error}`,
-    );
+    const isSound = !expected.error &&
+      listOrphans(plain).every((it) => before.includes(it));
+    assertEquals(!error, isSound, `${script}: ${error ?? expected.error}`);
     if (!error) {
       applied.push(script);
       copyFileSync(trial, path);
