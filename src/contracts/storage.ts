@@ -15,7 +15,7 @@ import type {
   Term,
   TermRun,
 } from "../core/types.ts";
-import type { RaftError } from "./errors.ts";
+import { RaftError } from "./errors.ts";
 import type { Problem } from "./problems.ts";
 
 /** Identifies the owner of the data. */
@@ -322,6 +322,7 @@ export interface StorageObserver {
  * - `open`: the host does not start.
  * - `write`: all members of the host stop.
  * - `compact`: the member stops.
+ * - `purge`: only that purge fails.
  * - `destroyGroup`: the other groups are not affected. The host calls
  *   `destroyGroup` again before it creates a group with the same id.
  * - `read`: a follower does not get the entries from this member. If the member
@@ -376,6 +377,18 @@ export interface Storage {
    * snapshot's index.
    */
   compact(group: GroupId, through: LogIndex): Promise<void>;
+  /**
+   * Durably removes every byte of obsolete data from the storage's files: the
+   * compacted and replaced entries of all groups, destroyed groups, and whatever
+   * is left of the snapshots of `group` before its current one. The caller has
+   * released the readers of those snapshots. The group need not exist.
+   *
+   * Without this method, `RaftGroup.purge` is refused.
+   *
+   * @throws {RaftError} `unsupported` if the storage cannot erase data, or
+   * `storageFailed` if some of it remains.
+   */
+  purge?(group: GroupId): Promise<void>;
   /** Starts to write a snapshot. A group has only one writer at a time. */
   snapshotWriter(
     group: GroupId,
@@ -401,4 +414,13 @@ export function newestConf(
   { conf, snapshot }: Pick<StoredGroup, "conf" | "snapshot">,
 ): AppliedConf {
   return conf !== undefined && conf.index > snapshot.index ? conf : snapshot;
+}
+
+/** @throws {RaftError} `unsupported` if the storage has no method `purge`. */
+export function requirePurge(
+  storage: Storage,
+): (group: GroupId) => Promise<void> {
+  if (storage.purge !== undefined) return storage.purge.bind(storage);
+  const message = "Cannot purge: the storage has no method `purge`";
+  throw new RaftError("unsupported", message);
 }

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { RaftError } from "../../src/contracts/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { noop } from "../../src/util/tasks.ts";
 import { failed } from "../common/errors.ts";
 import { IoQueue } from "../common/io_queue.ts";
@@ -60,6 +60,12 @@ export class Flusher {
     if (failure !== undefined) throw failure;
   }
 
+  /** Removes all obsolete rows, and has the engine erase them. */
+  async purge(): Promise<void> {
+    const failure = await this.#queue.run(this.#purge);
+    if (failure !== undefined) throw failure;
+  }
+
   /** Flushes everything that is pending, then stops. Never rejects. */
   async close(): Promise<void> {
     this.#isClosing = true;
@@ -97,6 +103,27 @@ export class Flusher {
     }
   };
 
+  readonly #purge = async (): Promise<LocalFailure> => {
+    await this.#writeChanges();
+    try {
+      while (await this.#removeGarbage() > 0);
+      await this.#target.kv.purge?.();
+      return undefined;
+    } catch (error) {
+      if (!isFull(error) && !isRaftError(error, "unsupported")) throw error;
+      return failed(`purge "${this.#target.kv.name}"`, error);
+    }
+  };
+
+  /** Removes some obsolete rows, and returns their number. */
+  async #removeGarbage(): Promise<number> {
+    const garbage = await this.#groups.findGarbage();
+    if (garbage.length === 0) return 0;
+    await commitInBatches(this.#target, garbage);
+    await this.#yielder.yieldIfDue();
+    return garbage.length;
+  }
+
   #sweepLater(): void {
     // If the sweep fails, the next call reports it.
     if (!this.#isClosing) this.#queue.run(this.#sweep).catch(noop);
@@ -111,17 +138,15 @@ export class Flusher {
     let due = this.#writtenRows;
     this.#writtenRows = 0;
     do {
-      const garbage = await this.#groups.findGarbage();
-      if (garbage.length === 0) return;
       try {
-        await commitInBatches(this.#target, garbage);
+        const count = await this.#removeGarbage();
+        if (count === 0) return;
+        due -= count;
       } catch (error) {
         // Even deleting needs disk space, so leave the rows to a later sweep.
         if (isFull(error)) return;
         throw error;
       }
-      due -= garbage.length;
-      await this.#yielder.yieldIfDue();
     } while (due > 0 && !this.#isClosing);
     this.#sweepLater();
   };

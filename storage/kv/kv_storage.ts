@@ -17,7 +17,7 @@ import {
   type OptionShape,
   parseOptions,
 } from "../../src/codec/options.ts";
-import { isRaftError } from "../../src/contracts/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -208,6 +208,25 @@ export class KvStorage implements Storage {
     const { groups, flusher } = this.#require();
     groups.compact(group, through);
     return flusher.flush();
+  }
+
+  /**
+   * See {@linkcode Storage.purge}. Writes wait meanwhile.
+   *
+   * @throws {RaftError} `unsupported` if the engine has no method `purge`.
+   */
+  async purge(group: GroupId): Promise<void> {
+    const { flusher, groups, kv } = this.#require();
+    if (kv.purge === undefined) {
+      throw new RaftError(
+        "unsupported",
+        `Cannot purge "${kv.name}": this key-value store cannot erase deleted rows from its files`,
+      );
+    }
+    const current = groups.get(group)?.now.snapshot.index ?? 0;
+    const index = groups.partialOf(group)?.meta.index ?? Infinity;
+    if (index < current && !this.#writing.has(group)) groups.dropPartial(group);
+    await flusher.purge();
   }
 
   /**

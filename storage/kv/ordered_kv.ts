@@ -132,6 +132,14 @@ export interface OrderedKv {
    * succeed. After any other error, the storage accepts no more writes.
    */
   commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void>;
+  /**
+   * Durably removes deleted rows and earlier values from the engine's files. No
+   * commit runs meanwhile. Without this method, `RaftGroup.purge` is refused.
+   *
+   * @throws {Error} After `ENOSPC`, or a `RaftError` with the code `unsupported`,
+   * only the purge fails. After any other error, the storage accepts no writes.
+   */
+  purge?(): Promise<void>;
   /** Closes the engine and releases the data. Idempotent. */
   close(): Promise<void>;
 }

@@ -33,7 +33,7 @@ import {
   parseOptions,
   text,
 } from "../../src/codec/options.ts";
-import { RaftError } from "../../src/contracts/errors.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fullError, lockedError } from "./errors.ts";
 import { isFlushDurable } from "../common/durability.ts";
@@ -265,6 +265,24 @@ class SqliteKv implements OrderedKv {
         this.#rollBack();
         throw error;
       }
+    });
+  }
+
+  /** Rewrites the file, because even `secure_delete` leaves copies of moved rows. */
+  // deno-lint-ignore require-await -- a rejection, never a throw
+  async purge(): Promise<void> {
+    this.#requireOpen();
+    this.#lock?.confirm();
+    guarded(this.name, () => {
+      try {
+        this.#database.exec("VACUUM");
+      } catch (cause) {
+        if (!messageOf(cause).includes("too many attached")) throw cause;
+        const message =
+          `Cannot purge "${this.name}": on Deno, VACUUM needs unrestricted permissions (-A)`;
+        throw new RaftError("unsupported", message, { cause });
+      }
+      checkpointWal(this.#database);
     });
   }
 

@@ -27,7 +27,7 @@ import type {
   SnapshotWriterOptions,
   StoredGroup,
 } from "../../src/contracts/storage.ts";
-import { describeIoError } from "../common/errors.ts";
+import { describeIoError, failed } from "../common/errors.ts";
 import type { SnapshotStore, WholeSnapshotFile } from "./snapshots/store.ts";
 
 /** Options of {@linkcode AcceptedGroups}. */
@@ -220,6 +220,27 @@ export class AcceptedGroups {
     const counting = this.#files(group).map(({ meta }) => meta.index)
       .filter((index) => index <= incarnation.contents.snapshot.index);
     store.prune(group, counting.slice(0, retain));
+  }
+
+  /**
+   * Makes the log durable, and then durably deletes all files of a group that
+   * precede its current snapshot.
+   *
+   * @throws {RaftError} `storageFailed`, also if a destroyed group has left files.
+   */
+  async purge(group: GroupId): Promise<void> {
+    const { settled, store } = this.#options;
+    const incarnation = this.#incarnations.get(group);
+    const index = incarnation?.contents.snapshot.index ?? 0;
+    // Until the log is durable, a restart may need an older snapshot.
+    await settled();
+    if (this.#incarnations.get(group) === incarnation) {
+      await store.purge(group, index);
+    }
+    await Promise.allSettled(this.#leaving.values());
+    for (const [destroyed, cause] of this.#remaining) {
+      throw failed(`delete the files of group ${destroyed}`, cause);
+    }
   }
 
   /**

@@ -67,6 +67,8 @@ export class Compactor implements LogObserver {
   /** True if something changed since the current pass began. */
   #isNudged = false;
   #isStopping = false;
+  /** Segments up to this one are emptied and deleted, however small the log is. */
+  #purged = 0;
   /**
    * A segment whose entries could not be read. The compactor skips it until
    * another segment is full.
@@ -103,6 +105,27 @@ export class Compactor implements LogObserver {
     this.#loop ??= this.#run();
   }
 
+  /**
+   * Deletes all sealed segments, after relocating their live entries.
+   *
+   * @throws {RaftError} `storageFailed` if a segment remains.
+   */
+  async purge(): Promise<void> {
+    const { segments, source, writer } = this.#options;
+    const through = this.#purged = segments.sealed.at(-1)?.sequence ?? 0;
+    this.nudge();
+    for (;;) {
+      await this.#loop;
+      const oldest = segments.sealed[0]?.sequence ?? Infinity;
+      if (oldest > through) return;
+      if (segments.isHeld(oldest)) await segments.untilReleased();
+      else if (this.#loop === undefined) {
+        const action = `purge "${segmentPath(source.directory, oldest)}"`;
+        throw writer.failure ?? failed(action, "it cannot be read or deleted");
+      }
+    }
+  }
+
   /** Stops after the current step. Never rejects. */
   async close(): Promise<void> {
     this.#isStopping = true;
@@ -131,8 +154,9 @@ export class Compactor implements LogObserver {
   async #freeOldest(): Promise<boolean> {
     const { segments, retainSegments, writer } = this.#options;
     const [oldest] = segments.sealed;
-    const isDead = oldest !== undefined &&
-      this.#countDead() > retainSegments && this.#canDelete(0);
+    if (oldest === undefined) return false;
+    const retained = oldest.sequence > this.#purged ? retainSegments : 0;
+    const isDead = this.#countDead() > retained && this.#canDelete(0);
     if (!isDead || segments.isHeld(oldest.sequence)) return false;
     try {
       // The record that made the segment obsolete may not be durable yet.
@@ -170,17 +194,16 @@ export class Compactor implements LogObserver {
   }
 
   /**
-   * If the log is too large, relocates the live entries of the oldest segment
-   * that has any. Returns true if none remain in it.
+   * If the log is too large or is being purged, relocates the live entries of
+   * the oldest segment that has any. Returns true if none remain in it.
    */
   async #emptyOldest(): Promise<boolean> {
     const { compact, groups, segments, source, writer } = this.#options;
     const at = this.#countDead();
     const oldest = segments.sealed[at];
-    if (oldest === undefined || !this.#canDelete(at) || !this.#isTooLarge(at)) {
-      return false;
-    }
+    if (oldest === undefined || !this.#canDelete(at)) return false;
     const { sequence } = oldest;
+    if (sequence > this.#purged && !this.#isTooLarge(at)) return false;
     if (sequence === this.#unreadable) return false;
     const isStopping = () => this.#isStopping;
     const onDamage = (damage: StorageDamage) => {

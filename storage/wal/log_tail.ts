@@ -105,16 +105,23 @@ export class LogTail {
    * @throws Any file system error. Nothing may be written after that.
    */
   async write(builder: FrameBuilder, onWritten: () => void): Promise<void> {
-    if (this.#hasShutdownMarker) {
-      await removeShutdownMarker(this.#options.place);
-      this.#hasShutdownMarker = false;
-    }
+    if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
     if (!fits(this.#active, builder.length)) await this.#rotate();
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
     const writing = this.#put(builder, FRAME.data);
     if (writing !== undefined) await writing;
     onWritten();
     if (this.#options.flush === "fdatasync") await this.#sync();
+  }
+
+  /**
+   * Seals the active segment before it is full. The segments start over at their
+   * smallest size, because an early end is no sign of a growing log.
+   */
+  async rotateEarly(): Promise<void> {
+    if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
+    if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
+    await this.#rotate({ ...this.#active, capacity: 0 });
   }
 
   /** Preallocates the next segment if it will be needed soon. */
@@ -145,6 +152,11 @@ export class LogTail {
     } finally {
       await this.#supply.close();
     }
+  }
+
+  async #removeShutdownMarker(): Promise<void> {
+    await removeShutdownMarker(this.#options.place);
+    this.#hasShutdownMarker = false;
   }
 
   /**
@@ -217,9 +229,11 @@ export class LogTail {
    * Switches to the next segment. The order matters (H52): create the next
    * segment durably, seal the current one durably, and only then write to the
    * next.
+   *
+   * @param previous Determines the number and the size of the next segment.
    */
-  async #rotate(): Promise<void> {
-    const next = await this.#supply.take(this.#active);
+  async #rotate(previous: Segment = this.#active): Promise<void> {
+    const next = await this.#supply.take(previous);
     try {
       // After a failed directory sync, later ones may falsely succeed (H44), so
       // the next segment could vanish in a power failure.

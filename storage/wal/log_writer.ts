@@ -174,6 +174,11 @@ export class LogWriter {
     });
   }
 
+  /** Seals the active segment. Callers that wait together share one rotation. */
+  rotate(): Promise<void> {
+    return this.#queue.run(this.#rotate);
+  }
+
   /** Writes all pending records and the clean-shutdown marker. Never rejects. */
   async close(): Promise<void> {
     this.flush().catch(noop);
@@ -207,6 +212,11 @@ export class LogWriter {
   fail(error: unknown): void {
     this.#queue.fail(error);
   }
+
+  readonly #rotate = (): Promise<void> => {
+    this.#lock.confirm();
+    return this.#tail.rotateEarly();
+  };
 
   readonly #writePending = (): Promise<void> => {
     [this.#writing, this.#pending] = [this.#pending, this.#writing];

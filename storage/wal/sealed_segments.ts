@@ -16,6 +16,7 @@ export class SealedSegments {
   readonly #readers = new Map<number, number>();
   /** Called when the last read of the oldest segment ends. */
   readonly #onReleased: () => void;
+  readonly #waiting: (() => void)[] = [];
 
   constructor(sealed: readonly SealedSegment[], onReleased: () => void) {
     this.#sealed = [...sealed];
@@ -41,6 +42,11 @@ export class SealedSegments {
     return this.#readers.has(sequence);
   }
 
+  /** Resolves the next time that the last read of a segment ends. */
+  untilReleased(): Promise<void> {
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
   /** Protects segments from deletion until the returned function is called. */
   hold(sequences: Iterable<number>): () => void {
     const held = new Set(sequences);
@@ -53,5 +59,6 @@ export class SealedSegments {
   #release(sequence: number): void {
     if (addCount(this.#readers, sequence, -1) > 0) return;
     if (sequence === this.#sealed[0]?.sequence) this.#onReleased();
+    for (const resolve of this.#waiting.splice(0)) resolve();
   }
 }

@@ -174,6 +174,17 @@ export class WalStorage implements Storage {
   }
 
   /**
+   * See {@linkcode Storage.purge}. Copies the live entries of all groups to a new
+   * segment, and deletes the earlier segments. Writes continue meanwhile.
+   */
+  async purge(group: GroupId): Promise<void> {
+    const { accepted, compactor, writer } = this.#lifecycle.require();
+    await accepted.purge(group);
+    await writer.rotate();
+    await compactor.purge();
+  }
+
+  /**
    * Starts a snapshot; see {@linkcode Storage.snapshotWriter}. The data goes to
    * a separate file. A complete snapshot becomes the current one if the log
    * holds its last entry. Otherwise it waits for the write that installs it. If

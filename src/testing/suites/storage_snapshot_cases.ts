@@ -4,6 +4,7 @@
  * @module
  */
 import { joinBytes } from "../../util/bytes.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import type { SnapshotReader, Storage } from "../../contracts/storage.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
 import type { StorageCases } from "./storage_bench.ts";
@@ -58,6 +59,22 @@ export const SNAPSHOT_CASES: StorageCases = {
       1,
       "the log was compacted without a call of compact",
     );
+  },
+
+  async "a purge keeps the snapshot and the entries after it, or is refused"(
+    bench,
+  ) {
+    const storage = await bench.openGroup(10);
+    await store(storage, metaAt(4, 1));
+    await store(storage, metaAt(6, 1));
+    await storage.compact(1, 6);
+    await storage.purge?.(1).catch((error) => {
+      if (!isRaftError(error, "unsupported")) throw error;
+    });
+    const [again] = await bench.reopen();
+    await checkData(again, metaAt(6, 1));
+    const range = { group: 1, from: 7, through: 10, maxBytes: Infinity };
+    checkSame(await again.read(range), commands(1, 7, 10), "wrong entries");
   },
 
   async "an aborted snapshot never becomes visible"(bench) {

@@ -9,6 +9,7 @@ import { toHex } from "../../../src/util/bytes.ts";
 import { addCount } from "../../../src/util/maps.ts";
 import { errorCode } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
+import { removeLater } from "../durable_file.ts";
 import {
   parseSnapshotName,
   type SnapshotName,
@@ -19,6 +20,8 @@ import {
 
 const TEMPORARY_NAME = /^(\d{16})-\d+(-[0-9a-f]{32})?\.part$/;
 const GONE_NAME = /\.(snap|part)\.gone$/;
+/** Captures the index of any file of a snapshot, and marks an unusable one. */
+const ANY_NAME = /^(\d{16})-.*\.(?:snap|part)(\.gone|\.damaged)?$/;
 
 /** Returns the index of a stored snapshot, damaged or not. */
 export function snapshotIndex(file: StoredSnapshotFile): number {
@@ -158,6 +161,20 @@ export class GroupFolder {
       const isResumable = match[2] !== undefined;
       if (isResumable && isKept(name, Number(match[1]))) continue;
       this.discard(path);
+    }
+  }
+
+  /**
+   * Removes the files of snapshots before `index`, and all unusable ones. Errors
+   * of the file system pass through.
+   */
+  async purge(index: number): Promise<void> {
+    for (const name of this.#list()) {
+      const [, digits, unusable] = ANY_NAME.exec(name) ?? [];
+      if (unusable === undefined && !(Number(digits) < index)) continue;
+      const path = join(this.path, name);
+      this.forget(path);
+      await removeLater(this.#fileSystem, path);
     }
   }
 

@@ -233,6 +233,19 @@ export class SnapshotStore {
   }
 
   /**
+   * Durably removes the files of a group, except for intact or unfinished
+   * snapshots from `index` on.
+   *
+   * @throws {RaftError} `storageFailed`.
+   */
+  async purge(group: GroupId, index: LogIndex): Promise<void> {
+    if (this.#isClosed) throw closedError(this.#root);
+    const folder = this.#folder(group);
+    if (!this.#exists(folder.path)) return;
+    await this.#change(folder.path, () => folder.purge(index));
+  }
+
+  /**
    * Renames a damaged file to `….damaged` for later analysis. The store never
    * reads it again. Resolves with the new path when the rename is durable.
    *
@@ -258,6 +271,8 @@ export class SnapshotStore {
   async removeGroup(group: GroupId): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure;
     await this.#writers.get(group)?.then((writer) => writer.abort(), noop);
+    // A purge may still have to sync the directory.
+    if (this.#changes.size > 0) await Promise.all(this.#changes);
     const folder = this.#folder(group);
     this.#folders.delete(group);
     if (!listFolder(this.#fileSystem, this.#root).includes(String(group))) {

@@ -103,6 +103,7 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
     const wanted = {
       ...{ states: run.states, from: acked, through: submitted },
       others: aside === undefined ? undefined : run.without.get(aside),
+      purged: run.purged[acked],
     };
     const attempt = async (trial: Promise<void>) => {
       try {

@@ -5,6 +5,7 @@
  */
 import type { Storage } from "../../../src/contracts/storage.ts";
 import { DEPLOYMENT } from "../../support/storage/wal/bench.ts";
+import { purgedMarkers } from "./erasure.ts";
 import { type DiskEvent, Recorder } from "./recorder.ts";
 import {
   expectedStates,
@@ -30,6 +31,8 @@ export interface RecordedRun {
    */
   readonly without: ReadonlyMap<number, readonly string[]>;
   readonly options: LogOptions;
+  /** The data that must be gone once 0, 1, 2 … steps are acknowledged. */
+  readonly purged: readonly (readonly string[])[];
 }
 
 /** Records the run that belongs to a seed. */
@@ -59,7 +62,12 @@ export async function recordRun(seed: number): Promise<RecordedRun> {
     const rest = await expectedStates(steps);
     without.set(at, rest.toSpliced(at, 0, rest[at] ?? ""));
   }
-  return { events: run.disk.events, states, without, options };
+  const purged: string[][] = [];
+  for (const count of states.keys()) {
+    const markers = purgedMarkers(run.steps, states, count);
+    purged.push([...purged.at(-1) ?? [], ...markers]);
+  }
+  return { events: run.disk.events, states, without, options, purged };
 }
 
 /** Runs steps and records which of them were concurrent. */
@@ -81,7 +89,10 @@ class Run {
 
   constructor(random: Random) {
     this.#random = random;
-    this.#drawer = new StepDrawer(random, { snapshots: random.chance(0.8) });
+    this.#drawer = new StepDrawer(random, {
+      snapshots: random.chance(0.8),
+      purges: random.chance(0.5),
+    });
     this.disk = new Recorder(EMPTY_DISK, random);
   }
 
@@ -125,7 +136,9 @@ class Run {
     if (step.type === "destroy") {
       this.#destroying = Promise.all([this.#destroying, call]);
     }
-    if ("data" in step || this.#random.chance(0.6)) await call;
+    // A later acknowledgement would count as that of the purge too.
+    const mustWait = "data" in step || step.type === "purge";
+    if (mustWait || this.#random.chance(0.6)) await call;
   }
 }
 

@@ -6,10 +6,11 @@
  */
 import { Buffer } from "node:buffer";
 import { MemoryStorage } from "../../../storage/memory.ts";
-import type {
-  GroupWrite,
-  OpenedStorage,
-  Storage,
+import {
+  type GroupWrite,
+  type OpenedStorage,
+  requirePurge,
+  type Storage,
 } from "../../../src/contracts/storage.ts";
 import type { Entry, SnapshotMeta } from "../../../src/core/types.ts";
 import {
@@ -17,6 +18,7 @@ import {
   metaAt,
   RICH_CONF,
 } from "../../../src/testing/suites/storage_samples.ts";
+import { joinBytes } from "../../../src/util/bytes.ts";
 import { DEPLOYMENT } from "../../support/storage/wal/bench.ts";
 import type { Random } from "../../support/random.ts";
 
@@ -28,6 +30,7 @@ export type Step =
     readonly sync: boolean;
   }
   | { readonly type: "destroy"; readonly group: number }
+  | { readonly type: "purge"; readonly group: number }
   /** Stores a snapshot of entries that the log holds. */
   | {
     readonly type: "snapshot";
@@ -62,6 +65,8 @@ interface SentSnapshot {
 /** Options for the steps of a run. */
 export interface StepKinds {
   readonly snapshots: boolean;
+  /** With purges, all data is unique, so that a search can find its copies. */
+  readonly purges?: boolean | undefined;
 }
 
 /** Runs a step. Resolves when the step is acknowledged. */
@@ -71,6 +76,8 @@ export async function runStep(storage: Storage, step: Step): Promise<void> {
       return storage.write(step.batch, { sync: step.sync });
     case "destroy":
       return storage.destroyGroup(step.group);
+    case "purge":
+      return requirePurge(storage)(step.group);
     case "compact":
       return storage.compact(step.group, step.through);
     case "suspend": {
@@ -182,6 +189,7 @@ export class StepDrawer {
   readonly #kinds: StepKinds;
   readonly #groups = new Map<number, GroupSoFar>();
   #term = 1;
+  #dataCount = 0;
   /** The step that must follow the last one. */
   #next: Step | undefined;
 
@@ -201,6 +209,9 @@ export class StepDrawer {
     if (group !== undefined && random.chance(0.06)) {
       this.#groups.delete(group);
       return { type: "destroy", group };
+    }
+    if (this.#kinds.purges === true && random.chance(0.15)) {
+      return { type: "purge", group: group ?? 1 };
     }
     if (group !== undefined && this.#kinds.snapshots && random.chance(0.35)) {
       const step = this.#snapshotStep(group);
@@ -302,6 +313,8 @@ export class StepDrawer {
     const size = this.#random.chance(0.06)
       ? this.#random.below(1500)
       : this.#random.below(80);
-    return new Uint8Array(size).fill(this.#random.below(256));
+    const data = new Uint8Array(size).fill(this.#random.below(256));
+    if (this.#kinds.purges !== true) return data;
+    return joinBytes([Buffer.from(`<data ${++this.#dataCount}>`), data]);
   }
 }

@@ -13,6 +13,7 @@ import {
   DIRECTORY,
   STORAGE_ID,
 } from "../../support/storage/wal/bench.ts";
+import { requireErased } from "./erasure.ts";
 import { PossibleDisks } from "./possible_disks.ts";
 import { type Image, Recorder } from "./recorder.ts";
 import {
@@ -43,6 +44,8 @@ export interface Wanted {
    * running.
    */
   readonly others?: readonly string[] | undefined;
+  /** The markers that no file may contain. */
+  readonly purged?: readonly string[] | undefined;
 }
 
 /** An empty disk, on which only the directories above the log exist. */
@@ -87,6 +90,7 @@ export async function checkRecovery(
   wanted: Wanted,
   setting: Setting,
 ): Promise<void> {
+  requireErased(image.files, wanted.purged ?? []);
   const disk = new Recorder(image, setting.random);
   await recoverAndContinue(disk, new PossibleDisks(image), wanted, setting);
 }

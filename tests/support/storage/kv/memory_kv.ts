@@ -201,6 +201,9 @@ class OpenMemoryKv implements OrderedKv {
     }
   }
 
+  /** There are no files. */
+  async purge(): Promise<void> {}
+
   commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void> {
     const own = operations.map(copyOperation);
     const done = this.#queue.then(() => this.#commit(own, guard));

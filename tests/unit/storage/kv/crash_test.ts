@@ -19,6 +19,7 @@ import {
   type Step,
   StepDrawer,
 } from "../../../verify/crash/steps.ts";
+import { purgedMarkers, requireErased } from "../../../verify/crash/erasure.ts";
 import { recordedBatches } from "../../../support/storage/wal/bench.ts";
 import { scaled } from "../../../support/effort.ts";
 import {
@@ -43,6 +44,7 @@ function crashingKv(data: MemoryKv, kv: OrderedKv, crash: Crash): OrderedKv {
     limits: kv.limits,
     get: (key) => kv.get(key),
     list: (range) => kv.list(range),
+    purge: async () => await kv.purge?.(),
     commit: async (operations, guard) => {
       const isLast = ++commits === crash.commit;
       if (!isLast || crash.isKept) await kv.commit(operations, guard);
@@ -122,7 +124,10 @@ const batches: readonly Step[] = recordedBatches(800).map(
 
 /** Draws only steps that are durable once acknowledged. */
 function drawSteps(seed: number, count: number): Step[] {
-  const drawer = new StepDrawer(new Random(seed), { snapshots: true });
+  const drawer = new StepDrawer(new Random(seed), {
+    snapshots: true,
+    purges: true,
+  });
   return Array.from({ length: count }, () => {
     const step = drawer.draw();
     return step.type === "write" ? { ...step, sync: true } : step;
@@ -181,6 +186,26 @@ for (const [where, make] of engines) {
           const count = await runUntilCrash(data, batches, first);
           const again = { commit: second, isKept: second % 2 === 0 };
           await runUntilCrash(data, [], again);
+          await checkLeft(data, models, count);
+        }
+      }
+    });
+
+    it("has no obsolete row after a purge, whichever commit fails later", async () => {
+      for (let seed = 1; seed <= scaled(20); seed++) {
+        const steps = drawSteps(seed, 20);
+        const models = await expectedStates(steps);
+        const commits = await countCommits(steps, models, make);
+        for (let commit = 1; commit <= commits; commit += 3) {
+          const data = make();
+          const crash = { commit, isKept: commit % 2 === 0 };
+          const count = await runUntilCrash(data, steps, crash);
+          const purged = steps.slice(0, count)
+            .flatMap((_, at) => purgedMarkers(steps, models, at + 1));
+          const kv = await data.open();
+          const all = { start: Uint8Array.of(0), end: Uint8Array.of(255) };
+          requireErased(await Array.fromAsync(kv.list(all)), purged);
+          await kv.close();
           await checkLeft(data, models, count);
         }
       }

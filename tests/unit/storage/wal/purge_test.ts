@@ -1,0 +1,104 @@
+/** Tests `purge` of the write-ahead log. The crash search interrupts it. */
+import { Buffer } from "node:buffer";
+import { describe, it } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { RaftError } from "../../../../src/contracts/errors.ts";
+import {
+  append,
+  createGroup,
+  metaAt,
+} from "../../../../src/testing/suites/storage_samples.ts";
+import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
+import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
+import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
+
+function entry(index: number, text: string) {
+  const data = new TextEncoder().encode(text);
+  return { type: "command", term: 1, index, data } as const;
+}
+
+/** Opens a log whose group 1 has obsolete entries and snapshots. */
+async function openUsed(options?: Partial<WalStorageOptions>) {
+  const disk = new FakeFileSystem();
+  const storage = walOn(disk, options);
+  await storage.open({ deployment: DEPLOYMENT });
+  const entries = [entry(1, "secret"), entry(2, "secret"), entry(3, "kept")];
+  await storage.write([createGroup(1), append(1, entries)]);
+  for (const [index, text] of [[1, "secret"], [2, "state"]] as const) {
+    const writer = await storage.snapshotWriter(1, metaAt(index, 1));
+    await writer.write(new TextEncoder().encode(text));
+    await writer.commit();
+  }
+  await storage.compact(1, 2);
+  return { disk, storage };
+}
+
+function filesWith(disk: FakeFileSystem, text: string): string[] {
+  return disk.paths().filter((it) => Buffer.from(disk.get(it)).includes(text));
+}
+
+describe("A purge of the write-ahead log", () => {
+  it("durably removes entries, destroyed groups and every kind of old snapshot", async () => {
+    const { disk, storage } = await openUsed({ retainSegments: 3 });
+    await storage.write([createGroup(2), append(2, [entry(1, "secret")])]);
+    await storage.destroyGroup(2);
+    const [old = ""] = filesWith(disk, "secret")
+      .filter((path) => path.endsWith(".snap"));
+    const part = old.replace(".snap", `-${"0".repeat(32)}.part`);
+    for (const path of [`${old}.damaged`, `${old}.gone`, part]) {
+      disk.put(path, disk.get(old));
+    }
+    await storage.purge(1);
+    const after = disk.crash();
+    assertEquals(filesWith(after, "secret"), []);
+    assertEquals(filesWith(after, "kept").length, 1);
+    assertEquals(filesWith(after, "state").length, 1);
+  });
+
+  it("does not grow the log when it is repeated", async () => {
+    const { disk, storage } = await openUsed({ segmentBytes: 64 << 20 });
+    const size = () =>
+      disk.paths().filter((path) => path.endsWith(".wal"))
+        .reduce((sum, path) => sum + disk.get(path).length, 0);
+    const before = size();
+    for (let count = 0; count < 3; count++) await storage.purge(1);
+    assertEquals(size(), before);
+    await storage.close();
+  });
+
+  it("waits for a read of an old segment", async () => {
+    const { disk, storage } = await openUsed();
+    const gate = Promise.withResolvers<void>();
+    disk.onOperation = ({ type }) => {
+      if (type !== "read") return;
+      disk.onOperation = () => {};
+      return gate.promise;
+    };
+    const read = storage.read({ group: 1, from: 3, through: 3, maxBytes: 99 });
+    const purged = storage.purge(1);
+    while (filesWith(disk, "kept").length < 2) await setImmediate();
+    await setImmediate();
+    gate.resolve();
+    assertEquals(await read, [entry(3, "kept")]);
+    await purged;
+    assertEquals(filesWith(disk, "secret"), []);
+    await storage.close();
+  });
+
+  for (const ending of [".wal", ".snap"]) {
+    it(`fails while a ${ending} file cannot be deleted`, async () => {
+      const { disk, storage } = await openUsed();
+      disk.onOperation = ({ path, type }) => {
+        if (type === "unlink" && path.endsWith(ending)) throw new Error("busy");
+      };
+      const error = await assertRejects(() => storage.purge(1), RaftError);
+      assertEquals(error.code, "storageFailed");
+      assert(filesWith(disk, "secret").length > 0);
+      disk.onOperation = () => {};
+      await storage.purge(1);
+      assertEquals(filesWith(disk, "secret"), []);
+      await storage.close();
+    });
+  }
+});
