@@ -22,7 +22,7 @@ export type Patch = [block: number, ranges: [number, Uint8Array][]];
 
 /**
  * Records that a member's batch of calls was executed. `results` is empty if
- * that member executed the batch itself.
+ * that member executed the batch itself, or in a snapshot after a purge.
  */
 export type Receipt = [member: number, batch: number, results: Uint8Array];
 

@@ -117,8 +117,21 @@ export interface MachineInternals {
     | undefined;
   /** Called once per start, for a machine that has readers of its own. */
   readonly shareBudget?: ((budget: ReaderBudget) => void) | undefined;
+  /**
+   * Called before a member proposes a `PurgeEntry`. Removes deleted data from the
+   * state and from the machine's files.
+   */
+  readonly purge?: ((options: PurgeWait) => Promise<void>) | undefined;
+  /** Called at a `PurgeEntry`. Later snapshots must omit results and old values. */
+  readonly applyPurge?: (() => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
+}
+
+/** The options of `RaftGroup.purge`. */
+export interface PurgeWait {
+  readonly signal?: AbortSignal | undefined;
+  readonly timeoutMs?: number | undefined;
 }
 
 /** Lets many readers take turns with Raft. See `TurnBudget`. */

@@ -13,6 +13,7 @@ import {
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
+import { requirePurge } from "../contracts/storage.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
 import { outdatedError } from "../rsm/versions.ts";
@@ -390,6 +391,25 @@ export class LocalGroup<C, R, Q, A, E>
     this.#assertNotStopped();
     checkOptions("Cannot take a snapshot", options, WAIT_OPTIONS);
     return await this.#member.snapshots.taker.request(this.#toWait(options));
+  }
+
+  async purge(options: WaitOptions = {}): Promise<void> {
+    this.#assertRunning();
+    checkOptions("Cannot purge", options, WAIT_OPTIONS);
+    const { core: { conf, id }, group, runner, snapshots } = this.#member;
+    const purgeStorage = requirePurge(this.#options.engine.storage);
+    if (runner.hasOwnDisk) {
+      const message = "Cannot purge: the state machine has its own disk";
+      throw new RaftError("unsupported", message);
+    }
+    const wait = { ...this.#toWait(options), isRetryable: true };
+    if (!runner.lacksCommands && !conf.witnesses.includes(id)) {
+      await runner.internals.purge?.(options);
+      // The entry follows all deletions. Once this member has applied it, it
+      // accepts no earlier entry or snapshot, so nothing can bring them back.
+      await this.#proposeEntry(encodeControlEntry({ type: "purge" }), wait);
+    }
+    await snapshots.purge(wait, () => purgeStorage(group));
   }
 
   async backup(options: BackupOptions = {}): Promise<GroupBackup> {

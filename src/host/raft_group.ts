@@ -319,6 +319,21 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   snapshot(options?: WaitOptions): Promise<LogIndex>;
 
   /**
+   * Removes from this member's files all data that was deleted before the call:
+   * the log, older snapshots, the stored results of sessions, and groups that its
+   * host has destroyed. Writes continue meanwhile. To erase data, call it on every
+   * member, as `balsa purge` does. `docs/runbooks/erasure.md` lists what remains.
+   *
+   * A retry of an earlier command of a session then fails with `sessionExpired`,
+   * and a change feed that lags behind may lose its cursor.
+   *
+   * @throws {RaftError} `unsupported` if the storage cannot erase data or the
+   * machine has its own disk. `storageFailed` if data remains. The codes of
+   * {@linkcode propose} and {@linkcode snapshot}. It is safe to call it again.
+   */
+  purge(options?: WaitOptions): Promise<void>;
+
+  /**
    * Creates a backup of the current state, on any member. Resolves when the
    * state is captured. The caller then reads the data from the
    * {@linkcode GroupBackup} and stores it. Writes continue in the meantime.

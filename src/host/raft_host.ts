@@ -17,6 +17,7 @@ import {
   type GroupWrite,
   newestConf,
   type OpenedStorage,
+  requirePurge,
   type StoredGroup,
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
@@ -606,6 +607,11 @@ export class LocalHost implements RaftHost, LogOwner {
     } finally {
       release();
     }
+  }
+
+  /** Erases the data of destroyed groups, for `WorkerHost`. */
+  async purgeDestroyed(): Promise<void> {
+    await requirePurge(this.#options.storage)(TOMBSTONE_GROUP);
   }
 
   async request(

@@ -70,6 +70,14 @@ export interface FenceEntry {
   readonly type: "fence";
 }
 
+/**
+ * Drops all stored results. As a log entry, it ensures that no later snapshot of
+ * any member contains them.
+ */
+export interface PurgeEntry {
+  readonly type: "purge";
+}
+
 /** Makes every member compute the checksum of its state at this entry. */
 export interface CheckEntry {
   readonly type: "check";
@@ -140,6 +148,7 @@ export type ControlEntry =
   | VersionEntry
   | SkipEntry
   | FenceEntry
+  | PurgeEntry
   | CheckEntry
   | ChecksumEntry
   | UnexecutedEntry;
@@ -156,6 +165,7 @@ const CODES = {
   declined: 8,
   fence: 9,
   version: 10,
+  purge: 11,
 } as const;
 
 const count = z.int().check(z.minimum(0));
@@ -215,6 +225,10 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
     z.null(),
     z.transform(() => ({ type: "fence" as const })),
   ),
+  [CODES.purge]: z.pipe(
+    z.null(),
+    z.transform(() => ({ type: "purge" as const })),
+  ),
   [CODES.declined]: z.pipe(
     z.tuple([z.enum(DECLINED_CODES), z.string()]),
     z.transform(([code, message]) => ({
@@ -266,6 +280,7 @@ function toContent(entry: ControlEntry): unknown {
     case "check":
     case "deferred":
     case "fence":
+    case "purge":
       return null;
     case "checksum":
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];

@@ -230,6 +230,10 @@ export class MachineRunner<C, R, Q, A> {
     return this.#fenceIndex !== Infinity;
   }
 
+  get hasOwnDisk(): boolean {
+    return this.#machine.appliedIndex !== undefined;
+  }
+
   /** True if the machine has its own disk, and has applied commands to it. */
   get hasStateOnDisk(): boolean {
     return (this.#machine.appliedIndex ?? 0) > 0;
@@ -505,10 +509,9 @@ export class MachineRunner<C, R, Q, A> {
           `${this.#machine.appliedIndex}, and the log is still being replayed`,
       );
     }
-    const hasDisk = this.#machine.appliedIndex !== undefined;
     const section = {
       index,
-      changedIndex: hasDisk ? this.#changedIndex : index,
+      changedIndex: this.hasOwnDisk ? this.#changedIndex : index,
       eventIndex: this.#eventIndex,
       historyId: this.#historyId,
       hasEffects: this.canFork,
@@ -566,6 +569,14 @@ export class MachineRunner<C, R, Q, A> {
    */
   sessionChecksum(): number {
     return this.#sessions.checksum();
+  }
+
+  /**
+   * Drops the results up to an index that only a call in progress could ask for.
+   * Members need not agree on this, see `stored_results.ts`.
+   */
+  expireResults(through: LogIndex): void {
+    this.#results.drop(this.#sessions.automaticIndexes(through));
   }
 
   /** Decides what to do with an entry. Adds work for the machine to `batch`. */
@@ -649,6 +660,9 @@ export class MachineRunner<C, R, Q, A> {
       case "fence":
         this.#fenceIndex = Math.min(this.#fenceIndex, entry.index);
         return CONTROL_STEP;
+      case "purge":
+        batch?.after(() => this.internals.applyPurge?.());
+        return { type: "control", update: (results) => results.clear() };
       case "deferred":
       case "declined":
         return control;

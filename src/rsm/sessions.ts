@@ -88,6 +88,7 @@ interface ActiveRecord extends ClientRecord {
 /** Separates name and nonce in a key. No name contains it. */
 const SEPARATOR = "\n";
 const BATCH_SUFFIX = SEPARATOR + BATCH_NONCE;
+const CALLER_SUFFIX = SEPARATOR + 0;
 const NO_COMMANDS: readonly AppliedCommand[] = [];
 
 /** The replicated session table of one group. */
@@ -205,6 +206,17 @@ export class Sessions {
   firstIndexOf(ref: SessionRef): LogIndex | undefined {
     return findCommand(this.#active.get(this.#clientKey(ref)), ref.sequence)
       ?.index;
+  }
+
+  /**
+   * Returns the indexes up to `through` of the commands whose sequence the library
+   * chose. A caller who chooses it may retry at any later time.
+   */
+  automaticIndexes(through: LogIndex): LogIndex[] {
+    return [...this.#active.values()]
+      .filter(({ key }) => isAnchored(key) && !key.endsWith(CALLER_SUFFIX))
+      .flatMap(({ commands }) => commands.map(({ index }) => index))
+      .filter((index) => index <= through);
   }
 
   /** Changes the limits. Returns the indexes of the commands that it drops. */

@@ -72,6 +72,10 @@ export class StoredResults {
     }
   }
 
+  clear(): void {
+    this.drop([...this.#results.keys()]);
+  }
+
   setLimit(maxBytes: number): void {
     this.#maxBytes = maxBytes;
     this.#shrink();

@@ -5,15 +5,17 @@
  */
 import * as z from "zod/mini";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
-import { messageOf } from "../contracts/errors.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { LocalGroup } from "../host/local_group.ts";
+import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import type { Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
+import { SqlError } from "./sql_error.ts";
 import { createSqlAccess } from "./operator.ts";
 import { Scope } from "./scope.ts";
 import { withCallerStack } from "./sql_error.ts";
@@ -70,7 +72,27 @@ export function createDatabase(
   const writer = new Writer(group, machine, budget, settings);
   const context = { ...settings, group, machine, budget, writer };
   machine.sqlAccess = createSqlAccess(context);
+  machine.purge = (options) => purge(context, withLongTimeout(options));
   return new MemberDatabase(context);
+}
+
+/** Removes deleted rows from the pages, and old pages from the scratch copy. */
+async function purge(
+  { machine, writer }: Context,
+  options: ExecOptions,
+): Promise<void> {
+  const { scratch } = machine;
+  // An empty database must stay empty for `importFrom`.
+  const vacuum = () =>
+    machine.state.blockCount > 0 && scratch.connection.control("VACUUM");
+  await writer.submit(vacuum, options).catch((cause) => {
+    if (!(cause instanceof SqlError)) throw cause;
+    const message = `Cannot purge the database: ${cause.message}`;
+    throw new RaftError("storageFailed", message, { cause });
+  });
+  scratch.mustDeleteWal = true;
+  // Each round begins with a refresh.
+  await writer.submit(noop, options);
 }
 
 class Handle implements Transaction {

@@ -13,7 +13,10 @@ import { join } from "node:path";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { hashInteger } from "../codec/hash.ts";
 import { frameChunks, SnapshotFrameWriter } from "../codec/snapshot_frames.ts";
-import { setInternals } from "../contracts/machine_internals.ts";
+import {
+  type PurgeWait,
+  setInternals,
+} from "../contracts/machine_internals.ts";
 import type { SqlAccess } from "../contracts/sql_access.ts";
 import type {
   CommittedCommand,
@@ -86,11 +89,19 @@ export class SqliteMachine
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   /** Set when the database is open. */
   sqlAccess: SqlAccess | undefined;
+  /** See `MachineInternals.purge`. Replaced when the database is open. */
+  purge: (options: PurgeWait) => Promise<void> = () =>
+    Promise.reject(closedError());
   readonly #directory: CacheDirectory;
   readonly #options: ConnectionOptions;
   #state: StateFile | undefined;
   #staged: Staged | undefined;
   #reader: Connection | undefined;
+  /**
+   * Snapshots omit the results of the receipts up to this version. They stay in
+   * memory, because this member's writer may not have taken them yet.
+   */
+  #purgedVersion = 0;
 
   constructor({ clock, directory, ...options }: MachineOptions) {
     this.#directory = new CacheDirectory(
@@ -99,7 +110,12 @@ export class SqliteMachine
     );
     this.#options = options;
     this.scratch = new Scratch(this, this.#directory, options);
-    setInternals(this, { copiesBytes: true, sqlAccess: () => this.sqlAccess });
+    setInternals(this, {
+      copiesBytes: true,
+      sqlAccess: () => this.sqlAccess,
+      purge: (options) => this.purge(options),
+      applyPurge: () => void (this.#purgedVersion = this.summary.version),
+    });
   }
 
   get state(): StateFile {
@@ -168,6 +184,9 @@ export class SqliteMachine
     const { state } = this;
     const capture = state.capture();
     const summary = structuredClone(this.summary);
+    for (const it of summary.receipts.values()) {
+      if (it.version <= this.#purgedVersion) it.results = new Uint8Array();
+    }
     const stagedFile = this.#staged?.file;
     const parts = [...this.#staged?.parts ?? []];
     stagedFile?.retain();

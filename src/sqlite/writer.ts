@@ -283,8 +283,13 @@ export class Writer {
     const receipt = this.#machine.summary.receipts.get(this.#group.id);
     if (!this.#forwarded || receipt?.batch !== this.#forwarded.id) return false;
     const { calls } = this.#forwarded;
+    const isPurged = receipt.results.length === 0;
+    if (isPurged) {
+      const why = "a purge has removed the result";
+      this.#fail(calls, notWritten("sessionExpired", why));
+    }
     this.#forwarded = undefined;
-    const outcomes = decodeOutcomes(receipt.results);
+    const outcomes = isPurged ? [] : decodeOutcomes(receipt.results);
     outcomes.forEach((outcome, at) => this.#deliver(calls[at], outcome));
     return outcomes.length > 0;
   }

@@ -10,6 +10,7 @@ import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../util/clock.ts";
 import { Log, type LogSink } from "../util/log.ts";
 import { logStop } from "../host/engine/event_log.ts";
+import type { DestroyOptions } from "../host/raft_host.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
   Envelope,
@@ -70,6 +71,8 @@ export class GroupThread {
   /** Longest election timeout of the groups that were started, in ticks. */
   #electionTicks = DEFAULT_CONFIG.electionTicks;
   #waitingBytes = 0;
+  /** The latest purge, unless it has failed or a group was destroyed since. */
+  #purged: Promise<unknown> | undefined;
   #status: HostStatus = {
     turnCount: 0,
     writeCount: 0,
@@ -142,8 +145,23 @@ export class GroupThread {
     return started;
   }
 
+  async destroyGroup(group: GroupId, options: DestroyOptions): Promise<void> {
+    await this.rpc.call("destroyGroup", [group, options]);
+    this.groups.delete(group);
+    this.#purged = undefined;
+  }
+
+  /** Erases the groups that this worker has destroyed. */
+  purgeDestroyed(): Promise<unknown> {
+    return this.#purged ??= this.rpc.call("purge", []).catch((error) => {
+      this.#purged = undefined;
+      throw error;
+    });
+  }
+
   startGroup<C, R, Q, A, E>(
     options: WorkerGroupSettings,
+    purgeDestroyed: () => Promise<unknown>,
   ): Promise<RemoteGroup<C, R, Q, A, E>> {
     const number = ++this.#lastGroup;
     const { maxPendingBytes, maxPendingCount, maxPendingReads } =
@@ -163,6 +181,7 @@ export class GroupThread {
           maxEntryBytes: options.limits.maxEntryBytes ??
             DEFAULT_CONFIG.maxEntryBytes,
           host: this,
+          purgeDestroyed,
         }, view);
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);
         resolve(group);

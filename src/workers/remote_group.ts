@@ -102,6 +102,8 @@ export interface RemoteGroupOptions {
   readonly maxPendingBytes: number;
   readonly maxEntryBytes: number;
   readonly host: { readonly isDraining: boolean };
+  /** Erases the destroyed groups of all workers, even of those without a group. */
+  readonly purgeDestroyed: () => Promise<unknown>;
 }
 
 /** Methods whose errors have an outcome. */
@@ -303,6 +305,11 @@ export class RemoteGroup<C, R, Q, A, E>
 
   barrier(options?: WaitOptions): Promise<void> {
     return this.call("barrier", [], options);
+  }
+
+  async purge(options?: WaitOptions): Promise<void> {
+    await this.call("purge", [], options);
+    await this.#options.purgeDestroyed();
   }
 
   snapshot(options?: WaitOptions): Promise<LogIndex> {

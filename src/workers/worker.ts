@@ -242,6 +242,10 @@ class GroupRunner<D> {
     await host.destroyGroup(group, options);
   }
 
+  async purge(): Promise<void> {
+    await (await this.#running()).purgeDestroyed();
+  }
+
   async stop(): Promise<void> {
     // If the host is still starting, its storage must be closed as well.
     const host = await this.#host?.catch(() => undefined);

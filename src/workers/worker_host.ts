@@ -247,7 +247,9 @@ export class WorkerHost<M extends Machines = Machines>
     const isNew = !thread.groups.has(group);
     // Count the group now, so that concurrent starts are balanced too.
     thread.groups.add(group);
-    const started = await thread.startGroup(checked).catch((error) => {
+    const purge = () =>
+      Promise.all(this.#threads.map((it) => it.purgeDestroyed()));
+    const started = await thread.startGroup(checked, purge).catch((error) => {
       if (isNew) thread.groups.delete(group);
       if (isRaftError(error, "storageFailed")) thread.hasFailedStorage = true;
       throw error;
@@ -272,9 +274,7 @@ export class WorkerHost<M extends Machines = Machines>
     options: DestroyOptions = {},
   ): Promise<void> {
     checkGroupId("Cannot destroy a group", group);
-    const { groups, rpc } = this.#assignThread(group);
-    await rpc.call("destroyGroup", [group, options]);
-    groups.delete(group);
+    await this.#assignThread(group).destroyGroup(group, options);
     this.#known.delete(group);
   }
 

@@ -205,7 +205,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   /** Number of unsettled promises of callers. */
   get pendingCount(): number {
-    return this.#calls.pendingCount + this.snapshots.taker.pendingCount;
+    return this.#calls.pendingCount + this.snapshots.pendingCount;
   }
 
   get isQuiesced(): boolean {

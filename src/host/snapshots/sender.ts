@@ -230,6 +230,19 @@ export class SnapshotSender {
     this.stop("the leadership ended");
   }
 
+  /** Gives up the snapshots before `index`. The core then requests a newer one. */
+  cancelBefore(index: LogIndex): void {
+    for (const [peer, transfer] of [...this.#transfers]) {
+      if (transfer.index >= index) continue;
+      this.#cancel(peer, "it is being purged");
+      if (transfer.state === "sent") continue;
+      this.#context.core.reportSnapshot(peer, false);
+    }
+    for (const [peer, { reader }] of this.#partial) {
+      if (reader.meta.index < index) this.#forget(peer);
+    }
+  }
+
   /** Cancels all transfers. */
   stop(why: string): void {
     for (const peer of [...this.#transfers.keys()]) this.#cancel(peer, why);

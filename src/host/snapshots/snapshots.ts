@@ -16,6 +16,7 @@ import type {
 } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
+import { PendingCall, PendingCalls, type Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
@@ -49,6 +50,7 @@ export class Snapshots {
   /** Size of the data of `#newest` in bytes. */
   #newestBytes: number;
   readonly #logSize: LogSize;
+  readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
   /** The log was compacted up to this index. */
@@ -111,6 +113,38 @@ export class Snapshots {
     this.#logSize.written(entries);
   }
 
+  /** Number of calls that wait for a snapshot, a captured state or a purge. */
+  get pendingCount(): number {
+    return this.taker.pendingCount + this.#purges.count;
+  }
+
+  /**
+   * Takes a snapshot, compacts the whole log before it, and then calls `erase`.
+   * Neither trailing entries nor transfers of older snapshots keep anything.
+   */
+  async purge(wait: Wait, erase: () => Promise<void>): Promise<void> {
+    const index = await this.taker.request(wait);
+    this.#stopping.signal.throwIfAborted();
+    const compactAndErase = async () => {
+      this.#sender?.cancelBefore(index);
+      this.#compactable = Math.max(this.#compactable, index);
+      this.#compact();
+      if (this.#compacted >= index) return await erase();
+      const message = "Cannot purge: the member is installing a snapshot";
+      throw new RaftError("overloaded", message);
+    };
+    await new Promise<void>((resolve, reject) => {
+      const call = new PendingCall(wait, resolve, reject);
+      this.#purges.add(call);
+      this.#context.inTurn(() =>
+        compactAndErase().then(
+          () => this.#purges.resolve(call, undefined),
+          (error) => this.#purges.reject(call, error),
+        )
+      );
+    });
+  }
+
   /** Sends a snapshot to a member at the core's request. */
   send(message: InstallSnapshot): void {
     this.#sender ??= new SnapshotSender(this.#context, this.taker);
@@ -169,6 +203,10 @@ export class Snapshots {
     this.#receiver?.tick();
     this.#compact();
     this.taker.tick(now);
+    this.#purges.expire(
+      now,
+      () => new RaftError("timeout", "Cannot purge: the deadline has passed"),
+    );
   }
 
   /** Called when the leader changed or was lost. */
@@ -182,6 +220,7 @@ export class Snapshots {
     const error = stopError();
     this.#stopping.abort(error);
     this.taker.stop(stopError);
+    this.#purges.stop(() => error);
     this.#sender?.stop(error.message);
     this.#receiver?.stop(error);
   }

@@ -20,6 +20,7 @@ import {
 } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
+import { ResultExpiry } from "./result_expiry.ts";
 
 /**
  * Delay after the first failed snapshot, in election timeouts. Each further
@@ -87,6 +88,7 @@ interface Run {
 export class SnapshotTaker {
   readonly #context: MemberContext;
   readonly #onTaken: (meta: SnapshotMeta, bytes: number) => void;
+  readonly #expiry: ResultExpiry;
   /** Index of the newest durable snapshot. */
   #index: LogIndex;
   /** Number of entries applied since the last capture. */
@@ -136,6 +138,7 @@ export class SnapshotTaker {
   ) {
     this.#context = context;
     this.#onTaken = onTaken;
+    this.#expiry = new ResultExpiry(context);
     this.#index = stored.index;
     this.#lastBytes = stored.bytes;
   }
@@ -153,6 +156,7 @@ export class SnapshotTaker {
   applied(entries: readonly Entry[]): void {
     this.#entries += entries.length;
     for (const entry of entries) this.#bytes += entryBytes(entry);
+    this.#expiry.advance();
     this.#startDueWork();
   }
 
@@ -266,6 +270,7 @@ export class SnapshotTaker {
 
   /** Called when a received snapshot of this size is durable and restored. */
   installed(index: LogIndex, bytes: number): void {
+    this.#expiry.advance();
     this.#lastBytes = bytes;
     this.#entries = 0;
     this.#bytes = 0;
@@ -325,6 +330,7 @@ export class SnapshotTaker {
     if (!isSettled || term === undefined) return null;
     // Keep the log, so that a fixed machine can rebuild a diverged state.
     if (runner.checks?.isSuspect === true) return null;
+    this.#expiry.advance();
     const { conf } = core;
     const isWitness = runner.lacksCommands ||
       conf.witnesses.includes(core.id);

@@ -88,6 +88,7 @@ export class SessionChecks {
    */
   readonly #tables = new Map<LogIndex, number>();
   #firstNumbered: LogIndex = Infinity;
+  readonly #purgeIndexes: LogIndex[] = [];
 
   constructor(limits: SessionLimits, marks: MarkCounter) {
     this.limits = limits;
@@ -110,6 +111,8 @@ export class SessionChecks {
     }
     const { ref, admission } = expected;
     const name = `command ${formatCommand(ref)} at index ${index}`;
+    const isPurged = admission.type === "retry" &&
+      this.#purgeIndexes.some((at) => admission.first < at && at < index);
     if (effect.type === "applied") {
       this.#recordEffect(id, ref, { index, result: effect.result });
     } else if (effect.type === "retried") {
@@ -117,10 +120,15 @@ export class SessionChecks {
     } else if (effect.type === "refused") {
       this.#checkRefusal(id, effect.error, admission, name);
     }
-    if (this.#allows(admission, effect)) return;
+    if (isPurged && effect.type === "refused") {
+      return this.#marks.hit("purgedResultRefused");
+    }
+    if (!isPurged && this.#allows(admission, effect)) return;
     fail(
       "sessionAgreement",
-      `Member ${id} treated ${name} as ${effect.type}, expected ${admission.type}`,
+      `Member ${id} treated ${name} as ${effect.type}, expected ${
+        isPurged ? "a refusal after a purge" : admission.type
+      }`,
     );
   }
 
@@ -187,6 +195,7 @@ export class SessionChecks {
       this.#model.setLimits(control.limits);
     }
     if (control?.type === "result") this.#marks.hit("sessionResultLogged");
+    if (control?.type === "purge") this.#purgeIndexes.push(index);
     if (ref === undefined) return undefined;
     const before = this.#model.retiredCount;
     const admission = this.#model.next(

@@ -142,6 +142,8 @@ export class ProtocolNemesis {
         return;
       case "campaign":
         return this.#campaign(random.pick(members));
+      // Only operators purge, because the core has no such action.
+      case "purge":
       case "snapshot":
         return random.pick(members).takeSnapshot();
       case "figureEight":

@@ -347,6 +347,7 @@ export const OTHER_KINDS = [
   "campaign",
   "snapshot",
   "figureEight",
+  "purge",
 ] as const;
 
 /**

@@ -144,6 +144,8 @@ export class Operators {
         return random.chance(0.5)
           ? this.#snapshot(member)
           : this.#backUp(member);
+      case "purge":
+        return this.#purge(member);
       case "rivalChanges":
       case "hastyChange":
       case "jointCrash":
@@ -185,6 +187,21 @@ export class Operators {
       );
     });
     this.#expect(member, "snapshot", taken);
+  }
+
+  /** After a purge, the disk must have no entry that was acknowledged before. */
+  #purge(member: SimMember): void {
+    const isWitness = member.core?.conf.witnesses.includes(member.id);
+    const { seenIndex } = this.#clients;
+    const done = member.handle?.purge().then(() => {
+      const { firstIndex } = member.disk.durable;
+      if (isWitness || firstIndex > seenIndex) return "purgeDone";
+      return fail(
+        "snapshotTruth",
+        `Member ${member.id} stores entry ${firstIndex} after a purge that began after entry ${seenIndex}`,
+      );
+    });
+    this.#expect(member, "purge", done);
   }
 
   /**

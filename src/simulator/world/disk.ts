@@ -5,6 +5,7 @@
  * @module
  */
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { requirePurge } from "../../contracts/storage.ts";
 import type {
   GroupWrite,
   ReadRange,
@@ -228,6 +229,7 @@ export class SimDisk {
             () => storage.compact(group, through),
           );
         }),
+      purge: (group) => call(() => requirePurge(storage)(group)),
       snapshotWriter: (group, meta, options) =>
         call(async () => {
           const writer = await storage.snapshotWriter(group, meta, options);

@@ -96,3 +96,40 @@ describe("The storages of a WorkerHost", () => {
     await expectRefusal(append([first], lost));
   });
 });
+
+describe("A purge on a WorkerHost", () => {
+  it("reaches a worker whose only group was destroyed", async () => {
+    const purged: number[] = [];
+    const host = await WorkerHost.start<typeof machines>({
+      log: false,
+      ...common,
+      workers: 2,
+      transport: new SilentTransport(),
+      newWorker: () =>
+        new LocalThread({
+          machines,
+          storage: (worker) =>
+            new class extends MemoryStorage {
+              override purge(group: number): Promise<void> {
+                purged.push(worker);
+                return super.purge(group);
+              }
+            }(),
+          transport: () => new SilentTransport(),
+        }),
+    });
+    try {
+      const options = { id: 1, members, machine: "journal" } as const;
+      const kept = await host.startGroup({ ...options, group: 1 });
+      const gone = await host.startGroup({ ...options, group: 2 });
+      await kept.purge();
+      await gone.stop();
+      await host.destroyGroup(2);
+      purged.length = 0;
+      await kept.purge();
+      assertEquals(purged, [0, 1]);
+    } finally {
+      await host.stop();
+    }
+  });
+});

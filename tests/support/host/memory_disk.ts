@@ -148,6 +148,7 @@ export class MemoryDisk {
         this.#record("compact");
         return storage.compact(group, through);
       },
+      purge: (group) => storage.purge(group),
       snapshotWriter: async (group, meta, options) => {
         this.#record("open");
         if (this.refusesSnapshots) {

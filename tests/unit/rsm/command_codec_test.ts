@@ -132,6 +132,7 @@ describe("CommandCodec.encode()", () => {
       [{ type: "clear", client: "c" }, "8206" + "6163"],
       [{ type: "deferred" }, "8207" + "f6"],
       [{ type: "fence" }, "8209" + "f6"],
+      [{ type: "purge" }, "820b" + "f6"],
       [
         { type: "declined", code: "tooLarge", message: "m" },
         "8208" + "82" + "68746f6f4c61726765" + "616d",

@@ -245,6 +245,8 @@ export const MARKS = [
   "changeDone",
   "leftByOperator",
   "snapshotGiven",
+  "purgeDone",
+  "purgedResultRefused",
   "transferDone",
   "snapshotProblem",
   "crashedWithCalls",

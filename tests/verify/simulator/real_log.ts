@@ -14,9 +14,9 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import type { DirectoryLock } from "../../../storage/node/lock.ts";
 import type { FlushMode } from "../../../storage/wal/log_tail.ts";
-import { WalStorage } from "../../../storage/wal/mod.ts";
 import { PossibleDisks } from "../crash/possible_disks.ts";
 import { type DiskEvent, type Image, Recorder } from "../crash/recorder.ts";
+import { CheckedLog, type WrittenCommand } from "./checked_log.ts";
 import { OperationTracker } from "./operation_tracker.ts";
 import { Random } from "../../support/random.ts";
 
@@ -27,10 +27,14 @@ const FLUSH_MODES: readonly FlushMode[] = ["fdatasync", "fdatasync", "dsync"];
 
 /** Options of a log, which stay the same over all restarts. */
 interface LogSetting {
-  readonly segmentBytes: number;
-  readonly flush: FlushMode;
-  readonly retainSnapshots: number;
-  readonly storageId: string;
+  readonly options: {
+    readonly segmentBytes: number;
+    readonly flush: FlushMode;
+    readonly retainSnapshots: number;
+    readonly storageId: string;
+  };
+  /** All commands that were written to this disk or to one of its copies. */
+  readonly commands: WrittenCommand[];
 }
 
 /** A disk with a production write-ahead log. */
@@ -59,12 +63,15 @@ export class LogContent implements DiskContent {
 
   open(): Storage {
     this.#files ??= new LiveFiles(this.#image, this.#random, this.#parts);
-    return new WalStorage({
-      ...this.#setting,
+    const files = this.#files;
+    const options = {
+      ...this.#setting.options,
       directory: DIRECTORY,
       tailBytes: this.#parts.tailBytes,
-      fileSystem: this.#files,
-    });
+      fileSystem: files,
+    };
+    const { commands } = this.#setting;
+    return new CheckedLog(options, commands, () => files.disks.least());
   }
 
   crash(): number {
@@ -146,10 +153,11 @@ function drawSetting(random: SimRandom): LogSetting {
     { length: 4 },
     () => random.next().toString(16).padStart(8, "0"),
   );
-  return {
+  const options = {
     segmentBytes: random.pick(SEGMENT_BYTES),
     flush: random.pick(FLUSH_MODES),
     retainSnapshots: random.between(1, 2),
     storageId: digits.join(""),
   };
+  return { options, commands: [] };
 }

@@ -89,6 +89,23 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       assertEquals(world.disk(leader.id).readerCount, 0);
     }));
 
+  it("is given up at a purge, so that no old state arrives afterwards", () =>
+    withWorld(3, async (world) => {
+      const { leader, follower } = await behind(world);
+      const line = breakConnections(world);
+      world.network.heal();
+      await failures(world, 1);
+      const old = leader.status().snapshotIndex;
+      await world.value(leader.purge());
+      line.heal();
+      await caughtUp(world, leader, follower);
+      const taken = world.network.bulk.transfers
+        .filter(({ state }) => state === "taken");
+      assert(taken.length > 0);
+      assert(taken.every(({ transfer }) => transfer.meta.index > old));
+      assertEquals(world.disk(leader.id).readerCount, 0);
+    }));
+
   it("resumes after a restart of its receiver", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);

@@ -8,6 +8,10 @@ import type {
   CommittedCommand,
   DueCommands,
 } from "../../../../src/contracts/state_machine.ts";
+import {
+  internalsOf,
+  setInternals,
+} from "../../../../src/contracts/machine_internals.ts";
 import { RawNode } from "../../../../src/core/raw_node.ts";
 import type { RawNodeOptions } from "../../../../src/core/raft.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
@@ -104,8 +108,11 @@ class SimulatedStore {
   readonly #complete = machineWith({ history: "manual" });
   /** Returns the setting of a member that starts. */
   readonly #history: () => History;
-  /** Commands that were applied for the first time during this event. */
-  readonly #applied: (AppliedCommand & { readonly index: number })[] = [];
+  /** Purges, and commands that were applied for the first time, in this event. */
+  readonly #applied: (
+    | AppliedCommand & { readonly index: number }
+    | { readonly purged: number }
+  )[] = [];
   /** Commands that machines have returned during this event. */
   readonly #decisions: Decision[] = [];
   /** Index of the last command that any member has applied. */
@@ -139,6 +146,7 @@ class SimulatedStore {
     const { id } = owner;
     const machine = new ObservedMachine(this.#history(), {
       applied: (entries, results) => this.#note(entries, results),
+      purged: (revision) => this.#applied.push({ purged: revision }),
       decided: (command, term) => this.#decisions.push({ id, term, command }),
     });
     this.#machines.set(id, machine);
@@ -167,6 +175,12 @@ class SimulatedStore {
     this.#leases.observe(line);
     for (const one of this.#decisions.splice(0)) this.#leases.decided(one, at);
     for (const one of this.#applied.splice(0)) {
+      if ("purged" in one) {
+        // This changes nothing if another member has applied the purge before.
+        const command = { type: "compact", revision: one.purged } as const;
+        this.#reference.apply([{ index: 0, term: 0, command }]);
+        continue;
+      }
       const [expected] = this.#reference.apply([one]);
       expectEqual(`The result of entry ${one.index}`, one.result, expected);
       const { type } = one.result;
@@ -249,6 +263,7 @@ interface MachineObserver {
     results: readonly KvResult[],
   ) => void;
   readonly decided: (command: KvCommand, term: number) => void;
+  readonly purged: (revision: number) => void;
 }
 
 class ObservedMachine extends KvMachine {
@@ -257,6 +272,14 @@ class ObservedMachine extends KvMachine {
   constructor(history: History, observer: MachineObserver) {
     super({ history });
     this.#observer = observer;
+    const internals = internalsOf(this);
+    setInternals(this, {
+      ...internals,
+      applyPurge: () => {
+        internals.applyPurge?.();
+        observer.purged(this.revision);
+      },
+    });
   }
 
   override apply(entries: readonly CommittedCommand<KvCommand>[]): KvResult[] {
