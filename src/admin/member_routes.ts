@@ -39,6 +39,7 @@ import {
   explanationSchema,
   leaderSchema,
   membersSchema,
+  purgedSchema,
   snapshotSchema,
   type StatusBody,
   statusSchema,
@@ -65,6 +66,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });
   addStatusRoutes(app, parts);
   addChangeRoutes(app, parts);
+  addPurgeRoute(app, parts);
   addBackupRoute(app, parts);
   addClientRoute(app, parts);
   return app;
@@ -177,6 +179,18 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
     const { member } = c.req.valid("query");
     const id = member === undefined ? undefined : Number(member);
     return c.json(await operations.snapshot(resolveGroup(c, view), id), 200);
+  });
+}
+
+function addPurgeRoute(app: OpenAPIHono, parts: Parts): void {
+  app.openapi({
+    ...post("/purge", parts),
+    summary: "Removes deleted data from the files of all members of one group",
+    request: { ...NO_PARAMETERS, body: json(z.strictObject({}), "Nothing") },
+    responses: returns(purgedSchema),
+  }, async (c) => {
+    const members = await parts.operations.purge(resolveGroup(c, parts.view));
+    return c.json({ members }, 200);
   });
 }
 

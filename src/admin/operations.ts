@@ -4,7 +4,8 @@
  * @module
  */
 import * as z from "zod";
-import { isRaftError } from "../contracts/errors.ts";
+import { ISSUED_ABOVE } from "../catalog/entries.ts";
+import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type HostView, isWitness } from "./host_view.ts";
@@ -28,6 +29,8 @@ import {
  * quorum. Both can copy the whole state.
  */
 const SLOW_MS = 60_000;
+/** Time limit for a purge. HTTP clients commonly give up after five minutes. */
+const PURGE_MS = 240_000;
 /**
  * Added to the timeout of a remote call, so that the remote error, which has
  * the reason, arrives before the local timeout.
@@ -44,6 +47,7 @@ export class Operations {
   readonly #change: Operation<ChangeBody, ChangedBody>;
   readonly #stepDown: Operation<number, number | null>;
   readonly #snapshot: Operation<null, SnapshotBody>;
+  readonly #purge: Operation<null, number[]>;
 
   constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
@@ -70,6 +74,12 @@ export class Operations {
       output: snapshotSchema,
       changes: true,
       run: takeSnapshot,
+    });
+    this.#purge = shareOperation(view, "purge", {
+      input: z.null(),
+      output: z.array(z.int()),
+      changes: true,
+      run: (member) => this.#purgeHere(member),
     });
   }
 
@@ -132,6 +142,60 @@ export class Operations {
     return this.#snapshot({ group, id, timeoutMs: SLOW_MS + MARGIN_MS }, null);
   }
 
+  /**
+   * Purges all members of a group, and returns their ids. A member that joins
+   * meanwhile may get old data, but its sender then knows it and reports it.
+   *
+   * @throws {Problem} 503, which names each member that has not confirmed.
+   */
+  async purge(group: number): Promise<number[]> {
+    const visited = new Set<number>();
+    const failures: string[] = [];
+    const visit = async (id: number): Promise<void> => {
+      if (visited.has(id)) return;
+      visited.add(id);
+      try {
+        // Do not wait minutes for a member that is unreachable.
+        await this.#members({ group, id, timeoutMs: this.#timeoutMs }, null);
+        const target = { group, id, timeoutMs: PURGE_MS + MARGIN_MS };
+        await Promise.all((await this.#purge(target, null)).map(visit));
+      } catch (error) {
+        failures.push(`member ${id} has not confirmed (${messageOf(error)})`);
+      }
+    };
+    const own = this.#view.get(group);
+    await Promise.all([own.id, ...memberIds(own)].map(visit));
+    if (failures.length === 0) return [...visited].sort((a, b) => a - b);
+    const message = `Cannot purge group ${group}: ${failures.join("; ")}`;
+    throw unavailable("notPurged", message);
+  }
+
+  /** Returns the members that this one knows after its purge. */
+  async #purgeHere(member: AnyGroup): Promise<number[]> {
+    if (!isWitness(member)) {
+      await requireQuorum(member, "purge", this.#timeoutMs);
+      if (member.group === this.#view.first) await this.#waitForDeletions();
+    }
+    await member.purge({ timeoutMs: PURGE_MS });
+    return memberIds(member);
+  }
+
+  /** Waits until this host has destroyed the groups that its catalog has dropped. */
+  async #waitForDeletions(): Promise<void> {
+    const view = this.#view;
+    const deadline = performance.now() + this.#timeoutMs;
+    let left = view.host.groups().filter((group) => group > ISSUED_ABOVE);
+    for (;; await view.pause(POLL_MS)) {
+      const stored = new Set(view.host.groups());
+      for (const { group } of view.list()) stored.delete(group);
+      left = left.filter((group) => stored.has(group));
+      if (left.length === 0) return;
+      if (performance.now() < deadline) continue;
+      const message = `Group ${left[0]} is still being created or deleted`;
+      throw unavailable("timeout", message);
+    }
+  }
+
   /** Waits until a member knows a leader. */
   async #waitForLeader(
     member: AnyGroup,
@@ -175,6 +239,10 @@ export class Operations {
 export function describeMember(member: MemberStatus): MemberBody {
   const { address, id, lastContactMs: ms, matchIndex: match, role } = member;
   return { id, address, role, match, lastContactMs: ms && Math.round(ms) };
+}
+
+function memberIds(member: AnyGroup): number[] {
+  return member.status().members.map(({ id }) => id);
 }
 
 function describeMembers(own: AnyGroup): MembersBody {

@@ -235,6 +235,10 @@ export const snapshotSchema: z.ZodType<SnapshotBody> = z.object({
   bytes: z.int(),
 });
 
+/** Response of `POST /purge`: the members that have confirmed. */
+export const purgedSchema: z.ZodType<{ readonly members: readonly number[] }> =
+  z.object({ members: z.array(z.int()) });
+
 export const explanationSchema: z.ZodType<ExplanationBody> = z.object({
   serving: z.boolean(),
   reasons: z.array(z.string()),

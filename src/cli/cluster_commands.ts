@@ -13,9 +13,11 @@ import {
   groupsSchema,
   leaderSchema,
   membersSchema,
+  purgedSchema,
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
+import { inParallel } from "../util/tasks.ts";
 import { type Call, type Describe, formatter } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
@@ -33,6 +35,10 @@ import { jsonPost, ResponseError } from "./servers.ts";
 const POLL_MS = 250;
 /** Timeout of one readiness request. */
 const RESPONSE_MS = 2_000;
+/** Timeout of the purge of one group. It is longer than that of the server. */
+const PURGE_MS = 290_000;
+/** Groups that are purged at the same time share the work of their storage. */
+const PARALLEL_PURGES = 32;
 
 /** `members` */
 export async function listMembers(call: Call): Promise<ExitCode> {
@@ -388,6 +394,34 @@ const snapshot = formatter(
   ({ bytes, index }) =>
     `stored a snapshot of ${formatBytes(bytes)}, up to entry ${index}`,
 );
+
+/** `purge` */
+export async function purge(call: Call): Promise<ExitCode> {
+  const { io, servers } = call;
+  const purged: { group: number; members: readonly number[] }[] = [];
+  const purgeGroup = async (path: string) => {
+    const init = { method: "POST", signal: AbortSignal.timeout(PURGE_MS) };
+    return await servers.read(`${path}/purge`, purgedSchema, init);
+  };
+  const purgeAll = async () => {
+    // The first group may store the list of groups, which is current afterwards.
+    const { members } = await purgeGroup("");
+    const [first, ...others] = (await servers.read("/groups", groupsSchema))
+      .groups.map(({ group }) => group);
+    purged.push({ group: first ?? 0, members });
+    await inParallel(others, PARALLEL_PURGES, async (group) => {
+      purged.push({ group, ...await purgeGroup(`/groups/${group}`) });
+    });
+  };
+  await showProgress(io, () => `purged ${purged.length} groups`, purgeAll());
+  call.print(
+    { groups: purged.sort((a, b) => a.group - b.group) },
+    purged.map(({ group, members }) =>
+      `purged group ${group} on members ${members.join(", ")}`
+    ),
+  );
+  return EXIT.ok;
+}
 
 /** `clear-client` */
 export async function clearClient(call: Call): Promise<ExitCode> {

@@ -18,6 +18,7 @@ import {
   listGroups,
   listMembers,
   moveMembers,
+  purge,
   showEvents,
   showMetrics,
   showStatus,
@@ -330,6 +331,15 @@ const DATA_COMMANDS: Commands = {
     flags: OF_GROUP,
     examples: ["", "--endpoint 127.0.0.1:8002"],
     run: takeSnapshot,
+  },
+  purge: {
+    takes: "",
+    help: "remove deleted data from the files of all members",
+    flags: OF_HOST,
+    examples: [""],
+    notes:
+      "Fails unless every member of every group confirms. It is safe to repeat. Earlier backups keep the data.",
+    run: purge,
   },
   backup: {
     takes: "FILE",

@@ -25,6 +25,7 @@ const OPERATE = [
   "POST /members",
   "POST /leader",
   "POST /groups/1/snapshot",
+  "POST /purge",
   "GET /backup",
   "GET /groups/1/backup",
   "DELETE /clients/:client",

@@ -32,7 +32,8 @@ describe("GET /openapi.json", () => {
   let paths: z.infer<typeof documentSchema>["paths"];
   before(async () => {
     stopTime = startVirtualTime();
-    const [{ catalog }] = await hosts.startAll();
+    const [{ catalog }, ...others] = await hosts.startAll();
+    for (const other of others) adminApp(other.catalog, { token: TOKEN });
     await until(() => catalog.member.status().ready);
     app = adminApp(catalog, { token: TOKEN, timeoutMs: 60_000 });
     ({ paths } = documentSchema.parse(
@@ -98,6 +99,7 @@ describe("GET /openapi.json", () => {
     await check("DELETE /groups/{name}", "/groups/7");
     await check("DELETE /clients/{client}", "/clients/nobody");
     await check("POST /snapshot", "/snapshot", {});
+    await check("POST /purge", "/purge", {});
     await check("POST /leader", "/leader", { to: 1 });
     // A new leader is ready only once it has committed an entry.
     await until(async () => (await call(app, "GET /readyz")).status === 200);

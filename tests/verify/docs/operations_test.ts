@@ -65,6 +65,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
     ${RESTORE.replace("data/server-1", "data/sever-1")}
     ${START}
     if grep ^ready $(cat units/*); then exit 1; fi`,
+  "Erase deleted data": "cluster",
   "Replace a member": "cluster",
   "Add or remove a server": "cluster",
   "Replace members automatically": `

@@ -364,8 +364,12 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: ACCEPTED,
-      find: `await settled();`,
-      replace: `void settled;`,
+      find: `await settled();
+    if (
+`,
+      replace: `void settled;
+    if (
+`,
     }],
   },
   {

@@ -13,6 +13,7 @@ import { EDGE_BUGS } from "./edge.ts";
 import { DISKS } from "./disks.ts";
 import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
+import { ERASURE_BUGS } from "./erasure.ts";
 import { FEED_BUGS } from "./feed.ts";
 import { FLOW } from "./flow.ts";
 import { FRAGMENTATION_BUGS } from "./fragmentation.ts";
@@ -53,6 +54,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TABLES,
   ...REPAIRS,
   ...QUOTAS,
+  ...ERASURE_BUGS,
   ...CALLS,
   ...BATCH_BUGS,
   ...HOSTS,

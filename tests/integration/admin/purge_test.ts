@@ -1,0 +1,73 @@
+/** Tests that `POST /purge` confirms only when nothing can bring data back. */
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import {
+  assertRefused,
+  call,
+  InMemoryCluster,
+  TOKEN,
+} from "../../support/admin/cluster.ts";
+import { WITH_WITNESS, withHosts } from "../../support/catalog/hosts.ts";
+import { Journal } from "../../support/host/machines.ts";
+import { present } from "../../support/present.ts";
+import { until } from "../../support/waiting.ts";
+
+it("a purge visits a member that is added meanwhile", async () => {
+  const cluster = await new InMemoryCluster().start(3);
+  try {
+    const { app, member, storage } = cluster.at(1);
+    const host = await cluster.startHost(4);
+    adminApp(host, { token: TOKEN });
+    const options = { group: 1, id: 4, join: true, machine: new Journal() };
+    const added = await host.startGroup(options);
+    storage.purge = async () => {
+      const add = [{ id: 4, address: host.address, role: "learner" }] as const;
+      await member.changeMembership({ add });
+      await until(() => added.status().members.length === 4);
+    };
+    const { json } = await call(app, "POST /purge");
+    assertEquals(json, { members: [1, 2, 3, 4] });
+    assert(added.status().snapshotIndex > 0);
+  } finally {
+    await cluster.stop();
+  }
+});
+
+it("a purge fails while a host still stores a deleted group", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+    const { group } = await all[0].catalog.create("gone");
+    await until(() => all.every(({ host }) => host.groups().includes(group)));
+    const disk = present(hosts.disks.get(2));
+    const destroy = disk.destroyGroup.bind(disk);
+    const gate = Promise.withResolvers<void>();
+    disk.destroyGroup = (id) => gate.promise.then(() => destroy(id));
+    try {
+      await all[0].catalog.delete("gone");
+      const refused = await call(present(app), "POST /purge");
+      assertRefused(refused, 503, "notPurged");
+      assertStringIncludes(refused.text, "member 2 has not confirmed");
+    } finally {
+      gate.resolve();
+    }
+    assertEquals((await call(present(app), "POST /purge")).status, 200);
+  }));
+
+it("a purge reaches the witness of a quiesced group", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll(() => WITH_WITNESS);
+    const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+    const idle = await all[0].catalog.create("idle");
+    await until(() => idle.status().quiesced);
+    for (const path of ["", `/groups/${idle.group}`]) {
+      const { json } = await call(present(app), `POST ${path}/purge`);
+      assertEquals(json, { members: [1, 2, 3] });
+    }
+    for (const { host } of all) {
+      const { firstIndex, snapshotIndex } = present(host.member(idle.group))
+        .status();
+      assertEquals(firstIndex, snapshotIndex + 1);
+    }
+  }));

@@ -1,0 +1,124 @@
+/**
+ * Bugs that leave deleted data behind after a purge.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const WAL_TESTS = ["tests/unit/storage/wal/purge_test.ts"];
+const HOST_TESTS = ["tests/unit/host/snapshots/purge_test.ts"];
+const SQLITE_TESTS = ["tests/integration/sqlite/purge_test.ts"];
+
+/** All mutants of this file. */
+export const ERASURE_BUGS: readonly Mutant[] = [
+  {
+    id: "purge-keeps-results",
+    hazard: "–",
+    what: "stored results survive a purge",
+    tests: HOST_TESTS,
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `results.clear()`,
+      replace: `results.drop([])`,
+    }],
+  },
+  {
+    id: "own-sequences-expire",
+    hazard: "–",
+    what: "the result of a command with its caller's sequence expires",
+    tests: HOST_TESTS,
+    patches: [{
+      file: "src/rsm/sessions.ts",
+      find: ` && !key.endsWith(CALLER_SUFFIX)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-keeps-transfer",
+    hazard: "–",
+    what: "a transfer of an old snapshot goes on after a purge",
+    tests: ["tests/unit/host/snapshots/resuming_test.ts"],
+    patches: [{
+      file: "src/host/snapshots/snapshots.ts",
+      find: `this.#sender?.cancelBefore(index);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-keeps-active-segment",
+    hazard: "–",
+    what: "a purge does not seal the active segment",
+    tests: WAL_TESTS,
+    patches: [{
+      file: "storage/wal/wal.ts",
+      find: `await writer.rotate();`,
+      replace: `await writer.flush();`,
+    }],
+  },
+  {
+    id: "purge-grows-segments",
+    hazard: "–",
+    what: "each purge enlarges the next segment",
+    tests: WAL_TESTS,
+    patches: [{
+      file: "storage/wal/log_tail.ts",
+      find: `{ ...this.#active, capacity: 0 }`,
+      replace: `this.#active`,
+    }],
+  },
+  {
+    id: "purge-skips-vacuum",
+    hazard: "–",
+    what: "the SQLite storage keeps its free pages",
+    tests: ["tests/integration/cli/purge_test.ts"],
+    patches: [{
+      file: "storage/kv/flusher.ts",
+      find: `await this.#target.kv.purge?.();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-misses-new-member",
+    hazard: "–",
+    what: "a member that joins during a purge is not visited",
+    tests: ["tests/integration/admin/purge_test.ts"],
+    patches: [{
+      file: "src/admin/operations.ts",
+      find: `return memberIds(member);`,
+      replace: `return [];`,
+    }],
+  },
+  {
+    id: "purge-keeps-scratch-wal",
+    hazard: "–",
+    what: "the WAL of the scratch copy keeps old pages",
+    tests: SQLITE_TESTS,
+    patches: [{
+      file: "src/sqlite/database.ts",
+      find: `scratch.mustDeleteWal = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-keeps-receipts",
+    hazard: "–",
+    what: "snapshots keep the results of forwarded statements",
+    tests: SQLITE_TESTS,
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: `it.version <= this.#purgedVersion`,
+      replace: `it.version < 0`,
+    }],
+  },
+  {
+    id: "purge-keeps-history",
+    hazard: "–",
+    what: "the history of a key-value store keeps deleted keys",
+    tests: ["tests/integration/cli/purge_test.ts"],
+    patches: [{
+      file: "src/machines/kv/machine.ts",
+      find: `this.#store.compact(revision);`,
+      replace: `void revision;`,
+    }],
+  },
+];
