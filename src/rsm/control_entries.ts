@@ -171,73 +171,19 @@ const CODES = {
 const count = z.int().check(z.minimum(0));
 const client = z.string().check(z.refine(isClientId));
 
-/** The schema of the content of each type, the inverse of `toContent`. */
-const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
-  [CODES.limits]: z.pipe(
-    z.array(count),
-    z.transform((values) => ({
-      type: "limits" as const,
-      limits: limitsFromArray(values),
-    })),
-  ),
-  [CODES.result]: z.pipe(
-    z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)]),
-    z.transform(([session, result]) => ({
-      type: "result" as const,
-      session: sessionFromTuple(session),
-      result: copyBytes(result),
-    })),
-  ),
-  [CODES.skip]: z.pipe(
-    count,
-    z.transform((count) => ({ type: "skip" as const, count })),
-  ),
-  [CODES.check]: z.pipe(
-    z.null(),
-    z.transform(() => ({ type: "check" as const })),
-  ),
-  [CODES.checksum]: z.pipe(
-    z.tuple([count, count, count], count),
-    z.transform(([index, member, checksum, ...copiedFrom]) => ({
-      type: "checksum" as const,
-      index,
-      member,
-      checksum,
-      copiedFrom,
-    })),
-  ),
-  [CODES.clear]: z.pipe(
-    client,
-    z.transform((client) => ({
-      type: "clear" as const,
-      client,
-    })),
-  ),
-  [CODES.version]: z.pipe(
-    z.int().check(z.minimum(2)),
-    z.transform((version) => ({ type: "version" as const, version })),
-  ),
-  [CODES.deferred]: z.pipe(
-    z.null(),
-    z.transform(() => ({ type: "deferred" as const })),
-  ),
-  [CODES.fence]: z.pipe(
-    z.null(),
-    z.transform(() => ({ type: "fence" as const })),
-  ),
-  [CODES.purge]: z.pipe(
-    z.null(),
-    z.transform(() => ({ type: "purge" as const })),
-  ),
-  [CODES.declined]: z.pipe(
-    z.tuple([z.enum(DECLINED_CODES), z.string()]),
-    z.transform(([code, message]) => ({
-      type: "declined" as const,
-      code,
-      message,
-    })),
-  ),
-};
+const typeCode = z.int().check(z.minimum(1));
+const counts = z.array(count);
+const result = z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)]);
+const report = z.tuple([count, count, count], count);
+const version = z.int().check(z.minimum(2));
+const nothing = z.null();
+const refusal = z.tuple([z.enum(DECLINED_CODES), z.string()]);
+
+const TYPES = new Map(
+  Object.entries(CODES).map((
+    [type, code],
+  ) => [code as number, type as ControlEntry["type"]]),
+);
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
   return encodeCbor([CODES[entry.type], toContent(entry)]);
@@ -253,8 +199,8 @@ export function parseControlEntry(
   [code, content]: readonly unknown[],
 ): ControlEntry {
   try {
-    const schema = CONTENTS[parseWith(z.int().check(z.minimum(1)), code)];
-    if (schema !== undefined) return parseWith(schema, content);
+    const type = TYPES.get(parseWith(typeCode, code));
+    if (type !== undefined) return fromContent(type, content);
   } catch (cause) {
     throw new Error("Cannot decode a log entry: it is malformed", { cause });
   }
@@ -290,5 +236,47 @@ function toContent(entry: ControlEntry): unknown {
       return entry.version;
     case "declined":
       return [entry.code, entry.message];
+  }
+}
+
+/** The inverse of {@linkcode toContent}. Throws if the content is malformed. */
+function fromContent(
+  type: ControlEntry["type"],
+  content: unknown,
+): ControlEntry {
+  switch (type) {
+    case "limits":
+      return { type, limits: limitsFromArray(parseWith(counts, content)) };
+    case "result": {
+      const [tuple, bytes] = parseWith(result, content);
+      return {
+        type,
+        session: sessionFromTuple(tuple),
+        result: copyBytes(bytes),
+      };
+    }
+    case "skip":
+      return { type, count: parseWith(count, content) };
+    case "check":
+    case "deferred":
+    case "fence":
+    case "purge":
+      parseWith(nothing, content);
+      return { type };
+    case "checksum": {
+      const [index, member, checksum, ...copiedFrom] = parseWith(
+        report,
+        content,
+      );
+      return { type, index, member, checksum, copiedFrom };
+    }
+    case "clear":
+      return { type, client: parseWith(client, content) };
+    case "version":
+      return { type, version: parseWith(version, content) };
+    case "declined": {
+      const [code, message] = parseWith(refusal, content);
+      return { type, code, message };
+    }
   }
 }
