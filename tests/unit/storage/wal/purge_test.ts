@@ -12,6 +12,7 @@ import {
 import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
 import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
+import { until } from "../../../support/waiting.ts";
 
 function entry(index: number, text: string) {
   const data = new TextEncoder().encode(text);
@@ -77,7 +78,7 @@ describe("A purge of the write-ahead log", () => {
     };
     const read = storage.read({ group: 1, from: 3, through: 3, maxBytes: 99 });
     const purged = storage.purge(1);
-    while (filesWith(disk, "kept").length < 2) await setImmediate();
+    await until(() => filesWith(disk, "kept").length === 2);
     await setImmediate();
     gate.resolve();
     assertEquals(await read, [entry(3, "kept")]);
