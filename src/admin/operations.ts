@@ -223,7 +223,8 @@ export class Operations {
       const { id, members: addresses, version } = await member.admit({
         address: admit,
       }, options);
-      return { id, version, voters: member.status().conf.voters, addresses };
+      const { voters } = member.status().conf;
+      return { id, version, voters: [...voters], addresses: [...addresses] };
     }
     const { conf: { addresses, version, voters } } = await member
       .changeMembership(change, { ...options, expect });
@@ -232,7 +233,7 @@ export class Operations {
       const timeoutMs = Math.max(1, deadline - performance.now());
       await this.#view.catalog?.untilRemoved({ timeoutMs });
     }
-    return { version, voters, addresses };
+    return { version, voters: [...voters], addresses: [...addresses] };
   }
 }
 

@@ -6,146 +6,7 @@
  * @module
  */
 import * as z from "zod";
-import type { MachineVersions } from "../contracts/state_machine.ts";
 import { isWebSocketUrl } from "../util/websocket_url.ts";
-
-/** The role of a member in the configuration of its group. */
-export type MemberRole = "voter" | "learner" | "staging" | "witness";
-
-/** What the responses say about each member of a group. */
-export interface MemberBody {
-  readonly id: number;
-  readonly address: string;
-  readonly role: MemberRole;
-  /** Last index that the member has stored. Only the leader knows it. */
-  readonly match: number | null;
-  readonly lastContactMs: number | null;
-}
-
-/** Response of `GET /status`. */
-export interface StatusBody {
-  readonly id: number;
-  readonly group: number;
-  readonly role: string;
-  readonly term: number;
-  readonly leader: number | null;
-  readonly commit: number;
-  readonly applied: number;
-  readonly lastIndex: number;
-  readonly firstIndex: number;
-  readonly logBytes: number;
-  /** The size of the state and its quota. Absent if the machine does not count. */
-  readonly stateBytes?: number | undefined;
-  readonly maxStateBytes?: number | undefined;
-  /** The progress of an upgrade. Absent if the machine has no versions. */
-  readonly versions?: MachineVersions | undefined;
-  readonly members: readonly (MemberBody & { readonly state: string | null })[];
-}
-
-/** Response of `GET /members`. */
-export interface MembersBody {
-  readonly version: number;
-  readonly members: readonly (MemberBody & {
-    readonly clientAddress: string | null;
-    readonly leader: boolean;
-  })[];
-}
-
-interface Location {
-  readonly id: number;
-  readonly address: string;
-}
-
-/** Request of `POST /members`. It has either `admit` or the other fields. */
-export interface ChangeBody {
-  readonly add?:
-    | readonly (Location & { readonly role?: MemberRole | undefined })[]
-    | undefined;
-  readonly remove?: readonly number[] | undefined;
-  readonly promote?: readonly number[] | undefined;
-  readonly demote?: readonly number[] | undefined;
-  readonly update?: readonly Location[] | undefined;
-  /** The change fails unless the configuration has this version. */
-  readonly expect?: number | undefined;
-  /** Adds the server at this address, with an id that the group chooses. */
-  readonly admit?: string | undefined;
-}
-
-/** Response of `POST /members`. */
-export interface ChangedBody {
-  readonly version: number;
-  readonly voters: readonly number[];
-  readonly addresses: readonly Location[];
-  /** After `admit`, the id of the new member. */
-  readonly id?: number | undefined;
-}
-
-/** Response of `POST /leader`. */
-export interface LeaderBody {
-  readonly leader: number | null;
-  readonly tookMs: number;
-}
-
-/** Response of `POST /snapshot`. */
-export interface SnapshotBody {
-  readonly index: number;
-  readonly bytes: number;
-}
-
-/** Response of `GET /explain`. */
-export interface ExplanationBody {
-  readonly serving: boolean;
-  readonly reasons: readonly string[];
-}
-
-/** Response of `GET /groups`. */
-export interface GroupsBody {
-  readonly groups: readonly {
-    readonly group: number;
-    /** The catalog name. Omitted if names are used as group numbers. */
-    readonly name?: string | undefined;
-    readonly leader: number | null;
-    readonly members: readonly number[];
-    /** The voters without the witnesses. */
-    readonly voters: readonly number[];
-  }[];
-}
-
-/** A member, and whether it is safe to stop. */
-export interface PlannedMember {
-  readonly id: number;
-  readonly role: MemberRole;
-  readonly leader: boolean;
-  /** True if the member has caught up in all of its groups. */
-  readonly ready: boolean;
-  /** Why the readiness of the member is unknown. It is then not `ready`. */
-  readonly problem?: string | undefined;
-  /** Why the member must not stop now, or `null` if it may. */
-  readonly reason: string | null;
-  /** True if waiting does not help, because the cluster needs another voter. */
-  readonly permanent: boolean;
-  /** A consequence of stopping the member. It does not forbid the stop. */
-  readonly note?: string | undefined;
-}
-
-/**
- * Response of `GET /restart-plan`. While there is no plan, for example on a
- * member that has not joined yet, the route responds with status 503.
- */
-export interface RestartPlanBody {
-  /** In restart order, with the leader last. */
-  readonly members: readonly PlannedMember[];
-}
-
-/** Body of every response with an error status. */
-export interface ErrorBody {
-  readonly error: {
-    readonly code: string;
-    readonly message: string;
-    /** For a change, whether it may still take effect. */
-    readonly outcome?: "notAppended" | "unknown" | undefined;
-  };
-}
 
 /** A group cannot have more members than this. */
 const MAX_MEMBERS = 100;
@@ -155,17 +16,22 @@ const id = z.int().min(1);
 const ids = z.array(id).max(MAX_MEMBERS);
 const role = z.enum(["voter", "learner", "staging", "witness"]);
 const location = z.object({ id, address: z.string() });
+/** What the responses say about each member of a group. */
 const member = location.extend({
   role,
+  /** Last index that the member has stored. Only the leader knows it. */
   match: z.int().nullable(),
   lastContactMs: z.number().nullable(),
 });
+export type MemberBody = z.infer<typeof member>;
+
 const reachable = z.string().max(255).refine(
   (text) => isWebSocketUrl(HOST_PORT.test(text) ? `ws://${text}` : text),
   "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]; with WebSockets, a ws:// or wss:// URL",
 );
 
-export const statusSchema: z.ZodType<StatusBody> = z.object({
+/** Response of `GET /status`. */
+export const statusSchema = z.object({
   id,
   group: z.int(),
   role: z.string(),
@@ -176,8 +42,10 @@ export const statusSchema: z.ZodType<StatusBody> = z.object({
   lastIndex: z.int(),
   firstIndex: z.int(),
   logBytes: z.number(),
+  /** The size of the state and its quota. Absent if the machine does not count. */
   stateBytes: z.number().optional(),
   maxStateBytes: z.number().optional(),
+  /** The progress of an upgrade. Absent if the machine has no versions. */
   versions: z.object({
     own: z.int(),
     stored: z.int(),
@@ -187,8 +55,10 @@ export const statusSchema: z.ZodType<StatusBody> = z.object({
   }).optional(),
   members: z.array(member.extend({ state: z.string().nullable() })),
 });
+export type StatusBody = z.infer<typeof statusSchema>;
 
-export const membersSchema: z.ZodType<MembersBody> = z.object({
+/** Response of `GET /members`. */
+export const membersSchema = z.object({
   version: z.int(),
   members: z.array(
     member.extend({
@@ -197,8 +67,10 @@ export const membersSchema: z.ZodType<MembersBody> = z.object({
     }),
   ),
 });
+export type MembersBody = z.infer<typeof membersSchema>;
 
-export const changeSchema: z.ZodType<ChangeBody, ChangeBody> = z.strictObject({
+/** Request of `POST /members`. It has either `admit` or the other fields. */
+export const changeSchema = z.strictObject({
   add: z.array(
     z.strictObject({ id, address: reachable, role: role.optional() }),
   )
@@ -208,7 +80,9 @@ export const changeSchema: z.ZodType<ChangeBody, ChangeBody> = z.strictObject({
   demote: ids.optional(),
   update: z.array(z.strictObject({ id, address: reachable })).max(MAX_MEMBERS)
     .optional(),
+  /** The change fails unless the configuration has this version. */
   expect: z.int().min(0).optional(),
+  /** Adds the server at this address, with an id that the group chooses. */
   admit: reachable.optional(),
 }).refine(
   ({ admit, expect, ...lists }) =>
@@ -217,61 +91,89 @@ export const changeSchema: z.ZodType<ChangeBody, ChangeBody> = z.strictObject({
       : admit !== undefined && expect === undefined,
   'expected a change like {"add":[{"id":4,"address":"HOST:PORT"}],"remove":[1]}, or only {"admit":"HOST:PORT"}',
 );
+export type ChangeBody = z.infer<typeof changeSchema>;
 
-export const changedSchema: z.ZodType<ChangedBody> = z.object({
+/** Response of `POST /members`. */
+export const changedSchema = z.object({
   version: z.int(),
   voters: z.array(id),
   addresses: z.array(location),
+  /** After `admit`, the id of the new member. */
   id: id.optional(),
 });
+export type ChangedBody = z.infer<typeof changedSchema>;
 
-export const leaderSchema: z.ZodType<LeaderBody> = z.object({
+/** Response of `POST /leader`. */
+export const leaderSchema = z.object({
   leader: id.nullable(),
   tookMs: z.number(),
 });
 
-export const snapshotSchema: z.ZodType<SnapshotBody> = z.object({
+/** Response of `POST /snapshot`. */
+export const snapshotSchema = z.object({
   index: z.int(),
   bytes: z.int(),
 });
+export type SnapshotBody = z.infer<typeof snapshotSchema>;
 
 /** Response of `POST /purge`: the members that have confirmed. */
-export const purgedSchema: z.ZodType<{ readonly members: readonly number[] }> =
-  z.object({ members: z.array(z.int()) });
+export const purgedSchema = z.object({ members: z.array(z.int()) });
 
-export const explanationSchema: z.ZodType<ExplanationBody> = z.object({
+/** Response of `GET /explain`. */
+export const explanationSchema = z.object({
   serving: z.boolean(),
   reasons: z.array(z.string()),
 });
+export type ExplanationBody = z.infer<typeof explanationSchema>;
 
-export const groupsSchema: z.ZodType<GroupsBody> = z.object({
+/** Response of `GET /groups`. */
+export const groupsSchema = z.object({
   groups: z.array(z.object({
     group: z.int(),
+    /** The catalog name. Omitted if names are used as group numbers. */
     name: z.string().optional(),
     leader: id.nullable(),
     members: z.array(id),
+    /** The voters without the witnesses. */
     voters: z.array(id),
   })),
 });
+export type GroupsBody = z.infer<typeof groupsSchema>;
 
-export const restartPlanSchema: z.ZodType<RestartPlanBody> = z.object({
+/**
+ * Response of `GET /restart-plan`. While there is no plan, for example on a
+ * member that has not joined yet, the route responds with status 503.
+ */
+export const restartPlanSchema = z.object({
+  /** In restart order, with the leader last. */
   members: z.array(z.object({
     id,
     role,
     leader: z.boolean(),
+    /** True if the member has caught up in all of its groups. */
     ready: z.boolean(),
+    /** Why the readiness of the member is unknown. It is then not `ready`. */
     problem: z.string().optional(),
+    /** Why the member must not stop now, or `null` if it may. */
     reason: z.string().nullable(),
+    /** True if waiting does not help, because the cluster needs another voter. */
     permanent: z.boolean(),
+    /** A consequence of stopping the member. It does not forbid the stop. */
     note: z.string().optional(),
   })),
 });
+export type RestartPlanBody = z.infer<typeof restartPlanSchema>;
+/** A member, and whether it is safe to stop. */
+export type PlannedMember = RestartPlanBody["members"][number];
 
-export const errorSchema: z.ZodType<ErrorBody> = z.object({
+/** Body of every response with an error status. */
+export const errorSchema = z.object({
   // Some errors have further fields, such as the owner of a lock.
   error: z.looseObject({
     code: z.string(),
     message: z.string(),
+    /** For a change, whether it may still take effect. */
     outcome: z.enum(["notAppended", "unknown"]).optional(),
   }),
 });
+export type ErrorBody = z.infer<typeof errorSchema>;

@@ -103,8 +103,8 @@ async function openReader(call: Call): Promise<TableReader> {
     return {
       list: async () => (await call.servers.read("/data", tablesSchema)).tables,
       page(query) {
-        const given = Object.entries(query).filter(([, it]) =>
-          it !== undefined
+        const given = Object.entries(query).flatMap(([name, it]) =>
+          it === undefined ? [] : [[name, `${it}`]]
         );
         const path = `/data/rows?${new URLSearchParams(given)}`;
         return call.servers.read(path, pageSchema);

@@ -4,16 +4,11 @@
  * @module
  */
 import * as z from "zod";
-import type {
-  Explanation,
-  GroupEvent,
-  GroupStatus,
-  MemberStatus,
-} from "../../contracts/status.ts";
+import type { GroupEvent } from "../../contracts/status.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { type HostView, releaseProblem } from "../host_view.ts";
-import { type Slot, SLOTS, type Traffic } from "./traffic.ts";
+import { SLOTS, type Traffic } from "./traffic.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */
 export const MAX_EVENTS = 100;
@@ -23,68 +18,18 @@ export const MAX_EVENTS = 100;
  */
 const STALLED_MS = 10_000;
 
-/** A snapshot that a member takes, sends, receives or restores. */
-type Transfer = Pick<
-  Extract<GroupEvent, { readonly type: "snapshotProgress" }>,
-  "kind" | "id" | "bytes" | "total"
->;
-
-/** A human-readable event. */
-export interface EventLine {
-  /** The member's wall-clock time, in epoch milliseconds. */
-  readonly at: number;
-  /** The member that reports the event. */
-  readonly id: number;
-  readonly text: string;
-}
-
-/** The state of one member. */
-export interface Report extends
-  Pick<
-    GroupStatus,
-    | "id"
-    | "role"
-    | "term"
-    | "leader"
-    | "commitIndex"
-    | "lastIndex"
-    | "snapshotBytes"
-    | "stateBytes"
-    | "maxStateBytes"
-  >,
-  Explanation {
-  readonly members: readonly Omit<MemberStatus, "version">[];
-  /** The member's wall-clock time, in epoch milliseconds. */
-  readonly at: number;
-  /** Why the member has stopped, or `null` while it runs. */
-  readonly stopped: string | null;
-  /** See `HostView.describeProblems`. */
-  readonly problems: readonly string[];
-  /** The version of the member's machine, if it has one. */
-  readonly version?: number | undefined;
-  /** True if the member's release cannot use the state of the `unready` group. */
-  readonly isUnfit?: boolean | undefined;
-  /** The first group in which the member is not ready, and the reasons. */
-  readonly unready:
-    | { readonly group: number; readonly reasons: readonly string[] }
-    | null;
-  readonly reads: readonly (Slot | null)[];
-  readonly writes: readonly (Slot | null)[];
-  readonly transfers: readonly Transfer[];
-  readonly events: readonly EventLine[];
-}
-
 const text = z.string();
 const number = z.number();
 const slots = z.array(
   z.object({ count: number, totalMs: number, failed: number }).nullable(),
 ).max(SLOTS);
 
-/** Validates the report of another member, which may run another release. */
-export const reportSchema: z.ZodType<Report> = z.object({
+/** The state of one member, which may run another release. */
+export const reportSchema = z.object({
   id: number,
   term: number,
   leader: number.nullable(),
+  /** The member's wall-clock time, in epoch milliseconds. */
   at: number,
   commitIndex: number,
   lastIndex: number,
@@ -93,7 +38,9 @@ export const reportSchema: z.ZodType<Report> = z.object({
   maxStateBytes: number.nullable(),
   serving: z.boolean(),
   reasons: z.array(text),
+  /** Why the member has stopped, or `null` while it runs. */
   stopped: text.nullable(),
+  /** See `HostView.describeProblems`. */
   problems: z.array(text),
   reads: slots,
   writes: slots,
@@ -109,17 +56,25 @@ export const reportSchema: z.ZodType<Report> = z.object({
     role: z.enum(["voter", "learner", "staging", "witness"]),
     state: z.enum(["probe", "replicate", "snapshot"]).nullable(),
   })),
+  /** The version of the member's machine, if it has one. */
   version: number.optional(),
+  /** True if the member's release cannot use the state of the `unready` group. */
   isUnfit: z.boolean().optional(),
+  /** The first group in which the member is not ready, and the reasons. */
   unready: z.object({ group: number, reasons: z.array(text) }).nullable(),
+  /** The snapshots that the member takes, sends, receives or restores. */
   transfers: z.array(z.object({
     kind: z.enum(["taking", "sending", "receiving", "restoring"]),
     id: number.nullable(),
     bytes: number,
     total: number.nullable(),
   })),
+  /** Human-readable events, with the wall-clock time and id of this member. */
   events: z.array(z.object({ at: number, id: number, text })).max(MAX_EVENTS),
 });
+export type Report = z.infer<typeof reportSchema>;
+export type EventLine = Report["events"][number];
+type Transfer = Report["transfers"][number];
 
 /** Collects a member's events and builds its reports. */
 export class Reporter {

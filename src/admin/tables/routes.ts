@@ -33,6 +33,7 @@ import {
 import { describeFailure, Problem, requireQuorum } from "../problem.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {
+  pageQuery,
   pageSchema,
   sqlOutputSchema,
   type TableReader,
@@ -44,14 +45,6 @@ import { readSqlTables } from "./sql_tables.ts";
 const MAX_BODY_BYTES = 4 << 20;
 export const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
-
-const pageQuery = z.strictObject({
-  table: z.string(),
-  key: z.string().optional(),
-  prefix: z.string().optional(),
-  after: z.base64url().optional(),
-  limit: z.coerce.number().int().min(1).optional(),
-});
 
 const required = z.unknown().refine((it) => it !== undefined, "is missing");
 const row = { table: z.string(), key: required, etag: z.string() };

@@ -12,13 +12,7 @@ export interface TableReader {
   page(query: PageQuery): Promise<PageBody>;
 }
 
-export interface TablesBody {
-  tables: { name: string; rowCount: number; isCapped?: boolean | undefined }[];
-  commands: string[];
-  queries: string[];
-}
-
-export const tablesSchema: z.ZodType<TablesBody> = z.object({
+export const tablesSchema = z.object({
   tables: z.array(
     z.object({
       name: z.string(),
@@ -29,36 +23,30 @@ export const tablesSchema: z.ZodType<TablesBody> = z.object({
   commands: z.array(z.string()),
   queries: z.array(z.string()),
 });
+export type TablesBody = z.infer<typeof tablesSchema>;
 
-export interface PageQuery {
-  readonly table: string;
-  readonly key?: string | undefined;
-  readonly prefix?: string | undefined;
+export const pageQuery = z.strictObject({
+  table: z.string(),
+  key: z.string().optional(),
+  prefix: z.string().optional(),
   /** The `next` of the previous page. */
-  readonly after?: string | undefined;
-  readonly limit?: number | undefined;
-}
+  after: z.base64url().optional(),
+  limit: z.coerce.number().int().min(1).optional(),
+});
+export type PageQuery = z.infer<typeof pageQuery>;
 
-export interface PageBody {
+export const pageSchema = z.object({
   /** The properties of the rows to display. */
-  columns: string[];
-  /** The repairs that apply to these rows. */
-  actions: string[];
-  rows: Record<string, unknown>[];
-  remaining: number;
-  /** True if counting has stopped early, so that there may be more rows. */
-  isCapped?: boolean | undefined;
-  next?: string | undefined;
-}
-
-export const pageSchema: z.ZodType<PageBody> = z.object({
   columns: z.array(z.string()),
+  /** The repairs that apply to these rows. */
   actions: z.array(z.string()),
   rows: z.array(z.record(z.string(), z.unknown())),
   remaining: z.int(),
+  /** True if counting has stopped early, so that there may be more rows. */
   isCapped: z.boolean().optional(),
   next: z.string().optional(),
 });
+export type PageBody = z.infer<typeof pageSchema>;
 
 export const sqlOutputSchema: z.ZodType<SqlOutput> = z.object({
   results: z.array(z.object({
