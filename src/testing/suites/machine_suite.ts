@@ -35,6 +35,9 @@ export interface MachineSuiteOptions<Command, Result, Query, Answer> {
   readonly queries: readonly Query[];
 }
 
+type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
+type AnyOptions = MachineSuiteOptions<unknown, unknown, unknown, unknown>;
+
 /** Maximum length of a snapshot's chunk in bytes. */
 const MAX_CHUNK_BYTES = 1024 * 1024;
 
@@ -75,59 +78,231 @@ export function machineCases<Command, Result, Query, Answer>(
         `found ${commands.length} and ${queries.length}`,
     );
   }
-  type Suite = MachineSuite<Command, Result, Query, Answer>;
-  const cases: Readonly<Record<string, (suite: Suite) => Promise<void>>> = {
-    "queries show the effects of commands (otherwise no case could fail)": (
-      suite,
-    ) => suite.queriesSeeCommands(),
-    "a command stays equal after its schema and the log": (suite) =>
-      suite.commandsSurviveTheLog(),
-    "a result stays equal after the session table": (suite) =>
-      suite.resultsSurviveTheSessionTable(),
-    "results depend neither on the batch nor on later commands": (suite) =>
-      suite.batchesDoNotMatter(),
-    "a query does not change the state": (suite) =>
-      suite.queriesChangeNothing(),
-    "a snapshot does not contain commands that are applied after it": (suite) =>
-      suite.snapshotStaysAsItWas(),
-    "restore replaces the whole state": (suite) => suite.restoreReplaces(),
-    "a restored machine gives the same results as the original": (suite) =>
-      suite.restoredGoesOn(),
-    "a snapshot contains the effect of `skipRevisions`, if the machine has this method":
-      (suite) => suite.skipIsRestored(),
-    "equal states give snapshots with equal bytes": (suite) =>
-      suite.snapshotsAreEqual(),
-    "restore accepts chunks of any size": (suite) =>
-      suite.chunkBordersMeanNothing(),
-    "the chunks of a snapshot have a limited size": (suite) =>
-      suite.chunksAreBounded(),
-  };
-  return Object.entries(cases).map(([name, test]) => ({
+  return Object.entries(CASES).map(([name, test]) => ({
     name,
-    run: () => new MachineSuite(options).run(test),
+    run: () => new MachineBench(options).run(test),
   }));
 }
 
-class MachineSuite<C, R, Q, A> {
-  readonly #options: MachineSuiteOptions<C, R, Q, A>;
+/** Test cases, keyed by the rule that they check. */
+const CASES: Readonly<Record<string, (bench: MachineBench) => Promise<void>>> =
+  {
+    async "queries show the effects of commands (otherwise no case could fail)"(
+      bench,
+    ) {
+      const initial = await bench.stateAfter(0);
+      const half = await bench.stateAfter(bench.half);
+      const all = await bench.stateAfter(bench.options.commands.length);
+      assertHolds(
+        !isSame(initial, half) && !isSame(half, all) && !isSame(initial, all),
+        "the queries do not show every change: at least one answer must change after each half of `commands`. Add commands or queries",
+      );
+    },
+
+    "a command stays equal after its schema and the log"(bench) {
+      const machine = bench.options.create();
+      const parse = toParser(machine.command);
+      const codec = new CommandCodec(machine);
+      for (const command of bench.options.commands) {
+        const checked = parse(command);
+        assertSame(
+          roundTrip(checked),
+          checked,
+          "a command decoded from the log",
+        );
+        // Throws if the schema refuses its own output.
+        codec.encode(command);
+      }
+      return Promise.resolve();
+    },
+
+    async "a result stays equal after the session table"(bench) {
+      const machine = await bench.open();
+      for (const result of await bench.applyRange(machine, 0)) {
+        assertSame(
+          roundTrip(result),
+          result,
+          "a result decoded from the session table",
+        );
+      }
+    },
+
+    async "results depend neither on the batch nor on later commands"(bench) {
+      const { length: count } = bench.options.commands;
+      let wanted: { results: unknown[]; state: unknown } | undefined;
+      // In a batch of one command, no later command can change the result.
+      for (const size of [1, 3, count]) {
+        const machine = await bench.open();
+        const results: unknown[] = [];
+        for (let from = 0; from < count; from += size) {
+          const some = await bench.applyRange(machine, from, from + size);
+          results.push(...some.map(roundTrip));
+        }
+        const state = await bench.state(machine);
+        wanted ??= { results, state };
+        assertSame(
+          results,
+          wanted.results,
+          `the results in batches of ${size}`,
+        );
+        assertSame(state, wanted.state, `the state after batches of ${size}`);
+      }
+    },
+
+    async "a query does not change the state"(bench) {
+      const machine = await bench.machineAfter(bench.half);
+      const checksum = machine.checksum?.();
+      const first = await bench.state(machine);
+      assertSame(
+        await bench.state(machine),
+        first,
+        "the state after the same queries",
+      );
+      assertSame(machine.checksum?.(), checksum, "the checksum after queries");
+      const untouched = await bench.machineAfter(bench.half);
+      // Queries may miss hidden state that affects later commands, such as a
+      // cache's eviction order.
+      assertSame(
+        await readSnapshot(machine),
+        await readSnapshot(untouched),
+        "the snapshot after queries",
+      );
+      assertSame(
+        await bench.applyRange(machine, bench.half),
+        await bench.applyRange(untouched, bench.half),
+        "the results after queries",
+      );
+    },
+
+    async "a snapshot does not contain commands that are applied after it"(
+      bench,
+    ) {
+      const machine = await bench.machineAfter(bench.half);
+      const captured = machine.snapshot();
+      let next = bench.half;
+      const chunks: Uint8Array[] = [];
+      await bench.applyRange(machine, next, next + 1);
+      next += 1;
+      const later = machine.snapshot();
+      for await (const chunk of captured.chunks()) {
+        chunks.push(copyBytes(chunk));
+        await bench.applyRange(machine, next, next + 1);
+        next += 1;
+      }
+      captured.release?.();
+      await bench.applyRange(machine, next);
+      await bench.assertRestores(chunks, bench.half);
+      await bench.assertRestores(await drain(later), bench.half + 1);
+    },
+
+    async "restore replaces the whole state"(bench) {
+      const count = bench.options.commands.length;
+      for (
+        const [from, to] of [[count, bench.half], [bench.half, 0]] as const
+      ) {
+        const chunks = await drain((await bench.machineAfter(to)).snapshot());
+        const machine = await bench.machineAfter(from);
+        await machine.restore(stream(chunks));
+        assertSame(
+          await bench.state(machine),
+          await bench.stateAfter(to),
+          `the state after ${to} commands, restored over that after ${from},`,
+        );
+      }
+    },
+
+    async "a restored machine gives the same results as the original"(bench) {
+      await bench.assertResumes(
+        await bench.machineAfter(bench.half),
+        bench.half,
+      );
+    },
+
+    async "a snapshot contains the effect of `skipRevisions`, if the machine has this method"(
+      bench,
+    ) {
+      const machine = await bench.machineAfter(bench.half);
+      if (machine.skipRevisions === undefined) return;
+      const before = await readSnapshot(machine);
+      // The index of the next command, which this case leaves out.
+      const index = bench.half + 1;
+      await machine.skipRevisions(SKIP_COUNT, index);
+      assertHolds(
+        !isSame(await readSnapshot(machine), before),
+        "`skipRevisions` does not change the snapshot",
+      );
+      if (machine.appliedIndex !== undefined) {
+        assertSame(
+          machine.appliedIndex,
+          index,
+          "`appliedIndex` after `skipRevisions`",
+        );
+      }
+      await bench.assertResumes(machine, index);
+    },
+
+    async "equal states give snapshots with equal bytes"(bench) {
+      const count = bench.options.commands.length;
+      const half = await bench.machineAfter(bench.half);
+      const restored = await bench.open();
+      await restored.restore(stream(await drain(half.snapshot())));
+      await bench.applyRange(restored, bench.half);
+      const wanted = await readSnapshot(await bench.machineAfter(count));
+      assertSame(
+        await readSnapshot(await bench.machineAfter(count)),
+        wanted,
+        "the snapshot of a second machine with the same commands",
+      );
+      assertSame(
+        await readSnapshot(restored),
+        wanted,
+        "the snapshot of a restored machine with the same commands",
+        "Possible cause: `restore` loses data or its order",
+      );
+    },
+
+    async "restore accepts chunks of any size"(bench) {
+      const whole = await readSnapshot(await bench.machineAfter(bench.half));
+      await bench.assertRestores([whole], bench.half);
+      for (const longest of [1, 2, 7, 1_000]) {
+        if (whole.length / longest <= 100_000) {
+          await bench.assertRestores(cut(whole, longest), bench.half);
+        }
+      }
+    },
+
+    async "the chunks of a snapshot have a limited size"(bench) {
+      const machine = await bench.machineAfter(bench.options.commands.length);
+      for (const { length } of await drain(machine.snapshot())) {
+        assertHolds(
+          length <= MAX_CHUNK_BYTES,
+          `a chunk has ${length} bytes, expected at most ${MAX_CHUNK_BYTES}`,
+        );
+      }
+    },
+  };
+
+/** Creates, feeds and closes the machines of one case. */
+class MachineBench {
+  readonly options: AnyOptions;
   /** Number of commands before the snapshot. */
-  readonly #half: number;
+  readonly half: number;
   /**
    * The commands as the log would store them. Cached, because the schema and a
    * fork may add random values.
    */
-  #parsed: readonly C[] | undefined;
+  #parsed: readonly unknown[] | undefined;
   /** The next byte to overwrite a command with. */
   #filler = 0;
-  readonly #opened: ExtendedMachine<C, R, Q, A>[] = [];
+  readonly #opened: AnyMachine[] = [];
 
-  constructor(options: MachineSuiteOptions<C, R, Q, A>) {
-    this.#options = options;
-    this.#half = Math.floor(options.commands.length / 2);
+  constructor(options: AnyOptions) {
+    this.options = options;
+    this.half = Math.floor(options.commands.length / 2);
   }
 
   /** Runs one case, and then closes all machines that it has opened. */
-  async run(test: (suite: this) => Promise<void>): Promise<void> {
+  async run(test: (bench: this) => Promise<void>): Promise<void> {
     const errors: unknown[] = [];
     const attempt = async (work: () => void | Promise<void>) => {
       try {
@@ -141,274 +316,94 @@ class MachineSuite<C, R, Q, A> {
     if (errors.length > 0) throw errors[0];
   }
 
-  async queriesSeeCommands(): Promise<void> {
-    const initial = await this.#stateAfter(0);
-    const half = await this.#stateAfter(this.#half);
-    const all = await this.#stateAfter(this.#options.commands.length);
-    assertHolds(
-      !isSame(initial, half) && !isSame(half, all) && !isSame(initial, all),
-      "the queries do not show every change: at least one answer must change after each half of `commands`. Add commands or queries",
-    );
-  }
-
-  commandsSurviveTheLog(): Promise<void> {
-    const machine = this.#options.create();
-    const parse = toParser(machine.command);
-    const codec = new CommandCodec(machine);
-    for (const command of this.#options.commands) {
-      const checked = parse(command);
-      assertSame(
-        roundTrip(checked),
-        checked,
-        "a command decoded from the log",
-      );
-      // Throws if the schema refuses its own output.
-      codec.encode(command);
-    }
-    return Promise.resolve();
-  }
-
-  async resultsSurviveTheSessionTable(): Promise<void> {
-    const machine = await this.#open();
-    for (const result of await this.#applyRange(machine, 0)) {
-      assertSame(
-        roundTrip(result),
-        result,
-        "a result decoded from the session table",
-      );
-    }
-  }
-
-  async batchesDoNotMatter(): Promise<void> {
-    const { length: count } = this.#options.commands;
-    let wanted: { results: R[]; state: unknown } | undefined;
-    // In a batch of one command, no later command can change the result.
-    for (const size of [1, 3, count]) {
-      const machine = await this.#open();
-      const results: R[] = [];
-      for (let from = 0; from < count; from += size) {
-        const some = await this.#applyRange(machine, from, from + size);
-        results.push(...some.map(roundTrip));
-      }
-      const state = await this.#state(machine);
-      wanted ??= { results, state };
-      assertSame(results, wanted.results, `the results in batches of ${size}`);
-      assertSame(state, wanted.state, `the state after batches of ${size}`);
-    }
-  }
-
-  async queriesChangeNothing(): Promise<void> {
-    const machine = await this.#machineAfter(this.#half);
-    const checksum = machine.checksum?.();
-    const first = await this.#state(machine);
-    assertSame(
-      await this.#state(machine),
-      first,
-      "the state after the same queries",
-    );
-    assertSame(machine.checksum?.(), checksum, "the checksum after queries");
-    const untouched = await this.#machineAfter(this.#half);
-    // Queries may miss hidden state that affects later commands, such as a
-    // cache's eviction order.
-    assertSame(
-      await readSnapshot(machine),
-      await readSnapshot(untouched),
-      "the snapshot after queries",
-    );
-    assertSame(
-      await this.#applyRange(machine, this.#half),
-      await this.#applyRange(untouched, this.#half),
-      "the results after queries",
-    );
-  }
-
-  async snapshotStaysAsItWas(): Promise<void> {
-    const machine = await this.#machineAfter(this.#half);
-    const captured = machine.snapshot();
-    let next = this.#half;
-    const chunks: Uint8Array[] = [];
-    await this.#applyRange(machine, next, next + 1);
-    next += 1;
-    const later = machine.snapshot();
-    for await (const chunk of captured.chunks()) {
-      chunks.push(copyBytes(chunk));
-      await this.#applyRange(machine, next, next + 1);
-      next += 1;
-    }
-    captured.release?.();
-    await this.#applyRange(machine, next);
-    await this.#assertRestores(chunks, this.#half);
-    await this.#assertRestores(await drain(later), this.#half + 1);
-  }
-
-  async restoreReplaces(): Promise<void> {
-    const count = this.#options.commands.length;
-    for (const [from, to] of [[count, this.#half], [this.#half, 0]] as const) {
-      const chunks = await drain((await this.#machineAfter(to)).snapshot());
-      const machine = await this.#machineAfter(from);
-      await machine.restore(stream(chunks));
-      assertSame(
-        await this.#state(machine),
-        await this.#stateAfter(to),
-        `the state after ${to} commands, restored over that after ${from},`,
-      );
-    }
-  }
-
-  async restoredGoesOn(): Promise<void> {
-    await this.#assertResumes(await this.#machineAfter(this.#half), this.#half);
-  }
-
-  async skipIsRestored(): Promise<void> {
-    const machine = await this.#machineAfter(this.#half);
-    if (machine.skipRevisions === undefined) return;
-    const before = await readSnapshot(machine);
-    // The index of the next command, which this case leaves out.
-    const index = this.#half + 1;
-    await machine.skipRevisions(SKIP_COUNT, index);
-    assertHolds(
-      !isSame(await readSnapshot(machine), before),
-      "`skipRevisions` does not change the snapshot",
-    );
-    if (machine.appliedIndex !== undefined) {
-      assertSame(
-        machine.appliedIndex,
-        index,
-        "`appliedIndex` after `skipRevisions`",
-      );
-    }
-    await this.#assertResumes(machine, index);
-  }
-
-  async snapshotsAreEqual(): Promise<void> {
-    const count = this.#options.commands.length;
-    const half = await this.#machineAfter(this.#half);
-    const restored = await this.#open();
-    await restored.restore(stream(await drain(half.snapshot())));
-    await this.#applyRange(restored, this.#half);
-    const wanted = await readSnapshot(await this.#machineAfter(count));
-    assertSame(
-      await readSnapshot(await this.#machineAfter(count)),
-      wanted,
-      "the snapshot of a second machine with the same commands",
-    );
-    assertSame(
-      await readSnapshot(restored),
-      wanted,
-      "the snapshot of a restored machine with the same commands",
-      "Possible cause: `restore` loses data or its order",
-    );
-  }
-
-  async chunkBordersMeanNothing(): Promise<void> {
-    const whole = await readSnapshot(await this.#machineAfter(this.#half));
-    await this.#assertRestores([whole], this.#half);
-    for (const longest of [1, 2, 7, 1_000]) {
-      if (whole.length / longest <= 100_000) {
-        await this.#assertRestores(cut(whole, longest), this.#half);
-      }
-    }
-  }
-
-  async chunksAreBounded(): Promise<void> {
-    const machine = await this.#machineAfter(this.#options.commands.length);
-    for (const { length } of await drain(machine.snapshot())) {
-      assertHolds(
-        length <= MAX_CHUNK_BYTES,
-        `a chunk has ${length} bytes, expected at most ${MAX_CHUNK_BYTES}`,
-      );
-    }
-  }
-
   /**
    * Checks that a machine restored from a snapshot of `original` behaves like
    * it for the commands from position `from` on.
    */
-  async #assertResumes(
-    original: ExtendedMachine<C, R, Q, A>,
+  async assertResumes(
+    original: AnyMachine,
     from: number,
   ): Promise<void> {
-    const restored = await this.#open();
+    const restored = await this.open();
     await restored.restore(stream(await drain(original.snapshot())));
-    for (let at = from; at < this.#options.commands.length; at++) {
+    for (let at = from; at < this.options.commands.length; at++) {
       assertSame(
-        await this.#applyRange(restored, at, at + 1),
-        await this.#applyRange(original, at, at + 1),
+        await this.applyRange(restored, at, at + 1),
+        await this.applyRange(original, at, at + 1),
         `the result of command ${at + 1} after a restore`,
       );
       assertSame(
-        await this.#state(restored),
-        await this.#state(original),
+        await this.state(restored),
+        await this.state(original),
         `the state after command ${at + 1}, after a restore`,
       );
     }
   }
 
-  async #assertRestores(
+  async assertRestores(
     chunks: readonly Uint8Array[],
     count: number,
   ): Promise<void> {
-    const machine = await this.#open();
+    const machine = await this.open();
     await machine.restore(stream(chunks));
     assertSame(
-      await this.#state(machine),
-      await this.#stateAfter(count),
+      await this.state(machine),
+      await this.stateAfter(count),
       `the state after ${count} commands, restored from ${chunks.length} chunks,`,
     );
   }
 
-  async #open(): Promise<ExtendedMachine<C, R, Q, A>> {
-    const machine = this.#options.create();
+  async open(): Promise<AnyMachine> {
+    const machine = this.options.create();
     await machine.open?.();
     this.#opened.push(machine);
     return machine;
   }
 
-  async #machineAfter(count: number): Promise<ExtendedMachine<C, R, Q, A>> {
-    const machine = await this.#open();
-    await this.#applyRange(machine, 0, count);
+  async machineAfter(count: number): Promise<AnyMachine> {
+    const machine = await this.open();
+    await this.applyRange(machine, 0, count);
     return machine;
   }
 
-  async #stateAfter(count: number): Promise<unknown> {
-    return await this.#state(await this.#machineAfter(count));
+  async stateAfter(count: number): Promise<unknown> {
+    return await this.state(await this.machineAfter(count));
   }
 
   /** All observable state of a machine. */
-  async #state(machine: ExtendedMachine<C, R, Q, A>): Promise<unknown> {
-    const answers: A[] = [];
-    for (const query of this.#options.queries) {
+  async state(machine: AnyMachine): Promise<unknown> {
+    const answers: unknown[] = [];
+    for (const query of this.options.queries) {
       answers.push(await machine.query(query));
     }
     return { answers, checksum: machine.checksum?.() };
   }
 
   /** Returns the parsed commands, or their effects for a defined machine. */
-  async #logged(): Promise<C[]> {
-    const machine = await this.#open();
-    const commands = this.#options.commands.map(toParser(machine.command));
+  async #logged(): Promise<unknown[]> {
+    const machine = await this.open();
+    const commands = this.options.commands.map(toParser(machine.command));
     const fork = internalsOf(machine).fork?.();
     if (fork === undefined) return commands;
     return commands.map((command, at) =>
       roundTrip(
         fork.execute(command, { index: at + 1, term: 1, maxBytes: Infinity }),
-      ) as C
+      )
     );
   }
 
   /** Applies a range of the commands as one batch. */
-  async #applyRange(
-    machine: ExtendedMachine<C, R, Q, A>,
+  async applyRange(
+    machine: AnyMachine,
     from: number,
-    to: number = this.#options.commands.length,
-  ): Promise<R[]> {
+    to: number = this.options.commands.length,
+  ): Promise<unknown[]> {
     this.#parsed ??= await this.#logged();
     const log = this.#parsed.slice(from, to).map(encodePlain);
-    const batch = log.map((data, at): CommittedCommand<C> => ({
+    const batch = log.map((data, at): CommittedCommand<unknown> => ({
       index: from + at + 1,
       term: 1,
-      // One of the cases checks whether the decoded command has the type C.
-      command: decodeCbor(data) as C,
+      command: decodeCbor(data),
     }));
     if (batch.length === 0) {
       return [];
