@@ -39,7 +39,6 @@ import {
   newClientName,
   parseClientName,
   type Session,
-  type SessionProposeOptions,
 } from "../host/calls/session.ts";
 import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
@@ -224,7 +223,12 @@ export class RemoteGroup<C, R, Q, A, E>
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
-    return new RemoteSession<C, R>(parseClientName(given), this);
+    const client = parseClientName(given) ?? newClientName(Math);
+    return {
+      client,
+      propose: (command, options = {}) =>
+        this.call("propose", [command], options, client),
+    };
   }
 
   /** Runs a call of `commands`. The worker batches it. */
@@ -522,27 +526,6 @@ function checkArguments(
       `Cannot serve the call: ${messageOf(cause)}`,
       { cause, outcome },
     );
-  }
-}
-
-/** A session of a group whose member runs in a worker thread. */
-class RemoteSession<C, R> implements Session<C, R> {
-  readonly #group: RemoteGroup<C, R, never, unknown, unknown>;
-  readonly client: string;
-
-  constructor(
-    client: string | undefined,
-    group: RemoteGroup<C, R, never, unknown, unknown>,
-  ) {
-    this.client = client ?? newClientName(Math);
-    this.#group = group;
-  }
-
-  propose(
-    command: C,
-    options: SessionProposeOptions = {},
-  ): Promise<Committed<R>> {
-    return this.#group.call("propose", [command], options, this.client);
   }
 }
 
