@@ -54,15 +54,6 @@ const MAX_DROPPED_RECEIPTS = 16;
 /** A trivial query, used as a read barrier. */
 export const ANY_QUERY: KvQuery = { type: "get", key: NAMES };
 
-export type Stage =
-  | { readonly stage: "requested" }
-  | {
-    readonly stage: "bootstrapping";
-    readonly group: GroupId;
-    readonly members: readonly InitialMember[];
-  }
-  | { readonly stage: "active"; readonly group: GroupId };
-
 export const INITIAL_MEMBERS: z.ZodMiniType<InitialMember[]> = z.array(
   z.object({
     id: z.int(),
@@ -71,7 +62,7 @@ export const INITIAL_MEMBERS: z.ZodMiniType<InitialMember[]> = z.array(
   }),
 );
 
-const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
+const STAGE = z.discriminatedUnion("stage", [
   z.object({ stage: z.literal("requested") }),
   z.object({
     stage: z.literal("bootstrapping"),
@@ -80,6 +71,8 @@ const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
   }),
   z.object({ stage: z.literal("active"), group: z.int() }),
 ]);
+
+type Stage = z.infer<typeof STAGE>;
 
 /** The stages of a name that is being deleted. */
 type Ending =

@@ -67,23 +67,15 @@ const HINTS = [
 const OBJECT_NAME = new RegExp(`^(${HINTS.join("|")})(?:-\\d+)?$`);
 const MIB = 1 << 20;
 
-const {
-  deployment,
-  limits,
-  log,
-  recovery,
-  sessions,
-  snapshots,
-  tuning,
-} = MEMBER_OPTIONS;
 const COMMON = {
-  deployment,
-  limits,
-  log,
-  recovery,
-  sessions,
-  snapshots,
-  tuning,
+  deployment: MEMBER_OPTIONS.deployment,
+  limits: MEMBER_OPTIONS.limits,
+  log: MEMBER_OPTIONS.log,
+  recovery: MEMBER_OPTIONS.recovery,
+  sessions: MEMBER_OPTIONS.sessions,
+  snapshots: MEMBER_OPTIONS.snapshots,
+  tuning: MEMBER_OPTIONS.tuning,
+
   binding: z._default(text(), "MEMBER"),
   // Validated by the transport, whose errors never reveal the value.
   secret: z.optional(z.custom<DurableOptions["secret"]>()),

@@ -46,18 +46,13 @@ export class LeaderStates<State> {
   }
 }
 
-/** How well a member keeps up, as seen by its leader. */
-interface FollowerLag {
+interface Watch {
   /**
-   * Number of consecutive ticks in which the member lacked entries. The core's
+   * Number of consecutive ticks in which each member lacked entries. The core's
    * own counter is never higher, because the core resets it after each short
    * round of replication.
    */
-  lagTicks: number;
-}
-
-interface Watch {
-  readonly lags: Map<MemberId, FollowerLag>;
+  readonly lags: Map<MemberId, number>;
   /**
    * Last index that the leader may send to witnesses. This limit can decrease,
    * so the field holds its maximum since the last Ready.
@@ -105,9 +100,9 @@ export class WitnessChecks {
     const tenure = this.#offices.of(core);
     if (tenure === undefined) return;
     for (const { id, matchIndex } of core.status().progress) {
-      const { lagTicks } = tenure.lags.get(id) ?? { lagTicks: 0 };
+      const lagTicks = tenure.lags.get(id) ?? 0;
       const isBehind = matchIndex < core.lastIndex;
-      tenure.lags.set(id, { lagTicks: isBehind ? lagTicks + 1 : 0 });
+      tenure.lags.set(id, isBehind ? lagTicks + 1 : 0);
     }
   }
 
@@ -177,7 +172,7 @@ export class WitnessChecks {
       if (id === self || learner || conf.witnesses.includes(id)) continue;
       // The core has already counted the current tick, but this checker has
       // not.
-      const lagTicks = (lags.get(id)?.lagTicks ?? 0) + 1;
+      const lagTicks = (lags.get(id) ?? 0) + 1;
       if (lagTicks >= this.#electionTicks) {
         this.#marks.hit("laggardNotWaitedFor");
         continue;

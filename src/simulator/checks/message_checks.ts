@@ -268,7 +268,7 @@ export class TransferChecks {
     // The leader may not know the newest configuration, so search all
     // configurations.
     const mayLead = this.#committed.confs.some(({ conf }) =>
-      (conf.voters.includes(to) || conf.votersOutgoing.includes(to)) &&
+      votesIn(conf, to) &&
       !conf.witnesses.includes(to)
     );
     if (mayLead) return;

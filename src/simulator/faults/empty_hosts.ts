@@ -8,7 +8,7 @@ import type { Message } from "../../core/message.ts";
 import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { RaftHost } from "../../host/raft_host.ts";
 import type { SimRandom } from "../base/prng.ts";
-import { fail } from "../base/violation.ts";
+import { Violation } from "../base/violation.ts";
 import { SimClock, SimProcess } from "../platform/process.ts";
 import { addressOf } from "../platform/wiring.ts";
 import { SimDisk } from "../world/disk.ts";
@@ -90,14 +90,9 @@ export class EmptyHosts {
   #sends({ from, type }: Message): boolean {
     if (!this.#processes.has(from)) return false;
     if (type !== "appendEntries" && type !== "heartbeat") return true;
-    try {
-      fail(
-        "bootstrap",
-        `Member ${from} started with an empty disk and leads, although another initial member has data`,
-      );
-    } catch (error) {
-      this.#world.time.fail(error);
-    }
+    const text =
+      `Member ${from} started with an empty disk and leads, although another initial member has data`;
+    this.#world.time.fail(new Violation("bootstrap", text));
     return true;
   }
 
