@@ -16,7 +16,6 @@
  */
 import type { REQUEST_HEADER_BYTES } from "../core/message.ts";
 import type { MemberId } from "../core/types.ts";
-import { setU64Be, viewOf } from "../util/bytes.ts";
 
 /**
  * The type annotation keeps this in sync with the space that the core reserves.
@@ -39,9 +38,8 @@ export function withRequestHeader(
 ): Uint8Array {
   const entry = new Uint8Array(HEADER_BYTES + data.length);
   entry[0] = MARKER;
-  const view = viewOf(entry);
-  setU64Be(view, MEMBER_AT, member);
-  setU64Be(view, REQUEST_AT, requestId);
+  writeInteger(entry, MEMBER_AT, member);
+  writeInteger(entry, REQUEST_AT, requestId);
   entry.set(data, HEADER_BYTES);
   return entry;
 }
@@ -65,6 +63,14 @@ function hasHeader(data: Uint8Array): boolean {
 }
 
 // Avoids `DataView`, which would force an off-heap buffer for each small array.
+
+function writeInteger(bytes: Uint8Array, at: number, value: number): void {
+  let rest = value;
+  for (let offset = 7; offset >= 0; offset--) {
+    bytes[at + offset] = rest % 256;
+    rest = Math.floor(rest / 256);
+  }
+}
 
 function readInteger(bytes: Uint8Array, at: number): number {
   let value = 0;

@@ -101,7 +101,7 @@ const READABLE_PRAGMAS =
   /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
 /** Settings that change what SQL does, which an isolated script may use. */
 const SCRIPT_PRAGMAS =
-  /^(?:legacy_alter_table|recursive_triggers|ignore_check_constraints|secure_delete)$/i;
+  /^(?:legacy_alter_table|recursive_triggers|ignore_check_constraints|secure_delete|case_sensitive_like)$/i;
 /** Settings that never change the content, which an isolated script skips. */
 const TUNING_PRAGMAS =
   /^(?:(?:journal|locking)_mode|(?:cache|mmap|page)_size|\w+_limit|wal_(?:auto)?checkpoint|auto_vacuum|automatic_index|busy_timeout|cache_spill|encoding|(?:checkpoint_)?fullfsync|synchronous|temp_store|threads|trusted_schema)$/i;
@@ -169,7 +169,8 @@ export class Connection {
         this.isPlain &&= PLAIN_ACTIONS.has(action);
         this.#recordEffect(action, first ?? "", second);
         const isSkipped = this.#rules.isIsolated && action === AUTH.PRAGMA &&
-          second !== null && TUNING_PRAGMAS.test(first ?? "");
+          TUNING_PRAGMAS.test(first ?? "") &&
+          (second !== null || /^wal_checkpoint$/i.test(first ?? ""));
         if (isSkipped) return AUTH.IGNORE;
         const why = this.#denialReason(
           action,

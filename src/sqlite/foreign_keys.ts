@@ -28,33 +28,35 @@ const TABLES = "SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'";
 /** Lets a commit pass. Only safe if `checkCommit` looks for orphans itself. */
 const FORGET_VIOLATIONS = "PRAGMA defer_foreign_keys = OFF";
 const TRUE = /^(?:on|yes|true|0*[1-9]\d*)$/i;
+// These queries name `main`, because a temporary table can hide another one.
+
 /** For each key that refers to a table: a query for a row that uses the key. */
 const REFERENCES = `
   SELECT s.name,
-    format('SELECT 1 FROM "%w" WHERE %s LIMIT 1', s.name,
+    format('SELECT 1 FROM main."%w" WHERE %s LIMIT 1', s.name,
       group_concat(format('"%w" NOTNULL', k."from"), ' AND ')),
     k.on_delete <> 'NO ACTION' OR k.on_update <> 'NO ACTION'
-  FROM sqlite_schema s, pragma_foreign_key_list(s.name) k
+  FROM sqlite_schema s, pragma_foreign_key_list(s.name, 'main') k
   WHERE s.type = 'table' AND k."table" = ? COLLATE NOCASE GROUP BY s.name, k.id`;
 /**
  * For each key of a table: a query for its values that have no parent. SQLite's
  * own check reports only rowids, which a rebuild changes.
  */
 const MISSING_KEYS = `
-  SELECT format('SELECT %s AS value FROM "%w" c',
+  SELECT format('SELECT %s AS value FROM main."%w" c',
       group_concat(format('c."%w"', k."from"), ' || '','' || '), ?) ||
-    iif(count(p.name), format(' WHERE NOT EXISTS (SELECT 1 FROM "%w" p WHERE %s)', k."table",
+    iif(count(p.name), format(' WHERE NOT EXISTS (SELECT 1 FROM main."%w" p WHERE %s)', k."table",
       group_concat(format('p."%w" = +c."%w"', p.name, k."from"), ' AND ')), '')
-  FROM pragma_foreign_key_list(?) k LEFT JOIN pragma_table_xinfo(k."table") p
+  FROM pragma_foreign_key_list(?, 'main') k LEFT JOIN pragma_table_xinfo(k."table", 'main') p
     ON ifnull(p.name = k."to" COLLATE NOCASE, p.pk = k.seq + 1) GROUP BY k.id`;
 
 export class ForeignKeys {
   /** True if a statement was refused only because the keys are on. */
   mustBeOff = false;
   areOn: boolean;
-  readonly #query: Query;
   /** The setting that the application's SQL expects at this point. */
-  #areExpected: boolean;
+  areExpected: boolean;
+  readonly #query: Query;
   /** True if SQLite may have missed a violation. */
   #mustCheck: boolean;
   /** Violations that are not this transaction's fault, as in an imported file. */
@@ -67,7 +69,7 @@ export class ForeignKeys {
   constructor(query: Query, areOn: boolean, areExpected: boolean) {
     this.#query = query;
     this.areOn = areOn;
-    this.#areExpected = areExpected;
+    this.areExpected = areExpected;
     this.#mustCheck = !areOn;
     if (!areOn) this.#unaffected = this.#queryMap(TABLES);
   }
@@ -79,17 +81,22 @@ export class ForeignKeys {
   }
 
   /** Applies a setting, by default the expected one, if switching is allowed. */
-  switchTo(areOn = this.#areExpected): void {
-    this.#areExpected = areOn;
+  switchTo(areOn = this.areExpected): void {
+    this.areExpected = areOn;
     this.#switch({ areOn });
   }
 
   /** Runs a statement that only works between two transactions. */
-  interrupt(sql: string): void {
+  runOutsideTransaction(sql: string): void {
     const [isDeferred] = this.#query("SELECT * FROM pragma_defer_foreign_keys");
     this.#query(FORGET_VIOLATIONS);
     for (const it of ["COMMIT", sql, "BEGIN"]) this.#query(it);
     this.#query(`PRAGMA defer_foreign_keys = ${isDeferred}`);
+  }
+
+  /** Ends `defer_foreign_keys`, as the end of a script's own transaction would. */
+  stopDeferring(): void {
+    if (this.#maySwitch) this.#query(FORGET_VIOLATIONS);
   }
 
   /** Must be called between preparing a statement and running it. */
@@ -103,7 +110,7 @@ export class ForeignKeys {
     }
     if (pragma !== undefined) this.#checkPragma(...pragma);
     else if (dropped !== undefined) this.#checkDrop(dropped);
-    else if (this.#areExpected && !this.areOn) {
+    else if (this.areExpected && !this.areOn) {
       for (const table of written) this.#checkWrite(table);
     }
   }
@@ -125,7 +132,7 @@ export class ForeignKeys {
 
   checkCommit(): void {
     if (!this.#mustCheck) return;
-    if (this.#maySwitch) this.#query(FORGET_VIOLATIONS);
+    this.stopDeferring();
     const old = this.#oldOrphans;
     for (const [table, rootPage] of this.#query(TABLES)) {
       if (this.#unaffected?.has(table)) continue;
@@ -148,7 +155,7 @@ export class ForeignKeys {
 
   #switch({ areOn }: { readonly areOn: boolean }): void {
     if (!this.#maySwitch || areOn === this.areOn) return;
-    this.interrupt(`PRAGMA foreign_keys = ${areOn}`);
+    this.runOutsideTransaction(`PRAGMA foreign_keys = ${areOn}`);
     this.areOn = areOn;
   }
 
@@ -159,8 +166,8 @@ export class ForeignKeys {
       this.#mustCheck ||= !TRUE.test(value);
     }
     if (name !== "foreign_keys") return;
-    this.#areExpected = TRUE.test(value);
-    if (this.#maySwitch || this.#areExpected || !this.areOn) return;
+    this.areExpected = TRUE.test(value);
+    if (this.#maySwitch || this.areExpected || !this.areOn) return;
     this.mustBeOff = true;
     throw new SqlError(
       SQLITE.auth,
@@ -199,7 +206,7 @@ export class ForeignKeys {
 
   #findOrphans(table: string): Orphans {
     try {
-      const check = "SELECT 1 FROM pragma_foreign_key_check(?) LIMIT 1";
+      const check = "SELECT 1 FROM pragma_foreign_key_check(?, 'main') LIMIT 1";
       if (this.#query(check, table).length === 0) return new Map();
     } catch (error) {
       if (!/foreign key mismatch/.test(String(error))) throw error;

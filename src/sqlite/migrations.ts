@@ -60,7 +60,10 @@ export async function migrate(
   const work = (caller: Caller) =>
     scratch.isolate((it) => applyNext(it, history, { foreignKeys }, caller));
   while (count < history.scripts.length) {
-    count = await writer.submit(work, { ...wait, isAlone: true }) as number;
+    count = await writer.submit(work, {
+      ...wait,
+      needsOwnRound: true,
+    }) as number;
   }
 }
 
@@ -90,10 +93,13 @@ function applyNext(
   const hasTemporaries = () =>
     connection.control("SELECT 1 FROM sqlite_temp_schema").length > 0;
   let culprit: number | undefined;
+  let areKeysOn = foreignKeys;
   try {
     for (;; at++) {
-      keys.switchTo(foreignKeys);
+      keys.switchTo(areKeysOn);
       runScript(connection, keys, scripts[at] as string);
+      // The next script may rely on keys that this one has left off.
+      areKeysOn = foreignKeys && keys.areExpected;
       keys.switchTo(true);
       connection.run(history.record(at));
       caller.check();
@@ -104,7 +110,8 @@ function applyNext(
           if (!oldDefects.has(reason)) throw defect;
         }
         culprit = undefined;
-        if (!isLast && hasTemporaries()) continue;
+        const hasLeftState = areKeysOn !== foreignKeys || hasTemporaries();
+        if (!isLast && hasLeftState) continue;
         connection.control("COMMIT");
         return at + 1;
       } catch (error) {
@@ -134,14 +141,16 @@ function runScript(connection: Connection, keys: ForeignKeys, text: string) {
     if (script.isOpen && /^pragma\b.*\bforeign_keys\b/is.test(sql)) continue;
     try {
       if (control !== undefined) script.control(control);
-      else if (/^vacuum$/i.test(tokens.join(" "))) keys.interrupt("VACUUM");
-      else script.run(bind(sql, tokens, [])[0], "all");
+      else if (/^vacuum(?: main)?$/i.test(tokens.join(" "))) {
+        keys.runOutsideTransaction("VACUUM");
+      } else script.run(bind(sql, tokens, [])[0], "all");
     } catch (error) {
       // A commit along the way has released all savepoints.
       const isRelease = control === "commit" || /^release\b/i.test(sql);
       if (isRelease && /^no such savepoint/.test(messageOf(error))) continue;
       throw withPlace(error, at, statements.length);
     }
+    if (control !== undefined && !script.isOpen) keys.stopDeferring();
     keys.switchTo();
   }
   script.finish();

@@ -61,7 +61,7 @@ export type Work = readonly Statement[] | ((caller: Caller) => unknown);
 
 interface CallOptions extends TransactionOptions {
   /** True if the call needs a round to itself. */
-  readonly isAlone?: boolean;
+  readonly needsOwnRound?: boolean;
 }
 
 interface Call extends Caller {
@@ -299,18 +299,18 @@ export class Writer {
     const machine = this.#machine;
     const { scratch, state: { blockCount }, summary: { version } } = machine;
     const hasTime = this.#startSlice();
-    let isAlone = false;
+    let needsOwnRound = false;
     for (const call of this.#calls) {
       // A call that needs a longer turn begins a round of its own.
       if (call.turnMs > turnMs) break;
-      if (call.options.isAlone && this.#outcomes.size > 0) break;
-      isAlone = call.options.isAlone === true;
+      if (call.options.needsOwnRound && this.#outcomes.size > 0) break;
+      needsOwnRound = call.options.needsOwnRound === true;
       const outcome = await this.#budget.run(() => this.#execute(call), this);
       this.#outcomes.set(call, outcome);
-      if (isAlone || !hasTime()) break;
+      if (needsOwnRound || !hasTime()) break;
     }
     this.#turnEndsAt = Infinity;
-    const batches = isAlone ? [] : [...this.#batches.keys()];
+    const batches = needsOwnRound ? [] : [...this.#batches.keys()];
     const receipts = await this.#runBatches(batches, version);
     if (scratch.connection.failure) throw scratch.connection.failure;
     if (!await this.#propose(version, blockCount, receipts)) return false;

@@ -95,6 +95,36 @@ describe("A migration", () => {
     await assertValues(db, [1, 2]);
   });
 
+  it("keeps foreign keys off for the next one, as one connection would", async () => {
+    await using db = await open();
+    await db.migrate([
+      FAMILY,
+      "PRAGMA foreign_keys = OFF; PRAGMA wal_checkpoint; VACUUM main",
+      "DELETE FROM p; INSERT INTO p VALUES (1), (2)",
+      "PRAGMA foreign_keys = ON",
+      "DELETE FROM p WHERE id = 1",
+    ]);
+    await assertValues(db, [2]);
+  });
+
+  it("cannot evade a foreign key with a temporary table or an ended deferral", async () => {
+    await using db = await open();
+    const first =
+      `${FAMILY}; CREATE TABLE r (a REFERENCES p ON DELETE RESTRICT);
+      INSERT INTO r VALUES (1)`;
+    for (
+      const script of [
+        "PRAGMA foreign_keys = OFF; CREATE TEMP TABLE t (a); INSERT INTO main.t VALUES (9)",
+        "PRAGMA foreign_keys = OFF; CREATE TEMP TABLE p AS SELECT * FROM p; DELETE FROM main.p",
+        "BEGIN; PRAGMA defer_foreign_keys = ON; COMMIT; REPLACE INTO p VALUES (1)",
+      ]
+    ) {
+      const migrate = () => db.migrate([first, script]);
+      await assertRejects(migrate, SqlError, "FOREIGN KEY");
+      await assertValues(db, [1, 2]);
+    }
+  });
+
   it("may leave a parent table missing until a later one", async () => {
     await using db = await open();
     const scripts = [
