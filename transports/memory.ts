@@ -1,6 +1,6 @@
 /**
  * Transports within one process, for tests and single-process clusters. The
- * network between them can simulate faults.
+ * network between them can be partitioned.
  *
  * @module
  */
@@ -120,7 +120,7 @@ export class MemoryNetwork {
   #hop: MessageChannel | undefined;
 
   /**
-   * Creates a network without faults.
+   * Creates a network.
    *
    * @throws {RangeError} If `maxQueueBytes` is not a positive integer.
    */

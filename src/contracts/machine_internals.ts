@@ -69,7 +69,7 @@ export interface MachineInternals {
   readonly isScanning?: (() => boolean) | undefined;
   /**
    * If other members might give another answer than this one from `query`, returns
-   * the request that settles the matter. The host proposes it, and queries again.
+   * the request that makes all members agree. The host proposes it, and queries again.
    */
   readonly prerequisiteOf?: ((answer: unknown) => unknown) | undefined;
   /** True for a request that runs even while `versions` has a `problem`. */

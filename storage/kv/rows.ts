@@ -64,8 +64,6 @@ export class RowCodec {
     this.#seed = seed;
   }
 
-  /** Name of the database, for error messages. */
-
   /**
    * Creates the operation that sets a row. `parts` are joined to form the body.
    */

@@ -166,7 +166,8 @@ export class AcceptedGroups {
       abort: () => writer.abort(),
       suspend: () => writer.suspend(),
       commit: async () => {
-        // Discard the snapshot if it has become outdated meanwhile (H63).
+        // Discard the snapshot if it has become outdated meanwhile (H63), or if
+        // `contents` throws because the group was destroyed.
         let isWanted = false;
         try {
           isWanted = !isOutdated(contents(), own);

@@ -116,7 +116,7 @@ export class LogTail {
 
   /**
    * Seals the active segment before it is full. The segments start over at their
-   * smallest size, because an early end is no sign of a growing log.
+   * smallest size, because an early end does not mean that the log is growing.
    */
   async rotateEarly(): Promise<void> {
     if (this.#hasShutdownMarker) await this.#removeShutdownMarker();

@@ -38,7 +38,6 @@ export function isLocalOnly(
  * transports of this library do this when they start.
  *
  * @param address Address to listen on, as `host:port`.
- * @param advice End of the error message: how to protect the port.
  * @throws {RangeError} If other servers can reach the address.
  */
 export async function refuseExposed(address: string): Promise<void> {

@@ -15,7 +15,8 @@ import { SCHEMA } from "../../codec/user_schema.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import { copyBytes } from "../../util/bytes.ts";
-import { fingerprint } from "./fingerprint.ts";
+import { isObject } from "../../util/is_object.ts";
+import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import { type Bounds, encodeKey, toBounds } from "./keys.ts";
 import { assertValid, RowError } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
@@ -31,7 +32,7 @@ export interface Field {
   /** Encoded. */
   readonly initial: Uint8Array;
   /** The schema, or the shape of the initial value. */
-  readonly demands: unknown;
+  readonly constraint: unknown;
   /** Returns the key in `META` of the pinned initial value. */
   pinKey(): string;
   /** @throws {RowError} With the field's name and the reason. */
@@ -48,6 +49,7 @@ class FieldDeclaration {
   }
 }
 
+const ADVICE = "declare the field with field(schema, initial)";
 const ARGUMENTS = z.object({ schema: SCHEMA });
 
 /**
@@ -55,7 +57,8 @@ const ARGUMENTS = z.object({ schema: SCHEMA });
  * schema checks every write, and each new release checks the stored value.
  *
  * A field without a schema must keep the type and the properties of its initial
- * value. Use `field` if the type varies, or to check the items of a collection and
+ * value, and cannot contain `NaN`. Use `field` if the type or the properties vary,
+ * or to check the items of a collection and
  * the values that replace `null`.
  *
  * @param schema A Standard Schema. As for rows, it must not change the value, so
@@ -109,7 +112,7 @@ export function parseField(
     encodeBriefly(initial, () => `state.${name}`, MAX_VALUE_BYTES),
   );
   const shape = shapeOf(initial);
-  const demands = schema ?? shape;
+  const constraint = schema ?? shape;
   const parse = schema && toParser(schema);
   const key = encodeKey(name);
   const validate = (value: unknown) => {
@@ -124,12 +127,17 @@ export function parseField(
   let pin: string | undefined;
   // A value that another release has pinned may have another type or unit.
   const pinKey = () =>
-    pin ??= encodeKey(["initial", name, version, fingerprint(demands)]);
-  return { key, initial: bytes, demands, pinKey, validate };
+    pin ??= encodeKey([
+      "initial",
+      name,
+      version,
+      idOfRelease(fingerprint(constraint)),
+    ]);
+  return { key, initial: bytes, constraint, pinKey, validate };
 }
 
 /** Returns the keys in `META` of the values that any release has pinned. */
-export function listPins(name: string): Bounds {
+export function pinRange(name: string): Bounds {
   return toBounds({ prefix: ["initial", name] });
 }
 
@@ -147,18 +155,35 @@ function assertShape(shape: Shape, value: unknown, path: string[]): void {
     throw new TypeError(
       `${path.join(".") || "it"} is ${
         typeOf(value)
-      }, expected ${expected} like the initial value. To allow both, declare it with field(schema, initial)`,
+      }, expected ${expected} like the initial value. To allow both, ${ADVICE}`,
     );
   }
-  if (typeof shape === "string") return;
-  for (const [name, inner] of shape) {
+  const properties = typeof shape === "string" ? undefined : shape;
+  for (const [name, inner] of properties ?? []) {
     assertShape(inner, Object(value)[name], [...path, name]);
   }
+  const others = properties === undefined
+    ? [value]
+    : Object.entries(value as object)
+      .filter(([name]) => !properties.has(name));
+  if (!containsNaN(others)) return;
+  throw new TypeError(
+    `${
+      path.join(".") || "it"
+    } contains NaN, which usually comes from a missing value. To allow it, ${ADVICE}`,
+  );
 }
 
-/** `NaN` is no number here, because it comes from computing with a missing value. */
+function containsNaN(value: unknown): boolean {
+  if (!isObject(value) || value instanceof Uint8Array) {
+    return Number.isNaN(value);
+  }
+  const isCollection = value instanceof Map || value instanceof Set;
+  return (isCollection ? [...value] : Object.values(value)).some(containsNaN);
+}
+
 function typeOf(value: unknown): string {
-  if (value === null || Number.isNaN(value)) return String(value);
+  if (value === null) return "null";
   if (typeof value !== "object" || isPlainObject(value)) return typeof value;
   return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }

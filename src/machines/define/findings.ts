@@ -57,7 +57,7 @@ export class Findings {
     // Rows of one table tend to have the same mistake, but fields do not.
     for (const [key] of tree.from("")) {
       const reason = judge([table, key]);
-      // A schema that reads the clock can change its mind.
+      // A schema that reads the clock may accept the row now.
       if (reason === undefined) return this.forget([table, key]);
       const isFew = tree.size <= MAX_REPAIRS;
       examples.push(isFew ? reason + suggestRepair(table, key) : reason);

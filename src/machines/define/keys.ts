@@ -183,7 +183,7 @@ export function isUnbounded(range: KeyRange<unknown>): boolean {
   const hasOnly = (parts: unknown[], ...ends: unknown[]) =>
     parts.flat().every((part) => part === undefined || ends.includes(part));
   // The prefix `[""]` is a bound: it selects one value of the first part.
-  return hasOnly([from, after], "", -Infinity) && hasOnly([to], Infinity) &&
+  return hasOnly([from, after], "", -Infinity) && hasOnly([to], "", Infinity) &&
     (prefix === "" || hasOnly([prefix]));
 }
 

@@ -232,7 +232,8 @@ export class TableMachine
     const [stored, oldest] = store.versions;
     const wallNow = Date.now();
     this.#planner.enterTerm(term, wallNow);
-    if (stored === 0 || stored > own) return undefined;
+    // A new group stores its fields as soon as a query has pinned one.
+    if (store.bytes === 0 || stored > own) return undefined;
     // The clock may have gone back.
     this.#migrateAt = Math.min(this.#migrateAt, wallNow + MIGRATION_RETRY_MS);
     const commands: NamedCall[] = [];

@@ -11,7 +11,7 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
-import { listPins } from "./field.ts";
+import { pinRange } from "./field.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { assertNoneAbandoned, assertNoneEdited, writeStamp } from "./stamp.ts";
@@ -233,7 +233,7 @@ function addFields({ fields }: Release, transaction: Transaction): string[] {
     const isPinned = meta.has(pinKey());
     rows.set(key, isPinned ? meta.get(pinKey()) : decodeOwnCbor(initial));
     if (!isPinned) unpinned.push(key);
-    meta.deleteRange(listPins(name));
+    meta.deleteRange(pinRange(name));
   }
   return unpinned;
 }

@@ -29,7 +29,7 @@ export interface Handler<Context> {
 /** The eager part of a migration. Rows are converted lazily. */
 export interface VersionStep {
   /** What the whole migration covers, in words. It must not change once it has run. */
-  readonly parts: readonly string[];
+  readonly changes: readonly string[];
   readonly migrateFields:
     | ((fields: object, tables: object) => unknown)
     | undefined;
@@ -178,7 +178,7 @@ function listDemands(
     name,
     value instanceof Table
       ? schemasOf(value)
-      : ["field", fields.get(name)?.demands],
+      : ["field", fields.get(name)?.constraint],
   ]);
   const inputs = Object.entries(commands).map((
     [name, { input }],
@@ -270,7 +270,7 @@ function parseMigrations(
     }
     undoRenames(names, renamedTables, version);
     steps.set(version--, {
-      parts: listParts(definition.migrations[key] ?? {}),
+      changes: describeChanges(definition.migrations[key] ?? {}),
       migrateFields: migrateFields ?? undefined,
       replacedTables,
       renamedTables,
@@ -280,7 +280,7 @@ function parseMigrations(
   return { migrations, steps };
 }
 
-function listParts(
+function describeChanges(
   { $rename = {}, ...byName }: Definition["migrations"][string],
 ): string[] {
   return [

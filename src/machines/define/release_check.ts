@@ -47,7 +47,10 @@ export class ReleaseCheck {
   readonly #store: Store;
   readonly #release: Release;
   readonly #view: StateView;
-  /** What findings do. `off` if the store is empty, too new, or known to be valid. */
+  /**
+   * Whether findings refuse the release or are only listed. `off` if the store is
+   * empty, too new, or known to be valid.
+   */
   #mode: "refuse" | "list" | "off" = "off";
   #storedVersion = 0;
   /** False while the log is replayed, when writes are left to the scan. */
@@ -125,8 +128,8 @@ export class ReleaseCheck {
     for (const write of writes) {
       const [table, key] = write;
       this.#findings.forget(write);
-      const isSuspect = !this.isStamped || hasBadTimers && table === TIMERS;
-      if (write.length === 4 && isSuspect) this.#written.push([table, key]);
+      const needsCheck = !this.isStamped || hasBadTimers && table === TIMERS;
+      if (write.length === 4 && needsCheck) this.#written.push([table, key]);
     }
   }
 
@@ -263,8 +266,8 @@ export class ReleaseCheck {
       );
     }
     if (reasons.length === 0) return undefined;
-    const isSuspicion = !error || error.cause instanceof AbandonedDataError;
-    if (isSuspicion && !isNewVersion) {
+    const canBeAccepted = !error || error.cause instanceof AbandonedDataError;
+    if (canBeAccepted && !isNewVersion) {
       const id = idOfRelease(fingerprint());
       reasons.push(
         `To keep the data as it is, run: balsa release accept ${id}`,

@@ -20,7 +20,7 @@ import { copyBytes, toHex } from "../../util/bytes.ts";
 import { quoteWords } from "../../util/quote_words.ts";
 import { noop } from "../../util/tasks.ts";
 import { type Effect, REPAIR, toErrorReply } from "./calls.ts";
-import { type Field, listPins } from "./field.ts";
+import { type Field, pinRange } from "./field.ts";
 import { RELEASE_ID } from "./fingerprint.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import { assertReadable } from "./migrations.ts";
@@ -139,7 +139,7 @@ function repairRow(
 /** The first value wins, whether it was pinned or stored. */
 function pinFields(store: Tables, { pins }: z.infer<typeof PINS>): Write[] {
   return pins.flatMap(([name, key, value]): Write[] => {
-    const { from, to } = listPins(name);
+    const { from, to } = pinRange(name);
     if (key < from || key >= to) throw new TypeError(`Cannot pin ${name}`);
     // Bytes that do not decode would block every upgrade.
     decodeCbor(value);

@@ -13,7 +13,7 @@ import { type Timer, TIMERS } from "./timers.ts";
 import { describeRecord, Rows } from "./transaction.ts";
 import { encodeBriefly } from "./values.ts";
 
-/** Of one UTF-16 code unit in UTF-8. */
+/** Maximum UTF-8 bytes per UTF-16 code unit. */
 const MAX_CHAR_BYTES = 3;
 
 /** Throws an error that names the table and the key. */

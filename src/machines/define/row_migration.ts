@@ -12,7 +12,7 @@ import { copyValue, isPlainObject } from "./values.ts";
 /** The name and value of a property that no migration knows. */
 const PROBE = "$balsa-probe";
 /** Rows that are dictionaries can have any number of property names. */
-const MAX_REMEMBERED = 1_024;
+const MAX_APPROVED = 64;
 const decoder = new TextDecoder();
 
 export function guardMigration(
@@ -21,8 +21,9 @@ export function guardMigration(
   convert: RowMigration["migrate"],
 ): RowMigration {
   const subject = `The function migrations[${version}].${table}`;
-  // The probe costs more than most migrations, so it runs once for each property.
-  const removedOnPurpose = new Set<string>();
+  // The probe costs more than most migrations. Rows that lose and keep the same
+  // properties have taken the same path, so one of them stands for all.
+  const approved = new Set<string>();
   return {
     version,
     migrate(row, key) {
@@ -36,14 +37,17 @@ export function guardMigration(
       }
       if (!isPlainObject(migrated)) return migrated;
       const missing = Object.keys(old).filter((name) =>
-        !Object.hasOwn(migrated, name) && old[name] !== undefined &&
-        !removedOnPurpose.has(name)
+        !Object.hasOwn(migrated, name) && old[name] !== undefined
       );
       if (missing.length === 0) return migrated;
+      const outcome = `${missing.join("\0")}\n${
+        Object.keys(migrated).join("\0")
+      }`;
+      if (approved.has(outcome)) return migrated;
       const lost = findForgotten(old, missing, (row) => convert(row, key));
       if (lost.length === 0) {
-        if (removedOnPurpose.size > MAX_REMEMBERED) removedOnPurpose.clear();
-        for (const name of missing) removedOnPurpose.add(name);
+        if (approved.size >= MAX_APPROVED) approved.clear();
+        approved.add(outcome);
         return migrated;
       }
       throw new TypeError(

@@ -22,7 +22,7 @@ type Stamp = readonly [
   /** The tables and fields that it declares. */
   names: string[],
   /** True if the release was admitted although it may reject stored data. */
-  wasExempt?: boolean,
+  wasExempt: boolean,
 ];
 
 /** Thrown for a release that seems to rename data without a migration. */
@@ -40,7 +40,7 @@ export function isStamped(store: Tables, release: Release): boolean {
  * in the middle of a rollout, and rule out the rollback.
  */
 export function isExempt(store: Tables, release: Release): boolean {
-  const [current, previous, , wasExempt = false] = readStamp(store);
+  const [current, previous, , wasExempt] = readStamp(store);
   const own = release.fingerprint();
   if (own === current) return wasExempt;
   return own === previous || isAccepted(store, release);
@@ -68,26 +68,26 @@ export function writeStamp(
     isExempt(store, release),
   ];
   meta.set(STAMP_KEY, stamp);
-  for (const [version, { parts }] of release.steps) {
+  for (const [version, { changes }] of release.steps) {
     const key = migrationKey(version);
-    if (!meta.has(key)) meta.set(key, parts);
+    if (!meta.has(key)) meta.set(key, changes);
   }
 }
 
 /**
- * A part that is added too late would convert rows on every read, but never
+ * A conversion that is added too late would convert rows on every read, but never
  * rewrite them. They would change back when the migration is deleted.
  *
  * @throws {TypeError} If the release changes what a past migration covers.
  */
 export function assertNoneEdited(store: Tables, { steps }: Release): void {
   const [stored, oldest] = store.versions;
-  for (const [version, { parts }] of steps) {
+  for (const [version, { changes }] of steps) {
     const record = store.get(META, migrationKey(version));
     if (record === undefined) continue;
     const ran = decodeCbor(record.value) as string[];
-    const added = parts.find((part) => !ran.includes(part));
-    const removed = ran.find((part) => !parts.includes(part));
+    const added = changes.find((it) => !ran.includes(it));
+    const removed = ran.find((it) => !changes.includes(it));
     if (added !== undefined) {
       throw new TypeError(
         `This release adds ${added} to migrations[${version}], which has already run. Raise the version, and move it to a migration after ${stored}`,
@@ -142,7 +142,7 @@ function migrationKey(version: number): string {
 
 function readStamp(store: Tables): Stamp {
   const record = store.get(META, STAMP_KEY);
-  return record ? decodeCbor(record.value) as Stamp : ["", "", []];
+  return record ? decodeCbor(record.value) as Stamp : ["", "", [], false];
 }
 
 function declaredNames({ fields, tables }: Release): string[] {

@@ -36,6 +36,8 @@ const CLOCK_KEY = encodeKey("");
 
 /** Clocks that differ by no more than this count as equal. */
 const SKEW_MS = 10_000;
+/** The recorded time has a margin of `SKEW_MS`, and the clocks may differ by as much. */
+const REWIND_AFTER_MS = 2 * SKEW_MS;
 /** Rewinding this many bytes of timers takes a few milliseconds. */
 const SLICE_BYTES = 128 << 10;
 /** Upper bound of the keys and records that a moved timer adds to an effect. */
@@ -81,16 +83,16 @@ export type Timer = readonly [
   name: string,
   input: unknown,
   failures: number,
-  lastError?: string | undefined,
-  startedAt?: number,
-  waitMs?: number,
+  lastError: string | undefined,
+  startedAt: number,
+  waitMs: number,
 ];
 
 export function isRewindDue(store: Tables, now: number): boolean {
   const row = store.get(CLOCK, CLOCK_KEY);
   if (row === undefined) return false;
   const [latest, cursor] = decodeCbor(row.value) as Clock;
-  return cursor !== undefined || latest > now + 2 * SKEW_MS;
+  return cursor !== undefined || latest > now + REWIND_AFTER_MS;
 }
 
 /** Yields the time and the id of each timer, the earliest first. */
@@ -185,7 +187,7 @@ export class Timers {
     input: unknown,
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
-    this.#put(id, [name, input, 0, undefined, now], now, dueAt);
+    this.#put(id, [name, input, 0, undefined, now, dueAt - now], now, dueAt);
     return id;
   }
 
@@ -212,7 +214,7 @@ export class Timers {
   takeDue(id: string, now: number): Timer | undefined {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return undefined;
-    const [name, , , , startedAt = 0] = timer;
+    const [name, , , , startedAt] = timer;
     const deadline = Number.parseInt(id);
     if (now < deadline && startedAt <= now + SKEW_MS) {
       this.#move(id, timer, now, deadline);
@@ -260,7 +262,7 @@ export class Timers {
   /** Rewinds the next slice of timers. `store` is that of the transaction. */
   rewind(store: Tables, now: number, maxBytes: number): void {
     let [latest, cursor] = this.#clock();
-    if (latest > now + 2 * SKEW_MS) {
+    if (latest > now + REWIND_AFTER_MS) {
       [latest, cursor] = [0, encodeKey([now])];
       for (const [key] of store.tree(BREAKERS)?.from("") ?? []) {
         const name = String(decodeKey(key));
@@ -281,7 +283,7 @@ export class Timers {
       }
       const [dueAt, id] = decodeKey(key) as [number, string];
       const timer = decodeCbor(value) as Timer;
-      const waitMs = timer[5] ?? Infinity;
+      const waitMs = timer[5];
       if (dueAt - waitMs <= now + SKEW_MS) continue;
       this.#reschedule(id, timer, now, now + waitMs);
     }
@@ -388,7 +390,7 @@ export class Timers {
   }
 
   #put(id: string, timer: Timer, now: number, dueAt: number): void {
-    const [name, input, failures, error, startedAt = 0] = timer;
+    const [name, input, failures, error, startedAt] = timer;
     const row: Timer = [name, input, failures, error, startedAt, dueAt - now];
     this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), row);
     const [latest, ...cursor] = this.#clock();

@@ -52,13 +52,13 @@ function findLoss(value: object): string | undefined {
   const found = Object.prototype.toString.call(value);
   if (found !== brand) return `${found} with the prototype of ${brand}`;
   if (prototype === Object.prototype || prototype === null) return undefined;
-  return hasOwnProperties(value)
+  return hasExtraProperties(value)
     ? `an instance of ${brand.slice(8, -1)} with extra properties`
     : undefined;
 }
 
 /** Ignores the items of an array. */
-function hasOwnProperties(value: object): boolean {
+function hasExtraProperties(value: object): boolean {
   if (Object.getOwnPropertySymbols(value).length > 0) return true;
   const isBytes = value instanceof Uint8Array;
   if (isBytes && value.length > MAX_LISTED_BYTES) {
@@ -71,7 +71,8 @@ function hasOwnProperties(value: object): boolean {
 }
 
 /**
- * Encodes plain data, which decodes to a strictly equal value. The result is valid only until the next encoding.
+ * Encodes plain data, which decodes to a strictly equal value. The result is valid
+ * only until the next encoding.
  *
  * @param describe Names the value for an error, such as "the result".
  * @throws {TooLargeError} If the value exceeds a limit.
@@ -132,7 +133,7 @@ export function containsBytes(value: unknown): boolean {
 
 export function isPlainArray(value: readonly unknown[]): boolean {
   return Object.getPrototypeOf(value) === Array.prototype &&
-    !hasOwnProperties(value);
+    !hasExtraProperties(value);
 }
 
 /** Returns false for arrays, dates, collections and other instances. */

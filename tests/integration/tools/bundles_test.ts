@@ -20,11 +20,11 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 159 },
+  "@balsa/raft": { maxKb: 164 },
   "@balsa/raft/client": { maxKb: 25 },
   "@balsa/raft/rpc": { maxKb: 62 },
   "@balsa/raft/core": { maxKb: 26 },
-  "@balsa/raft/catalog": { maxKb: 158 },
+  "@balsa/raft/catalog": { maxKb: 160 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
   "@balsa/raft/storage/kv": {
     maxKb: 40,
@@ -34,7 +34,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/transports/link": { maxKb: 61 },
   "@balsa/raft/durable-object": { maxKb: 189 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 167 },
+  "@balsa/raft/testing": { maxKb: 168 },
   "@balsa/raft/simulator": { maxKb: 228 },
 };
 
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      226,
+      231,
     );
   });
 

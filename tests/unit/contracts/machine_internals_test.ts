@@ -12,6 +12,7 @@ import { Journal } from "../../support/host/machines.ts";
 /** The compiler keeps this list complete. */
 const HOOKS = Object.keys(
   {
+    applyPurge: true,
     checkRelease: true,
     checksCommands: true,
     copiesBytes: true,
@@ -24,6 +25,7 @@ const HOOKS = Object.keys(
     names: true,
     prerequisiteOf: true,
     problems: true,
+    purge: true,
     stateBytes: true,
     limitState: true,
     shareBudget: true,

@@ -29,6 +29,7 @@ const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {
   forgetLeader: ["leaderForgotten"],
   campaign: ["learnerAskedToCampaign"],
   snapshot: ["snapshotTaken"],
+  purge: ["purgeDone"],
   figureEight: ["figure8Quorum"],
   strandLeader: ["leaderStranded", "replacedInRoundAsked"],
   strandInJoint: ["strandedInJoint", "replacedInJointAsked"],

@@ -114,10 +114,11 @@ describe("Reads.serve()", () => {
       appliedIndex: 4,
       query: () => [`at ${runner.appliedIndex}`],
     };
-    const reads = new Reads(memberContext({
+    const context = memberContext({
       core: { role: "leader", leader: 1, term: 1, readIndex },
       runner,
-    }));
+    });
+    const reads = new Reads(context, { add: () => Promise.reject() });
     const wait = { deadline: 1_000, signal: undefined, forward: true };
     const read = reads.add(null, wait);
     reads.flush(0);

@@ -111,6 +111,22 @@ describe("a field without a schema", () => {
     }
   });
 
+  it("takes no NaN in the parts that its initial value does not describe", () => {
+    const values = [
+      [[0], [0, NaN]],
+      [[], [{ refunded: NaN }]],
+      [new Map(), new Map([["a", { refunded: NaN }]])],
+      [{ counts: {} }, { counts: { a: NaN } }],
+    ];
+    for (const [initial, it] of values) {
+      assertThrows(
+        () => stored({ it: initial }).call("assign", { it }),
+        Error,
+        "NaN",
+      );
+    }
+  });
+
   it("accepts further properties, and anything in place of null", async () => {
     const leader = stored({ it: { count: 0, owner: null } });
     const it = { count: 1, owner: ["Ada"], note: "" };
@@ -176,7 +192,7 @@ describe("a random initial value", () => {
       }));
   }
 
-  it("costs one entry, and only if a query reads it", () =>
+  it("is pinned and stored once, and only if a query reads it", () =>
     withTrio(salted(), async ({ follower, leader, world }) => {
       await world.advance(500);
       const { lastIndex } = leader.status();
@@ -185,7 +201,9 @@ describe("a random initial value", () => {
       const { all } = follower.queries;
       await world.value(Promise.all([all(), all(), all()]));
       await world.value(all());
-      assertEquals(leader.status().lastIndex, lastIndex + 1);
+      await world.advance(500);
+      assertEquals(leader.status().lastIndex, lastIndex + 2);
+      assertEquals(leader.status().versions?.stored, 1);
     }));
 
   it("is read despite a failover, and by a stale read without a quorum", () =>

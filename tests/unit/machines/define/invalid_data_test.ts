@@ -99,7 +99,7 @@ describe("a refusal", () => {
     }));
 });
 
-describe("a migration that has run", () => {
+describe("a migration", () => {
   const toCents = (price: number) => price * 100;
   const second = (migration: object, later = {}) =>
     release(z.int(), { version: 2, migrations: { 2: migration }, ...later });
@@ -114,7 +114,7 @@ describe("a migration that has run", () => {
   };
 
   for (const [part, edited] of Object.entries(edits)) {
-    it(`cannot get ${part}`, async () => {
+    it(`cannot get ${part} once it has run`, async () => {
       for (const leader of [leaderWith(7), new Leader(release())]) {
         await leader.restart(second({ prices: toCents }));
         leader.call("erase", ["prices", 5, 6]);
@@ -148,6 +148,16 @@ describe("a migration that has run", () => {
       700,
       700,
     ]);
+  });
+
+  it("is refused for a forgotten property, even if other rows drop it on purpose", async () => {
+    const leader = leaderWith({ kind: "net", cents: 7 });
+    leader.call("put", ["prices", 1, 2, { kind: "gross", cents: 7 }]);
+    const prices = (row: { kind: string; cents: number }) =>
+      row.kind === "net" ? { kind: "net", net: row.cents } : { kind: "gross" };
+    const migrations = { 2: { prices } };
+    await leader.restart(release(z.unknown(), { version: 2, migrations }));
+    assertMentions(leader.check() ?? "", "prices[1]", "would erase cents");
   });
 
   it("can lose a table only once all rows are rewritten", async () => {

@@ -114,7 +114,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/fields_test.ts"],
     patches: [{
       file: "src/machines/define/release.ts",
-      find: `["field", fields.get(name)?.demands]`,
+      find: `["field", fields.get(name)?.constraint]`,
       replace: `["field", fields.size]`,
     }],
   },

@@ -48,8 +48,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/differential_test.ts"],
     patches: [{
       file: "src/sqlite/foreign_keys.ts",
-      find: `this.#areExpected = TRUE.test(value);`,
-      replace: `this.#areExpected = false;`,
+      find: `this.areExpected = TRUE.test(value);`,
+      replace: `this.areExpected = false;`,
     }],
   },
   {
@@ -70,7 +70,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/existing_test.ts"],
     patches: [{
       file: "src/sqlite/writer.ts",
-      find: `if (call.options.isAlone && this.#outcomes.size > 0) break;`,
+      find: `if (call.options.needsOwnRound && this.#outcomes.size > 0) break;`,
       replace: ``,
     }],
   },

@@ -281,8 +281,8 @@ export const TABLES: readonly Mutant[] = [
     patches: [{
       file: `${DEFINE}/release_check.ts`,
       find:
-        `if (write.length === 4 && isSuspect) this.#written.push([table, key]);`,
-      replace: `void [key, isSuspect];`,
+        `if (write.length === 4 && needsCheck) this.#written.push([table, key]);`,
+      replace: `void [key, needsCheck];`,
     }],
   },
   {
