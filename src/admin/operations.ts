@@ -166,7 +166,9 @@ export class Operations {
     const own = this.#view.get(group);
     await Promise.all([own.id, ...memberIds(own)].map(visit));
     if (failures.length === 0) return [...visited].sort((a, b) => a - b);
-    const message = `Cannot purge group ${group}: ${failures.join("; ")}`;
+    const message = `Cannot purge all members of group ${group}: ${
+      failures.join("; ")
+    }`;
     throw unavailable("notPurged", message);
   }
 

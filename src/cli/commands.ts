@@ -537,7 +537,8 @@ const TABLE_COMMANDS: Commands = {
     help: "let a refused release serve, although it rejects stored data",
     flags: OF_GROUP,
     examples: ["5d41402a"],
-    notes: "The refusal names RELEASE. A new version cannot be accepted.",
+    notes:
+      "The refusal names RELEASE. Send it to a refused member, which checks the name. A new version cannot be accepted.",
     run: acceptRelease,
   },
 };

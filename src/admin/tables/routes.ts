@@ -126,6 +126,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const member = findMember(c, view);
     const repair = c.req.valid("json");
+    if ("release" in repair) assertNamed(member, repair.release);
     const input = await bodies.admit(() =>
       parseOrRefuse(() => fromJson(repair))
     );
@@ -174,6 +175,15 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
       )
     );
   });
+}
+
+/** Catches a mistyped ID, as far as this member can tell. */
+function assertNamed(member: AnyGroup, release: string): void {
+  const problem = member.status().versions?.problem;
+  if (problem === undefined || problem.endsWith(release)) return;
+  const message =
+    `Cannot accept ${release}: the refusal of member ${member.id} does not name it (${problem})`;
+  throw new Problem(422, "invalidRepair", message);
 }
 
 function addSqlRoute(

@@ -23,7 +23,10 @@ import { FIELDS } from "./store.ts";
 import type { OutputOf } from "./types.ts";
 import { encodeBriefly, isPlainObject } from "./values.ts";
 
-/** The type of a value, or the shapes of its properties. `null` allows anything. */
+/**
+ * The type of a value, or the shapes of its properties. `null` allows anything, and
+ * the type `"null"` anything but a missing value.
+ */
 type Shape = string | null | ReadonlyMap<string, Shape>;
 
 /** A field of a release. */
@@ -142,20 +145,20 @@ export function pinRange(name: string): Bounds {
 }
 
 function shapeOf(value: unknown): Shape {
-  if (value === null || value === undefined) return null;
+  if (value === undefined) return null;
   if (!isPlainObject(value)) return typeOf(value);
   const names = Object.keys(value).sort();
   return new Map(names.map((name) => [name, shapeOf(value[name])]));
 }
 
 function assertShape(shape: Shape, value: unknown, path: string[]): void {
-  if (shape === null) return;
+  if (shape === null || shape === "null" && value !== undefined) return;
   const expected = typeof shape === "string" ? shape : "object";
   if (typeOf(value) !== expected) {
     throw new TypeError(
       `${path.join(".") || "it"} is ${
         typeOf(value)
-      }, expected ${expected} like the initial value. To allow both, ${ADVICE}`,
+      }, expected ${expected} like the initial value. If both are valid, ${ADVICE}`,
     );
   }
   const properties = typeof shape === "string" ? undefined : shape;
@@ -170,7 +173,7 @@ function assertShape(shape: Shape, value: unknown, path: string[]): void {
   throw new TypeError(
     `${
       path.join(".") || "it"
-    } contains NaN, which usually comes from a missing value. To allow it, ${ADVICE}`,
+    } contains NaN, which usually comes from a missing value. If it is valid, ${ADVICE}`,
   );
 }
 

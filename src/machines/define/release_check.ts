@@ -269,9 +269,10 @@ export class ReleaseCheck {
     const canBeAccepted = !error || error.cause instanceof AbandonedDataError;
     if (canBeAccepted && !isNewVersion) {
       const id = idOfRelease(fingerprint());
-      reasons.push(
-        `To keep the data as it is, run: balsa release accept ${id}`,
-      );
+      const price = found === ""
+        ? "without that data"
+        : "although commands will fail on that data";
+      reasons.push(`To serve ${price}, run: balsa release accept ${id}`);
     }
     return reasons.join(". ");
   }

@@ -109,7 +109,10 @@ function repairRow(
 ): Write {
   const isField = table === FIELDS && action === "set";
   if (table.startsWith("$") && !isField) {
-    throw new TypeError(`Cannot ${action} in ${table}: it is not a table`);
+    const why = table === FIELDS
+      ? "only a migration deletes fields"
+      : "it is not a table";
+    throw new TypeError(`Cannot ${action} in ${table}: ${why}`);
   }
   const sortKey = encodeKey(key);
   const name = describeRecord(table, sortKey);

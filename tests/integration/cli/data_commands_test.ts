@@ -202,6 +202,7 @@ describe("balsa release accept", () => {
       const { out } = await run("explain");
       const [, id = ""] = /balsa release accept (\w+)/.exec(out) ?? [];
       assertMatch((await run("release", "accept", "x")).err, /ID from/);
+      assertMatch((await run("release", "accept", "deadbeef")).err, /not name/);
       assertMatch((await run("release", "accept", id)).out, /^committed/);
       await member.commands.add(later);
       assert(member.status().ready);

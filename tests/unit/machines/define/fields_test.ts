@@ -104,7 +104,7 @@ describe("a field without a schema", () => {
       const write = () => leader.call("assign", { it: other });
       assertThrows(write, Error, "field(schema, initial)");
       assertEquals(leader.call("read"), { it: initial });
-      const old = stored({ it: null });
+      const old = stored({ it: undefined });
       old.call("assign", { it: other });
       await old.restart(release({ it: initial }));
       assertMentions(old.check() ?? "", "1 field", "state.it");
@@ -125,6 +125,14 @@ describe("a field without a schema", () => {
         "NaN",
       );
     }
+  });
+
+  it("can gain a property without a migration only if that starts as undefined", async () => {
+    const leader = stored({ it: {} });
+    await leader.restart(release({ it: { vat: null } }));
+    assertMentions(leader.check() ?? "", "vat is undefined");
+    await leader.restart(release({ it: { vat: undefined } }));
+    assertEquals(leader.check(), undefined);
   });
 
   it("accepts further properties, and anything in place of null", async () => {
