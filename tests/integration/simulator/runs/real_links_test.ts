@@ -25,9 +25,9 @@ import {
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "b4c9195bd8b7359f"],
-  [11, "58ead31f437ba9d9"],
-  [23, "5904f5c280c9d3eb"],
+  [5, "ed1f4cdd043abda9"],
+  [11, "9e8fee3df1d77dc1"],
+  [23, "c75f0390381b8e44"],
 ];
 
 function run(seed: number, realParts = true): Promise<BuiltinResult> {

@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "4d401f1e9c650e1b",
-      "4d401f1e9c650e1b",
-      "ad118c57d378f454",
+      "47f7d546af876e95",
+      "47f7d546af876e95",
+      "c8ce633d6be6a508",
     ]);
   });
 });

@@ -18,10 +18,10 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "7df9da4126a2cf44"],
-  [4, "fa87a7bd9dddd2bd"],
-  [5, "195cce338fd709d5"],
-  [124, "ee9171d0f9c16989"], // The bank, with a migration.
+  [2, "4197ef296719eeff"],
+  [4, "9fb3017f008fc561"],
+  [5, "ca4e4b982c89c877"],
+  [124, "2cf5b127e1a74f8b"], // The bank, with a migration.
 ];
 
 async function run(
