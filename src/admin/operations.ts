@@ -38,6 +38,8 @@ const PURGE_MS = 240_000;
 const MARGIN_MS = 1_000;
 /** Polling interval while waiting for a leader. */
 const POLL_MS = 50;
+/** Interval at which a member is asked whether its purge still runs. */
+const WATCH_MS = 500;
 
 /** The operations on the groups of one host. */
 export class Operations {
@@ -48,6 +50,9 @@ export class Operations {
   readonly #stepDown: Operation<number, number | null>;
   readonly #snapshot: Operation<null, SnapshotBody>;
   readonly #purge: Operation<null, number[]>;
+  readonly #isPurging: Operation<null, boolean>;
+  /** One item for each purge that runs on this host. */
+  readonly #purges = new Set<{ readonly group: number }>();
 
   constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
@@ -79,7 +84,18 @@ export class Operations {
       input: z.null(),
       output: z.array(z.int()),
       changes: true,
-      run: (member) => this.#purgeHere(member),
+      run: (member) => {
+        const purge = { group: member.group };
+        this.#purges.add(purge);
+        return this.#purgeHere(member).finally(() =>
+          this.#purges.delete(purge)
+        );
+      },
+    });
+    this.#isPurging = shareOperation(view, "purging", {
+      input: z.null(),
+      output: z.boolean(),
+      run: ({ group }) => [...this.#purges].some((it) => it.group === group),
     });
   }
 
@@ -155,10 +171,7 @@ export class Operations {
       if (visited.has(id)) return;
       visited.add(id);
       try {
-        // Do not wait minutes for a member that is unreachable.
-        await this.#members({ group, id, timeoutMs: this.#timeoutMs }, null);
-        const target = { group, id, timeoutMs: PURGE_MS + MARGIN_MS };
-        await Promise.all((await this.#purge(target, null)).map(visit));
+        await Promise.all((await this.#purgeMember(group, id)).map(visit));
       } catch (error) {
         failures.push(`member ${id} has not confirmed (${messageOf(error)})`);
       }
@@ -170,6 +183,22 @@ export class Operations {
       failures.join("; ")
     }`;
     throw unavailable("notPurged", message);
+  }
+
+  /** Does not wait minutes for a member that is unreachable, or has restarted. */
+  async #purgeMember(group: number, id: number): Promise<number[]> {
+    const target = { group, id, timeoutMs: this.#timeoutMs };
+    await this.#isPurging(target, null);
+    const timeoutMs = PURGE_MS + MARGIN_MS;
+    const purge = this.#purge({ group, id, timeoutMs }, null);
+    for (let isRunning = true;;) {
+      const members = await Promise.race([purge, this.#view.pause(WATCH_MS)]);
+      if (members !== undefined) return members;
+      if (!isRunning) throw new Error("The purge was interrupted");
+      // A member is also silent while `VACUUM` blocks it.
+      const check = this.#isPurging(target, null).catch(() => true);
+      isRunning = await Promise.race([check, purge.then(() => true)]);
+    }
   }
 
   /** Returns the members that this one knows after its purge. */

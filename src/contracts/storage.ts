@@ -421,6 +421,6 @@ export function requirePurge(
   storage: Storage,
 ): (group: GroupId) => Promise<void> {
   if (storage.purge !== undefined) return storage.purge.bind(storage);
-  const message = "Cannot purge: the storage has no method `purge`";
+  const message = "Cannot purge: this storage cannot erase data from its files";
   throw new RaftError("unsupported", message);
 }

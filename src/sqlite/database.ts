@@ -9,16 +9,14 @@ import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { LocalGroup } from "../host/local_group.ts";
-import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import type { Result } from "./connection.ts";
+import type { Connection, Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
-import { SqlError } from "./sql_error.ts";
 import { createSqlAccess } from "./operator.ts";
 import { Scope } from "./scope.ts";
-import { withCallerStack } from "./sql_error.ts";
+import { SqlError, withCallerStack } from "./sql_error.ts";
 import {
   type Extent,
   parseScript,
@@ -72,27 +70,45 @@ export function createDatabase(
   const writer = new Writer(group, machine, budget, settings);
   const context = { ...settings, group, machine, budget, writer };
   machine.sqlAccess = createSqlAccess(context);
-  machine.purge = (options) => purge(context, withLongTimeout(options));
+  machine.purge = (options) => purge(context, options);
   return new MemberDatabase(context);
 }
 
-/** Removes deleted rows from the pages, and old pages from the scratch copy. */
-async function purge(
+/** For each table without an index: a statement that adds an empty one. */
+const EMPTY_INDEXES = `
+  SELECT format('CREATE INDEX "balsa_vacuum_%w" ON "%w" ("%w") WHERE 0',
+    t.name, t.name, (SELECT name FROM pragma_table_xinfo(t.name))),
+    format('DROP INDEX "balsa_vacuum_%w"', t.name)
+  FROM pragma_table_list t
+  WHERE schema = 'main' AND type = 'table' AND name NOT GLOB 'sqlite_*'
+    AND NOT EXISTS (SELECT 1 FROM pragma_index_list(t.name))`;
+
+/** Keeps all rowids. SQLite would renumber those of a table without an index. */
+async function vacuum(
   { machine, writer }: Context,
-  options: ExecOptions,
+  options: WaitOptions,
 ): Promise<void> {
-  const { scratch } = machine;
-  // An empty database must stay empty for `importFrom`.
-  const vacuum = () =>
-    machine.state.blockCount > 0 && scratch.connection.control("VACUUM");
-  await writer.submit(vacuum, options).catch((cause) => {
+  const work = (connection: Connection) => {
+    // An empty database must stay empty for `importFrom`.
+    if (machine.state.blockCount === 0) return;
+    const indexes = connection.query(EMPTY_INDEXES) as [string, string][];
+    for (const [create] of indexes) connection.control(create);
+    connection.control("VACUUM");
+    for (const [, drop] of indexes) connection.control(drop);
+  };
+  await writer.submit(() => machine.scratch.isolate(work), {
+    ...withLongTimeout(options),
+    needsOwnRound: true,
+  });
+}
+
+/** Removes deleted rows from the pages, and old pages from the scratch copy. */
+async function purge(context: Context, options: WaitOptions): Promise<void> {
+  await vacuum(context, options).catch((cause) => {
     if (!(cause instanceof SqlError)) throw cause;
     const message = `Cannot purge the database: ${cause.message}`;
     throw new RaftError("storageFailed", message, { cause });
   });
-  scratch.mustDeleteWal = true;
-  // Each round begins with a refresh.
-  await writer.submit(noop, options);
 }
 
 class Handle implements Transaction {
@@ -249,9 +265,7 @@ class MemberDatabase extends Handle implements Database {
 
   async vacuum(options: WaitOptions = {}): Promise<void> {
     checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
-    const { machine: { scratch }, writer } = this.#context;
-    const vacuum = () => scratch.connection.control("VACUUM");
-    await writer.submit(vacuum, withLongTimeout(options));
+    await vacuum(this.#context, options);
   }
 
   /** Must be the member's first call, because an import replaces the scratch copy. */

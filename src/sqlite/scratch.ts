@@ -39,8 +39,6 @@ const WAL = {
 export class Scratch {
   /** True if the current round has replaced the whole database. */
   isImport = false;
-  /** Makes the next {@linkcode refresh} delete the WAL, which has old pages. */
-  mustDeleteWal = false;
   readonly #source: { readonly state: StateFile };
   readonly #directory: CacheDirectory;
   readonly #options: ConnectionOptions;
@@ -97,8 +95,6 @@ export class Scratch {
     const size = blockCount * BLOCK_BYTES;
     this.isImport = false;
     this.#isolated = undefined;
-    if (this.mustDeleteWal) this.#disconnect();
-    this.mustDeleteWal = false;
     let budget = PREFETCH_BLOCKS;
     for (; this.#copiedCount < blockCount; budget -= RUN_BLOCKS) {
       if (budget <= 0) return false;

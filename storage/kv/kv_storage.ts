@@ -17,7 +17,7 @@ import {
   type OptionShape,
   parseOptions,
 } from "../../src/codec/options.ts";
-import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -115,6 +115,11 @@ interface OpenData {
  * whose members stop with `locked` before they confirm another read.
  */
 export class KvStorage implements Storage {
+  /**
+   * See {@linkcode Storage.purge}. Writes wait meanwhile. It is present once the
+   * storage is open, if the engine has a method `purge`.
+   */
+  purge?: (group: GroupId) => Promise<void>;
   readonly #options: z.output<typeof OPTIONS>;
   readonly #lifecycle = new Lifecycle<OpenData>();
   readonly #writing = new Set<GroupId>();
@@ -210,19 +215,8 @@ export class KvStorage implements Storage {
     return flusher.flush();
   }
 
-  /**
-   * See {@linkcode Storage.purge}. Writes wait meanwhile.
-   *
-   * @throws {RaftError} `unsupported` if the engine has no method `purge`.
-   */
-  async purge(group: GroupId): Promise<void> {
-    const { flusher, groups, kv } = this.#require();
-    if (kv.purge === undefined) {
-      throw new RaftError(
-        "unsupported",
-        `Cannot purge "${kv.name}": this key-value store cannot erase deleted rows from its files`,
-      );
-    }
+  async #purge(group: GroupId): Promise<void> {
+    const { flusher, groups } = this.#require();
     const current = groups.get(group)?.now.snapshot.index ?? 0;
     const index = groups.partialOf(group)?.meta.index ?? Infinity;
     if (index < current && !this.#writing.has(group)) groups.dropPartial(group);
@@ -315,6 +309,7 @@ export class KvStorage implements Storage {
       const found = await recoverGroups(target, source);
       const groups = new KvGroupTable(source, found);
       const flusher = new Flusher(target, groups);
+      if (kv.purge !== undefined) this.purge = (group) => this.#purge(group);
       const stored = await this.#describe(source, found);
       const opened = {
         storageId: ownership.storageId,

@@ -9,6 +9,7 @@ import {
   toShutdownMarker,
   writeShutdownMarker,
 } from "./shutdown_marker.ts";
+import { isShortage } from "../common/errors.ts";
 import { writeFully, writeFullyLater } from "../node/file_system.ts";
 import {
   FRAME,
@@ -115,13 +116,23 @@ export class LogTail {
   }
 
   /**
-   * Seals the active segment before it is full. The segments start over at their
-   * smallest size, because an early end does not mean that the log is growing.
+   * Seals the active segment before it is full, unless the disk has no room for the
+   * next one. The segments start over at a small size, because an early end does
+   * not mean that the log is growing.
    */
   async rotateEarly(): Promise<void> {
     if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
-    await this.#rotate({ ...this.#active, capacity: 0 });
+    // Leave room for the live entries, which are relocated next.
+    const capacity = Math.ceil(this.#groups.live.bytes / 2);
+    const previous = { ...this.#active, capacity };
+    try {
+      this.#supply.giveBack(await this.#supply.take(previous));
+    } catch (error) {
+      if (isShortage(error)) return;
+      throw error;
+    }
+    await this.#rotate();
   }
 
   /** Preallocates the next segment if it will be needed soon. */
@@ -229,11 +240,9 @@ export class LogTail {
    * Switches to the next segment. The order matters (H52): create the next
    * segment durably, seal the current one durably, and only then write to the
    * next.
-   *
-   * @param previous Determines the number and the size of the next segment.
    */
-  async #rotate(previous: Segment = this.#active): Promise<void> {
-    const next = await this.#supply.take(previous);
+  async #rotate(): Promise<void> {
+    const next = await this.#supply.take(this.#active);
     try {
       // After a failed directory sync, later ones may falsely succeed (H44), so
       // the next segment could vanish in a power failure.

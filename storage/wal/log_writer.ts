@@ -174,9 +174,16 @@ export class LogWriter {
     });
   }
 
-  /** Seals the active segment. Callers that wait together share one rotation. */
-  rotate(): Promise<void> {
-    return this.#queue.run(this.#rotate);
+  /**
+   * Seals the active segment. Callers that wait together share one rotation.
+   *
+   * @throws {RaftError} `storageFailed` if the disk is full. The log stays usable.
+   */
+  async rotate(): Promise<void> {
+    const { active } = this.#tail;
+    await this.#queue.run(this.#rotate);
+    if (this.#tail.active !== active) return;
+    throw failed("purge the log", "there is no room for another segment");
   }
 
   /** Writes all pending records and the clean-shutdown marker. Never rejects. */

@@ -8,7 +8,11 @@ import {
   InMemoryCluster,
   TOKEN,
 } from "../../support/admin/cluster.ts";
-import { WITH_WITNESS, withHosts } from "../../support/catalog/hosts.ts";
+import {
+  addressOf,
+  WITH_WITNESS,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
@@ -33,6 +37,28 @@ it("a purge visits a member that is added meanwhile", async () => {
     await cluster.stop();
   }
 });
+
+it("a purge names a member that restarts meanwhile", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+    const reached = Promise.withResolvers<void>();
+    present(hosts.disks.get(3)).purge = () => {
+      reached.resolve();
+      return new Promise(() => {});
+    };
+    const purged = call(present(app), "POST /purge");
+    await reached.promise;
+    // Like a crash, this sends no response.
+    hosts.network.block(addressOf(3), addressOf(1));
+    await present(all[2]).host.stop();
+    hosts.network.heal();
+    adminApp((await hosts.start(3)).host, { token: TOKEN });
+    assertStringIncludes(
+      (await purged).text,
+      "member 3 has not confirmed (The purge was interrupted)",
+    );
+  }));
 
 it("a purge fails while a host still stores a deleted group", () =>
   withHosts(3, async (hosts) => {

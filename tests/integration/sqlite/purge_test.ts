@@ -9,7 +9,7 @@ import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { alone, assertValues } from "./members.ts";
 
-it("a purge erases free pages, scratch files and the results of forwarded statements", () =>
+it("a purge erases free pages, scratch files and the results of forwarded statements, and keeps rowids", () =>
   withVirtualTime(async () => {
     const root = temporaryDirectory();
     const network = new MemoryNetwork();
@@ -24,6 +24,8 @@ it("a purge erases free pages, scratch files and the results of forwarded statem
     ));
     try {
       await all[0]?.exec("CREATE TABLE t (v); INSERT INTO t VALUES ('kept')");
+      await all[0]?.exec(`CREATE TABLE "no index" ("a b");
+        INSERT INTO "no index" (rowid) VALUES (7)`);
       for (const db of all) {
         for (const count of [1, 1, 5_000]) {
           await db.run("INSERT INTO t VALUES (?)", ["secret".repeat(count)]);
@@ -43,6 +45,7 @@ it("a purge erases free pages, scratch files and the results of forwarded statem
       assertEquals(filesWith(root, "secret"), []);
       await follower.run("INSERT INTO t VALUES ('new')");
       for (const db of all) await assertValues(db, ["kept", "new"]);
+      await assertValues(follower, [7], 'SELECT rowid FROM "no index"');
     } finally {
       await Promise.all(all.map((db) => db.close()));
     }

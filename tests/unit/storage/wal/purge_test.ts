@@ -68,6 +68,20 @@ describe("A purge of the write-ahead log", () => {
     await storage.close();
   });
 
+  it("fails alone if the disk has no room for another segment", async () => {
+    const { disk, storage } = await openUsed();
+    disk.onOperation = ({ path, type }) => {
+      if (type !== "write" || !path.endsWith(".tmp")) return;
+      throw Object.assign(new Error("full"), { code: "ENOSPC" });
+    };
+    await assertRejects(() => storage.purge(1), RaftError, "no room");
+    await storage.write([append(1, [entry(4, "kept")])]);
+    disk.onOperation = () => {};
+    await storage.purge(1);
+    assertEquals(filesWith(disk, "secret"), []);
+    await storage.close();
+  });
+
   it("waits for a read of an old segment", async () => {
     const { disk, storage } = await openUsed();
     const gate = Promise.withResolvers<void>();

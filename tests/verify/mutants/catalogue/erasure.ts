@@ -62,8 +62,8 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     tests: WAL_TESTS,
     patches: [{
       file: "storage/wal/log_tail.ts",
-      find: `{ ...this.#active, capacity: 0 }`,
-      replace: `this.#active`,
+      find: `{ ...this.#active, capacity }`,
+      replace: `(capacity, this.#active)`,
     }],
   },
   {
@@ -95,8 +95,8 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     tests: SQLITE_TESTS,
     patches: [{
       file: "src/sqlite/database.ts",
-      find: `scratch.mustDeleteWal = true;`,
-      replace: ``,
+      find: `machine.scratch.isolate(work)`,
+      replace: `work(machine.scratch.connection)`,
     }],
   },
   {
