@@ -12,8 +12,11 @@ import { copyValue, isPlainObject } from "./values.ts";
 /** The name and value of a property that no migration knows. */
 const PROBE = "$balsa-probe";
 /** Rows that are dictionaries can have any number of property names. */
-const MAX_APPROVED = 64;
+const MAX_APPROVED = 16;
 const decoder = new TextDecoder();
+
+/** The property names of a row before and after a migration. */
+type Outcome = Readonly<Record<"before" | "after", readonly string[]>>;
 
 export function guardMigration(
   version: number,
@@ -21,9 +24,9 @@ export function guardMigration(
   convert: RowMigration["migrate"],
 ): RowMigration {
   const subject = `The function migrations[${version}].${table}`;
-  // The probe costs more than most migrations. Rows that lose and keep the same
-  // properties have taken the same path, so one of them stands for all.
-  const approved = new Set<string>();
+  // The probe costs more than most migrations. Rows with the same properties
+  // before and after have taken the same path, so one of them stands for all.
+  const approved: Outcome[] = [];
   return {
     version,
     migrate(row, key) {
@@ -36,20 +39,16 @@ export function guardMigration(
         );
       }
       if (!isPlainObject(migrated)) return migrated;
-      const missing = Object.keys(old).filter((name) =>
-        !Object.hasOwn(migrated, name) && old[name] !== undefined
-      );
-      if (missing.length === 0) return migrated;
-      const outcome = `${missing.join("\0")}\n${
-        Object.keys(migrated).join("\0")
-      }`;
-      if (approved.has(outcome)) return migrated;
+      const [before, after] = [Object.keys(old), Object.keys(migrated)];
+      const isLike = (one: Outcome) =>
+        isSameList(one.before, before) && isSameList(one.after, after);
+      if (approved.some(isLike)) return migrated;
+      const missing = before.filter((name) => !Object.hasOwn(migrated, name));
       const lost = findForgotten(old, missing, (row) => convert(row, key));
-      if (lost.length === 0) {
-        if (approved.size >= MAX_APPROVED) approved.clear();
-        approved.add(outcome);
-        return migrated;
+      if (lost.length === 0 && approved.length < MAX_APPROVED) {
+        approved.push({ before, after });
       }
+      if (lost.every((name) => old[name] === undefined)) return migrated;
       throw new TypeError(
         `${subject} would erase ${
           lost.join(", ")
@@ -59,6 +58,10 @@ export function guardMigration(
       );
     },
   };
+}
+
+function isSameList(one: readonly string[], other: readonly string[]): boolean {
+  return one.length === other.length && one.every((it, at) => it === other[at]);
 }
 
 /**
@@ -71,6 +74,7 @@ function findForgotten(
   missing: readonly string[],
   convert: (row: unknown) => unknown,
 ): string[] {
+  if (missing.length === 0) return [];
   const named = new Set<PropertyKey>();
   try {
     // The first call's result may share objects with the row.
