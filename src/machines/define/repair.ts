@@ -98,7 +98,7 @@ export function suggestRepair(table: string, sortKey: string): string {
     return `. To cancel it, run: balsa timers cancel ${[key].flat()[1]}`;
   }
   const words = [table, `--key=${JSON.stringify(toJson(key))}`];
-  return `. To fix it, run: balsa data ${quoteWords(words)}`;
+  return `. To see and fix it, run: balsa data ${quoteWords(words)}`;
 }
 
 function repairRow(

@@ -96,7 +96,8 @@ describe("Protocol events", () => {
     assert(kind !== undefined);
     it(`${kind} reaches the coverage marks ${marks.join(", ")}`, async () => {
       const kinds = [kind, ...COMPANY[kind] ?? []];
-      const overrides = asked(kinds, false);
+      // Only operators purge, because the core has no such action.
+      const overrides = asked(kinds, kind === "purge");
       await reachMarks(SEEDS, marks, (seed) => runBuiltin({ seed, overrides }));
     });
   }
