@@ -64,9 +64,14 @@ export function rejectRemoved(raft: Raft, message: Message): boolean {
  * Asks the leader to prove again that a quorum knows of the latest removals
  * (see `isProven`), since a restart may have dropped the earlier proof from
  * memory. The request is sent as a pre-vote, which changes no state.
+ *
+ * Only the last proof counts. A member that asked while one is pending could
+ * replace each proof just before it learns of the commit.
  */
 function askForProof(raft: Raft): void {
-  if (raft.leader !== null) requestPreVote(raft, raft.leader);
+  const { leader, log } = raft;
+  const isPending = log.lastProofIndex > log.commitIndex;
+  if (leader !== null && !isPending) requestPreVote(raft, leader);
 }
 
 function requestPreVote(raft: Raft, to: MemberId): void {

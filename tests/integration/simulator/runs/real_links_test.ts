@@ -27,7 +27,7 @@ import {
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
   [5, "ed1f4cdd043abda9"],
   [11, "9e8fee3df1d77dc1"],
-  [23, "c75f0390381b8e44"],
+  [23, "ca31b13347385702"],
 ];
 
 function run(seed: number, realParts = true): Promise<BuiltinResult> {

@@ -199,8 +199,8 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "47f7d546af876e95",
-      "47f7d546af876e95",
+      "651badd9a6584b4e",
+      "651badd9a6584b4e",
       "c8ce633d6be6a508",
     ]);
   });

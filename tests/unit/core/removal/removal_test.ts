@@ -281,6 +281,23 @@ describe("a removed member (§4.2.3)", () => {
     assert(confirms(2));
   });
 
+  it("is confirmed by a follower that polls before it learns of each commit", () => {
+    const { cluster, time } = without(3);
+    // Member 2 gets the proof, but no message that only reports its commit.
+    cluster.drop = (message) =>
+      message.to === 2 && message.type === "appendEntries" &&
+      message.entries.length === 0;
+    cluster.settle();
+    const { lastIndex } = cluster.node(1);
+    for (let poll = 0; poll < 3; poll++) {
+      assert(!cluster.node(2).confirmRemovals());
+      cluster.settle();
+    }
+    assertEquals(cluster.node(1).lastIndex, lastIndex);
+    time.pass(3);
+    assert(cluster.node(2).confirmRemovals());
+  });
+
   it("asks the other members to confirm its removal, even after it has applied the removal itself (H79)", () => {
     const { cluster, time } = without(3);
     cluster.drop = ({ type }) => type === "removed";
