@@ -25,7 +25,6 @@ const RUNTIME_DEPENDENT = [
     "codec",
     "host/calls/values",
     "machines/define/guard",
-    "machines/define/round_trip",
     "service",
     "smoke",
     "storage/common",
@@ -45,6 +44,7 @@ const RUNTIME_DEPENDENT = [
     "host/engine/failing_disks",
     "host/snapshots/files",
     "host/snapshots/sockets",
+    "machines/define/round_trip",
     "rpc/fragmentation",
     "rpc/sockets",
     "service",
@@ -95,7 +95,7 @@ const JOINED_BATCHES = [
   ["catalog", "edge", "rpc", "service"],
   ["codec", "contracts", "core", "util"],
   ["host/calls", "host/engine", "host/snapshots"],
-  ["machines/define", "machines/kv", "machines/tree", "rsm"],
+  ["machines/kv", "machines/tree", "rsm"],
   ["storage/common", "storage/kv", "storage/memory_test.ts"],
 ];
 

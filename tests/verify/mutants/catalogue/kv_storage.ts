@@ -12,7 +12,7 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     hazard: "–",
     what:
       "the last stored entry is replaced outside the atomic part of a change",
-    tests: ["tests/unit/storage/kv/crash_test.ts"],
+    tests: ["tests/integration/storage/kv/crash_test.ts"],
     patches: [{
       file: "storage/kv/group.ts",
       find: `index <= stored.lastIndex`,
@@ -23,7 +23,7 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     id: "rows-journal-not-replayed",
     hazard: "–",
     what: "recovery discards a journal that a crash has left half applied",
-    tests: ["tests/unit/storage/kv/crash_test.ts"],
+    tests: ["tests/integration/storage/kv/crash_test.ts"],
     patches: [{
       file: "storage/kv/journal.ts",
       find: `await applyJournal(target, operations);`,

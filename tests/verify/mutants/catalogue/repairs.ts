@@ -145,7 +145,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "edited-migration-allowed",
     hazard: "–",
     what: "a table can be added to a migration that has run",
-    tests: ["tests/unit/machines/define/invalid_data_test.ts"],
+    tests: ["tests/integration/machines/define/invalid_data_test.ts"],
     patches: [{
       file: "src/machines/define/stamp.ts",
       find: `if (added !== undefined) {`,
@@ -156,7 +156,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "rollback-forgotten-on-restart",
     hazard: "–",
     what: "invalid rows are no longer listed after a restart",
-    tests: ["tests/unit/machines/define/invalid_data_test.ts"],
+    tests: ["tests/integration/machines/define/invalid_data_test.ts"],
     patches: [{
       file: "src/machines/define/stamp.ts",
       find: `if (own === current) return wasExempt;`,

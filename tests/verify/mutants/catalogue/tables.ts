@@ -43,7 +43,7 @@ export const TABLES: readonly Mutant[] = [
     id: "extra-properties-dropped",
     hazard: "–",
     what: "a stored array loses its extra properties",
-    tests: ["tests/unit/machines/define/round_trip_test.ts"],
+    tests: ["tests/integration/machines/define/round_trip_test.ts"],
     patches: [{
       file: "src/machines/define/values.ts",
       find: `.length > itemCount`,
@@ -54,7 +54,7 @@ export const TABLES: readonly Mutant[] = [
     id: "null-prototype-dropped",
     hazard: "–",
     what: "a stored object gains a prototype",
-    tests: ["tests/unit/machines/define/round_trip_test.ts"],
+    tests: ["tests/integration/machines/define/round_trip_test.ts"],
     patches: [{
       file: "src/codec/cbor_writer.ts",
       find: `if (prototype === null) this`,
