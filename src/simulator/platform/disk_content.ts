@@ -21,6 +21,8 @@ export interface PendingOperation {
   readonly batch?: readonly GroupWrite[] | undefined;
   /** The group that was passed to `compact` or `destroy`. */
   readonly group?: GroupId | undefined;
+  /** The index that was passed to `compact`. */
+  readonly through?: number | undefined;
 }
 
 export interface DiskContentParts {

@@ -225,7 +225,7 @@ export class SimDisk {
         call(() => {
           const persist = () => this.#groups.get(group)?.compact(through);
           return this.#submit(
-            { type: "compact", group, persist },
+            { type: "compact", group, through, persist },
             () => storage.compact(group, through),
           );
         }),

@@ -15,6 +15,7 @@ import {
   RECORD,
 } from "../../../storage/wal/format.ts";
 import {
+  readCompact,
   readRecords,
   readRunHead,
   type RecordView,
@@ -121,7 +122,7 @@ function holds(content: Uint8Array, { bytes, position }: Frame): boolean {
 
 /** Returns the position after the records of an operation. */
 function passOperation(
-  { batch = [], group, type }: PendingOperation,
+  { batch = [], group, through, type }: PendingOperation,
   records: readonly RecordView[],
   from: number,
 ): number {
@@ -130,7 +131,8 @@ function passOperation(
   }
   // A `compact` or `destroy` that changed nothing has no record.
   const record = records[from];
-  const isWritten = record?.type === RECORD[type] && record.group === group;
+  const isWritten = record?.type === RECORD[type] && record.group === group &&
+    (type === "destroy" || readCompact(record).through === through);
   return isWritten ? from + 1 : from;
 }
 
