@@ -244,6 +244,9 @@ async function makeLog(
     const capacity = nextCapacity(0, segmentBytes);
     const plan = { capacity, layout: "zeros" } as const;
     fileSystem.close((await createSegment(place, 1, plan)).file);
+  } else {
+    // The killed process may not have made the segment's name durable (H45).
+    await fileSystem.syncDirectory(directory);
   }
   return await writeIdentity(fileSystem, directory, identity);
 }

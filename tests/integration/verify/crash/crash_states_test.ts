@@ -40,6 +40,16 @@ describe("WalStorage in every possible disk state after a crash", () => {
     assert(runs >= RUNS, `only ${runs} runs`);
   });
 
+  it("opens after a kill and then a power loss while it is created (H45)", async () => {
+    const { failures } = await runCampaign({
+      seed: 528136783,
+      states: 30,
+      disksPerMoment: 16,
+      momentShare: 0.25,
+    });
+    assertEquals(failures, []);
+  });
+
   it("covers all types of records", async () => {
     const types = new Set<number>();
     for (let seed = 1; seed <= RUNS; seed++) {
