@@ -137,19 +137,24 @@ async function runCluster(
   ]);
   await Promise.all([first.ready, second.ready, third.ready]);
   await third.commands.increment();
-  await third.stop();
-  // Until the leader probes, it queues appends that could reach the next run.
-  await until(() =>
-    [first, second].some((member) =>
-      member.status().members.some((it) => it.id === 3 && it.state === "probe")
-    )
-  );
-
-  for (const member of [first, second]) await member.commands.increment();
-  for (const member of [first, second]) await member.snapshot();
-  const restarted = await startOne(3);
-  assert.equal(await restarted.queries.total(), 3);
-  assert(restarted.status().snapshotIndex > 0, "expected a snapshot transfer");
+  let restarted = third;
+  // An append that is still queued can reach the next run, which then needs no
+  // snapshot. That is rare once the leader probes, but a probe has entries too.
+  for (let total = 3; restarted.status().snapshotIndex === 0; total += 2) {
+    assert(total < 12, "expected a snapshot transfer");
+    await restarted.stop();
+    await until(() =>
+      [first, second].some((member) =>
+        member.status().members.some((it) =>
+          it.id === 3 && it.state === "probe"
+        )
+      )
+    );
+    for (const member of [first, second]) await member.commands.increment();
+    for (const member of [first, second]) await member.snapshot();
+    restarted = await startOne(3);
+    assert.equal(await restarted.queries.total(), total);
+  }
   await Promise.all([second.stop(), restarted.stop()]);
 
   const watchers = Promise.allSettled([

@@ -54,8 +54,21 @@ function hasten(machine: TableMachine, isGuilty = () => true): number[] {
     const ms = firstMs ??= limitMs;
     isLooping = false;
     isGuarded = true;
-    const isDone = watchdog(work, 4 * (limitMs / ms) ** 2) === undefined;
+    let end: { readonly error?: unknown } | undefined;
+    watchdog(() => {
+      try {
+        work();
+        end = {};
+      } catch (error) {
+        end = { error };
+      }
+      // With so short a limit, a pause of the process could make Deno's
+      // interruption arrive after the work has returned, and end the test run.
+      for (;;);
+    }, 4 * (limitMs / ms) ** 2);
     isGuarded = false;
+    if (end !== undefined && "error" in end) throw end.error;
+    const isDone = end !== undefined;
     if (isDone || isLooping) firstMs = undefined;
     if (isDone) return;
     if (isLooping) limits.push(ms);
