@@ -43,6 +43,20 @@ export type Reply<Value = unknown> =
     };
   };
 
+/**
+ * Learns when the reply to a query may be out of date. It travels in the query,
+ * as `subscriber`.
+ */
+export interface Subscriber {
+  /**
+   * Called at most once per run of the query, synchronously inside `apply` or
+   * `restore`. The subscription has then ended.
+   */
+  wake(): void;
+  /** Set by the machine when the query runs. Ends the subscription; idempotent. */
+  unsubscribe?: () => void;
+}
+
 /** The names of a machine's commands and queries. */
 export interface CallNames {
   readonly commands: readonly string[];

@@ -143,6 +143,22 @@ export function decodeKey(sortKey: string): TableKey {
   return isTuple ? parts : parts[0] ?? "";
 }
 
+/** Returns a sort key up to the end of its first part, or `""` if it has none. */
+export function firstPart(sortKey: string): string {
+  return sortKey.slice(0, endOfPart(sortKey, sortKey.startsWith("t") ? 1 : 0));
+}
+
+/** Returns where the part that begins at `at` ends, or 0 if it is incomplete. */
+export function endOfPart(sortKey: string, at: number): number {
+  if (sortKey[at] !== "n") return sortKey.indexOf("\0", at) + 1;
+  return at + NUMBER_LENGTH <= sortKey.length ? at + NUMBER_LENGTH : 0;
+}
+
+/** Returns the bounds that contain only this sort key. */
+export function only(sortKey: string): Bounds {
+  return { from: sortKey, to: successor(sortKey) };
+}
+
 /** Returns the lowest sort key above `sortKey`. */
 export function successor(sortKey: string): string {
   return `${sortKey}\0`;
@@ -240,7 +256,7 @@ function decodeWord(sortKey: string, start: number): number {
 }
 
 /** Returns the first sort key after all those with a prefix, if there is one. */
-function afterPrefix(prefix: string): string | null {
+export function afterPrefix(prefix: string): string | null {
   const rest = prefix.replace(/\uffff+$/, "");
   if (rest === "") return null;
   const last = rest.charCodeAt(rest.length - 1);

@@ -7,7 +7,11 @@
 import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { setInternals } from "../../contracts/machine_internals.ts";
-import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type {
+  NamedCall,
+  Reply,
+  Subscriber,
+} from "../../contracts/named_calls.ts";
 import type {
   CommittedCommand,
   DueCommands,
@@ -47,6 +51,7 @@ import { requestPins } from "./repair.ts";
 import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
 import { FIELDS, Store } from "./store.ts";
+import { type RangeListener, ReadSet, Subscriptions } from "./subscriptions.ts";
 import { TimeBudget } from "./time_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
@@ -69,6 +74,7 @@ export class TableMachine
   readonly command: Schema<unknown> = { parse: parseProposedCall };
   /** For the simulator and for tests, which replace its watchdog. */
   readonly guard: Guard;
+  readonly #subscriptions = new Subscriptions();
   readonly #planner = new TimerPlanner();
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /**
@@ -149,7 +155,10 @@ export class TableMachine
     this.#upgraded = undefined;
     const replies = entries.map(({ command, index }) => {
       const [reply, writes] = parseEffect(command);
-      for (const write of writes) own.store.write(write);
+      const [version] = own.store.versions;
+      const { onWrite } = this.#subscriptions;
+      for (const write of writes) own.store.write(write, onWrite);
+      if (onWrite && this.#isRearranged(version)) this.#subscriptions.wakeAll();
       this.#check.record(writes);
       own.lastIndex = index;
       return containsBytes(reply.value ?? reply.error)
@@ -177,12 +186,20 @@ export class TableMachine
     const call = parseCall(query);
     const { guard, unpinned } = this.#own.view;
     if (unpinned.size > 0) unpinned.clear();
-    const reply = guard.run(call.name, () => this.#answer(call, at));
+    const { subscriber } = query as { subscriber?: Subscriber };
+    const reads = subscriber && new ReadSet();
+    const answer = () => this.#answer(call, at, reads?.add);
+    const reply = guard.run(call.name, answer);
+    if (subscriber && reads) this.#subscriptions.add(subscriber, reads);
     if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
     return reply;
   }
 
-  #answer(call: NamedCall, at: { readonly cursor: string }): Reply {
+  #answer(
+    call: NamedCall,
+    at: { readonly cursor: string },
+    onRead: RangeListener | undefined,
+  ): Reply {
     const { release, store, view, problems } = this.#own;
     if (call.name === LIST_TABLES) {
       return { value: listTables(store, release.tables) };
@@ -199,7 +216,7 @@ export class TableMachine
     }
     checkInput(call, MAX_QUERY_BYTES);
     const input = parseInput(handler, call, problems);
-    const transaction = this.#beginRead();
+    const transaction = this.#beginRead(onRead);
     const ctx = { cursor: at.cursor, caller: call.caller };
     try {
       return view.run(transaction, () => {
@@ -279,6 +296,22 @@ export class TableMachine
     const { release, store, view } = this.#own;
     this.#check = new ReleaseCheck(store, release, view);
     this.#upgraded = undefined;
+    this.#subscriptions.wakeAll();
+  }
+
+  /**
+   * Returns true if an effect on the state of `version` may have changed data that
+   * queries find in another place: the effect was an upgrade, or a pending one
+   * moves data.
+   */
+  #isRearranged(version: number): boolean {
+    const { release, store } = this.#own;
+    if (store.versions[0] !== version) return true;
+    return version < release.version &&
+      [...release.steps].some(([next, { migrateFields, renamedTables }]) =>
+        next > version &&
+        (migrateFields !== undefined || renamedTables.size > 0)
+      );
   }
 
   #versions(): MachineVersions {
@@ -287,9 +320,9 @@ export class TableMachine
     return { own, stored, oldest, ...this.#check.status };
   }
 
-  #beginRead(): Transaction {
+  #beginRead(onRead?: RangeListener): Transaction {
     const { migrations, version } = this.#own.release;
-    const options = { migrations, version, isReadOnly: true };
+    const options = { migrations, version, onRead, isReadOnly: true };
     return new Transaction(this.#readableStore(), options);
   }
 

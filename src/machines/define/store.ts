@@ -13,7 +13,8 @@ import {
   type Written,
 } from "../tree/record_tree.ts";
 import { measureAt, type StoredValue } from "../tree/records.ts";
-import { ALL, encodeKey } from "./keys.ts";
+import { ALL, encodeKey, only } from "./keys.ts";
+import type { RangeListener } from "./subscriptions.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
 export const FIELDS = "$fields";
@@ -130,8 +131,9 @@ export class Store implements Tables {
   }
 
   /** Applies a write. The store copies its bytes. */
-  write(write: Write): void {
-    const [name, key] = write;
+  write(write: Write, onWrite?: RangeListener): void {
+    const [name, key, to] = write;
+    onWrite?.(name, typeof to === "string" ? { from: key, to } : only(key));
     let table = this.#tables.get(name);
     if (table === undefined) {
       table = { tree: new RecordTree(), hash: 0, bytes: 0 };

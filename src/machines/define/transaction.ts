@@ -8,9 +8,15 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { Slab } from "../../codec/slab.ts";
 import { isSameBytes } from "../../util/bytes.ts";
-import { RecordTree } from "../tree/record_tree.ts";
+import { type KeyEntry, RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
-import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
+import {
+  type Bounds,
+  decodeKey,
+  only,
+  successor,
+  type TableKey,
+} from "./keys.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
 import {
   FIELDS,
@@ -21,6 +27,7 @@ import {
   versionOf,
   type Write,
 } from "./store.ts";
+import type { RangeListener } from "./subscriptions.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
 import {
   checkSize,
@@ -64,6 +71,8 @@ export interface TransactionOptions {
   readonly validators?: ReadonlyMap<string, RowValidator>;
   /** True for a query. */
   readonly isReadOnly?: boolean;
+  /** Learns all ranges on which the result of a query depends. */
+  readonly onRead?: RangeListener | undefined;
 }
 
 /** One call's view of all tables. */
@@ -209,20 +218,19 @@ export class Rows {
   }
 
   count({ from, to }: Bounds): number {
+    this.#options.onRead?.(this.#name, { from, to });
     const tree = this.#ordered();
     return tree.rank(to) - tree.rank(from);
   }
 
   /** Returns the lowest key within the bounds. */
-  first({ from, to }: Bounds): string | undefined {
-    const key = this.#ordered().first(from)?.[0];
-    return key !== undefined && key < to ? key : undefined;
+  first(bounds: Bounds): string | undefined {
+    return this.#seek(this.#name, this.#ordered(), bounds, "first")?.[0];
   }
 
   /** Returns the highest key within the bounds. */
-  last({ from, to }: Bounds): string | undefined {
-    const key = this.#ordered().last(to)?.[0];
-    return key !== undefined && key >= from ? key : undefined;
+  last(bounds: Bounds): string | undefined {
+    return this.#seek(this.#name, this.#ordered(), bounds, "last")?.[0];
   }
 
   /** Returns the migrations that a stored record has not gone through. */
@@ -301,7 +309,23 @@ export class Rows {
     return this.#forked ?? this.#store.tree(this.#name) ?? NO_RECORDS;
   }
 
+  /** What lies beyond the entry that is found does not count as read. */
+  #seek(
+    space: string,
+    tree: RecordTree,
+    { from, to }: Bounds,
+    end: "first" | "last",
+  ): KeyEntry | undefined {
+    const entry = end === "first" ? tree.first(from) : tree.last(to);
+    const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
+    if (isFound && end === "first") to = successor(entry[0]);
+    else if (isFound) from = entry[0];
+    this.#options.onRead?.(space, { from, to });
+    return isFound ? entry : undefined;
+  }
+
   #find(key: string): Row | undefined {
+    this.#options.onRead?.(this.#name, only(key));
     return this.#forked === undefined
       ? this.#store.get(this.#name, key)
       : this.#forked.get(key);
