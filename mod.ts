@@ -164,15 +164,22 @@ export type {
   MachineDefinition,
   Migration,
   ReadonlyState,
+  TaskDefinition,
 } from "./src/machines/define/types.ts";
 export { field } from "./src/machines/define/field.ts";
 export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
+export type {
+  IndexDefinition,
+  IndexScan,
+  TableIndex,
+} from "./src/machines/define/table_index.ts";
 export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";
 export {
   HandlerBugError,
   HandlerError,
   type NamedCall,
   type Reply,
+  type TaskContext,
 } from "./src/contracts/named_calls.ts";
 export type {
   CommandOptions,

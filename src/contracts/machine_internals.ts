@@ -7,9 +7,9 @@
  *
  * @module
  */
-import type { LogIndex, Term } from "../core/types.ts";
+import type { GroupId, LogIndex, Term } from "../core/types.ts";
 import type { RaftError } from "./errors.ts";
-import type { CallNames } from "./named_calls.ts";
+import type { CallNames, TaskContext } from "./named_calls.ts";
 import type { Problem } from "./problems.ts";
 import type { SqlAccess } from "./sql_access.ts";
 import type { MachineVersions } from "./state_machine.ts";
@@ -115,7 +115,15 @@ export interface MachineInternals {
   readonly limitState?:
     | ((quota: () => number, evenShare: () => number) => void)
     | undefined;
-  /** Called once per start, for a machine that has readers of its own. */
+  /**
+   * Gives a machine with tasks the functions of `member.work`.
+   *
+   * @throws {TypeError} If a function is missing, or a worker is attached already.
+   */
+  readonly attachWorker?: ((host: TaskHost) => TaskWorker) | undefined;
+  /** True from the start of a task until its outcome is applied. */
+  readonly isWorking?: (() => boolean) | undefined;
+  /** Called once per start, for a machine that has readers or long work of its own. */
   readonly shareBudget?: ((budget: ReaderBudget) => void) | undefined;
   /**
    * Called before a member proposes a `PurgeEntry`. Removes deleted data from the
@@ -126,6 +134,22 @@ export interface MachineInternals {
   readonly applyPurge?: (() => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
+}
+
+/** What a machine needs to perform its tasks. */
+export interface TaskHost {
+  readonly group: GroupId;
+  readonly functions: Readonly<
+    Record<string, (input: unknown, task: TaskContext) => unknown>
+  >;
+  /** Makes the host call `dueCommands` soon. */
+  readonly requestCheck: () => void;
+}
+
+export interface TaskWorker {
+  /** Performs tasks until the signal aborts, when the member no longer leads. */
+  lead(signal: AbortSignal, term: Term): void;
+  detach(): void;
 }
 
 /** The options of `RaftGroup.purge`. */

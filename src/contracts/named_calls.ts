@@ -57,6 +57,46 @@ export interface Subscriber {
   unsubscribe?: () => void;
 }
 
+/** What a function of `member.work` gets besides the input of its task. */
+export interface TaskContext {
+  /**
+   * Aborts after the task's `timeoutMs`, when the task is cancelled, and when this
+   * member no longer leads. Pass it to `fetch`.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * The id from `ctx.after`, then `@` and the id of the group. It is the same in
+   * every attempt, so pass it to the other side as an idempotency key.
+   */
+  readonly key: string;
+  /** Counts the attempts from 1, including those that a crash has cut short. */
+  readonly attempt: number;
+}
+
+/**
+ * Carries the signatures of a machine's tasks among the types of its queries. No
+ * value has this type.
+ *
+ * @internal
+ */
+export interface TaskTypes<Signatures> {
+  readonly name: never;
+  readonly "~tasks": Signatures;
+}
+
+/**
+ * The argument of `member.work`, for a machine with these queries.
+ *
+ * @internal
+ */
+export type TaskFunctions<Query> = Query extends TaskTypes<infer Signatures> ? {
+    readonly [Name in keyof Signatures]: Signatures[Name] extends
+      (input: infer Input) => infer Result
+      ? (input: Input, task: TaskContext) => Result | PromiseLike<Result>
+      : never;
+  }
+  : never;
+
 /** The names of a machine's commands and queries. */
 export interface CallNames {
   readonly commands: readonly string[];

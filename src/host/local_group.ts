@@ -12,7 +12,8 @@ import {
 } from "../contracts/problem_list.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import type { Reply } from "../contracts/named_calls.ts";
+import type { TaskHost } from "../contracts/machine_internals.ts";
+import type { Reply, TaskFunctions } from "../contracts/named_calls.ts";
 import { requirePurge } from "../contracts/storage.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
@@ -367,6 +368,23 @@ export class LocalGroup<C, R, Q, A, E>
     await this.#member.context.idleLinks.keepOpenDuring(() =>
       whileLeading(this, work, options.signal)
     );
+  }
+
+  async work(
+    functions: TaskFunctions<Q>,
+    options: { readonly signal?: AbortSignal | undefined } = {},
+  ): Promise<void> {
+    checkOptions("Cannot run tasks", options, EVENT_OPTIONS);
+    const member = this.#member;
+    const worker = member.runner.internals.attachWorker?.({
+      group: member.group,
+      functions: functions as TaskHost["functions"],
+      requestCheck: () => member.checkTimeouts(),
+    });
+    if (worker === undefined) {
+      throw new TypeError("Cannot run tasks: the machine declares none");
+    }
+    await this.whileLeading(worker.lead, options).finally(worker.detach);
   }
 
   /** For {@linkcode whileLeading}, also on another thread. */

@@ -38,6 +38,7 @@ import type {
 } from "./options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupBackup } from "./snapshots/backup.ts";
+import type { TaskFunctions } from "../contracts/named_calls.ts";
 import type { Problem } from "../contracts/problems.ts";
 
 /**
@@ -289,6 +290,59 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    */
   whileLeading(
     work: LeaderWork,
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): Promise<void>;
+
+  /**
+   * Performs the `tasks` of a machine from `defineMachine` whenever this member
+   * leads. Call it once on every member, with a function for each task.
+   *
+   * A task runs **at least once**: it is repeated if its function throws or exceeds
+   * `timeoutMs`, and after a failover. Retries wait 1 s, then twice as long each
+   * time, up to a minute. To give up, return a failure once `attempt` is high
+   * enough. The result of the first attempt that commits is the input of the
+   * task's `report` command, which takes effect exactly once.
+   *
+   * Resolves when the member stops or `options.signal` aborts.
+   * See `docs/guides/machines.md`.
+   *
+   * @throws {TypeError} If the machine has no tasks, a function is missing, or
+   * the member has a worker already.
+   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
+   *
+   * @example A welcome mail
+   * ```ts
+   * import { defineMachine } from "@balsa/raft";
+   * import { startTestCluster } from "@balsa/raft/testing";
+   * import * as z from "zod";
+   *
+   * const newService = defineMachine({
+   *   state: { welcomed: 0 },
+   *   tasks: { sendMail: { input: z.email(), report: "mailed" } },
+   *   commands: {
+   *     signUp: {
+   *       input: z.email(),
+   *       run: (_, email, ctx) => void ctx.after(0, "sendMail", email),
+   *     },
+   *     mailed: { input: z.boolean(), run: (state) => void state.welcomed++ },
+   *   },
+   * });
+   *
+   * await using cluster = await startTestCluster(newService);
+   * for (const id of [1, 2, 3]) {
+   *   void cluster.member(id).work({
+   *     sendMail(email, { key }) {
+   *       console.log(`Mail ${key} goes to ${email}`);
+   *       return true;
+   *     },
+   *   });
+   * }
+   * await cluster.member(1).commands.signUp("ada@example.com");
+   * await cluster.advance(0);
+   * ```
+   */
+  work(
+    functions: TaskFunctions<Q>,
     options?: { readonly signal?: AbortSignal | undefined },
   ): Promise<void>;
 

@@ -80,6 +80,9 @@ export interface TestCluster<NewMachine extends () => unknown>
    * applied its log, so you can use `advance(0)` to wait for followers or a
    * migration.
    *
+   * The retries and timeouts of tasks follow this clock too. Before it moves, running
+   * tasks get up to a second of real time to finish.
+   *
    * Without a majority, only the clock moves, and the timers fire late.
    */
   advance(ms: number): Promise<void>;
@@ -168,6 +171,8 @@ const ACTION = "Cannot start a test cluster";
 const TICK_MS = 10;
 /** Number of polls before falling back to a timer, which is much slower. */
 const FAST_POLLS = 200;
+/** How long `advance` waits for running tasks before each step, in real time. */
+const TASK_WAIT_MS = 1_000;
 
 /** The members check these options themselves. */
 function passThrough<Name extends keyof TestClusterOptions>() {
@@ -351,7 +356,12 @@ class Cluster<NewMachine extends () => unknown>
   async #advance(ms: number): Promise<void> {
     const end = this.#elapsed + ms;
     for (;;) {
-      const nextAt = await this.#until("fire the timers", () => this.#nextAt());
+      // A task that hangs must not keep its timeout from coming.
+      const patientUntil = this.#realClock.now() + TASK_WAIT_MS;
+      const nextAt = await this.#until(
+        "fire the timers",
+        () => this.#nextAt(patientUntil),
+      );
       if (this.#elapsed === end) return await this.#catchUp();
       const next = Math.max(Math.ceil(nextAt), this.#elapsed + 1);
       this.#elapsed = Math.min(next, end);
@@ -359,9 +369,12 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   /** Returns when the next command is due, once all due ones are applied. */
-  #nextAt(): number | undefined {
+  #nextAt(patientUntil: number): number | undefined {
     if (!this.#hasMajority()) return Infinity;
-    const due = this.#leader()?.due();
+    const leader = this.#leader();
+    const due = leader?.due();
+    const isWorking = leader && internalsOf(leader.machine).isWorking?.();
+    if (isWorking && this.#realClock.now() < patientUntil) return undefined;
     return due?.commands.length === 0 ? due.nextAt ?? Infinity : undefined;
   }
 

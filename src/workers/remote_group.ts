@@ -297,6 +297,11 @@ export class RemoteGroup<C, R, Q, A, E>
     await whileLeading(this, work, options.signal);
   }
 
+  work(): Promise<void> {
+    const message = "Cannot run tasks: the machine is on a worker thread";
+    return Promise.reject(new RaftError("unsupported", message));
+  }
+
   /** For {@linkcode whileLeading}. */
   isStopping(): Promise<boolean> {
     // The call fails only if the member or its thread has ended.

@@ -37,8 +37,10 @@ export type Effect = readonly [
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
-/** The request that records that a timer is about to fire. Same input. */
+/** The request that records that a timer or task is about to run. Same input. */
 export const ATTEMPT = "$attempt";
+/** The request that records the outcome of a task. Its input is a `Settlement`. */
+export const SETTLE = "$settle";
 /** The request that adjusts some timers to a clock that has gone back. */
 export const REWIND = "$rewind";
 /** The request that upgrades the state or rewrites some of its rows. */

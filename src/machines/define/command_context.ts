@@ -107,12 +107,13 @@ export class CallContext {
         }, expected a finite number of milliseconds`,
       );
     }
-    const handler = this.#release.commands.get(name);
+    const { commands, tasks } = this.#release;
+    const handler = commands.get(name) ?? tasks.get(name);
     if (handler === undefined) {
       throw new TypeError(
         `Cannot start a timer: the command is ${
           describeFound(name)
-        }, expected the name of a command`,
+        }, expected the name of a command or task`,
       );
     }
     const bytes = encodeBriefly(

@@ -10,6 +10,7 @@ import type {
   MachineDefinition,
   OutputOf,
   SignaturesOf,
+  TaskSignatures,
 } from "./types.ts";
 
 /**
@@ -36,6 +37,7 @@ import type {
  * @typeParam Queries The queries by name.
  * @typeParam EventSchema The schema of the change feed's events.
  * @typeParam Version The schema version of the state.
+ * @typeParam Tasks The tasks by name.
  * @param definition `state` holds the initial values and the
  * {@linkcode Table}s. Each of the `commands` is `{ input, run }`, where `input`
  * is an optional Standard Schema, such as one from Zod.
@@ -86,6 +88,7 @@ export function defineMachine<
   Queries,
   EventSchema = never,
   Version extends number = 1,
+  const Tasks = unknown,
 >(
   definition: MachineDefinition<
     State,
@@ -94,13 +97,15 @@ export function defineMachine<
     QueryInputs,
     Queries,
     EventSchema,
-    Version
+    Version,
+    Tasks
   >,
 ): () => DefinedMachine<
   SignaturesOf<Commands>,
   SignaturesOf<Queries>,
   OutputOf<EventSchema>,
-  State
+  State,
+  TaskSignatures<Tasks, Inputs>
 > {
   const release = parseDefinition(definition);
   // The machine checks its values at run time, with the definition's schemas.

@@ -19,8 +19,10 @@ const NO_VALUE = new Uint8Array(0);
 /** Keeps the key of every rejected record, so that the counts follow the writes. */
 export class Findings {
   readonly #keys = new Store();
-  /** A summary for each table. It is missing while it is out of date. */
+  /** A summary for each table. It is missing while its count is out of date. */
   readonly #summaries = new Map<string, string>();
+  /** The tables written since their summary. One row can cure another's duplicate. */
+  readonly #written = new Set<string>();
 
   get tables(): string[] {
     return this.#keys.names;
@@ -31,7 +33,9 @@ export class Findings {
   }
 
   get unsummarized(): string[] {
-    return this.tables.filter((table) => !this.#summaries.has(table));
+    return this.tables.filter((table) =>
+      !this.#summaries.has(table) || this.#written.has(table)
+    );
   }
 
   add([table, key]: RowId): void {
@@ -45,6 +49,7 @@ export class Findings {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const { size } = tree;
+    this.#written.add(table);
     this.#keys.write(write.length === 4 ? [table, key] : write);
     if (tree.size < size) this.#summaries.delete(table);
   }
@@ -54,10 +59,11 @@ export class Findings {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const examples: string[] = [];
+    this.#written.delete(table);
     // Rows of one table tend to have the same mistake, but fields do not.
     for (const [key] of tree.from("")) {
       const reason = judge([table, key]);
-      // A schema that reads the clock may accept the row now.
+      // Its duplicate may be gone, or a schema that reads the clock accepts it now.
       if (reason === undefined) return this.forget([table, key]);
       const isFew = tree.size <= MAX_REPAIRS;
       examples.push(isFew ? reason + suggestRepair(table, key) : reason);

@@ -9,7 +9,9 @@
  *
  * @module
  */
+import * as z from "zod/mini";
 import { encodeCborBriefly } from "../../codec/cbor.ts";
+import { parseWith } from "../../codec/parse.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import type { MachineFork } from "../../contracts/machine_internals.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
@@ -37,11 +39,13 @@ import {
   parseInput,
   REPAIR,
   REWIND,
+  SETTLE,
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
 import { measureGrowth, storeFull } from "./growth.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
+import { MissedEditError } from "./index_overlay.ts";
 import {
   MIGRATION,
   migrationFailed,
@@ -55,7 +59,7 @@ import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
 import { TimeBudget } from "./time_budget.ts";
-import { Timers } from "./timers.ts";
+import { type Settlement, Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
 import type { MachineProblems } from "./problems.ts";
@@ -96,6 +100,14 @@ interface Executed<Outcome = Reply> {
 }
 
 const NO_VALUE: Reply = { value: undefined };
+
+const SETTLEMENT: z.ZodMiniType<Settlement> = z.object({
+  id: z.string(),
+  attempt: z.number(),
+  result: z.optional(z.unknown()),
+  error: z.optional(z.string()),
+  isBug: z.optional(z.boolean()),
+});
 
 /** A batch is cut after the call that exceeds this time or this size. */
 export const BATCH_MS = 10;
@@ -139,6 +151,8 @@ export class Fork implements MachineFork {
   readonly #completed = new Map<number, number>();
   /** The finished calls of the running batch. */
   #finished: Executed<CallOutcome>[] = [];
+  /** True while a handler runs again, see `index_overlay.ts`. */
+  #isExact = false;
 
   constructor(source: ForkSource) {
     this.#source = source;
@@ -189,13 +203,29 @@ export class Fork implements MachineFork {
   }
 
   #executeOne(call: NamedCall, place: Place): Effect {
-    const store = this.#staged;
+    const [store, now] = [this.#staged, Date.now()];
+    const { tasks } = this.#source.release;
+    const change = (work: (timers: Timers) => void) => {
+      const transaction = this.#begin(store);
+      work(new Timers(transaction));
+      return this.#complete(
+        [NO_VALUE, transaction.writes(), []],
+        call.name,
+        place,
+      );
+    };
     const { events, outcome, writes } = call.name === FIRE
       ? this.#fire(parseTimerId(call.input), place)
       : call.name === ATTEMPT
-      ? this.#attempt(store, parseTimerId(call.input), place)
+      ? change((timers) =>
+        timers.recordAttempt(parseTimerId(call.input), now, place.term, tasks)
+      )
+      : call.name === SETTLE
+      ? change((timers) =>
+        timers.settle(parseWith(SETTLEMENT, call.input), now, place, tasks)
+      )
       : call.name === REWIND
-      ? this.#rewind(store, place)
+      ? change((timers) => timers.rewind(store, now, place.maxBytes))
       : call.name === MIGRATE
       ? this.#migrate(place)
       : call.name === EXPIRE
@@ -219,10 +249,11 @@ export class Fork implements MachineFork {
     const maxBytes = Math.max(0, place.maxBytes - ENVELOPE_BYTES);
     const maxSharedBytes = Math.min(maxBytes, MAX_SHARED_BYTES);
     const { guard } = this.#source.view;
+    // A handler that runs again may have changed its input.
+    const reload = () => void ({ calls } = decodeBatch(input));
     const undo = () => {
       this.#rebuild();
-      // The interrupted handler may have changed its input.
-      ({ calls } = decodeBatch(input));
+      reload();
     };
     const runNext = (): Executed<CallOutcome> => {
       if (calls[finished.length] === null) return measure(OMITTED, [], []);
@@ -244,7 +275,11 @@ export class Fork implements MachineFork {
       for (const call of calls) {
         let one: Executed<CallOutcome>;
         try {
-          one = guard.run(Object(call).name, runNext, undo);
+          one = guard.run(
+            Object(call).name,
+            () => this.#exactly(runNext, reload),
+            undo,
+          );
         } catch (error) {
           one = decline(error, maxBytes);
         }
@@ -276,7 +311,21 @@ export class Fork implements MachineFork {
   /** Runs work that includes user code. It must stage nothing, and may run again. */
   #guard<T>(name: string, work: (store: Tables) => T): T {
     const { guard } = this.#source.view;
-    return guard.run(name, () => work(this.#staged), this.#rebuild);
+    const attempt = () => this.#exactly(() => work(this.#staged));
+    return guard.run(name, attempt, this.#rebuild);
+  }
+
+  /** Repeats `work` with exact lookups if one may have missed an edit. */
+  #exactly<T>(work: () => T, undo?: () => void): T {
+    this.#isExact = false;
+    try {
+      return work();
+    } catch (error) {
+      if (!(error instanceof MissedEditError)) throw error;
+      undo?.();
+      this.#isExact = true;
+      return work();
+    }
   }
 
   /** Even reading changes the staged store, so an interruption can corrupt it. */
@@ -366,6 +415,7 @@ export class Fork implements MachineFork {
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       if (isRaftError(error, "tooSlow")) throw error;
+      if (error instanceof MissedEditError) throw error;
       const reply = toErrorReply(
         error,
         (bug) => this.#source.problems.handlerThrew(call.name, bug),
@@ -391,18 +441,6 @@ export class Fork implements MachineFork {
   #expire(store: Tables, place: Place): Executed {
     const writes = expireKeys(store, this.#source.release, place.maxBytes);
     return this.#complete([NO_VALUE, writes, []], EXPIRE, place);
-  }
-
-  #attempt(store: Tables, id: string, place: Place): Executed {
-    const transaction = this.#begin(store);
-    new Timers(transaction).recordAttempt(id, Date.now(), place.term);
-    return this.#complete([NO_VALUE, transaction.writes(), []], ATTEMPT, place);
-  }
-
-  #rewind(store: Tables, place: Place): Executed {
-    const transaction = this.#begin(store);
-    new Timers(transaction).rewind(store, Date.now(), place.maxBytes);
-    return this.#complete([NO_VALUE, transaction.writes(), []], REWIND, place);
   }
 
   #fire(id: string, place: Place): Executed {
@@ -474,7 +512,9 @@ export class Fork implements MachineFork {
   }
 
   #begin(store: Tables): Transaction {
-    return new Transaction(store, this.#source.release);
+    const { release } = this.#source;
+    const options = this.#isExact ? { ...release, isExact: true } : release;
+    return new Transaction(store, options);
   }
 
   #run(
@@ -497,6 +537,8 @@ export class Fork implements MachineFork {
       }, budget);
     } finally {
       context.end();
+      // Even an error may be the result of an outdated lookup.
+      transaction.assertExact();
     }
   }
 

@@ -89,7 +89,7 @@ export const SCAN_OPTIONS: CallShape<Scan> = {
   ),
 };
 
-const MAX_KEY_LENGTH = 2_000;
+export const MAX_KEY_LENGTH = 2_000;
 const NUMBER_LENGTH = 11;
 const SIGN = 0x8000_0000;
 
@@ -148,8 +148,20 @@ export function firstPart(sortKey: string): string {
   return sortKey.slice(0, endOfPart(sortKey, sortKey.startsWith("t") ? 1 : 0));
 }
 
+/** Returns the encoded parts of a tuple. Other keys have none. */
+export function splitKey(sortKey: string): string[] {
+  const parts: string[] = [];
+  if (!sortKey.startsWith("t")) return parts;
+  for (let at = 1;;) {
+    const end = endOfPart(sortKey, at);
+    if (end === 0) return parts;
+    parts.push(sortKey.slice(at, end));
+    at = end;
+  }
+}
+
 /** Returns where the part that begins at `at` ends, or 0 if it is incomplete. */
-export function endOfPart(sortKey: string, at: number): number {
+function endOfPart(sortKey: string, at: number): number {
   if (sortKey[at] !== "n") return sortKey.indexOf("\0", at) + 1;
   return at + NUMBER_LENGTH <= sortKey.length ? at + NUMBER_LENGTH : 0;
 }
@@ -170,23 +182,36 @@ export function toBounds(
   options: CallShape<KeyRange> = RANGE_OPTIONS,
 ): Bounds {
   checkOptions("Cannot select rows", range, options);
+  const [from, after, to, prefix] = [
+    range.from,
+    range.after,
+    range.to,
+    range.prefix,
+  ].map((key) => key === undefined ? key : encodeKey(key));
+  const start = typeof range.prefix === "string"
+    ? prefix?.slice(0, -1)
+    : prefix;
+  return narrowBounds({
+    from,
+    after,
+    to,
+    prefix: start,
+    reverse: range.reverse,
+  });
+}
+
+/** Intersects the bounds of a range that is given as sort keys. */
+export function narrowBounds(range: Scan<string>): Bounds {
   let { from, to } = ALL;
-  const narrow = (low: string, high: string) => {
+  const narrow = (low = from, high = to) => {
     if (low > from) from = low;
     if (high < to) to = high;
   };
-  if (range.from !== undefined) narrow(encodeKey(range.from), to);
-  if (range.after !== undefined) {
-    const key = encodeKey(range.after);
-    if (range.reverse === true) narrow(from, key);
-    else narrow(successor(key), to);
-  }
-  if (range.to !== undefined) narrow(from, encodeKey(range.to));
-  if (range.prefix !== undefined) {
-    const key = encodeKey(range.prefix);
-    const start = typeof range.prefix === "string" ? key.slice(0, -1) : key;
-    narrow(start, afterPrefix(start) ?? to);
-  }
+  const { after, prefix } = range;
+  narrow(range.from, range.to);
+  if (range.reverse === true) narrow(from, after);
+  else if (after !== undefined) narrow(successor(after), to);
+  if (prefix !== undefined) narrow(prefix, afterPrefix(prefix) ?? to);
   return { from, to: to > from ? to : from };
 }
 
@@ -203,8 +228,9 @@ export function isUnbounded(range: KeyRange<unknown>): boolean {
     (prefix === "" || hasOnly([prefix]));
 }
 
-function encodePart(part: unknown): string {
+export function encodePart(part: unknown): string {
   if (typeof part === "string") {
+    if (!part.includes("\0") && !part.includes("\x01")) return `s${part}\0`;
     return `s${part.replaceAll("\x01", "\x01b").replaceAll("\0", "\x01a")}\0`;
   }
   if (typeof part === "number" && !Number.isNaN(part)) {

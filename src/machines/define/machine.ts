@@ -6,7 +6,10 @@
  */
 import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import { setInternals } from "../../contracts/machine_internals.ts";
+import {
+  type ReaderBudget,
+  setInternals,
+} from "../../contracts/machine_internals.ts";
 import type {
   NamedCall,
   Reply,
@@ -44,14 +47,17 @@ import {
 import { Fork, type ForkSource } from "./fork.ts";
 import type { Guard } from "./guard.ts";
 import { planExpiry } from "./idempotency.ts";
+import { Indexer } from "./indexer.ts";
+import { MAX_REMOVALS } from "./indexes.ts";
 import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { ReleaseCheck } from "./release_check.ts";
 import { requestPins } from "./repair.ts";
 import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
-import { FIELDS, Store } from "./store.ts";
+import { FIELDS, Store, type Write } from "./store.ts";
 import { type RangeListener, ReadSet, Subscriptions } from "./subscriptions.ts";
+import { TaskRunner } from "./task_runner.ts";
 import { TimeBudget } from "./time_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
@@ -75,6 +81,8 @@ export class TableMachine
   /** For the simulator and for tests, which replace its watchdog. */
   readonly guard: Guard;
   readonly #subscriptions = new Subscriptions();
+  readonly #indexer: Indexer;
+  readonly #tasks: TaskRunner;
   readonly #planner = new TimerPlanner();
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /**
@@ -85,6 +93,7 @@ export class TableMachine
   /** Replies that depend on initial values, and the requests that pin those. */
   readonly #provisional = new WeakMap<object, NamedCall>();
   #check: ReleaseCheck;
+  #budget: ReaderBudget | undefined;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** True while the migration waits for room in the store. */
@@ -106,11 +115,13 @@ export class TableMachine
     const view = new StateView(release);
     const guard = this.guard = view.guard;
     guard.onStop = () => problems.requestReview();
+    this.#indexer = new Indexer(release, guard);
+    this.#tasks = new TaskRunner(release);
     this.#own = {
       release,
       view,
       problems,
-      store: new Store(),
+      store: new Store(this.#indexer.find),
       lastIndex: 0,
       budgetMs: Infinity,
       quota: () => Infinity,
@@ -139,38 +150,100 @@ export class TableMachine
       problems: () => [
         ...guard.problems(),
         ...this.#check.problems,
+        ...this.#tasks.problems(this.#own.store),
         ...problems.list(this.#own.store, this.#own.quota()),
       ],
       watchProblems: (review) => problems.onChange = review,
       limitCallTime: (ms) => this.#own.budgetMs = guard.budgetMs = ms,
       guardQueries: (work) => guard.share(work),
       guardCall: (name, work) => guard.run(name, work),
-      stateBytes: () => this.#own.store.bytes,
-      limitState: (quota) => this.#own.quota = quota,
+      stateBytes: () => this.#own.store.bytes + this.#own.store.indexBytes,
+      limitState: (quota) =>
+        this.#own.quota = () => quota() - this.#own.store.indexBytes,
+      shareBudget: (budget) => this.#budget = budget,
+      ...release.tasks.size > 0 && {
+        attachWorker: (host) => this.#tasks.attach(host),
+        isWorking: () => this.#tasks.isBusy,
+      },
     });
   }
 
-  apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
+  /** Returns a promise only if indexes make a range deletion too long for a turn. */
+  apply(
+    entries: readonly CommittedCommand<unknown>[],
+  ): Reply[] | Promise<Reply[]> {
+    const slices = this.#applyInSlices(entries);
+    for (;;) {
+      const { done, value } = slices.next();
+      if (done) return value;
+      if (this.#budget !== undefined) return finishLater(slices, this.#budget);
+    }
+  }
+
+  /**
+   * A leader refuses long deletions, but one that runs an earlier release may not
+   * know the index, and short ones add up when a member catches up.
+   */
+  *#applyInSlices(
+    entries: readonly CommittedCommand<unknown>[],
+  ): Generator<void, Reply[]> {
     const own = this.#own;
+    const replies: Reply[] = [];
+    const slice = { removals: 0 };
     this.#upgraded = undefined;
-    const replies = entries.map(({ command, index }) => {
+    for (const { command, index } of entries) {
       const [reply, writes] = parseEffect(command);
       const [version] = own.store.versions;
       const { onWrite } = this.#subscriptions;
-      for (const write of writes) own.store.write(write, onWrite);
+      this.#indexer.prepare(own.store, writes);
+      for (const write of writes) {
+        // A fork may replay the effect during a pause, which a rename does not survive.
+        const canPause = write.length === 3 &&
+          !writes.some((it) => it[2] === true);
+        if (canPause) yield* this.#deleteRange(write, slice, onWrite);
+        else own.store.write(write, onWrite);
+      }
       if (onWrite && this.#isRearranged(version)) this.#subscriptions.wakeAll();
       this.#check.record(writes);
       own.lastIndex = index;
-      return containsBytes(reply.value ?? reply.error)
-        ? decodeOwnCbor(encodeCborBriefly(reply, Infinity)) as Reply
-        : reply;
-    });
+      replies.push(
+        containsBytes(reply.value ?? reply.error)
+          ? decodeOwnCbor(encodeCborBriefly(reply, Infinity)) as Reply
+          : reply,
+      );
+    }
     const waiting = this.#waiting;
     if (waiting !== undefined && waiting.index <= own.lastIndex) {
       this.#waiting = undefined;
       waiting.work();
     }
     return replies;
+  }
+
+  *#deleteRange(
+    write: Write,
+    slice: { removals: number },
+    onWrite: RangeListener | undefined,
+  ): Generator<void, void> {
+    const { store } = this.#own;
+    const [table, start, to] = write as [string, string, string];
+    for (let from = start; from < to;) {
+      if (slice.removals >= MAX_REMOVALS) {
+        yield;
+        slice.removals = 0;
+      }
+      const rows = store.tree(table);
+      const [removals, end] = rows &&
+          store.indexes(table)?.measureDeletion(
+            rows,
+            { from, to },
+            MAX_REMOVALS,
+          ) ||
+        [0, to];
+      store.write([table, from, end], onWrite);
+      slice.removals += end === to ? removals : MAX_REMOVALS;
+      from = end;
+    }
   }
 
   eventsOf(command: unknown): readonly unknown[] {
@@ -268,6 +341,9 @@ export class TableMachine
       const timers = this.#planner.plan(store, wallNow);
       commands.push(...timers.requests);
       wakeAt = Math.min(wakeAt, timers.wakeAt);
+      const tasks = this.#tasks.plan(store, now, term);
+      commands.push(...tasks.requests);
+      wakeAt = Math.min(wakeAt, wallNow + tasks.waitMs);
       const expireAt = planExpiry(store, release, wallNow);
       if (expireAt <= wallNow) commands.push({ name: EXPIRE });
       else wakeAt = Math.min(wakeAt, expireAt);
@@ -280,7 +356,10 @@ export class TableMachine
   recountBytes(): number {
     const { store } = this.#own;
     return store.names.flatMap((name) => [...store.tree(name)?.from("") ?? []])
-      .reduce((sum, [key, { value }]) => sum + measureRecord(key, value), 0);
+      .reduce(
+        (sum, [key, { value }]) => sum + measureRecord(key, value),
+        store.indexBytes,
+      );
   }
 
   checksum(): number {
@@ -292,7 +371,7 @@ export class TableMachine
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    this.#own.store = await readSnapshot(chunks);
+    this.#own.store = await readSnapshot(chunks, this.#indexer);
     const { release, store, view } = this.#own;
     this.#check = new ReleaseCheck(store, release, view);
     this.#upgraded = undefined;
@@ -321,8 +400,8 @@ export class TableMachine
   }
 
   #beginRead(onRead?: RangeListener): Transaction {
-    const { migrations, version } = this.#own.release;
-    const options = { migrations, version, onRead, isReadOnly: true };
+    const { indexes, migrations, version } = this.#own.release;
+    const options = { indexes, migrations, version, onRead, isReadOnly: true };
     return new Transaction(this.#readableStore(), options);
   }
 
@@ -338,5 +417,16 @@ export class TableMachine
     const { store: upgraded, unpinned } = upgrade(store, release, view);
     for (const key of unpinned) upgraded.write([FIELDS, key]);
     return this.#upgraded = upgraded;
+  }
+}
+
+async function finishLater<T>(
+  slices: Generator<void, T>,
+  budget: ReaderBudget,
+): Promise<T> {
+  for (;;) {
+    // The weight allows one slice per turn, even if the clock stands still.
+    const { done, value } = await budget.resume(() => slices.next(), Infinity);
+    if (done) return value;
   }
 }

@@ -14,6 +14,7 @@ import { describeFound } from "../../util/describe_value.ts";
 import { pinRange } from "./field.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
+import { checkIndexes } from "./row_check.ts";
 import { assertNoneAbandoned, assertNoneEdited, writeStamp } from "./stamp.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import {
@@ -64,7 +65,7 @@ export function upgrade(
   { budgetMs = Infinity, maxBytes = Infinity } = {},
 ): Upgraded {
   const { migrations, version } = release;
-  const [stored, oldest] = original.versions;
+  const [stored] = original.versions;
   assertReadable(original, release);
   const store = original.fork();
   const writes = renameTables(store, release);
@@ -93,16 +94,23 @@ export function upgrade(
   }
   commit(version, (transaction) => {
     if (stored < version) validateFields(store, release);
-    validateWritten(store, release, writes);
+    // Schemas describe only the newest version, so this follows all steps.
+    for (const [table, key, row] of readWritten(store, release, writes)) {
+      release.validators.get(table)?.(key, row);
+    }
     unpinned = addFields(release, transaction);
     assertNoneAbandoned(original, store, release);
     writeStamp(original, release, transaction);
-    if (stored === version) return;
-    const hasOldRows = stored > 0 && tablesToRewrite(store, release).length > 0;
-    const meta = transaction.rows(META);
-    meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
-    meta.delete(CURSOR_KEY);
+    if (stored < version) raiseVersion(store, release, transaction);
   });
+  // Only now do all tables have the indexes of this release.
+  const indexed = writes.filter(([table]) => release.indexes.has(table));
+  const check = () => {
+    for (const row of readWritten(store, release, indexed)) {
+      checkIndexes(store, ...row);
+    }
+  };
+  if (indexed.length > 0) commit(version, check);
   const { length } = encodeCborBriefly(writes, Infinity);
   if (stored === 0 || writes.length === 0 || length <= maxBytes) {
     return { store, writes, unpinned };
@@ -253,17 +261,27 @@ function validateFields(store: Store, { fields }: Release): void {
   throw new TypeError(`${reasons.join("; ")}. Convert fields with ${FIELDS}`);
 }
 
-/** Runs after all steps, because schemas describe only the newest version. */
-function validateWritten(
+function raiseVersion(
+  store: Store,
+  release: Release,
+  transaction: Transaction,
+): void {
+  const [[stored, oldest], { version }] = [store.versions, release];
+  const hasOldRows = stored > 0 && tablesToRewrite(store, release).length > 0;
+  const meta = transaction.rows(META);
+  meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
+  meta.delete(CURSOR_KEY);
+}
+
+function* readWritten(
   store: Store,
   release: Release,
   writes: readonly Write[],
-): void {
+): Generator<[table: string, key: string, row: unknown], void> {
   const reader = new Transaction(store, { ...release, isReadOnly: true });
   for (const [table, key, , value] of writes) {
     const rows = reader.rows(table);
-    if (value === undefined || !rows.has(key)) continue;
-    release.validators.get(table)?.(key, rows.get(key));
+    if (value !== undefined && rows.has(key)) yield [table, key, rows.get(key)];
   }
 }
 

@@ -100,15 +100,18 @@ export class MachineProblems {
   }
 
   *#checkTimers(store: Store): Generator<Problem, void> {
-    const setAside = [...listSetAside(store)];
+    const { tasks } = this.#release;
+    const setAside = [...listSetAside(store, tasks)];
     yield* setAside;
     for (const [name, [id, reason]] of findFailedTimers(store)) {
       if (setAside.some(({ subject }) => subject === name)) continue;
+      const what = tasks.has(name)
+        ? `a task ${name} has failed and is being retried: fix the cause`
+        : `a timer of the command ${name} has failed and is being retried: fix the command`;
       yield {
         code: "timerFailed",
         subject: name,
-        message:
-          `a timer of the command ${name} has failed and is being retried: fix the command, or run "balsa timers cancel ${id}" (${reason})`,
+        message: `${what}, or run "balsa timers cancel ${id}" (${reason})`,
       };
     }
   }

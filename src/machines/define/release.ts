@@ -11,10 +11,12 @@ import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { type Field, parseField } from "./field.ts";
 import { fingerprint } from "./fingerprint.ts";
+import type { Index } from "./indexes.ts";
 import { guardMigration } from "./row_migration.ts";
 import { createValidator, type RowValidator } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
 import { schemasOf, Table } from "./table.ts";
+import { QUEUES, TIMERS } from "./timers.ts";
 import type { RowMigration } from "./transaction.ts";
 
 /** A command or a query. */
@@ -24,6 +26,13 @@ export interface Handler<Context> {
   /** Returns the input for `run`, or throws. */
   readonly parse: (input: unknown) => unknown;
   readonly run: (state: object, input: unknown, context: Context) => unknown;
+}
+
+/** See `tasks` of `MachineDefinition`. */
+export interface Task extends Pick<Handler<never>, "parse"> {
+  readonly report?: string | undefined;
+  readonly concurrency: number;
+  readonly timeoutMs: number;
 }
 
 /** The eager part of a migration. Rows are converted lazily. */
@@ -50,6 +59,9 @@ export interface Release {
   readonly tables: readonly string[];
   /** For the fields, and the tables with schemas. They apply after all migrations. */
   readonly validators: ReadonlyMap<string, RowValidator>;
+  /** For the tables that have any. */
+  readonly indexes: ReadonlyMap<string, readonly Index[]>;
+  readonly tasks: ReadonlyMap<string, Task>;
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
   readonly parseEvent: (event: unknown) => unknown;
@@ -91,6 +103,13 @@ const HANDLER = z.strictObject({ input: z.optional(SCHEMA), run: RUN }, {
   error: "an object such as { input, run }",
 });
 
+const TASK = z.strictObject({
+  input: z.optional(SCHEMA),
+  report: z.optional(z.string()),
+  concurrency: z._default(wholeNumber(1, 1_024), 8),
+  timeoutMs: z._default(wholeNumber(), 30_000),
+}, { error: "an object such as { input, report }" });
+
 const DEFINITION = z.strictObject({
   state: byName(z.unknown()),
   commands: byName(HANDLER),
@@ -105,6 +124,7 @@ const DEFINITION = z.strictObject({
     ),
     {},
   ),
+  tasks: z._default(byName(TASK), {}),
   event: z.optional(SCHEMA),
   idempotency: z.prefault(
     z.strictObject({
@@ -161,6 +181,8 @@ export function parseDefinition(given: unknown): Release {
     fields,
     tables,
     validators,
+    indexes: parseIndexes(definition),
+    tasks: parseTasks(definition),
     commands: parseHandlers(definition.commands),
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
@@ -171,7 +193,7 @@ export function parseDefinition(given: unknown): Release {
 
 /** Returns the parts of a definition that stored data must agree with. */
 function listDemands(
-  { commands, migrations, state, version }: Definition,
+  { commands, migrations, state, tasks, version }: Definition,
   fields: Release["fields"],
 ): unknown {
   const data = Object.entries(state).map(([name, value]) => [
@@ -180,7 +202,7 @@ function listDemands(
       ? schemasOf(value)
       : ["field", fields.get(name)?.constraint],
   ]);
-  const inputs = Object.entries(commands).map((
+  const inputs = Object.entries({ ...commands, ...tasks }).map((
     [name, { input }],
   ) => [name, input]);
   return [
@@ -201,6 +223,34 @@ function checkedEntries<T>(parts: Readonly<Record<string, T>>): [string, T][] {
     }
   }
   return Object.entries(parts);
+}
+
+function parseIndexes({ state, tasks }: Definition): Release["indexes"] {
+  const indexes = new Map<string, Index[]>();
+  if (Object.keys(tasks).length > 0) indexes.set(TIMERS, [QUEUES]);
+  for (const [table, value] of Object.entries(state)) {
+    const given = value instanceof Table ? schemasOf(value)?.indexes : {};
+    const list = checkedEntries(given ?? {})
+      .map(([name, index]) => ({ ...index, name, id: `${table}.${name}` }));
+    if (list.length > 0) indexes.set(table, list);
+  }
+  return indexes;
+}
+
+function parseTasks({ commands, tasks }: Definition): Release["tasks"] {
+  return new Map(
+    checkedEntries(tasks).map(([name, { input, ...task }]) => {
+      if (Object.hasOwn(commands, name)) {
+        throw new RangeError(`${ACTION}: ${name} is both a command and a task`);
+      }
+      if (task.report !== undefined && !Object.hasOwn(commands, task.report)) {
+        throw new RangeError(
+          `${ACTION}: tasks.${name}.report is "${task.report}", expected the name of a command`,
+        );
+      }
+      return [name, { ...task, parse: input ? toParser(input) : refuseInput }];
+    }),
+  );
 }
 
 function parseHandlers(

@@ -6,8 +6,10 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
+import { encodeNewValues } from "./index_overlay.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
+import { RowError, type RowValidator } from "./row_schema.ts";
 import { FIELDS, type Row, type Tables } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 import { describeRecord, Rows } from "./transaction.ts";
@@ -32,7 +34,11 @@ export function createRowCheck(
   if (storedName === FIELDS && stored < release.version) return undefined;
   const table = nameAfterUpgrade(release, stored, storedName);
   if (table === undefined) return undefined;
-  const validate = release.validators.get(table);
+  const validateRow = release.validators.get(table);
+  const validate: RowValidator | undefined = validateRow && ((key, row) => {
+    validateRow(key, row);
+    checkIndexes(store, storedName, key, row);
+  });
   if (!validate && !release.migrations.has(table)) return undefined;
   const rows = new Rows(table, store, release);
   return (key, row) => {
@@ -55,6 +61,33 @@ export function createRowCheck(
   };
 }
 
+/** Throws if an index cannot list a converted row, or has a duplicate of it. */
+export function checkIndexes(
+  store: Tables,
+  table: string,
+  key: string,
+  row: unknown,
+): void {
+  const set = store.indexes(table);
+  for (const index of set?.indexing.indexes ?? []) {
+    try {
+      const values = encodeNewValues(index, key, row);
+      const other = index.unique
+        ? set?.findDuplicate(index, key, values)
+        : undefined;
+      if (other === undefined) continue;
+      throw new TypeError(
+        `${
+          describeRecord(table, other)
+        } has the same values in the unique index ${index.id}`,
+      );
+    } catch (cause) {
+      const subject = `Invalid row at ${describeRecord(table, key)}`;
+      throw new RowError([table, key], subject, cause);
+    }
+  }
+}
+
 /** Returns `undefined` if the upgrade deletes the table. */
 export function nameAfterUpgrade(
   { steps }: Release,
@@ -72,7 +105,7 @@ export function nameAfterUpgrade(
   return dropped.includes(name) ? undefined : name;
 }
 
-function checkTimer({ commands }: Release, key: string, row: Row): void {
+function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
   const [name, input] = decodeOwnCbor(row.value) as Timer;
   const refuse = (why: string) => {
     const [, id] = decodeKey(key) as [number, string];
@@ -80,7 +113,7 @@ function checkTimer({ commands }: Release, key: string, row: Row): void {
       `The timer ${id} calls the command ${name}, which ${why}. Keep the old command until its timers have fired or are cancelled`,
     );
   };
-  const handler = commands.get(name);
+  const handler = commands.get(name) ?? tasks.get(name);
   if (handler === undefined) throw refuse("this release lacks");
   try {
     handler.parse(input);

@@ -15,6 +15,7 @@ import {
 } from "../../contracts/state_machine.ts";
 import { isSame } from "../../util/is_same.ts";
 import { isObject } from "../../util/is_object.ts";
+import type { Index } from "./indexes.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import { isPlainObject } from "./values.ts";
 
@@ -31,7 +32,11 @@ export class RowError extends TypeError {
 /** @throws {RowError} With the table, the key and the reason. */
 export type RowValidator = (sortKey: string, row: unknown) => void;
 
-export type TableSchemas = Readonly<Record<"key" | "row", Schema<unknown>>>;
+export interface TableSchemas {
+  readonly key: Schema<unknown>;
+  readonly row: Schema<unknown>;
+  readonly indexes?: Record<string, Pick<Index, "on" | "unique">> | undefined;
+}
 
 export function createValidator(
   table: string,

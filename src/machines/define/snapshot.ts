@@ -21,7 +21,8 @@ import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import type { TreeCapture } from "../tree/record_tree.ts";
-import { Store, versionOf } from "./store.ts";
+import type { Indexer } from "./indexer.ts";
+import { Store, versionOf, type Write } from "./store.ts";
 
 const FORMAT = ["tables", 1] as const;
 
@@ -78,17 +79,21 @@ function* tableFrames(
  */
 export async function readSnapshot(
   chunks: AsyncIterable<Uint8Array>,
+  indexer?: Indexer,
 ): Promise<Store> {
   const reader = new SnapshotFrameReader(chunks);
   try {
     await readFormat(reader);
-    const store = new Store();
+    const store = new Store(indexer?.find);
     const parts: Uint8Array[] = [];
     for (;;) {
       const frame = await reader.next();
       const [type, first] = frame;
-      if (type === "rows") readRows(store, frame, parts);
-      else if (type === "part" && first instanceof Uint8Array) {
+      if (type === "rows") {
+        const writes = readRows(frame, parts);
+        indexer?.prepare(store, writes);
+        for (const write of writes) store.write(write);
+      } else if (type === "part" && first instanceof Uint8Array) {
         parts.push(first);
       } else if (type === "end" && first === store.checksum) break;
       else throw corrupt("its rows do not match its checksum");
@@ -116,11 +121,8 @@ async function readFormat(reader: SnapshotFrameReader): Promise<void> {
 }
 
 /** @param parts Leading fragments of the first value, consumed by this call. */
-function readRows(
-  store: Store,
-  frame: readonly unknown[],
-  parts: Uint8Array[],
-): void {
+function readRows(frame: readonly unknown[], parts: Uint8Array[]): Write[] {
+  const writes: Write[] = [];
   const table = frame[1];
   for (let at = 2; at < frame.length; at += 3) {
     const [key, version, end] = [frame[at], frame[at + 1], frame[at + 2]];
@@ -129,8 +131,9 @@ function readRows(
       typeof version !== "number" || !(end instanceof Uint8Array)
     ) throw corrupt("a row is malformed");
     const value = parts.length > 0 ? joinBytes([...parts.splice(0), end]) : end;
-    store.write([table, key, version, value]);
+    writes.push([table, key, version, value]);
   }
+  return writes;
 }
 
 function corrupt(what: string): RaftError {

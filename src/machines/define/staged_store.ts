@@ -6,6 +6,7 @@
  */
 import type { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
+import type { IndexSet } from "./indexes.ts";
 import {
   readVersions,
   type Row,
@@ -27,7 +28,7 @@ export class StagedStore implements Tables {
   readonly #applied: Store;
   /** The last write to each row, by table. */
   readonly #staged = new Map<string, Map<string, RowWrite>>();
-  readonly #forked = new Store();
+  readonly #forked: Store;
   readonly #forkedNames = new Set<string>();
   /**
    * The size of this view, or an upper bound of it. The exact size costs a lookup
@@ -38,6 +39,8 @@ export class StagedStore implements Tables {
 
   constructor(applied: Store) {
     this.#applied = applied;
+    // This view is upgraded, but the fork may lack the table with the version.
+    this.#forked = new Store((name) => applied.findIndexing(name, 0));
     this.#bytes = applied.bytes;
   }
 
@@ -70,6 +73,12 @@ export class StagedStore implements Tables {
   tree(name: string): RecordTree | undefined {
     if (this.#staged.has(name)) this.#merge(name);
     return this.#base(name).tree(name);
+  }
+
+  indexes(name: string): IndexSet | undefined {
+    // The applied store may not be upgraded yet, and then uses other names.
+    if (this.tree(name) === undefined) return this.#forked.indexes(name);
+    return this.#base(name).indexes(name);
   }
 
   write(write: Write): void {

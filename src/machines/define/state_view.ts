@@ -6,6 +6,7 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import type { Field } from "./field.ts";
 import { Guard } from "./guard.ts";
+import type { Index } from "./indexes.ts";
 import { FIELDS, META } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
 import type { TimeBudget } from "./time_budget.ts";
@@ -26,14 +27,17 @@ export class StateView {
   readonly unpinned = new Map<string, Field>();
   #transaction: Transaction | undefined;
 
-  constructor({ fields, tables }: {
+  constructor({ fields, indexes, tables }: {
     readonly fields: ReadonlyMap<string, Field>;
+    readonly indexes: ReadonlyMap<string, readonly Index[]>;
     readonly tables: readonly string[];
   }) {
     const state = {};
     for (const [name, field] of fields) this.#addField(state, name, field);
     this.tables = Object.freeze(Object.fromEntries(
-      tables.map((name) => [name, this.#addTable(state, name)]),
+      tables.map((
+        name,
+      ) => [name, this.#addTable(state, name, indexes.get(name))]),
     ));
     this.state = Object.seal(state);
   }
@@ -76,9 +80,14 @@ export class StateView {
     });
   }
 
-  #addTable(state: object, name: string): Table {
-    const table = boundTable((access) =>
-      this.#current(access, name).rows(name)
+  #addTable(
+    state: object,
+    name: string,
+    indexes: readonly Index[] = [],
+  ): Table {
+    const table = boundTable(
+      (access) => this.#current(access, name).rows(name),
+      indexes,
     );
     Object.defineProperty(state, name, {
       enumerable: true,

@@ -1,7 +1,7 @@
 /**
  * The replicated state of a defined machine: tables of encoded records. It
- * knows nothing about the release that runs, so every release stores the same
- * bytes.
+ * knows only the indexes of the release that runs, so every release stores the
+ * same bytes.
  *
  * @module
  */
@@ -13,6 +13,7 @@ import {
   type Written,
 } from "../tree/record_tree.ts";
 import { measureAt, type StoredValue } from "../tree/records.ts";
+import { type Indexing, IndexSet } from "./indexes.ts";
 import { ALL, encodeKey, only } from "./keys.ts";
 import type { RangeListener } from "./subscriptions.ts";
 
@@ -48,7 +49,18 @@ export interface Tables {
   get(name: string, key: string): Row | undefined;
   /** Returns the records of a table, which the caller must not change. */
   tree(name: string): RecordTree | undefined;
+  /** Returns the indexes of a table, which the caller must not change. */
+  indexes(name: string): IndexSet | undefined;
 }
+
+/**
+ * Returns the indexes of the table that has this name in this version of the
+ * data. Version 0 stands for that of the release.
+ */
+export type FindIndexing = (
+  name: string,
+  version: number,
+) => Indexing | undefined;
 
 export function readVersions(tables: Tables): [stored: number, oldest: number] {
   const record = tables.get(META, VERSIONS_KEY);
@@ -63,6 +75,7 @@ interface StoredTable {
   hash: number;
   /** Sum of `measureRecord` over its records. */
   bytes: number;
+  indexes: IndexSet | undefined;
 }
 
 /** Returns the version of the release that wrote a record. */
@@ -91,7 +104,12 @@ function count(table: StoredTable, sign: 1 | -1, record?: StoredValue): void {
 /** Tables by name. */
 export class Store implements Tables {
   readonly #tables = new Map<string, StoredTable>();
+  readonly findIndexing: FindIndexing;
   #versions: readonly [stored: number, oldest: number] | undefined;
+
+  constructor(findIndexing: FindIndexing = () => undefined) {
+    this.findIndexing = findIndexing;
+  }
 
   get names(): string[] {
     return [...this.#tables.keys()].sort();
@@ -117,6 +135,13 @@ export class Store implements Tables {
     return sum;
   }
 
+  /** The memory that the indexes need in addition. It varies among releases. */
+  get indexBytes(): number {
+    let sum = 0;
+    for (const { indexes } of this.#tables.values()) sum += indexes?.bytes ?? 0;
+    return sum;
+  }
+
   /** The part of {@linkcode bytes} that belongs to one table. */
   bytesOf(name: string): number {
     return this.#tables.get(name)?.bytes ?? 0;
@@ -130,22 +155,41 @@ export class Store implements Tables {
     return this.#tables.get(name)?.tree;
   }
 
+  indexes(name: string): IndexSet | undefined {
+    const table = this.#tables.get(name);
+    if (table !== undefined) return table.indexes;
+    const indexing = this.findIndexing(name, this.versions[0]);
+    return indexing && new IndexSet(indexing);
+  }
+
   /** Applies a write. The store copies its bytes. */
   write(write: Write, onWrite?: RangeListener): void {
-    const [name, key, to] = write;
-    onWrite?.(name, typeof to === "string" ? { from: key, to } : only(key));
+    const [name, key, end] = write;
+    onWrite?.(
+      name,
+      typeof end === "string" ? { from: key, to: end } : only(key),
+    );
     let table = this.#tables.get(name);
     if (table === undefined) {
-      table = { tree: new RecordTree(), hash: 0, bytes: 0 };
+      const indexes = this.indexes(name);
+      table = { tree: new RecordTree(), hash: 0, bytes: 0, indexes };
       this.#tables.set(name, table);
     }
-    const { tree } = table;
+    const { indexes, tree } = table;
     if (write.length === 4) {
       const { after, before } = putRecord(tree, key, write[2], write[3]);
       count(table, 1, after);
       count(table, -1, before);
+      indexes?.update(
+        key,
+        before,
+        { revision: write[2], value: write[3] },
+        onWrite,
+      );
     } else if (write.length === 2) {
-      count(table, -1, tree.delete(key));
+      const before = tree.delete(key);
+      count(table, -1, before);
+      indexes?.update(key, before, undefined, onWrite);
     } else if (write[2] === true) {
       this.#tables.delete(name);
       if (tree.size > 0) this.#tables.set(key, table);
@@ -154,16 +198,18 @@ export class Store implements Tables {
       const isAll = key === ALL.from && to === ALL.to;
       table.hash -= isAll ? table.hash : tree.hashRange(key, to);
       table.bytes -= isAll ? table.bytes : tree.measureRange(key, to);
+      indexes?.deleteRange(tree, { from: key, to }, onWrite);
       tree.deleteRange(key, to);
     }
     table.hash |= 0;
     if (tree.size === 0) this.#tables.delete(name);
     if (name === META) this.#versions = undefined;
+    if (name === META && key === VERSIONS_KEY) this.#reindex();
   }
 
   /** Returns an independent store with the same content. O(tables). */
   fork(): Store {
-    const fork = new Store();
+    const fork = new Store(this.findIndexing);
     for (const name of this.#tables.keys()) fork.forkTable(name, this);
     return fork;
   }
@@ -172,7 +218,8 @@ export class Store implements Tables {
   forkTable(name: string, from: Store): void {
     const table = from.#tables.get(name);
     if (table === undefined) return;
-    this.#tables.set(name, { ...table, tree: table.tree.fork() });
+    const [tree, indexes] = [table.tree.fork(), table.indexes?.fork()];
+    this.#tables.set(name, { ...table, tree, indexes });
   }
 
   /** Captures the tables in the order of their names. O(tables). */
@@ -180,6 +227,21 @@ export class Store implements Tables {
     return [...this.#tables]
       .sort(([one], [other]) => one < other ? -1 : 1)
       .map(([name, { tree }]) => [name, tree.capture()]);
+  }
+
+  /**
+   * An upgrade writes the version last. Until then, a table that it has created
+   * under a name that it has freed is taken for the old one.
+   */
+  #reindex(): void {
+    for (const [name, table] of this.#tables) {
+      const indexing = this.findIndexing(name, this.versions[0]);
+      if (indexing === table.indexes?.indexing) continue;
+      const indexes = table.indexes = indexing && new IndexSet(indexing);
+      for (const [key, row] of indexes ? table.tree.from("") : []) {
+        indexes?.update(key, undefined, row);
+      }
+    }
   }
 }
 

@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { parseOptions } from "../../codec/options.ts";
+import { parseOptions, wholeNumber } from "../../codec/options.ts";
 import { SCHEMA } from "../../codec/user_schema.ts";
 import type { Schema } from "../../contracts/state_machine.ts";
 import {
@@ -21,7 +21,13 @@ import {
   type TableKey,
   toBounds,
 } from "./keys.ts";
+import type { Index } from "./indexes.ts";
 import type { TableSchemas } from "./row_schema.ts";
+import {
+  type IndexDefinition,
+  type IndexValues,
+  TableIndex,
+} from "./table_index.ts";
 import type { Rows } from "./transaction.ts";
 
 /** Returns the running handler's rows, or throws if access is not allowed. */
@@ -30,12 +36,20 @@ type RowAccess = (access: "read" | "write") => Rows;
 /**
  * Tables that are bound to a machine. Any other `Table` is a mere declaration.
  */
-const accesses = new WeakMap<object, RowAccess>();
+const bindings = new WeakMap<object, [RowAccess, readonly Index[]]>();
 
 /** Kept outside the class, so that they are not part of its public type. */
 const declaredSchemas = new WeakMap<object, TableSchemas>();
 
-const SCHEMAS = z.strictObject({ key: SCHEMA, row: SCHEMA });
+const INDEX = z.strictObject({
+  on: z.array(z.union([z.string(), wholeNumber(0)])).check(z.minLength(1)),
+  unique: z.optional(z.boolean()),
+});
+const SCHEMAS = z.strictObject({
+  key: SCHEMA,
+  row: SCHEMA,
+  indexes: z.optional(z.record(z.string(), INDEX, { error: "an object" })),
+});
 
 /** Returns `undefined` for a table that was declared without schemas. */
 export function schemasOf(table: object): TableSchemas | undefined {
@@ -43,17 +57,20 @@ export function schemasOf(table: object): TableSchemas | undefined {
 }
 
 /** Returns a table whose methods use `access`. */
-export function boundTable(access: RowAccess): Table {
+export function boundTable(
+  access: RowAccess,
+  indexes: readonly Index[],
+): Table {
   const table = new Table();
-  accesses.set(table, access);
+  bindings.set(table, [access, indexes]);
   // Otherwise `table[key] = row` would succeed, and store nothing.
   Object.freeze(table);
   return table;
 }
 
 /** A {@linkcode Table} as a query sees it. */
-export type ReadonlyTable<Key extends TableKey, Row> = Omit<
-  Table<Key, Readonly<Row>>,
+export type ReadonlyTable<Key extends TableKey, Row, Indexes = unknown> = Omit<
+  Table<Key, Readonly<Row>, Indexes>,
   "clear" | "delete" | "deleteRange" | "set"
 >;
 
@@ -75,6 +92,7 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
  * element.
  * @typeParam Row Plain data: primitives other than symbols, dates,
  * `Uint8Array`s, and arrays, maps, sets or plain objects of these.
+ * @typeParam Indexes The secondary indexes by name.
  *
  * @example The newest messages of a room
  * ```ts
@@ -104,7 +122,11 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
  * });
  * ```
  */
-export class Table<Key extends TableKey = TableKey, Row = unknown> {
+export class Table<
+  Key extends TableKey = TableKey,
+  Row = unknown,
+  const Indexes = unknown,
+> {
   /**
    * Declares a table in `state`. It is empty in a new group.
    *
@@ -113,10 +135,20 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
    * are stored as written: unknown properties are kept, and a value that a
    * default or transform would change is invalid.
    *
+   * `indexes` declares other orders of the rows, for {@linkcode Table.index}.
+   * Each member derives them from the rows when it starts, so a release can add,
+   * change or remove one without a migration. An index takes about 100 bytes a row.
+   *
    * Without schemas, as in `new Table<string, number>()`, nothing is validated.
    */
   constructor(
-    schemas?: { readonly key: Schema<Key>; readonly row: Schema<Row> },
+    schemas?: {
+      readonly key: Schema<Key>;
+      readonly row: Schema<Row>;
+      readonly indexes?:
+        & Indexes
+        & Readonly<Record<string, IndexDefinition<NoInfer<Key>, NoInfer<Row>>>>;
+    },
   ) {
     if (schemas === undefined) return;
     if (Symbol.iterator in Object(schemas)) {
@@ -133,6 +165,44 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   /** Number of rows. */
   get size(): number {
     return this.#rows("read").count(ALL);
+  }
+
+  /**
+   * Returns the rows in the order of one of the table's `indexes`.
+   *
+   * @throws {TypeError} If the table has no index with this name.
+   *
+   * @example An address that is unique within a tenant
+   * ```ts
+   * import { defineMachine, Table } from "@balsa/raft";
+   * import * as z from "zod";
+   *
+   * const newDirectory = defineMachine({
+   *   state: {
+   *     users: new Table({
+   *       key: z.tuple([z.string(), z.int()]),
+   *       row: z.object({ email: z.string() }),
+   *       indexes: { byEmail: { on: [0, "email"], unique: true } },
+   *     }),
+   *   },
+   *   commands: {},
+   *   queries: {
+   *     find: (state, [tenant, email]: [string, string]) =>
+   *       state.users.index("byEmail").get(tenant, email),
+   *   },
+   * });
+   * ```
+   */
+  index<Name extends keyof Indexes>(
+    name: Name,
+  ): TableIndex<Key, Row, IndexValues<Key, Row, Indexes[Name]>> {
+    const rows = () => this.#rows("read");
+    rows();
+    const index = bindings.get(this)?.[1].find((one) => one.name === name);
+    if (index !== undefined) return new TableIndex(rows, index);
+    throw new TypeError(
+      `Cannot use the index ${String(name)}: the table has none with this name`,
+    );
   }
 
   /** Returns a row, or `undefined` if there is none. */
@@ -164,6 +234,11 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
    * Deletes the rows of a range, and returns their number. This is one small
    * write, however many rows there are.
    *
+   * With `indexes`, that holds only for a `prefix` whose parts every index starts
+   * with, as in `on: [0, …]`. Otherwise, each row is removed from each index, and a
+   * command may make 1,000 such removals.
+   *
+   * @throws {RangeError} If the command would need more removals.
    * @throws {TypeError} If the range has no bound, which usually comes from a
    * missing value. An empty or infinite bound, such as `{ prefix: "" }`, counts
    * as none. Use `clear` to delete all rows.
@@ -243,7 +318,7 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   }
 
   #rows(access: "read" | "write"): Rows {
-    const rows = accesses.get(this)?.(access);
+    const rows = bindings.get(this)?.[0](access);
     if (rows !== undefined) return rows;
     throw new TypeError(
       "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",

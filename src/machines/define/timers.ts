@@ -9,16 +9,21 @@
  *
  * @module
  */
-import { decodeCbor } from "../../codec/cbor.ts";
+import { decodeCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
+import type { Place } from "./command_context.ts";
+import type { Index } from "./indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "./keys.ts";
+import type { Release } from "./release.ts";
 import type { Store, Tables } from "./store.ts";
 import type { Transaction } from "./transaction.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 export const TIMERS = "$timers";
+/** With tasks, an index gives each its own queue. The other timers are in `""`. */
+export const QUEUES: Index = { name: "", id: "$queues", on: ["queue"] };
 /** Maps the id of a failed or rewound timer to its new `dueAt`. */
 const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
@@ -44,8 +49,6 @@ const SLICE_BYTES = 128 << 10;
 const MOVE_BYTES = 700;
 const MAX_ID_LENGTH = 100;
 const MAX_ERROR_LENGTH = 500;
-const FIRST_RETRY_MS = 1_000;
-const LAST_RETRY_MS = 60_000;
 /** Keeps the list of problems cheap if thousands of timers fail. */
 const MAX_INSPECTED = 32;
 /** Ordinary failovers hardly ever interrupt the same timer this often. */
@@ -67,10 +70,15 @@ type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
  * key at which an unfinished rewind continues.
  */
 type Clock = readonly [latest: number, cursor?: string];
+type Tasks = Release["tasks"];
 type Backoff = (retries: number) => number;
 
+const afterFailure: Backoff = (retries) =>
+  Math.min(1_000 * 2 ** retries, 60_000);
 /** Unbounded, because each retry costs a failover until the command is fixed. */
 const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
+/** Starts lower, because a rolling restart can also interrupt a task repeatedly. */
+const afterTaskCrash: Backoff = (retries) => 60_000 * 6 ** retries;
 /** Starts low, because the server may only have been overloaded. */
 const afterSlowRun: Backoff = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
@@ -88,6 +96,16 @@ export type Timer = readonly [
   waitMs: number,
 ];
 
+/** The outcome of an attempt at a task. */
+export interface Settlement {
+  readonly id: string;
+  readonly attempt: number;
+  readonly result?: unknown;
+  readonly error?: string | undefined;
+  /** True if the function has done its work, but its result cannot be stored. */
+  readonly isBug?: boolean | undefined;
+}
+
 export function isRewindDue(store: Tables, now: number): boolean {
   const row = store.get(CLOCK, CLOCK_KEY);
   if (row === undefined) return false;
@@ -95,12 +113,16 @@ export function isRewindDue(store: Tables, now: number): boolean {
   return cursor !== undefined || latest > now + REWIND_AFTER_MS;
 }
 
-/** Yields the time and the id of each timer, the earliest first. */
+/** Yields the time and the id of each timer in a queue, the earliest first. */
 export function* scheduledTimers(
   store: Store,
+  queue = "",
 ): Generator<readonly [dueAt: number, id: string], void> {
-  for (const [key] of store.tree(TIMERS)?.from("") ?? []) {
-    yield decodeKey(key) as [number, string];
+  const queues = store.indexes(TIMERS)?.entriesOf(QUEUES);
+  const prefix = queues === undefined ? "" : encodeKey([queue]);
+  for (const [key] of (queues ?? store.tree(TIMERS))?.from(prefix) ?? []) {
+    if (!key.startsWith(prefix)) return;
+    yield decodeKey(key.slice(prefix.length)) as [number, string];
   }
 }
 
@@ -125,7 +147,11 @@ export function findFailedTimers(
   return found;
 }
 
-function readTimer(store: Store, dueAt: number, id: string): Partial<Timer> {
+export function readTimer(
+  store: Store,
+  dueAt: number,
+  id: string,
+): Partial<Timer> {
   const row = store.get(TIMERS, encodeKey([dueAt, id]));
   return row === undefined ? [] : decodeCbor(row.value) as Timer;
 }
@@ -140,7 +166,10 @@ export function isStartedIn(id: string, term: Term): boolean {
 }
 
 /** Yields one problem for each command that has timers set aside. */
-export function* listSetAside(store: Store): Generator<Problem, void> {
+export function* listSetAside(
+  store: Store,
+  tasks: Tasks,
+): Generator<Problem, void> {
   const tree = store.tree(SET_ASIDE);
   let first = tree?.first("");
   while (tree !== undefined && first !== undefined) {
@@ -149,14 +178,25 @@ export function* listSetAside(store: Store): Generator<Problem, void> {
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
     const [, , , reason] = readTimer(store, dueAt, id);
+    const kind = tasks.has(name) ? "task" : "command";
     yield {
       code: "timerSetAside",
       subject: name,
       message:
-        `timer ${id} of the command ${name} is set aside until ${until} (${count} in all): fix the command and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
+        `timer ${id} of the ${kind} ${name} is set aside until ${until} (${count} in all): fix the ${kind} and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
     };
     first = tree.first(to);
   }
+}
+
+function fail(timer: Timer, count: number, reason?: string): Timer {
+  const [name, input, failures, , ...times] = timer;
+  return [name, input, failures + count, reason, ...times];
+}
+
+/** The effect must fit, and the input may already fill half of it. */
+function abbreviate(error: unknown, maxBytes: number): string {
+  return messageOf(error).slice(0, Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
 }
 
 /** Prefixes the digit count as a letter, so that "a9" sorts before "b10". */
@@ -207,35 +247,19 @@ export class Timers {
     return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
   }
 
-  /**
-   * Removes and returns a timer, if it exists and is due. If its command is
-   * paused, the timer is set aside instead.
-   */
+  /** Removes and returns a timer, if it can run now. */
   takeDue(id: string, now: number): Timer | undefined {
-    const timer = this.#findDue(id, now);
-    if (timer === undefined) return undefined;
-    const [name, , , , startedAt] = timer;
-    const deadline = Number.parseInt(id);
-    if (now < deadline && startedAt <= now + SKEW_MS) {
-      this.#move(id, timer, now, deadline);
-      return undefined;
-    }
-    const [culprits, pausedUntil, reason] = this.#breaker(name);
-    if (now < pausedUntil && this.#strikes(id, name) === 0) {
-      this.#setAside(id, timer, now, pausedUntil, [reason, 0]);
-      return undefined;
-    }
-    // This commits only if the command succeeds, and then resets its backoff.
-    if (culprits >= MAX_CULPRITS) {
-      this.#setBreaker(name, [MAX_CULPRITS - 1, 0, ""]);
-    }
-    this.remove(id);
+    const timer = this.#findRunnable(id, now);
+    // This commits only if the command succeeds.
+    if (timer !== undefined) this.#finish(id, timer);
     return timer;
   }
 
   /** Sets the timer aside if too many earlier attempts have never finished. */
-  recordAttempt(id: string, now: number, term: Term): void {
-    const timer = this.#findDue(id, now);
+  recordAttempt(id: string, now: number, term: Term, tasks: Tasks): void {
+    const isTask = tasks.has(this.#findDue(id, now)?.[0] ?? "$");
+    // A command is checked when it fires, but a task has no later request.
+    const timer = isTask ? this.#findRunnable(id, now) : this.#findDue(id, now);
     const attempts = this.#transaction.rows(ATTEMPTS);
     if (timer === undefined) return;
     const key = encodeKey(id);
@@ -243,9 +267,42 @@ export class Timers {
     if (lastTerm === term) return;
     if (count < MAX_ATTEMPTS) return attempts.set(key, [count + 1, term]);
     const reason = "it has blocked or crashed several leaders in a row";
-    this.#blame(id, timer, now, afterCrash, reason);
+    // One of the attempts becomes a failure, so that their sum stays the same.
+    if (isTask) this.#blame(id, fail(timer, 1), now, afterTaskCrash, reason);
+    else this.#blame(id, timer, now, afterCrash, reason);
     // The retry gets a single attempt.
     attempts.set(key, [MAX_ATTEMPTS - 1, 0]);
+  }
+
+  /**
+   * Replaces a finished task with a timer for its `report`, so that a failure of
+   * that command does not repeat the outside call. Does nothing if the task was
+   * cancelled, or the attempt is settled already.
+   */
+  settle(
+    { attempt, error, id, isBug, result }: Settlement,
+    now: number,
+    { id: callId, maxBytes, term }: Place,
+    tasks: Tasks,
+  ): void {
+    const timer = this.#findDue(id, Infinity);
+    const attempts = this.#transaction.rows(ATTEMPTS).get(encodeKey(id));
+    const [count, attemptTerm] = attempts as Attempts ?? [0, 0];
+    if (!timer || attemptTerm !== term || timer[2] + count !== attempt) return;
+    if (encodeCborBriefly(result, Infinity).length > maxBytes / 2) {
+      [error, isBug] = ["Its result exceeds half of maxEntryBytes", true];
+    }
+    if (error === undefined) {
+      const { report } = tasks.get(timer[0]) ?? {};
+      this.#finish(id, timer);
+      if (report) this.add([now, now], [term, callId, 0], report, result);
+      return;
+    }
+    const reason = abbreviate(error, maxBytes);
+    const failed = fail(timer, count, reason);
+    // Each retry would repeat the outside call in vain.
+    if (isBug) this.#blame(id, failed, now, afterCrash, reason);
+    else this.#move(id, failed, now, now + afterFailure(timer[2]));
   }
 
   /** Ends the backoff of a failed timer. Returns false if there is none. */
@@ -312,16 +369,35 @@ export class Timers {
   postpone(id: string, now: number, error: unknown, maxBytes: number): void {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return;
-    const [name, input, failures, , ...times] = timer;
-    // The effect must fit, and the input may already fill half of it.
-    const length = Math.min(MAX_ERROR_LENGTH, maxBytes / 16);
-    const reason = messageOf(error).slice(0, length);
-    const failed: Timer = [name, input, failures + 1, reason, ...times];
+    const failed = fail(timer, 1, abbreviate(error, maxBytes));
     if (isRaftError(error, "tooSlow")) {
       return this.#blame(id, failed, now, afterSlowRun, error.message);
     }
-    const dueAt = now + Math.min(FIRST_RETRY_MS * 2 ** failures, LAST_RETRY_MS);
-    this.#move(id, failed, now, dueAt);
+    this.#move(id, failed, now, now + afterFailure(timer[2]));
+  }
+
+  /** Returns a timer that is due. If its command is paused, it is set aside instead. */
+  #findRunnable(id: string, now: number): Timer | undefined {
+    const timer = this.#findDue(id, now);
+    if (timer === undefined) return undefined;
+    const [name, , , , startedAt] = timer;
+    const deadline = Number.parseInt(id);
+    if (now < deadline && startedAt <= now + SKEW_MS) {
+      this.#move(id, timer, now, deadline);
+      return undefined;
+    }
+    const [, pausedUntil, reason] = this.#breaker(name);
+    if (now >= pausedUntil || this.#strikes(id, name) > 0) return timer;
+    this.#setAside(id, timer, now, pausedUntil, [reason, 0]);
+    return undefined;
+  }
+
+  /** Removes a timer that has succeeded, and resets the backoff of its breaker. */
+  #finish(id: string, [name]: Timer): void {
+    if (this.#breaker(name)[0] >= MAX_CULPRITS) {
+      this.#setBreaker(name, [MAX_CULPRITS - 1, 0, ""]);
+    }
+    this.remove(id);
   }
 
   #blame(

@@ -11,6 +11,13 @@ import { isSameBytes } from "../../util/bytes.ts";
 import { type KeyEntry, RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
 import {
+  type Copy,
+  DELETED,
+  encodeNewValues,
+  IndexOverlay,
+} from "./index_overlay.ts";
+import { type Index, type IndexSet, listRow } from "./indexes.ts";
+import {
   type Bounds,
   decodeKey,
   only,
@@ -43,19 +50,9 @@ export interface RowMigration {
   readonly migrate: (row: unknown, key: TableKey) => unknown;
 }
 
-/** A row that the handler has read, set or deleted. */
-interface Copy {
-  readonly value: unknown;
-  /**
-   * The stored bytes, for change detection. If absent, the row is always
-   * written.
-   */
-  readonly bytes?: Uint8Array | undefined;
-}
-
-const DELETED: Copy = { value: undefined };
 const NO_RECORDS = new RecordTree();
-const PLACEHOLDER = new Uint8Array(0);
+/** `undefined` as CBOR. */
+const PLACEHOLDER = Uint8Array.of(0xf7);
 /**
  * Holds written values, which are dropped soon after their effect is applied.
  */
@@ -69,6 +66,10 @@ export interface TransactionOptions {
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
   /** Checks the written rows of each table. */
   readonly validators?: ReadonlyMap<string, RowValidator>;
+  /** The indexes of each table. A migration has none. */
+  readonly indexes?: ReadonlyMap<string, readonly Index[]>;
+  /** See `index_overlay.ts`. */
+  readonly isExact?: boolean;
   /** True for a query. */
   readonly isReadOnly?: boolean;
   /** Learns all ranges on which the result of a query depends. */
@@ -106,6 +107,11 @@ export class Transaction {
     return rows;
   }
 
+  /** See {@linkcode IndexOverlay.assertExact}. */
+  assertExact(): void {
+    for (const rows of this.#tables.values()) rows.overlay?.assertExact();
+  }
+
   /**
    * @param limits Of each row, and of all writes together.
    * @throws {TypeError} If a changed row is invalid or not plain data.
@@ -124,6 +130,8 @@ export class Transaction {
 
 /** One call's view of one table, by sort key. */
 export class Rows {
+  /** Created when a command first needs an index. */
+  overlay: IndexOverlay | undefined;
   readonly #name: string;
   readonly #store: Tables;
   readonly #options: TransactionOptions;
@@ -172,7 +180,10 @@ export class Rows {
   /** Returns the same object for the same key, so mutations accumulate. */
   get(key: string): unknown {
     const copy = this.#copies.get(key);
-    if (copy !== undefined) return copy.value;
+    if (copy !== undefined) {
+      this.overlay?.noteAccess(key);
+      return copy.value;
+    }
     const record = this.#find(key);
     if (record === undefined) return undefined;
     const bytes = record.value;
@@ -187,20 +198,20 @@ export class Rows {
     }
     // Queries do not cache rows, because they may scan any number of them.
     if (!this.#options.isReadOnly || this.#name === FIELDS) {
-      this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });
+      this.#hold(key, steps.length > 0 ? { value } : { value, bytes });
     }
     return value;
   }
 
   set(key: string, value: unknown): void {
-    this.#copies.set(key, { value });
+    this.#hold(key, { value });
     this.#unordered.push(key);
   }
 
   /** Returns true if the row existed. */
   delete(key: string): boolean {
     if (!this.has(key)) return false;
-    this.#copies.set(key, DELETED);
+    this.#hold(key, DELETED);
     this.#unordered.push(key);
     return true;
   }
@@ -209,6 +220,9 @@ export class Rows {
   deleteRange({ from, to }: Bounds): number {
     const count = this.count({ from, to });
     if (count === 0) return 0;
+    if (this.#indexes.length > 0) {
+      this.#getOverlay().deleteRange(this.#fork(), { from, to });
+    }
     this.#fork().deleteRange(from, to);
     this.#deletedRanges.push({ from, to });
     for (const key of this.#copies.keys()) {
@@ -217,20 +231,64 @@ export class Rows {
     return count;
   }
 
-  count({ from, to }: Bounds): number {
-    this.#options.onRead?.(this.#name, { from, to });
-    const tree = this.#ordered();
-    return tree.rank(to) - tree.rank(from);
+  count(bounds: Bounds): number {
+    return this.countIn(this.#name, this.#ordered(), bounds);
+  }
+
+  /** @param space The name of the table, or the id of the index, that `tree` is. */
+  countIn(space: string, tree: RecordTree, bounds: Bounds): number {
+    this.#options.onRead?.(space, bounds);
+    return tree.rank(bounds.to) - tree.rank(bounds.from);
   }
 
   /** Returns the lowest key within the bounds. */
   first(bounds: Bounds): string | undefined {
-    return this.#seek(this.#name, this.#ordered(), bounds, "first")?.[0];
+    return this.seek(this.#name, this.#ordered(), bounds, "first")?.[0];
   }
 
   /** Returns the highest key within the bounds. */
   last(bounds: Bounds): string | undefined {
-    return this.#seek(this.#name, this.#ordered(), bounds, "last")?.[0];
+    return this.seek(this.#name, this.#ordered(), bounds, "last")?.[0];
+  }
+
+  /** What lies beyond the entry that is found does not count as read. */
+  seek(
+    space: string,
+    tree: RecordTree,
+    { from, to }: Bounds,
+    end: "first" | "last",
+  ): KeyEntry | undefined {
+    const entry = end === "first" ? tree.first(from) : tree.last(to);
+    const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
+    if (isFound && end === "first") to = successor(entry[0]);
+    else if (isFound) from = entry[0];
+    this.#options.onRead?.(space, { from, to });
+    return isFound ? entry : undefined;
+  }
+
+  /**
+   * Returns the entries of an index, with the handler's changes so far.
+   *
+   * @param limit How many entries the caller reads. The handler may change the
+   * table in between, which must not affect the result.
+   */
+  lookUp(index: Index, limit: number): RecordTree {
+    if (this.#indexes.length === 0) {
+      throw new TypeError(`Cannot use the index ${index.id} in a migration`);
+    }
+    if (this.#options.isReadOnly) return this.#storedIndexes().entriesOf(index);
+    const overlay = this.#getOverlay();
+    const entries = overlay.lookUp().entriesOf(index);
+    if (limit > 1) overlay.freeze();
+    return entries;
+  }
+
+  /** Returns true if the handler has moved a row out of a range of an index. */
+  hasLeft(index: Index, key: string, { from, to }: Bounds): boolean {
+    const copy = this.#copies.get(key);
+    if (copy === undefined || copy === DELETED) return !this.has(key);
+    const [values] = listRow([index], key, copy.value);
+    return values === undefined || values + key < from || values + key >= to;
   }
 
   /** Returns the migrations that a stored record has not gone through. */
@@ -247,6 +305,8 @@ export class Rows {
   addWrites(add: (write: Write) => void, maxRowBytes: number): void {
     const name = this.#name;
     const validate = this.#options.validators?.get(name);
+    const indexes = this.#indexes;
+    const changed: [Index, key: string, values: string][] = [];
     for (const { from, to } of this.#deletedRanges) {
       add([name, from, to]);
     }
@@ -271,7 +331,13 @@ export class Rows {
       if (storedBytes > MAX_VALUES) checkSize(copy.value, Infinity, MAX_VALUES);
       // After encoding, which bounds the size and rules out cycles.
       validate?.(key, copy.value);
+      for (const index of indexes) {
+        const values = encodeNewValues(index, key, copy.value);
+        const isNew = index.unique && values !== this.#storedValues(index, key);
+        if (isNew) changed.push([index, key, values]);
+      }
     }
+    if (changed.length > 0) this.#getOverlay().assertUnique(changed);
   }
 
   /**
@@ -298,6 +364,46 @@ export class Rows {
     }
   }
 
+  /** The index of the timers is only for the planners, which read the store. */
+  get #indexes(): readonly Index[] {
+    const indexes = this.#options.indexes?.get(this.#name);
+    return indexes === undefined || isInternal(this.#name) ? [] : indexes;
+  }
+
+  #hold(key: string, copy: Copy): void {
+    this.#copies.set(key, copy);
+    this.overlay?.noteAccess(key);
+  }
+
+  #getOverlay(): IndexOverlay {
+    return this.overlay ??= new IndexOverlay(this.#storedIndexes(), {
+      copies: this.#copies,
+      isExact: this.#options.isExact ?? false,
+      find: (key) => this.#findStored(key),
+    });
+  }
+
+  #storedIndexes(): IndexSet {
+    return this.#store.indexes(this.#name) as IndexSet;
+  }
+
+  /** Avoids the store's indexes, because reading them forks a staged table. */
+  #storedValues(index: Index, key: string): string | undefined {
+    const record = this.#findStored(key);
+    if (record === undefined) return undefined;
+    if (this.pendingMigrations(record).length === 0) {
+      return listRow([index], key, decodeOwnCbor(record.value))[0];
+    }
+    const listing = this.#storedIndexes().listingOf(key, record);
+    return listing[this.#indexes.indexOf(index)];
+  }
+
+  #findStored(key: string): Row | undefined {
+    return this.#deletedRanges.some(({ from, to }) => key >= from && key < to)
+      ? undefined
+      : this.#store.get(this.#name, key);
+  }
+
   /** Returns a tree with exactly the keys that the handler sees. */
   #ordered(): RecordTree {
     for (const key of this.#unordered.splice(0)) {
@@ -307,21 +413,6 @@ export class Rows {
       }
     }
     return this.#forked ?? this.#store.tree(this.#name) ?? NO_RECORDS;
-  }
-
-  /** What lies beyond the entry that is found does not count as read. */
-  #seek(
-    space: string,
-    tree: RecordTree,
-    { from, to }: Bounds,
-    end: "first" | "last",
-  ): KeyEntry | undefined {
-    const entry = end === "first" ? tree.first(from) : tree.last(to);
-    const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
-    if (isFound && end === "first") to = successor(entry[0]);
-    else if (isFound) from = entry[0];
-    this.#options.onRead?.(space, { from, to });
-    return isFound ? entry : undefined;
   }
 
   #find(key: string): Row | undefined {

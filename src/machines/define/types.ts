@@ -4,7 +4,11 @@
  *
  * @module
  */
-import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type {
+  NamedCall,
+  Reply,
+  TaskTypes,
+} from "../../contracts/named_calls.ts";
 import type {
   MachineHooks,
   Schema,
@@ -20,6 +24,7 @@ import type { ReadonlyTable, Table } from "./table.ts";
  * @typeParam Inputs The schema of each command
  * @typeParam QueryInputs The schema of each query
  * @typeParam EventSchema The schema of the events
+ * @typeParam Tasks The definition of each task
  */
 export interface MachineDefinition<
   State,
@@ -29,6 +34,7 @@ export interface MachineDefinition<
   Queries,
   EventSchema,
   Version extends number = number,
+  Tasks = unknown,
 > {
   /**
    * The parts of the state: {@linkcode Table}s, and plain fields with their
@@ -52,7 +58,7 @@ export interface MachineDefinition<
    * it throws, the call changes nothing and rejects with the thrown
    * {@linkcode HandlerError}, or else with a `HandlerBugError`. It is
    * synchronous and must not do I/O, because the next leader may call it again
-   * after a failover. For side effects, see `docs/guides/leader-jobs.md`.
+   * after a failover. For side effects, use `tasks`.
    */
   readonly commands:
     & {
@@ -61,7 +67,10 @@ export interface MachineDefinition<
         run(
           state: NoInfer<State>,
           input: OutputOf<Inputs[Name]>,
-          ctx: CommandContext<NoInfer<Inputs>, InputOf<NoInfer<EventSchema>>>,
+          ctx: CommandContext<
+            NoInfer<Inputs & TaskInputs<Tasks>>,
+            InputOf<NoInfer<EventSchema>>
+          >,
         ): unknown;
       };
     }
@@ -85,6 +94,14 @@ export interface MachineDefinition<
     & Record<string, QueryHandler<NoInfer<State>, never> | object>
     & Queries
     & Checked<Queries>;
+  /**
+   * The outside calls by name, such as sending a mail. A command schedules one in
+   * its transaction with `ctx.after(0, name, input)`, and the leader performs it
+   * with the function that it got through `member.work`.
+   */
+  readonly tasks?:
+    & Tasks
+    & Readonly<Record<string, TaskDefinition<keyof NoInfer<Inputs>>>>;
   /** The schema of the events that commands emit. Without it, there are none. */
   readonly event?: EventSchema;
   /** How the group keeps the results of calls with an `idempotencyKey`. */
@@ -125,6 +142,21 @@ export interface MachineDefinition<
     | undefined;
 }
 
+/** An entry of the `tasks` of a {@linkcode MachineDefinition}. */
+export interface TaskDefinition<CommandName = string> {
+  /** The schema of the input. Omit it for a task without input. */
+  readonly input?: Schema<unknown> | undefined;
+  /**
+   * The command that gets the function's result as its input: plain data of up to
+   * 64 KiB. If the command fails, only it is retried, and not the outside call.
+   */
+  readonly report?: CommandName | undefined;
+  /** How many of these tasks run at once, 1 to 1,024. @default {8} */
+  readonly concurrency?: number | undefined;
+  /** After this time, an attempt has failed, and its signal aborts. @default {30_000} */
+  readonly timeoutMs?: number | undefined;
+}
+
 /** What a command can do besides changing the state. */
 export interface CommandContext<Inputs = unknown, Event = never> {
   /**
@@ -143,7 +175,7 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   /** Adds an event to the change feed of every member, if the command commits. */
   emit(event: Event): void;
   /**
-   * Schedules a command to run after `delayMs` milliseconds, and returns the
+   * Schedules a command or a task to run after `delayMs` milliseconds, and returns the
    * timer's id. The timer is part of the state, so it survives failovers and
    * restarts. Its command takes effect once, though the handler may run again.
    *
@@ -156,14 +188,18 @@ export interface CommandContext<Inputs = unknown, Event = never> {
     command: Name,
     ...input: ArgumentsFor<InputAt<Inputs, Name>>
   ): string;
-  /** Cancels a timer. Returns false if it has fired or was cancelled before. */
+  /**
+   * Cancels a timer or a task. Returns false if it has finished or was cancelled
+   * before. A running task is aborted, and not reported.
+   */
   cancel(timer: string): boolean;
 }
 
 /** The state as a query sees it. */
 export type ReadonlyState<State> = {
   readonly [Name in keyof State]: State[Name] extends
-    Table<infer Key, infer Row> ? ReadonlyTable<Key, Row>
+    Table<infer Key, infer Row, infer Indexes>
+    ? ReadonlyTable<Key, Row, Indexes>
     : Readonly<State[Name]>;
 };
 
@@ -225,7 +261,7 @@ export type Migrations<State, Version extends number> =
       & Migration<State>
       & {
         readonly [Name in keyof State]?: State[Name] extends
-          Table<infer Key, infer Row>
+          Table<infer Key, infer Row, infer _Indexes>
           ? ((row: OldShape, key: Key) => Row) | Migration["$rename"] | null
           : unknown;
       };
@@ -257,17 +293,19 @@ export type AnyRow =
  * @typeParam Commands The signatures of the commands that callers use. You can
  * leave out the others, such as those that only timers run.
  * @typeParam Queries The signatures of the queries that callers use
+ * @typeParam Tasks The signatures of the tasks, from input to result
  */
 export interface DefinedMachine<
   out Commands,
   out Queries,
   out Event = never,
   out State = unknown,
+  out Tasks = never,
 > extends
   StateMachine<
     CallOf<Commands>,
     ReplyOf<Commands>,
-    CallOf<Queries>,
+    CallOf<Queries> | TasksOf<Tasks>,
     ReplyOf<Queries>
   >,
   MachineHooks<CallOf<Commands>, Event> {
@@ -288,8 +326,8 @@ export type OldShape = any;
 /** @internal */
 export type TablesOf<State> = {
   readonly [
-    Name in keyof State as State[Name] extends Table<infer _Key, infer _Row>
-      ? Name
+    Name in keyof State as State[Name] extends
+      Table<infer _Key, infer _Row, infer _Indexes> ? Name
       : never
   ]: State[Name];
 };
@@ -361,6 +399,30 @@ export type SignaturesOf<Handlers> = Handlers extends unknown ? {
       ...args: ArgumentsFor<CallerInput<Handlers[Name]>>
     ) => ResultOf<Handlers[Name]>;
   }
+  : never;
+
+/** @internal */
+export type TaskInputs<Tasks> = unknown extends Tasks ? unknown
+  : { [Name in keyof Tasks]: SchemaOfTask<Tasks[Name]> };
+
+/** @internal */
+export type SchemaOfTask<Task> = Task extends { readonly input: infer Parser }
+  ? Parser
+  : undefined;
+
+/** @internal */
+export type TaskSignatures<Tasks, Inputs> = unknown extends Tasks ? never : {
+  [Name in keyof Tasks]: (
+    input: OutputOf<SchemaOfTask<Tasks[Name]>>,
+  ) => Tasks[Name] extends { readonly report: infer Report }
+    ? InputAt<Inputs, Report> extends infer Input
+      ? [Input] extends [undefined] ? void : Input
+    : never
+    : unknown;
+};
+
+/** @internal */
+export type TasksOf<Signatures> = Signatures extends infer All ? TaskTypes<All>
   : never;
 
 /** @internal */

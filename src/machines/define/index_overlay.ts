@@ -1,0 +1,229 @@
+/**
+ * The indexes of a table as a command sees them: with its own changes.
+ *
+ * A handler can edit any row that it holds in place, so only a comparison reveals
+ * the change. Comparing all rows at each lookup would take quadratic time, so a
+ * lookup compares only those that were accessed recently. If it turns out that it
+ * may have missed an edit, the handler runs again, and its lookups compare all rows.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import { HandlerError } from "../../contracts/named_calls.ts";
+import type { RecordTree } from "../tree/record_tree.ts";
+import {
+  encodeValues,
+  type Index,
+  type IndexSet,
+  type Listing,
+  listRow,
+  MAX_REMOVALS,
+  UNLISTED,
+} from "./indexes.ts";
+import type { Bounds } from "./keys.ts";
+import type { Row } from "./store.ts";
+
+/** A lookup compares this many rows, plus those accessed since the previous one. */
+const RECENT_ROWS = 32;
+
+/** Makes the fork run the handler again, with `isExact`. */
+export class MissedEditError extends Error {}
+
+/** What an overlay needs of the command's view of its table. */
+export interface OverlaySource {
+  /** The rows that the handler holds. Deleted ones are `DELETED`. */
+  readonly copies: ReadonlyMap<string, Copy>;
+  readonly isExact: boolean;
+  /** Returns the stored row, unless a range deletion has removed it. */
+  find(key: string): Row | undefined;
+}
+
+/** A row that the handler has read, set or deleted. */
+export interface Copy {
+  readonly value: unknown;
+  /**
+   * The stored bytes, for change detection. If absent, the row is always
+   * written.
+   */
+  readonly bytes?: Uint8Array | undefined;
+}
+
+export const DELETED: Copy = { value: undefined };
+
+/** How the overlay lists a row that the handler holds. */
+interface Listed {
+  readonly row: unknown;
+  /** The indexed properties at that time, which are cheap to compare. */
+  readonly properties: readonly unknown[];
+  readonly listing: Listing;
+  /** If the row is no longer recent, the last lookup that has compared it. */
+  lastLookup?: number;
+}
+
+export class IndexOverlay {
+  readonly #source: OverlaySource;
+  readonly #stored: IndexSet;
+  /** The names of all indexed properties. */
+  readonly #names: readonly string[];
+  readonly #listed = new Map<string, Listed>();
+  /** The rows that the next lookup compares, the least recently accessed first. */
+  readonly #recent = new Map<string, Listed | undefined>();
+  #set: IndexSet;
+  /** True if `#set` belongs to the store or to a running scan. */
+  #isShared = true;
+  #lookupCount = 0;
+  #hasMissedEdit = false;
+  #removals = 0;
+
+  constructor(stored: IndexSet, source: OverlaySource) {
+    this.#set = this.#stored = stored;
+    this.#source = source;
+    for (const key of source.copies.keys()) this.#recent.set(key, undefined);
+    this.#names = stored.indexing.indexes.flatMap(({ on }) =>
+      on.filter((at) => typeof at === "string")
+    );
+  }
+
+  noteAccess(key: string): void {
+    const listed = this.#listed.get(key);
+    if (!this.#recent.delete(key) && listed) this.#noteMissedEdit(listed);
+    this.#recent.set(key, undefined);
+  }
+
+  /** @throws {MissedEditError} If a lookup may have seen an outdated row. */
+  assertExact(): void {
+    for (const [key, listed] of this.#listed) {
+      if (!this.#recent.has(key)) this.#noteMissedEdit(listed);
+    }
+    if (this.#hasMissedEdit) throw new MissedEditError();
+  }
+
+  /** Returns the indexes with all changes so far. The next lookup may change them. */
+  lookUp(): IndexSet {
+    const recent = this.#recent;
+    this.#lookupCount++;
+    recent.forEach((listed, key) => {
+      if (!listed || this.#isEdited(listed)) recent.set(key, this.#relist(key));
+    });
+    for (const [key, listed] of this.#source.isExact ? [] : recent) {
+      if (recent.size <= RECENT_ROWS) break;
+      recent.delete(key);
+      if (listed) listed.lastLookup = this.#lookupCount;
+    }
+    return this.#set;
+  }
+
+  /** Keeps later changes out of the result of the last lookup. */
+  freeze(): void {
+    this.#isShared = true;
+  }
+
+  /**
+   * @param rows The table as the handler sees it, before the deletion.
+   * @throws {RangeError} If staging the deletion would block the leader.
+   */
+  deleteRange(rows: RecordTree, range: Bounds): void {
+    const limit = MAX_REMOVALS - this.#removals;
+    const [removals, end] = this.#stored.measureDeletion(rows, range, limit);
+    if (end !== range.to || removals > 0 && limit <= 0) {
+      const slow = this.#stored.unaligned(range);
+      const most = Math.floor(MAX_REMOVALS / slow.length);
+      throw new RangeError(
+        `Cannot delete the range: each row must be removed from ${
+          slow.map(({ id }) => id).join(" and ")
+        }, so one command can delete at most ${most} rows this way, and fewer large ones. Delete the keys of keys({ ...range, limit: ${most} }) one by one, and continue in a timer. A prefix of any size can be deleted if every index starts with those parts of the key, as in on: [0, …]`,
+      );
+    }
+    this.#removals += removals;
+    for (const key of this.#source.copies.keys()) {
+      if (key < range.from || key >= range.to) continue;
+      this.noteAccess(key);
+      this.#own().move(key, this.#listingOf(key), UNLISTED);
+      this.#listed.delete(key);
+      this.#recent.delete(key);
+    }
+    this.#own().deleteRange(rows, range);
+  }
+
+  /**
+   * Only a new duplicate fails a command, so that commands can resolve old ones.
+   *
+   * @throws {HandlerError} `duplicate`. A remote caller sees the error, so it
+   * names neither the values nor the other row.
+   */
+  assertUnique(changed: readonly (readonly [Index, string, string])[]): void {
+    this.assertExact();
+    for (const key of this.#source.copies.keys()) this.#relist(key);
+    for (const [index, key, values] of changed) {
+      if (this.#set.findDuplicate(index, key, values) === undefined) continue;
+      const message =
+        `Another row has the same values in the index ${index.id}`;
+      throw new HandlerError("duplicate", message, { index: index.name });
+    }
+  }
+
+  #listingOf(key: string): Listing {
+    return this.#listed.get(key)?.listing ??
+      this.#stored.listingOf(key, this.#source.find(key));
+  }
+
+  #relist(key: string): Listed {
+    const copy = this.#source.copies.get(key) as Copy;
+    const { indexes } = this.#stored.indexing;
+    const [row, from] = [copy.value, this.#listingOf(key)];
+    const listing = copy === DELETED ? UNLISTED : listRow(indexes, key, row);
+    if (indexes.some((_, at) => from[at] !== listing[at])) {
+      this.#own().move(key, from, listing);
+    }
+    const properties = this.#names.map((name) => read(row, name));
+    const listed = { row, properties, listing };
+    this.#listed.set(key, listed);
+    return listed;
+  }
+
+  #isEdited({ properties, row }: Listed): boolean {
+    return this.#names.some((name, at) =>
+      !Object.is(read(row, name), properties[at])
+    );
+  }
+
+  #noteMissedEdit(listed: Listed): void {
+    const wasSkipped = (listed.lastLookup ?? Infinity) < this.#lookupCount;
+    this.#hasMissedEdit ||= wasSkipped && this.#isEdited(listed);
+  }
+
+  #own(): IndexSet {
+    if (this.#isShared) this.#set = this.#set.fork();
+    this.#isShared = false;
+    return this.#set;
+  }
+}
+
+/** A date can change in place too. */
+function read(row: unknown, name: string): unknown {
+  const value = Object(row)[name];
+  return value instanceof Date ? value.getTime() : value;
+}
+
+/**
+ * Returns the values of a row that is about to be stored.
+ *
+ * @throws {HandlerError} `tooLong`, because long values usually come from callers.
+ * @throws {TypeError} If a value has the wrong type.
+ */
+export function encodeNewValues(
+  index: Index,
+  key: string,
+  row: unknown,
+): string {
+  try {
+    return encodeValues(index, key, row);
+  } catch (cause) {
+    const message = `Cannot add a row to the index ${index.id}: ${
+      messageOf(cause)
+    }`;
+    throw cause instanceof RangeError
+      ? new HandlerError("tooLong", message, { index: index.name })
+      : new TypeError(message, { cause });
+  }
+}

@@ -1,0 +1,273 @@
+/**
+ * Secondary indexes. Each member derives them from the rows, so they are in no
+ * effect, snapshot or checksum, and a new one needs no backfill.
+ *
+ * The sort key of an entry is that of its *values*, a tuple, followed by that of
+ * its row.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { describeFound } from "../../util/describe_value.ts";
+import { type KeyEntry, RecordTree } from "../tree/record_tree.ts";
+import { measureAt } from "../tree/records.ts";
+import {
+  afterPrefix,
+  ALL,
+  type Bounds,
+  encodePart,
+  MAX_KEY_LENGTH,
+  only,
+  splitKey,
+  successor,
+} from "./keys.ts";
+import type { Row } from "./store.ts";
+import type { RangeListener } from "./subscriptions.ts";
+
+export interface Index {
+  readonly name: string;
+  /** Such as `users.byEmail`. */
+  readonly id: string;
+  /** Properties of the row, and positions in its key. */
+  readonly on: readonly (string | number)[];
+  readonly unique?: boolean | undefined;
+}
+
+/** The indexes of one table, as one machine derives them. */
+export interface Indexing {
+  readonly indexes: readonly Index[];
+  /** True if the row has pending migrations. */
+  isOld(record: Row): boolean;
+  /** Returns the values of a stored row. Never throws. */
+  derive(key: string, record: Row): Listing;
+}
+
+/**
+ * The values under which each index of a table lists a row. A row that the release
+ * rejects may have none.
+ */
+export type Listing = readonly (string | undefined)[];
+
+export const UNLISTED: Listing = [];
+
+/** Stands for `null` and `undefined`. It sorts before every number and string. */
+const MISSING = "m\0";
+const NO_BYTES = new Uint8Array(0);
+
+/** Removing this many entries one by one takes about 20 ms. */
+export const MAX_REMOVALS = 1_000;
+/** Decoding this much of a row costs as much as removing an entry. */
+const BYTES_PER_REMOVAL = 2 << 10;
+
+/** @throws {TypeError} If the value has no place in an index. */
+export function encodeValue(value: unknown): string {
+  if (value === undefined || value === null) return MISSING;
+  const isNumeric = typeof value === "boolean" || value instanceof Date;
+  const part = isNumeric ? Number(value) : value;
+  const isNumber = typeof part === "number" && !Number.isNaN(part);
+  if (isNumber || typeof part === "string") return encodePart(part);
+  throw new TypeError(
+    `A value is ${
+      describeFound(value)
+    }, expected a string, a number, a boolean, a date, null or undefined`,
+  );
+}
+
+/** @throws {TypeError | RangeError} If the row cannot be listed. */
+export function encodeValues({ on }: Index, key: string, row: unknown): string {
+  let parts: string[] | undefined;
+  let values = "t";
+  for (const at of on) {
+    values += typeof at === "string"
+      ? encodeValue(Object(row)[at])
+      : (parts ??= splitKey(key))[at] ?? MISSING;
+  }
+  if (values.length <= MAX_KEY_LENGTH + 2) return values;
+  throw new RangeError(
+    `The values have ${
+      values.length - 2
+    } characters, expected at most ${MAX_KEY_LENGTH}`,
+  );
+}
+
+/** Leaves out the indexes that cannot list the row. Writes and the release check report those. */
+export function listRow(
+  indexes: readonly Index[],
+  key: string,
+  row: unknown,
+): Listing {
+  return indexes.map((index) => {
+    try {
+      return encodeValues(index, key, row);
+    } catch {
+      return undefined;
+    }
+  });
+}
+
+/** Returns the sort key of an entry's row. */
+export function rowKeyOf([entry, { revision }]: KeyEntry): string {
+  return entry.slice(revision);
+}
+
+/** The entries of all indexes of one table. */
+export class IndexSet {
+  readonly indexing: Indexing;
+  /** The memory of the entries, in the sense of `measureRecord`. */
+  bytes = 0;
+  readonly #trees: readonly (readonly [Index, RecordTree])[];
+  /**
+   * The listings of old rows. A migration may read the clock, so running it again
+   * might not find the entries.
+   */
+  readonly #remembered: RecordTree;
+
+  constructor(indexing: Indexing, original?: IndexSet) {
+    this.indexing = indexing;
+    this.bytes = original?.bytes ?? 0;
+    this.#trees = original
+      ? original.#trees.map(([index, tree]) => [index, tree.fork()])
+      : indexing.indexes.map((index) => [index, new RecordTree()]);
+    this.#remembered = original
+      ? original.#remembered.fork()
+      : new RecordTree();
+  }
+
+  /** Returns an independent set with the same entries. O(indexes). */
+  fork(): IndexSet {
+    return new IndexSet(this.indexing, this);
+  }
+
+  /** The caller must not change the result. */
+  entriesOf(index: Index): RecordTree {
+    return this.#trees.find(([own]) => own === index)?.[1] as RecordTree;
+  }
+
+  /** Returns how a stored row is listed. */
+  listingOf(key: string, record: Row | undefined): Listing {
+    if (record === undefined) return UNLISTED;
+    if (!this.indexing.isOld(record)) return this.indexing.derive(key, record);
+    const remembered = this.#remembered.get(key);
+    return remembered ? decodeOwnCbor(remembered.value) as Listing : UNLISTED;
+  }
+
+  /** Follows a write to the table. */
+  update(
+    key: string,
+    before: Row | undefined,
+    after: Row | undefined,
+    onWrite?: RangeListener,
+  ): void {
+    const { indexing } = this;
+    const listing = after ? indexing.derive(key, after) : UNLISTED;
+    this.move(key, this.listingOf(key, before), listing, onWrite);
+    if (before && indexing.isOld(before)) this.#remove(this.#remembered, key);
+    if (after && indexing.isOld(after)) {
+      this.#put(this.#remembered, key, 0, encodeCborBriefly(listing, Infinity));
+    }
+  }
+
+  move(key: string, from: Listing, to: Listing, onWrite?: RangeListener): void {
+    for (const [at, [{ id }, tree]] of this.#trees.entries()) {
+      const [old, values] = [from[at], to[at]];
+      if (old === values) continue;
+      if (old !== undefined) {
+        this.#remove(tree, old + key);
+        onWrite?.(id, only(old + key));
+      }
+      if (values === undefined) continue;
+      this.#put(tree, values + key, values.length, NO_BYTES);
+      onWrite?.(id, only(values + key));
+    }
+  }
+
+  /** @param rows The table before the deletion. */
+  deleteRange(rows: RecordTree, range: Bounds, onWrite?: RangeListener): void {
+    const { from, to } = range;
+    const { indexes } = this.indexing;
+    const isWhole = indexes.map((index) => isAligned(index, range));
+    const deleteAll = (tree: RecordTree) => {
+      this.bytes -= tree.measureRange(from, to);
+      tree.deleteRange(from, to);
+    };
+    for (const [at, [{ id }, tree]] of this.#trees.entries()) {
+      if (!isWhole[at]) continue;
+      deleteAll(tree);
+      onWrite?.(id, range);
+    }
+    for (
+      const [key, record] of isWhole.includes(false) ? rows.from(from) : []
+    ) {
+      if (key >= to) break;
+      const left = this.listingOf(key, record)
+        .map((values, at) => isWhole[at] ? undefined : values);
+      this.move(key, left, UNLISTED, onWrite);
+    }
+    deleteAll(this.#remembered);
+  }
+
+  /** Returns the indexes that need one removal for each row of a range. */
+  unaligned(range: Bounds): Index[] {
+    return this.indexing.indexes.filter((index) => !isAligned(index, range));
+  }
+
+  /**
+   * Measures the work of {@linkcode deleteRange} in removals, up to the row that
+   * exceeds `limit`. A single row always fits.
+   *
+   * @returns The work, and the end of the part of the range that fits.
+   */
+  measureDeletion(
+    rows: RecordTree,
+    range: Bounds,
+    limit: number,
+  ): [removals: number, end: string] {
+    const { length } = this.unaligned(range);
+    let removals = 0;
+    for (const [key, record] of length > 0 ? rows.from(range.from) : []) {
+      if (key >= range.to) break;
+      const cost = length + Math.floor(record.length / BYTES_PER_REMOVAL);
+      if (removals > 0 && removals + cost > limit) return [removals, key];
+      removals += cost;
+    }
+    return [removals, range.to];
+  }
+
+  /**
+   * Returns the key of another row with these values. As in SQL, a row with a
+   * missing value has no duplicates.
+   */
+  findDuplicate(index: Index, key: string, values: string): string | undefined {
+    const entries = this.entriesOf(index);
+    let other = entries.first(values);
+    if (other && rowKeyOf(other) === key) {
+      other = entries.first(successor(other[0]));
+    }
+    if (!other?.[0].startsWith(values)) return undefined;
+    return splitKey(values).includes(MISSING) ? undefined : rowKeyOf(other);
+  }
+
+  #put(
+    tree: RecordTree,
+    key: string,
+    revision: number,
+    value: Uint8Array,
+  ): void {
+    const data = { revision, created: revision, version: 1, lease: 0 };
+    const { after } = tree.put(key, value, () => data);
+    this.bytes += measureAt(after.view, after.at);
+  }
+
+  #remove(tree: RecordTree, key: string): void {
+    const removed = tree.delete(key);
+    if (removed) this.bytes -= measureAt(removed.view, removed.at);
+  }
+}
+
+/** Returns true if the entries of a range of rows have the same bounds. */
+function isAligned({ on }: Index, { from, to }: Bounds): boolean {
+  if (from === ALL.from) return to === ALL.to;
+  const parts = splitKey(from);
+  return parts.length > 0 && parts.every((_, at) => on[at] === at) &&
+    to === afterPrefix(from);
+}
