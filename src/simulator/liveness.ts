@@ -47,7 +47,7 @@ export async function runLiveness(
   network.calm(CALM_NETWORK);
   for (const host of hosts) restore(world, host);
   await awaitBootstrap(world);
-  await awaitAgreement(world);
+  await world.repairCustomFaults?.();
   await awaitWrites(world);
   await TAILS[tailShape(options)](world, random);
   // If a disk was replaced by an older copy, the leader notices the missing
@@ -101,22 +101,6 @@ function awaitBootstrap(world: Simulation): Promise<void> {
     describe: () =>
       `some groups did not bootstrap: ${waiting().map(describe).join("; ")}`,
   });
-}
-
-/**
- * Repairs injected divergence and waits until every member serves again. Runs
- * first, because `recheck` may need all voters and later phases take some of
- * them down.
- */
-async function awaitAgreement(world: Simulation): Promise<void> {
-  const { groups, time } = world;
-  if (!groups.some(({ states }) => states.wasInjected)) return;
-  for (const { states } of groups) states.correct();
-  await serve(world, "after the machines were corrected");
-  // The write triggers a state comparison, which supersedes all earlier ones.
-  await time.runUntil(time.now + 2 * STATE_CHECK_MS);
-  await converge(world, "after the machines were corrected");
-  await awaitAnswers(world);
 }
 
 /**
@@ -457,7 +441,7 @@ function checkDisks(group: SimGroup): void {
  * same with writes. No write is in progress during the reads, because reads
  * must also succeed without writes.
  */
-async function awaitAnswers(world: Simulation): Promise<void> {
+export async function awaitAnswers(world: Simulation): Promise<void> {
   const { limits } = world.options;
   await askAll(
     world,

@@ -12,7 +12,7 @@ import {
   wholeNumber,
 } from "../codec/options.ts";
 import type { SimOptions, SimOverrides } from "./options/options.ts";
-import { applyOverrides, deepMerge } from "./options/overrides.ts";
+import { deepMerge } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
 import { isRecord } from "./base/records.ts";
 
@@ -241,7 +241,7 @@ function shorter<T>(items: readonly T[]): T[][] {
 
 /** Returns true if a reduction changes the options. */
 function isNew(change: SimOverrides, options: SimOptions): boolean {
-  return JSON.stringify(applyOverrides(options, change)) !==
+  return JSON.stringify(deepMerge(options, change)) !==
     JSON.stringify(options);
 }
 

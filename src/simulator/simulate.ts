@@ -31,11 +31,7 @@ import type {
 } from "./base/workload.ts";
 import { runLiveness } from "./liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
-import {
-  type SimOptions,
-  type SimOverrides,
-  STATE_KINDS,
-} from "./options/options.ts";
+import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { applyOverrides } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
 import type { TraceLine, WorldExtras } from "./world/world.ts";
@@ -352,19 +348,12 @@ export async function runWorkload(
 }
 
 function fitAnyMachine(options: SimOptions): SimOptions {
-  const { core, faults, limits } = options;
+  const { core, limits } = options;
   return {
     ...options,
     // A user's commands may exceed the smallest size limits that a seed draws.
     core: { ...core, maxEntryBytes: 8 << 20 },
     limits: { ...limits, maxPendingBytes: 32 << 20 },
-    // Injected divergence would mask real divergence bugs in the machine.
-    faults: {
-      ...faults,
-      kinds: faults.kinds.filter((kind) =>
-        !STATE_KINDS.some((one) => one === kind)
-      ),
-    },
   };
 }
 

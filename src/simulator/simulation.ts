@@ -29,6 +29,8 @@ interface GroupActors {
 export class Simulation extends World {
   /** Two readers of the change feed for each group. */
   readonly readers: readonly FeedReader[];
+  /** Lets a test repair its custom faults, before the recovery is checked. */
+  repairCustomFaults: (() => Promise<void>) | undefined;
   /** Lets a test inject one more fault, once every member has recovered. */
   lateFault: ((random: SimRandom) => Promise<void>) | undefined;
   readonly #emptyHosts: EmptyHosts;

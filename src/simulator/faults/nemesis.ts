@@ -116,16 +116,6 @@ export class Nemesis {
       emptyHosts.extendList();
       this.#later("endAdded", () => emptyHosts.endAdded());
     },
-    wrongState: () => {
-      const { members, states } = this.#random.pick(this.#world.groups);
-      states.diverge([this.#random.pick(members)]);
-    },
-    wrongStates: () => {
-      const { members, states } = this.#random.pick(this.#world.groups);
-      states.diverge(members);
-    },
-    wrongCopy: () =>
-      this.#random.pick(this.#world.groups).states.divergeBeforeSnapshot(),
     stepClock: () => {
       const { clock } = this.#anyHost();
       this.#world.marks.hit("wallClockStepped");
@@ -172,7 +162,7 @@ export class Nemesis {
     const stretch = this.#random.chance(lullRate) ? LULL_FACTOR : 1;
     const kind = this.#random.pick(kinds);
     this.#after(stretch * this.#random.below(gapMs + 1), kind, () => {
-      this.#faults[kind]();
+      (this.#world.customFaults.get(kind) ?? this.#faults[kind])(this.#random);
       this.start();
     });
   }

@@ -24,7 +24,6 @@ import {
   RIVAL_KINDS,
   type SessionOptions,
   type SimOptions,
-  STATE_KINDS,
   TAIL_SHAPES,
 } from "./options.ts";
 import { SimRandom } from "../base/prng.ts";
@@ -82,8 +81,7 @@ export function drawOptions(seed: number): SimOptions {
     ),
     tail: random.pick(TAIL_SHAPES),
   };
-  const varied = withIdleLinks(stream("idle"), withLeases(random, options));
-  return withWrongStates(stream("states"), varied);
+  return withIdleLinks(stream("idle"), withLeases(random, options));
 }
 
 function drawWitnessCount(random: SimRandom): number {
@@ -114,22 +112,6 @@ function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
       hibernateMs: random.pick([0, 100, 100, 1_000]),
     },
   };
-}
-
-/**
- * Injects divergence into some runs. Runs that can lose a member permanently
- * are exempt, because a state comparison might never be decided.
- */
-function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
-  const { faults } = options;
-  const losesMembers = faults.kinds.includes("rot") && faults.rotIsFinal ||
-    LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
-  if (losesMembers || !random.chance(0.7)) return options;
-  const added = STATE_KINDS.filter(() => random.chance(0.6));
-  // List the added kinds twice to make them likelier, since a run draws only a
-  // few faults from many kinds.
-  const kinds = [...faults.kinds, ...added, ...added];
-  return { ...options, faults: { ...faults, kinds } };
 }
 
 /**

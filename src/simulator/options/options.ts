@@ -12,10 +12,9 @@ import type { CoreConfig } from "../../core/config.ts";
  */
 export type FaultKind =
   | (typeof FAULT_KINDS)[number]
-  | (typeof STATE_KINDS)[number]
   | (typeof LOSS_KINDS)[number];
 
-/** All kinds of faults except {@linkcode LOSS_KINDS} and {@linkcode STATE_KINDS}. */
+/** All kinds of faults except {@linkcode LOSS_KINDS}. */
 export const FAULT_KINDS = [
   "crash",
   "crashLeader",
@@ -47,9 +46,6 @@ export const LOSS_KINDS = [
   "unmountDisks",
   "extendMembers",
 ] as const;
-
-/** Faults that make replicas diverge. */
-export const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
 
 /**
  * See {@linkcode FaultOptions.shapes}.
@@ -241,10 +237,6 @@ export interface FaultOptions {
    *   disks.
    * - `extendMembers`: for a while, two empty hosts run that list themselves and a
    *   member of the group as initial members.
-   * - `wrongState`, `wrongStates`: makes one member diverge, or all of them, as
-   *   a nondeterministic machine would.
-   * - `wrongCopy`: makes the leader diverge while a follower is away, which may
-   *   then receive its snapshot.
    * - `stepClock`: moves a wall clock forward or back.
    * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
    *   starts it again.

@@ -15,7 +15,6 @@ import {
   RIVAL_KINDS,
   type SimOptions,
   type SimOverrides,
-  STATE_KINDS,
   TAIL_SHAPES,
 } from "./options.ts";
 import { isRecord } from "../base/records.ts";
@@ -64,9 +63,7 @@ const SCHEMAS: Readonly<Record<string, z.ZodMiniType>> = {
     z.array(z.object({}), { error: "a list with an object for each start" }),
   ),
   "clock.rates": z.array(z.number().check(z.minimum(0.001))),
-  "faults.kinds": z.array(
-    z.enum([...FAULT_KINDS, ...LOSS_KINDS, ...STATE_KINDS]),
-  ),
+  "faults.kinds": z.array(z.enum([...FAULT_KINDS, ...LOSS_KINDS])),
   "faults.shapes": z.array(z.enum(PARTITION_SHAPES)).check(z.minLength(1)),
   "protocol.kinds": z.array(z.enum([
     ...CHANGE_KINDS,

@@ -13,7 +13,6 @@ import {
   type ConfState,
   EMPTY_CONF,
   type GroupId,
-  type LogIndex,
   type MemberId,
 } from "../../core/types.ts";
 import {
@@ -22,7 +21,6 @@ import {
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
 import { toInitialMembers } from "../../host/initial_members.ts";
-import type { FailedCheck } from "../../host/member/divergence.ts";
 import { tally } from "../../host/member/tally.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
@@ -60,11 +58,15 @@ import type { Packet, SimNetwork } from "../platform/network.ts";
 import { addressOf } from "../platform/wiring.ts";
 import type { GroupContext } from "./context.ts";
 import { AMPLE_QUOTA, Executions, Handlers } from "./handlers.ts";
-import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
+import type {
+  Cluster,
+  DivergenceHandler,
+  MemberOptions,
+  MemberProgram,
+} from "./host.ts";
 import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
 import { Releases } from "./releases.ts";
-import { WrongStates } from "./wrong_states.ts";
 
 /** See the option `hasSmallQuotas`. */
 const SMALL_QUOTAS = [1_000, 2_000, 4_000, 8_000, AMPLE_QUOTA];
@@ -88,10 +90,14 @@ export interface GroupListener {
   arrives?(packet: Packet): void;
   /** Called with the new machine of a starting member, before its first use. */
   installed?(id: MemberId, handlers: Handlers): void;
+  /** Called with a starting member, once it has its `machine`. */
+  starting?(member: SimMember): void;
   started?(member: SimMember, handle: GroupHandle): void;
   stopping?(member: SimMember): void;
   /** Called when a member's process ends or the member retires. */
   lost?(id: MemberId): void;
+  /** Called with the configuration of a core after each of its steps. */
+  confUsed?(conf: ConfState): void;
 }
 
 export class SimGroup implements GroupContext, MemberProgram {
@@ -112,7 +118,6 @@ export class SimGroup implements GroupContext, MemberProgram {
   /** `undefined` unless the machine is from `defineMachine`. */
   readonly commands: CommandChecks | undefined;
   readonly writes: WriteCounts;
-  readonly states: WrongStates;
   readonly releases: Releases;
   readonly executions: Executions = new Executions();
   /** In the order in which the members were added. */
@@ -125,6 +130,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
   requestCount = 0;
+  divergenceHandler: DivergenceHandler | undefined;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
   readonly #listeners: GroupListener[] = [];
@@ -171,8 +177,6 @@ export class SimGroup implements GroupContext, MemberProgram {
       marks,
       hasSessions: this.sessions !== undefined,
     });
-    const own = new SimRandom(options.seed).fork(`states ${group}`);
-    this.states = new WrongStates(this, own);
     this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
     this.#quotaRandom = new SimRandom(options.seed).fork(`quota ${group}`);
     const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
@@ -438,29 +442,12 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   // Events in the hosts.
 
-  get mayDiverge(): boolean {
-    return this.states.wasInjected;
-  }
-
-  started(
-    member: SimMember,
-    handle: GroupHandle,
-    options: MemberOptions,
-  ): void {
-    this.states.started(member, options.recovery?.recheck);
+  started(member: SimMember, handle: GroupHandle): void {
     for (const listener of this.#listeners) listener.started?.(member, handle);
   }
 
   stopping(member: SimMember): void {
     for (const listener of this.#listeners) listener.stopping?.(member);
-  }
-
-  refused(member: SimMember, index: LogIndex): void {
-    this.states.refused(member, index);
-  }
-
-  diverged(member: SimMember, check: FailedCheck): void {
-    this.states.stopped(member, check);
   }
 
   /** Breaks the connections to a member. */
@@ -470,7 +457,7 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   confUsed({ conf }: RawNode): void {
     if (conf.version >= this.#newestConf.version) this.#newestConf = conf;
-    this.states.confUsed(conf);
+    for (const listener of this.#listeners) listener.confUsed?.(conf);
   }
 
   sendsSnapshot(sender: MemberView, message: InstallSnapshot): void {
@@ -517,11 +504,8 @@ export class SimGroup implements GroupContext, MemberProgram {
         member,
         process: member.host.process,
         random: this.random.fork("machine"),
-        flaw: this.states.attachFlaw(
-          member,
-          handlers.machine.appliedIndex !== undefined,
-        ),
       });
+    for (const listener of this.#listeners) listener.starting?.(member);
     return {
       group: this.group,
       id: member.id,
@@ -549,7 +533,7 @@ export class SimGroup implements GroupContext, MemberProgram {
           (member.life >> 1) % 3 !== 1,
         stateCheckMs: STATE_CHECK_MS,
       },
-      recovery: { recheck: this.states.recheckOf(member.id) },
+      recovery: { recheck: member.recheck },
       sessions: options.sessions.clientRate > 0
         ? this.sessions?.limits
         : undefined,

@@ -60,23 +60,23 @@ export interface Cluster extends RunContext {
 
 /** The application code that starts and supervises a member. */
 export interface MemberProgram {
-  /**
-   * Whether a member may have a diverged state, and so may report `diverged`.
-   */
-  readonly mayDiverge: boolean;
+  /** Set by a test that has injected divergence. Otherwise it fails the run. */
+  readonly divergenceHandler: DivergenceHandler | undefined;
   /** The options that the program starts this member with. */
   prepareStart(member: SimMember): MemberOptions;
-  started(member: SimMember, handle: GroupHandle, options: MemberOptions): void;
+  started(member: SimMember, handle: GroupHandle): void;
   /** Called just before a graceful shutdown, in the same turn. */
   stopping(member: SimMember): void;
-  /**
-   * Called when the host has refused to start a member with a diverged state.
-   */
-  refused(member: SimMember, index: LogIndex): void;
-  /** Called when a member has stopped because of a diverged state. */
-  diverged(member: SimMember, check: FailedCheck): void;
   /** Called when a member has stopped permanently. */
   retire(member: SimMember, reason: "removed" | "replacedDisk"): void;
+}
+
+/** The operator of members whose state has diverged. */
+export interface DivergenceHandler {
+  /** Called when the host has refused to start such a member. */
+  refused(member: SimMember, index: LogIndex): void;
+  /** Called when such a member has stopped. */
+  stopped(member: SimMember, check: FailedCheck): void;
 }
 
 /** Number of election timeouts that a graceful shutdown may take. */
@@ -484,13 +484,14 @@ export class SimHost {
     try {
       handle = await raft.startGroup(options);
     } catch (error) {
-      if (!isRaftError(error, "diverged") || !program.mayDiverge) throw error;
-      if (!process.isOver) program.refused(member, error.index ?? 0);
+      const handler = program.divergenceHandler;
+      if (!isRaftError(error, "diverged") || !handler) throw error;
+      if (!process.isOver) handler.refused(member, error.index ?? 0);
       return;
     }
     if (process.isOver) return;
     member.handle = handle;
-    program.started(member, handle, options);
+    program.started(member, handle);
     this.#watch(member, handle, process);
   }
 
@@ -530,8 +531,8 @@ export class SimHost {
       }
       const program = this.#world.groupOf(member);
       const check = LocalGroup.memberOf(handle)?.checks.failedCheck;
-      if (code === "diverged" && check && program.mayDiverge) {
-        return program.diverged(member, check);
+      if (code === "diverged" && check && program.divergenceHandler) {
+        return program.divergenceHandler.stopped(member, check);
       }
       switch (code) {
         case "stopped":

@@ -39,7 +39,6 @@ import {
 import type { MemberView } from "../checks/member_view.ts";
 import type { SimProcess } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
-import type { Flaw } from "./flaw.ts";
 import type { Handlers } from "./handlers.ts";
 
 /** One in this many requests uses up the budget of the leader's turn. */
@@ -49,8 +48,6 @@ export interface MachinePlace {
   readonly member: MemberView;
   readonly process: SimProcess;
   readonly random: SimRandom;
-  /** `undefined` in runs without injected divergence. */
-  readonly flaw: Flaw | undefined;
 }
 
 export type AnyRunner = Pick<
@@ -88,8 +85,6 @@ export class WatchedMachine
   readonly #answers = new WeakMap<object, unknown>();
   /** Whether the machine receives one command at a time. */
   readonly #isSplit: boolean;
-  /** `undefined` in runs without injected divergence. */
-  readonly #flaw: Flaw | undefined;
   /** Indexes of the commands that the machine has applied since its start. */
   readonly #ran = new Set<LogIndex>();
   /** The runner of the production host. `undefined` until `watch`. */
@@ -112,7 +107,7 @@ export class WatchedMachine
   constructor(
     handlers: Handlers,
     group: GroupContext,
-    { flaw, member, process, random }: MachinePlace,
+    { member, process, random }: MachinePlace,
   ) {
     const { machine } = handlers;
     this.handlers = handlers;
@@ -150,7 +145,6 @@ export class WatchedMachine
         return this.#work(machine.close?.());
       };
     }
-    this.#flaw = flaw;
     if (machine.skipRevisions !== undefined) {
       this.skipRevisions = (count, index) =>
         machine.skipRevisions?.(count, index);
@@ -158,8 +152,7 @@ export class WatchedMachine
     if (machine.checksum !== undefined) {
       this.checksum = () => {
         group.world.marks.hit("stateChecked");
-        const right = machine.checksum?.() ?? 0;
-        return this.#flaw?.checksum(right) ?? right;
+        return machine.checksum?.() ?? 0;
       };
     }
     const eventsOf = machine.eventsOf?.bind(machine);
@@ -287,9 +280,8 @@ export class WatchedMachine
   snapshot(): SnapshotSource {
     this.#expectOpen("snapshot");
     const source = this.#machine.snapshot();
-    const withFlaw = this.#flaw?.capture() ?? ((chunks) => chunks);
     return {
-      chunks: () => withFlaw(this.#made(source.chunks())),
+      chunks: () => this.#made(source.chunks()),
       release: () => source.release?.(),
     };
   }
@@ -304,10 +296,9 @@ export class WatchedMachine
     const { time } = this.#group.world;
     let endWork = time.beginWork();
     let isOver = false;
-    const own = this.#flaw?.restore(chunks) ?? chunks;
     /** The machine is not busy while it waits for a chunk. */
     async function* given(): AsyncIterable<Uint8Array> {
-      const iterator = own[Symbol.asyncIterator]();
+      const iterator = chunks[Symbol.asyncIterator]();
       for (;;) {
         await endWork();
         const next = await iterator.next().finally(() => {

@@ -11,7 +11,7 @@ import type { Message } from "../../core/message.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready } from "../../core/ready.ts";
-import type { GroupId, MemberId } from "../../core/types.ts";
+import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import type { MachineDisk } from "../base/workload.ts";
 import { type Callee, expectSettled } from "../checks/call_deadlines.ts";
 import {
@@ -78,6 +78,8 @@ export class SimMember implements CheckedMember {
   isRetired = false;
   /** Whether an operator has deleted the member's data. */
   isDestroyed = false;
+  /** The option `recovery.recheck` of the member's next start. */
+  recheck: LogIndex | undefined;
   /** Number of reads that clients have started since the last `readIndex`. */
   newReadCount = 0;
   /** When the core last received a message from each member. */

@@ -111,6 +111,8 @@ export class World implements Cluster {
   readonly wiring: HostNetwork;
   readonly problems: Map<string, Problem> = new Map();
   readonly links: SimIdleLinks;
+  /** Further kinds of faults that a test lists in `faults.kinds`. */
+  readonly customFaults: Map<string, (random: SimRandom) => void> = new Map();
   mayHibernate = true;
   isCalm = false;
   /** Workloads and faults fork their random numbers from this stream. */

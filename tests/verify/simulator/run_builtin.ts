@@ -34,6 +34,11 @@ import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
 import { startRemoteClient } from "./workloads/remote_client.ts";
 import { startSaltReader } from "./workloads/salt_reader.ts";
+import {
+  drawStateKinds,
+  isStateKind,
+  setUpWrongStates,
+} from "./workloads/wrong_states.ts";
 
 interface BuiltinOptions extends SimOptions {
   readonly host: SimOptions["host"] & {
@@ -63,6 +68,7 @@ export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
   const result = await runWorkload(options, createWorkload(options), {
     ...run,
     addActors(world) {
+      setUpWrongStates(world);
       watchCoverage(world, marks);
       startRemoteClient(world, marks);
       if (!options.host.definedMachine) return;
@@ -91,13 +97,26 @@ export function resolveOptions(
   if (overrides?.host?.definedMachine ?? host.definedMachine) {
     core.maxEntryBytes = Math.max(core.maxEntryBytes ?? 0, BANK_ENTRY_BYTES);
   }
-  const options = applyOverrides({ ...drawn, core, host }, overrides);
+  const kinds = overrides.faults?.kinds ??
+    [...drawn.faults.kinds, ...drawStateKinds(seed, drawn.faults)];
+  const options = applyOverrides(
+    { ...drawn, core, host },
+    withoutStateKinds(overrides),
+  );
   if (options.host.releaseCount === 0) {
     throw new RangeError(
       "Cannot simulate: releaseCount is 0, expected at least 1",
     );
   }
-  return options;
+  return { ...options, faults: { ...options.faults, kinds } };
+}
+
+/** The library validates the overrides, and knows only its own faults. */
+function withoutStateKinds(overrides: BuiltinOverrides): BuiltinOverrides {
+  const { faults } = overrides;
+  if (!faults?.kinds?.some(isStateKind)) return overrides;
+  const kinds = faults.kinds.filter((kind) => !isStateKind(kind));
+  return { ...overrides, faults: { ...faults, kinds } };
 }
 
 /** Only a bank with two releases has a faulty third one. */

@@ -62,7 +62,7 @@ describe("simulate()", () => {
     }
     assertEquals([...sizes].sort(), [1, 2, 3, 4, 5, 6, 7]);
     assertEquals([...tails].sort(), ["all", "clique", "hungLeader", "quorum"]);
-    assertEquals(kinds.size, 28);
+    assertEquals(kinds.size, 25);
   });
 
   it("passes for clusters of 1, 2, 4 and 7 members (H19)", async () => {

@@ -1,14 +1,17 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { FaultKind } from "../../../../src/simulator/options/options.ts";
 import type { Mark } from "../../../verify/simulator/marks.ts";
 import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import {
+  type StateKind,
+  toFaultKind,
+} from "../../../verify/simulator/workloads/wrong_states.ts";
 
 /** Largest number of seeds that may be necessary to reach the marks. */
 const MAX_SEEDS = 12;
 
 describe("runs with injected divergence", () => {
-  const cases: [name: string, kind: FaultKind, marks: Mark[]][] = [
+  const cases: [name: string, kind: StateKind, marks: Mark[]][] = [
     ["outvote a single member", "wrongState", ["stateOutvoted"]],
     ["do not count a copy of a wrong leader", "wrongCopy", ["copyNotCounted"]],
     [
@@ -27,7 +30,7 @@ describe("runs with injected divergence", () => {
             members: 3,
             groups: 1,
             ticks: 600,
-            faults: { kinds: [kind], gapMs: 8_000 },
+            faults: { kinds: [toFaultKind(kind)], gapMs: 8_000 },
             protocol: { kinds: [], snapshots: { trailingCount: 0 } },
           },
         });

@@ -3,8 +3,9 @@
  *
  * @module
  */
-import { joinBytes } from "../../util/bytes.ts";
-import { mix32 } from "../base/trace_hash.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
+import { mix32 } from "../../../../src/simulator/base/trace_hash.ts";
+import type { WatchedMachine } from "../../../../src/simulator/world/machine.ts";
 
 export class Flaw {
   /** 0 if the state has not diverged. */
@@ -18,14 +19,30 @@ export class Flaw {
     this.#shows = shows;
   }
 
-  checksum(right: number): number {
+  /** Makes the host see the flaw in the machine's checksums and snapshots. */
+  attachTo(machine: WatchedMachine): void {
+    const { checksum } = machine;
+    const snapshot = machine.snapshot.bind(machine);
+    const restore = machine.restore.bind(machine);
+    if (checksum !== undefined) {
+      Object.assign(machine, { checksum: () => this.#checksum(checksum()) });
+    }
+    machine.snapshot = () => {
+      const source = snapshot();
+      const withFlaw = this.#capture();
+      return { ...source, chunks: () => withFlaw(source.chunks()) };
+    };
+    machine.restore = (chunks) => restore(this.#restore(chunks));
+  }
+
+  #checksum(right: number): number {
     if (!this.#shows(this.value)) return right;
     this.hasShown = true;
     return mix32(right, this.value) >>> 0;
   }
 
   /** Captures the current value, to be prepended to a snapshot. */
-  capture(): (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> {
+  #capture(): (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> {
     const head = Uint8Array.of(this.value);
     return async function* (chunks) {
       let isFirst = true;
@@ -37,7 +54,9 @@ export class Flaw {
   }
 
   /** Strips the value from a snapshot, and yields the machine's own bytes. */
-  async *restore(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  async *#restore(
+    chunks: AsyncIterable<Uint8Array>,
+  ): AsyncIterable<Uint8Array> {
     let value: number | undefined;
     for await (const chunk of chunks) {
       yield value === undefined ? chunk.subarray(1) : chunk;

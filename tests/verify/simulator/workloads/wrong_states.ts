@@ -7,19 +7,51 @@
  *
  * @module
  */
-import type { ConfState, LogIndex, MemberId } from "../../core/types.ts";
+import type {
+  ConfState,
+  LogIndex,
+  MemberId,
+} from "../../../../src/core/types.ts";
 import {
   describeDivergence,
   type FailedCheck,
   isOutvoted,
-} from "../../host/member/divergence.ts";
-import type { SimRandom } from "../base/prng.ts";
-import { Violation } from "../base/violation.ts";
-import type { MachineDisk } from "../base/workload.ts";
-import { STATE_KINDS } from "../options/options.ts";
+} from "../../../../src/host/member/divergence.ts";
+import { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import { Violation } from "../../../../src/simulator/base/violation.ts";
+import type { MachineDisk } from "../../../../src/simulator/base/workload.ts";
+import {
+  awaitAnswers,
+  converge,
+  serve,
+} from "../../../../src/simulator/liveness.ts";
+import {
+  type FaultKind,
+  type FaultOptions,
+  LOSS_KINDS,
+} from "../../../../src/simulator/options/options.ts";
+import type { Simulation } from "../../../../src/simulator/simulation.ts";
+import {
+  type GroupListener,
+  type SimGroup,
+  STATE_CHECK_MS,
+} from "../../../../src/simulator/world/group.ts";
+import type { DivergenceHandler } from "../../../../src/simulator/world/host.ts";
+import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { Flaw } from "./flaw.ts";
-import type { Cluster } from "./host.ts";
-import type { SimMember } from "./member.ts";
+
+/**
+ * Faults that make replicas diverge. The public `simulate` lacks them, because
+ * they would mask the real divergence bugs of a user's machine.
+ *
+ * - `wrongState`, `wrongStates`: makes one member diverge, or all of them, as a
+ *   nondeterministic machine would.
+ * - `wrongCopy`: makes the leader diverge while a follower is away, which may
+ *   then receive its snapshot.
+ */
+export type StateKind = (typeof STATE_KINDS)[number];
+
+const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
 
 /** Largest number of faults in a group. Each can cost several restarts. */
 const MAX_FAULTS = 3;
@@ -28,14 +60,56 @@ const RESTART_MS = 300;
 /** Maximum time for which the fault `wrongCopy` keeps a member away. */
 const AWAY_MS = 6_000;
 
-export interface FlawedGroup {
-  readonly world: Cluster;
-  readonly members: readonly SimMember[];
-  leader(): SimMember | undefined;
+/** The fault injector looks up the kinds that it lacks in `customFaults`. */
+export function toFaultKind(kind: StateKind): FaultKind {
+  return kind as string as FaultKind;
 }
 
-export class WrongStates {
-  readonly #group: FlawedGroup;
+export function isStateKind(kind: string): boolean {
+  return STATE_KINDS.some((one) => one === kind);
+}
+
+/**
+ * Draws the kinds to add to a seed's faults. Runs that can lose a member
+ * permanently get none, because a state comparison might never be decided.
+ */
+export function drawStateKinds(
+  seed: number,
+  faults: FaultOptions,
+): FaultKind[] {
+  const random = new SimRandom(seed).fork("states");
+  const losesMembers = faults.kinds.includes("rot") && faults.rotIsFinal ||
+    LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
+  if (losesMembers || !random.chance(0.7)) return [];
+  const added = STATE_KINDS.filter(() => random.chance(0.6));
+  // List the added kinds twice to make them likelier, since a run draws only a
+  // few faults from many kinds.
+  return [...added, ...added].map(toFaultKind);
+}
+
+/** Implements the faults of {@linkcode StateKind}, if the run has any. */
+export function setUpWrongStates(world: Simulation): void {
+  if (!world.options.faults.kinds.some(isStateKind)) return;
+  const all = world.groups.map((group) => new WrongStates(group));
+  world.customFaults
+    .set("wrongState", (random) => random.pick(all).divergeOne(random))
+    .set("wrongStates", (random) => random.pick(all).divergeAll())
+    .set("wrongCopy", (random) => random.pick(all).divergeBeforeSnapshot());
+  // `recheck` may need all voters, so this precedes the phases that take some
+  // of them down.
+  world.repairCustomFaults = async () => {
+    if (!all.some(({ wasInjected }) => wasInjected)) return;
+    for (const states of all) states.correct();
+    await serve(world, "after the machines were corrected");
+    // The write triggers a state comparison, which supersedes all earlier ones.
+    await world.time.runUntil(world.time.now + 2 * STATE_CHECK_MS);
+    await converge(world, "after the machines were corrected");
+    await awaitAnswers(world);
+  };
+}
+
+class WrongStates implements DivergenceHandler, GroupListener {
+  readonly #group: SimGroup;
   readonly #random: SimRandom;
   /** The flaw of each member's latest machine. */
   readonly #flaws = new Map<MemberId, Flaw>();
@@ -47,8 +121,8 @@ export class WrongStates {
   readonly #voters = new Map<number, readonly MemberId[]>();
   /** The index at which each member was last found to have diverged. */
   readonly #divergedAt = new Map<MemberId, LogIndex>();
-  /** The option `recheck` of each member. Operators never remove it. */
-  readonly #rechecks = new Map<MemberId, LogIndex>();
+  /** The option `recheck` of each member's latest start. */
+  readonly #rechecks = new Map<MemberId, LogIndex | undefined>();
   #faultCount = 0;
   #lastFlaw = 0;
   /**
@@ -56,9 +130,12 @@ export class WrongStates {
    */
   #corrected = 0;
 
-  constructor(group: FlawedGroup, random: SimRandom) {
+  constructor(group: SimGroup) {
     this.#group = group;
-    this.#random = random;
+    this.#random = new SimRandom(group.options.seed).fork(
+      `states ${group.group}`,
+    );
+    group.listen(this);
   }
 
   /** Whether divergence was ever injected into this group. */
@@ -66,20 +143,17 @@ export class WrongStates {
     return this.#faultCount > 0;
   }
 
-  /** Returns the flaw of a new machine; `undefined` in runs without flaws. */
-  attachFlaw(
-    { id, machineDisk }: SimMember,
-    isDurable: boolean,
-  ): Flaw | undefined {
-    const { kinds } = this.#group.world.options.faults;
-    if (!STATE_KINDS.some((kind) => kinds.includes(kind))) return undefined;
+  /** Gives the new machine its flaw. */
+  starting({ id, machine, machineDisk, recheck }: SimMember): void {
+    this.#rechecks.set(id, recheck);
+    if (machine === undefined) return;
     const isOnDisk = this.#disks.get(id) === machineDisk;
     const flaw = (isOnDisk ? this.#flaws.get(id) : undefined) ??
       new Flaw((value) => this.#shows(value, id));
     flaw.hasShown = false;
-    if (isDurable) this.#disks.set(id, machineDisk);
+    if (machine.appliedIndex !== undefined) this.#disks.set(id, machineDisk);
     this.#flaws.set(id, flaw);
-    return flaw;
+    flaw.attachTo(machine);
   }
 
   /** Returns true if a flaw changes the checksum that a member computes now. */
@@ -94,11 +168,20 @@ export class WrongStates {
     this.#voters.set(version, voters.filter((id) => !witnesses.includes(id)));
   }
 
+  divergeOne(random: SimRandom): void {
+    this.#diverge([random.pick(this.#group.members)]);
+  }
+
+  divergeAll(): void {
+    this.#diverge(this.#group.members);
+  }
+
   /** Makes each of these members diverge in a different way. */
-  diverge(members: readonly SimMember[]): boolean {
+  #diverge(members: readonly SimMember[]): boolean {
     const running = members.filter(({ handle }) => handle !== undefined);
     if (running.length === 0 || this.#faultCount >= MAX_FAULTS) return false;
     this.#faultCount++;
+    this.#group.divergenceHandler = this;
     for (const { id } of running) {
       const flaw = this.#flaws.get(id);
       if (flaw === undefined) continue;
@@ -118,7 +201,7 @@ export class WrongStates {
     const leader = this.#group.leader();
     const others = members.filter((one) => one !== leader && one.isRunning);
     if (leader === undefined || others.length === 0) return;
-    if (!this.diverge([leader])) return;
+    if (!this.#diverge([leader])) return;
     const host = world.ensureHost(this.#random.pick(others).id);
     world.crash(host);
     const awayMs = this.#random.between(AWAY_MS / 2, AWAY_MS);
@@ -131,10 +214,6 @@ export class WrongStates {
   /** Repairs all flaws. */
   correct(): void {
     this.#corrected = this.#lastFlaw;
-  }
-
-  recheckOf(id: MemberId): LogIndex | undefined {
-    return this.#rechecks.get(id);
   }
 
   /**
@@ -160,11 +239,10 @@ export class WrongStates {
     this.#later(this.#random.below(RESTART_MS), () => host.start());
   }
 
-  /** Called when a member has started with this value of `recheck`. */
-  started({ id }: SimMember, recheck: LogIndex | undefined): void {
+  started({ id }: SimMember): void {
     const verdict = this.#divergedAt.get(id);
     if (verdict === undefined) return;
-    if (verdict === recheck) {
+    if (verdict === this.#rechecks.get(id)) {
       return this.#group.world.marks.hit("stateRechecked");
     }
     const text =
@@ -176,7 +254,8 @@ export class WrongStates {
    * Called when a host refuses to start a diverged member. The operator
    * restarts it with `recheck`, sometimes without repairing it first.
    */
-  refused({ id }: SimMember, index: LogIndex): void {
+  refused(member: SimMember, index: LogIndex): void {
+    const { id } = member;
     const { world } = this.#group;
     const { marks, options } = world;
     const host = world.ensureHost(id);
@@ -185,9 +264,10 @@ export class WrongStates {
     const mostMs = world.isCalm ? RESTART_MS : options.faults.lastMs;
     this.#later(this.#random.below(Math.min(mostMs, AWAY_MS)), () => {
       // The host may have refused the member several times.
-      if (index <= (this.#rechecks.get(id) ?? 0) && this.#isUp(id)) return;
+      if (index <= (member.recheck ?? 0) && this.#isUp(id)) return;
       if (this.#random.chance(0.6)) this.correct();
-      this.#rechecks.set(id, this.#divergedAt.get(id) ?? index);
+      // Operators never remove the option.
+      member.recheck = this.#divergedAt.get(id) ?? index;
       world.crash(host);
       host.start();
     });
