@@ -33,8 +33,8 @@ import { runLiveness } from "./liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
 import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { applyOverrides } from "./options/overrides.ts";
-import { Simulation } from "./simulation.ts";
-import type { TraceLine, WorldExtras } from "./world/world.ts";
+import { Simulation, type SimulationExtras } from "./simulation.ts";
+import type { TraceLine } from "./world/world.ts";
 import type { Problem } from "../contracts/problems.ts";
 
 /**
@@ -266,7 +266,7 @@ export function simulate<
   return simulateWith({}, options);
 }
 
-interface RunExtras extends WorldExtras {
+interface RunExtras extends SimulationExtras {
   /** Called before the run starts. */
   readonly addActors?: (simulation: Simulation) => void;
 }

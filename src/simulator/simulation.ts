@@ -8,22 +8,31 @@ import { SimRandom } from "./base/prng.ts";
 import type { AnyWorkload } from "./base/workload.ts";
 import { EmptyHosts } from "./faults/empty_hosts.ts";
 import { Nemesis } from "./faults/nemesis.ts";
-import { ProtocolNemesis } from "./faults/nemesis_protocol.ts";
 import type { SimOptions } from "./options/options.ts";
 import { Autopilots } from "./workloads/autopilots.ts";
 import { SimClients } from "./workloads/clients.ts";
 import { FeedReader } from "./workloads/feed_reader.ts";
 import { Operators } from "./workloads/operators.ts";
+import type { SimGroup } from "./world/group.ts";
 import { World, type WorldExtras } from "./world/world.ts";
+
+/** Changes the members and the leader of a group during the fault phase. */
+export interface Changer {
+  start(): void;
+  stop(): void;
+}
+
+export interface SimulationExtras extends WorldExtras {
+  /** Replaces the operators in runs without `protocol.byApi`. */
+  readonly newChanger?:
+    | ((group: SimGroup, clients: SimClients, random: SimRandom) => Changer)
+    | undefined;
+}
 
 interface GroupActors {
   readonly clients: SimClients;
   readonly autopilots: Autopilots;
-  /**
-   * Changes members and leaders: through the public API, or directly in the
-   * core.
-   */
-  readonly changer: Operators | ProtocolNemesis;
+  readonly changer: Changer;
 }
 
 export class Simulation extends World {
@@ -38,7 +47,11 @@ export class Simulation extends World {
   /** In the order of `groups`. */
   readonly #actors: readonly GroupActors[];
 
-  constructor(options: SimOptions, workload: AnyWorkload, extras: WorldExtras) {
+  constructor(
+    options: SimOptions,
+    workload: AnyWorkload,
+    extras: SimulationExtras,
+  ) {
     super(options, workload, extras);
     const { random } = this;
     this.#emptyHosts = new EmptyHosts(this, random.fork("empty hosts"));
@@ -47,9 +60,9 @@ export class Simulation extends World {
       const clients = new SimClients(group, group.random.fork("clients"));
       const forCore = group.random.fork("protocol");
       const forApi = random.fork(`operators ${group.group}`);
-      const changer = options.protocol.byApi
+      const changer = options.protocol.byApi || !extras.newChanger
         ? new Operators(group, clients, forApi)
-        : new ProtocolNemesis(group, clients, forCore);
+        : extras.newChanger(group, clients, forCore);
       return { clients, autopilots: new Autopilots(group), changer };
     });
     const forReaders = new SimRandom(options.seed).fork("readers");

@@ -369,30 +369,13 @@ export interface ProtocolOptions {
    * - `addVoter`, `addLearner`, `addStaging`, `addWitness`, `promote`, `demote`,
    *   `remove`, `removeLeader`, `update`: changes one member.
    * - `replace`: changes several members by joint consensus.
-   * - `nonsense`: proposes a change with random steps.
-   * - `narrow`: demotes all voters except the leader. If the leader is the only
-   *   voter, it promotes all learners instead.
-   * - `rivalChanges`: makes every member that believes it is the leader propose
-   *   changes.
-   * - `hastyChange`: proposes a change right after an election.
-   * - `jointCrash`: crashes the leader when it sends a change into a joint
-   *   configuration.
-   * - `installCrash`: crashes the receiver of a snapshot.
    * - `transfer`, `forgetLeader`, `campaign`: calls the method of this name on
    *   any member, even on learners and removed members.
-   * - `snapshot`: takes a snapshot.
-   * - `figureEight`: plays the schedule of figure 3.7 of the Raft thesis.
-   * - `strandLeader`: cuts a bare quorum off from the leader and makes it elect
-   *   another leader quickly.
-   * - `strandInJoint`: cuts a leader off from a majority of the old voters right
-   *   after a joint configuration was committed. The leader still reaches a
-   *   majority of the new voters. The old voters may elect another leader on
-   *   their own.
+   * - `snapshot`: takes a snapshot or a backup.
+   * - `purge`: erases old data.
    *
-   * The events that change the core directly need the option `byApi: false`. With
-   * `byApi: true`, operators replace a member instead of `rivalChanges`,
-   * `hastyChange`, `jointCrash`, `figureEight`, `strandLeader` and
-   * `strandInJoint`.
+   * The other kinds name attacks on the protocol that only Balsa's own tests
+   * play. In `simulate`, they are further membership changes and snapshots.
    */
   readonly kinds: readonly ProtocolFaultKind[];
   /** Maximum time between two events. */
@@ -402,12 +385,13 @@ export interface ProtocolOptions {
   /** Maximum number of members over the whole run. */
   readonly maxIds: number;
   /**
-   * If true, operators request membership changes and other events through the
-   * public API, which rejects some of them. If false, the simulator calls the
-   * core directly.
+   * If false, our own tests call the core directly, instead of the public API.
+   * `simulate` ignores it.
+   *
+   * @ignore
    */
   readonly byApi: boolean;
-  /** Whether every member runs the autopilot. Needs `byApi`. */
+  /** Whether every member runs the autopilot. */
   readonly autopilot: boolean;
   /**
    * Whether leaders serve lease reads. If you override `clock.rates`, keep them

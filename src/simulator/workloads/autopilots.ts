@@ -44,8 +44,7 @@ export class Autopilots {
   #run(member: SimMember, handle: GroupHandle): void {
     const { marks, options, time } = this.#group;
     const { signal } = this.#stopping;
-    const { autopilot, byApi } = options.protocol;
-    if (!autopilot || !byApi || signal.aborted) return;
+    if (!options.protocol.autopilot || signal.aborted) return;
     const group: AutopilotGroup = {
       barrier: () => handle.barrier({ signal }),
       status: () => readScaledStatus(handle),

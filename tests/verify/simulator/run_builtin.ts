@@ -17,6 +17,7 @@ import {
   type SimResult,
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
+import { newProtocolNemesis } from "./attacks/nemesis_protocol.ts";
 import { watchCoverage } from "./coverage.ts";
 import {
   addMarks,
@@ -67,6 +68,7 @@ export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
   const marks = new MarkCounter<Mark | RemoteMark>();
   const result = await runWorkload(options, createWorkload(options), {
     ...run,
+    newChanger: newProtocolNemesis,
     addActors(world) {
       setUpWrongStates(world);
       watchCoverage(world, marks);
@@ -108,7 +110,13 @@ export function resolveOptions(
       "Cannot simulate: releaseCount is 0, expected at least 1",
     );
   }
-  return { ...options, faults: { ...options.faults, kinds } };
+  // The autopilot and the attacks on the core would get in each other's way.
+  const { autopilot, byApi } = options.protocol;
+  return {
+    ...options,
+    faults: { ...options.faults, kinds },
+    protocol: { ...options.protocol, autopilot: autopilot && byApi },
+  };
 }
 
 /** The library validates the overrides, and knows only its own faults. */

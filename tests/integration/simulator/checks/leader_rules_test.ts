@@ -24,7 +24,7 @@ import type { MemberView } from "../../../../src/simulator/checks/member_view.ts
 import {
   announcesCommit,
   drawJointPlan,
-} from "../../../../src/simulator/faults/schedules.ts";
+} from "../../../verify/simulator/attacks/schedules.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import { assertViolation } from "../../../verify/simulator/bench.ts";
 

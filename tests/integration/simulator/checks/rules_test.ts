@@ -3,7 +3,6 @@ import { assertEquals, assertThrows } from "@std/assert";
 import type { RawNode } from "../../../../src/core/raw_node.ts";
 import { type ConfState, EMPTY_CONF } from "../../../../src/core/types.ts";
 import {
-  checkAcceptedChange,
   PromotionChecks,
 } from "../../../../src/simulator/checks/conf_checks.ts";
 import { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
@@ -17,7 +16,8 @@ import {
 } from "../../../../src/simulator/checks/message_checks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { drawStranded } from "../../../../src/simulator/faults/schedules.ts";
+import { checkAcceptedChange } from "../../../verify/simulator/attacks/accepted_change.ts";
+import { drawStranded } from "../../../verify/simulator/attacks/schedules.ts";
 import { assertViolation } from "../../../verify/simulator/bench.ts";
 
 const CONF: ConfState = {

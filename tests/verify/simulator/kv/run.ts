@@ -39,6 +39,7 @@ import { checkTransactions } from "./transactions.ts";
 import { expectEqual, WatchClients } from "./watches.ts";
 import { simulateWith } from "../../../../src/simulator/simulate.ts";
 import type { SimHooks } from "../../../../src/simulator/world/context.ts";
+import { newProtocolNemesis } from "../attacks/nemesis_protocol.ts";
 import type { BuiltinRun } from "../run_builtin.ts";
 
 type History = NonNullable<MachineOptions["history"]>;
@@ -87,7 +88,12 @@ export async function simulateKv(
     createCore: (core) => store.newCore(core),
     ...options.hooks,
   };
-  const result = await simulateWith({ hooks, parts: options.parts }, {
+  const extras = {
+    hooks,
+    parts: options.parts,
+    newChanger: newProtocolNemesis,
+  };
+  const result = await simulateWith(extras, {
     seed,
     overrides: all,
     machine: (_, owner) => store.newMachine(owner),

@@ -1,34 +1,53 @@
 /**
  * Injects protocol events while faults occur: changes of membership and
- * leadership, snapshots, and crashes at critical moments.
+ * leadership, snapshots, and crashes at critical moments. Unlike the operators,
+ * it calls the core directly, and so adds these kinds to `protocol.kinds`:
+ *
+ * - `nonsense`: proposes a change with random steps.
+ * - `narrow`: demotes all voters except the leader. If the leader is the only
+ *   voter, it promotes all learners instead.
+ * - `rivalChanges`: makes every member that believes it is the leader propose
+ *   changes.
+ * - `hastyChange`: proposes a change right after an election.
+ * - `jointCrash`: crashes the leader when it sends a change into a joint
+ *   configuration.
+ * - `installCrash`: crashes the receiver of a snapshot.
+ * - `figureEight`: plays the schedule of figure 3.7 of the Raft thesis.
+ * - `strandLeader`: cuts a bare quorum off from the leader and makes it elect
+ *   another leader quickly.
+ * - `strandInJoint`: cuts a leader off from a majority of the old voters right
+ *   after a joint configuration was committed. The leader still reaches a
+ *   majority of the new voters. The old voters may elect another leader on
+ *   their own.
  *
  * @module
  */
-import type { Message } from "../../core/message.ts";
+import type { Message } from "../../../../src/core/message.ts";
 import type {
   ChangeGuard,
   ConfChange,
   ConfChangeStep,
   MemberId,
   Term,
-} from "../../core/types.ts";
-import type { SimRandom } from "../base/prng.ts";
-import { checkAcceptedChange } from "../checks/conf_checks.ts";
+} from "../../../../src/core/types.ts";
+import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import {
   type ConfRoles,
   LEAVE_JOINT,
   membersOf,
-} from "../checks/conf_model.ts";
+} from "../../../../src/simulator/checks/conf_model.ts";
 import {
   CHANGE_KINDS,
   type ChangeKind,
   type ProtocolFaultKind,
-} from "../options/options.ts";
-import { linksOf } from "../platform/network.ts";
-import { addressOf } from "../platform/wiring.ts";
-import type { SimClients } from "../workloads/clients.ts";
-import type { SimGroup } from "../world/group.ts";
-import type { SimMember } from "../world/member.ts";
+} from "../../../../src/simulator/options/options.ts";
+import { linksOf } from "../../../../src/simulator/platform/network.ts";
+import { addressOf } from "../../../../src/simulator/platform/wiring.ts";
+import type { Changer } from "../../../../src/simulator/simulation.ts";
+import type { SimClients } from "../../../../src/simulator/workloads/clients.ts";
+import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import type { SimMember } from "../../../../src/simulator/world/member.ts";
+import { checkAcceptedChange } from "./accepted_change.ts";
 import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
 
 /**
@@ -45,7 +64,16 @@ const MEMBERSHIP_KINDS = CHANGE_KINDS.filter((kind) =>
   kind !== "update" && kind !== "nonsense"
 );
 
-export class ProtocolNemesis {
+/** The `newChanger` of our own runs. */
+export function newProtocolNemesis(
+  group: SimGroup,
+  clients: SimClients,
+  random: SimRandom,
+): Changer {
+  return new ProtocolNemesis(group, clients, random);
+}
+
+class ProtocolNemesis {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
   readonly #figureEight: FigureEight;

@@ -4,19 +4,23 @@
  *
  * @module
  */
-import type { Message } from "../../core/message.ts";
+import type { Message } from "../../../../src/core/message.ts";
 import type {
   ConfChange,
   ConfChangeStep,
   LogIndex,
   MemberId,
   Term,
-} from "../../core/types.ts";
-import type { SimRandom } from "../base/prng.ts";
-import type { ConfRoles } from "../checks/conf_model.ts";
-import { type Link, linksBetween, linksOf } from "../platform/network.ts";
-import type { SimClients } from "../workloads/clients.ts";
-import type { SimGroup } from "../world/group.ts";
+} from "../../../../src/core/types.ts";
+import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import type { ConfRoles } from "../../../../src/simulator/checks/conf_model.ts";
+import {
+  type Link,
+  linksBetween,
+  linksOf,
+} from "../../../../src/simulator/platform/network.ts";
+import type { SimClients } from "../../../../src/simulator/workloads/clients.ts";
+import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 
 /**
  * Draws the members to cut off from a leader: the smallest possible majority of
