@@ -9,19 +9,20 @@
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { describeFound } from "../../util/describe_value.ts";
-import { type KeyEntry, RecordTree } from "../tree/record_tree.ts";
-import { measureAt } from "../tree/records.ts";
+import { RecordTree } from "../tree/record_tree.ts";
+import { KEY_ONLY, measureAt, type StoredValue } from "../tree/records.ts";
 import {
   afterPrefix,
   ALL,
   type Bounds,
   encodePart,
+  endOfPart,
   MAX_KEY_LENGTH,
   only,
   splitKey,
   successor,
 } from "./keys.ts";
-import type { Row } from "./store.ts";
+import { putRecord, type Row } from "./store.ts";
 import type { RangeListener } from "./subscriptions.ts";
 
 export interface Index {
@@ -106,8 +107,8 @@ export function listRow(
 }
 
 /** Returns the sort key of an entry's row. */
-export function rowKeyOf([entry, { revision }]: KeyEntry): string {
-  return entry.slice(revision);
+export function rowKeyOf({ on }: Index, entry: string): string {
+  return entry.slice(on.reduce<number>((at) => endOfPart(entry, at), 1));
 }
 
 /** The entries of all indexes of one table. */
@@ -161,9 +162,12 @@ export class IndexSet {
     const { indexing } = this;
     const listing = after ? indexing.derive(key, after) : UNLISTED;
     this.move(key, this.listingOf(key, before), listing, onWrite);
-    if (before && indexing.isOld(before)) this.#remove(this.#remembered, key);
+    if (before && indexing.isOld(before)) {
+      this.#count(-1, this.#remembered.delete(key));
+    }
     if (after && indexing.isOld(after)) {
-      this.#put(this.#remembered, key, 0, encodeCborBriefly(listing, Infinity));
+      const bytes = encodeCborBriefly(listing, Infinity);
+      this.#count(1, putRecord(this.#remembered, key, 0, bytes).after);
     }
   }
 
@@ -172,11 +176,11 @@ export class IndexSet {
       const [old, values] = [from[at], to[at]];
       if (old === values) continue;
       if (old !== undefined) {
-        this.#remove(tree, old + key);
+        this.#count(-1, tree.delete(old + key));
         onWrite?.(id, only(old + key));
       }
       if (values === undefined) continue;
-      this.#put(tree, values + key, values.length, NO_BYTES);
+      this.#count(1, tree.put(values + key, NO_BYTES, () => KEY_ONLY).after);
       onWrite?.(id, only(values + key));
     }
   }
@@ -239,28 +243,15 @@ export class IndexSet {
    */
   findDuplicate(index: Index, key: string, values: string): string | undefined {
     const entries = this.entriesOf(index);
-    let other = entries.first(values);
-    if (other && rowKeyOf(other) === key) {
-      other = entries.first(successor(other[0]));
-    }
-    if (!other?.[0].startsWith(values)) return undefined;
-    return splitKey(values).includes(MISSING) ? undefined : rowKeyOf(other);
+    let [other] = entries.first(values) ?? [];
+    if (other === values + key) [other] = entries.first(successor(other)) ?? [];
+    if (!other?.startsWith(values)) return undefined;
+    const hasMissing = splitKey(values).includes(MISSING);
+    return hasMissing ? undefined : other.slice(values.length);
   }
 
-  #put(
-    tree: RecordTree,
-    key: string,
-    revision: number,
-    value: Uint8Array,
-  ): void {
-    const data = { revision, created: revision, version: 1, lease: 0 };
-    const { after } = tree.put(key, value, () => data);
-    this.bytes += measureAt(after.view, after.at);
-  }
-
-  #remove(tree: RecordTree, key: string): void {
-    const removed = tree.delete(key);
-    if (removed) this.bytes -= measureAt(removed.view, removed.at);
+  #count(sign: 1 | -1, record: StoredValue | undefined): void {
+    if (record) this.bytes += sign * measureAt(record.view, record.at);
   }
 }
 

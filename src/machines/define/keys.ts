@@ -161,7 +161,7 @@ export function splitKey(sortKey: string): string[] {
 }
 
 /** Returns where the part that begins at `at` ends, or 0 if it is incomplete. */
-function endOfPart(sortKey: string, at: number): number {
+export function endOfPart(sortKey: string, at: number): number {
   if (sortKey[at] !== "n") return sortKey.indexOf("\0", at) + 1;
   return at + NUMBER_LENGTH <= sortKey.length ? at + NUMBER_LENGTH : 0;
 }

@@ -154,7 +154,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
       bounds = reverse
         ? { from: bounds.from, to: position }
         : { from: successor(position), to: bounds.to };
-      const key = rowKeyOf(entry);
+      const key = rowKeyOf(index, position);
       if (count > 0 && rows.hasLeft(index, key, range)) continue;
       count++;
       yield [decodeKey(key) as Key, rows.get(key) as Row, position];

@@ -4,7 +4,8 @@
  *
  * ```text
  * 0   flags: 1 if the key has units of 16 bits, 2 if the record has revision
- *     metadata, 4 if the value is long, 8 if the lease is a bigint
+ *     metadata, 4 if the value is long, 8 if the lease is a bigint, 16 if the
+ *     record is only a key, which then follows its length
  * 1   length of the sort key in units
  * 3   length of the value in bytes
  * 7   hash
@@ -40,10 +41,22 @@ export interface KeyData {
   readonly lease: number | bigint;
 }
 
+/**
+ * The data of a record that is only a key, such as an entry of an index. Nothing
+ * else of such a record may be read.
+ */
+export const KEY_ONLY: KeyData = {
+  revision: 0,
+  created: 0,
+  version: 1,
+  lease: 0,
+};
+
 const IS_WIDE = 1;
 const HAS_METADATA = 2;
 const IS_LONG = 4;
 const HAS_BIG_LEASE = 8;
+const IS_KEY_ONLY = 16;
 const KEY_LENGTH = 1;
 const VALUE_LENGTH = 3;
 const HASH = 7;
@@ -54,6 +67,7 @@ const LEASE = 35;
 /** Length of a record without its key and value. */
 const HEAD_BYTES = 19;
 const HEAD_BYTES_WITH_METADATA = 43;
+const HEAD_BYTES_KEY_ONLY = 3;
 /** The native byte order of nearly all processors. */
 const LITTLE_ENDIAN = true;
 
@@ -159,8 +173,10 @@ export function measureRecord(sortKey: string, value: Uint8Array): number {
 
 /** Like {@linkcode measureRecord}, for the record at position `at`. */
 export function measureAt(view: DataView, at: number): number {
+  const flags = view.getUint8(at);
+  if ((flags & IS_KEY_ONLY) !== 0) return SLOT_BYTES + recordLength(view, at);
   return measure(
-    view.getUint8(at) & IS_WIDE,
+    flags & IS_WIDE,
     view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN),
     view.getUint32(at + VALUE_LENGTH, LITTLE_ENDIAN),
   );
@@ -173,10 +189,12 @@ function measure(flags: number, units: number, valueBytes: number): number {
 
 /** Returns the length of the record at position `at`. */
 export function recordLength(view: DataView, at: number): number {
+  const flags = view.getUint8(at);
+  const hasValue = (flags & IS_KEY_ONLY) === 0;
   return recordBytes(
-    view.getUint8(at),
+    flags,
     view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN),
-    view.getUint32(at + VALUE_LENGTH, LITTLE_ENDIAN),
+    hasValue ? view.getUint32(at + VALUE_LENGTH, LITTLE_ENDIAN) : 0,
   );
 }
 
@@ -197,6 +215,13 @@ export function writeRecord(
   const flags = computeFlags(sortKey, value, data);
   view.setUint8(at, flags);
   view.setUint16(at + KEY_LENGTH, sortKey.length, LITTLE_ENDIAN);
+  const keyAt = at + recordBytes(flags, 0, 0);
+  for (let unit = 0; unit < sortKey.length; unit++) {
+    const code = sortKey.charCodeAt(unit);
+    if ((flags & IS_WIDE) === 0) view.setUint8(keyAt + unit, code);
+    else view.setUint16(keyAt + 2 * unit, code, LITTLE_ENDIAN);
+  }
+  if (data === KEY_ONLY) return;
   view.setUint32(at + VALUE_LENGTH, value.length, LITTLE_ENDIAN);
   view.setFloat64(at + REVISION, revision, LITTLE_ENDIAN);
   if ((flags & HAS_METADATA) !== 0) {
@@ -205,12 +230,6 @@ export function writeRecord(
     if (typeof lease === "bigint") {
       view.setBigInt64(at + LEASE, lease, LITTLE_ENDIAN);
     } else view.setFloat64(at + LEASE, lease, LITTLE_ENDIAN);
-  }
-  const keyAt = at + recordBytes(flags, 0, 0);
-  for (let unit = 0; unit < sortKey.length; unit++) {
-    const code = sortKey.charCodeAt(unit);
-    if ((flags & IS_WIDE) === 0) view.setUint8(keyAt + unit, code);
-    else view.setUint16(keyAt + 2 * unit, code, LITTLE_ENDIAN);
   }
   const valueAt = at + recordBytes(flags, sortKey.length, 0);
   if (!isLong(value)) bytes.set(value, valueAt);
@@ -278,8 +297,10 @@ function unitAt(
 function computeFlags(
   sortKey: string,
   value: Uint8Array,
-  { created, lease, revision, version }: KeyData,
+  data: KeyData,
 ): number {
+  if (data === KEY_ONLY) return (isWide(sortKey) ? IS_WIDE : 0) | IS_KEY_ONLY;
+  const { created, lease, revision, version } = data;
   const hasMetadata = created !== revision || version !== 1 || lease !== 0;
   return (isWide(sortKey) ? IS_WIDE : 0) |
     (hasMetadata ? HAS_METADATA : 0) | (isLong(value) ? IS_LONG : 0) |
@@ -295,8 +316,10 @@ function isWide(sortKey: string): boolean {
 
 /** Returns the length of a record with a key of `units` units. */
 function recordBytes(flags: number, units: number, valueBytes: number): number {
-  const head = (flags & HAS_METADATA) === 0
+  const head = (flags & (HAS_METADATA | IS_KEY_ONLY)) === 0
     ? HEAD_BYTES
+    : (flags & HAS_METADATA) === 0
+    ? HEAD_BYTES_KEY_ONLY
     : HEAD_BYTES_WITH_METADATA;
   const keyBytes = (flags & IS_WIDE) === 0 ? units : 2 * units;
   return head + keyBytes + ((flags & IS_LONG) === 0 ? valueBytes : 0);
