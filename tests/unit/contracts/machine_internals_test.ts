@@ -13,6 +13,7 @@ import { Journal } from "../../support/host/machines.ts";
 const HOOKS = Object.keys(
   {
     applyPurge: true,
+    attachWorker: true,
     checkRelease: true,
     checksCommands: true,
     copiesBytes: true,
@@ -21,6 +22,7 @@ const HOOKS = Object.keys(
     guardQueries: true,
     isRepair: true,
     isScanning: true,
+    isWorking: true,
     limitCallTime: true,
     names: true,
     prerequisiteOf: true,

@@ -49,6 +49,7 @@ type DefinedHook =
   | "prerequisiteOf"
   | "limitCallTime"
   | "limitState"
+  | "shareBudget"
   | "stateBytes"
   | "problems"
   | "versions";
@@ -123,7 +124,9 @@ export class Leader {
       const command = decodeOwnCbor(present(this.log[this.#appliedIndex]));
       const index = ++this.#appliedIndex;
       this.events.push(...this.#machine.eventsOf(command));
-      replies.push(...this.#machine.apply([{ index, term: 1, command }]));
+      // Without a host's budget, `apply` never pauses.
+      const applied = this.#machine.apply([{ index, term: 1, command }]);
+      replies.push(...applied as Reply[]);
     }
     return replies;
   }
