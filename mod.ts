@@ -183,6 +183,7 @@ export {
 } from "./src/contracts/named_calls.ts";
 export type {
   CommandOptions,
+  LiveOptions,
   NamedQueryOptions,
 } from "./src/host/calls/named_calls.ts";
 export type {

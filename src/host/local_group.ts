@@ -13,7 +13,11 @@ import {
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { TaskHost } from "../contracts/machine_internals.ts";
-import type { Reply, TaskFunctions } from "../contracts/named_calls.ts";
+import type {
+  NamedCall,
+  Reply,
+  TaskFunctions,
+} from "../contracts/named_calls.ts";
 import { requirePurge } from "../contracts/storage.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
@@ -53,11 +57,15 @@ import {
   READ_OPTIONS,
   WAIT_OPTIONS,
 } from "./calls/call_options.ts";
+import { LiveQueries } from "./calls/live_queries.ts";
 import type { ForwardableWait } from "./calls/pending_call.ts";
 import {
   bindCommands,
+  bindLive,
   bindQueries,
   type CommandOptions,
+  type LiveMethods,
+  type LiveOptions,
   type Methods,
   type NamedQueryOptions,
 } from "./calls/named_calls.ts";
@@ -111,6 +119,7 @@ export class LocalGroup<C, R, Q, A, E>
   readonly [PROBLEMS]: ProblemList;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
+  readonly live: LiveMethods<Q, LiveOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
   /** One task for each unreleased backup of a machine that has `close`. */
@@ -131,6 +140,7 @@ export class LocalGroup<C, R, Q, A, E>
     const { names } = options.member.runner.internals;
     this.commands = bindCommands(this, names);
     this.queries = bindQueries(this, names);
+    this.live = bindLive((call, signal) => this.follow(call, signal), names);
   }
 
   /** Returns the member behind a group in this thread, for the test cluster. */
@@ -227,6 +237,19 @@ export class LocalGroup<C, R, Q, A, E>
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** For `rpcApp`. Most members never need it. */
+  get liveQueries(): LiveQueries {
+    return this.#member.live ??= new LiveQueries(this.#member.context, this);
+  }
+
+  /** Runs a call of `live`, also for another thread. */
+  follow(call: NamedCall, signal: AbortSignal): AsyncIterable<Reply> {
+    return this.liveQueries.follow(new Map([[0, call]]), signal, (outcome) => {
+      if (isRaftError(outcome)) throw outcome;
+      return outcome;
+    });
   }
 
   async barrier(options: WaitOptions = {}): Promise<void> {

@@ -21,6 +21,8 @@ import type {
 import type { MembershipOutcome } from "./calls/memberships.ts";
 import type {
   CommandOptions,
+  LiveMethods,
+  LiveOptions,
   Methods,
   NamedQueryOptions,
 } from "./calls/named_calls.ts";
@@ -115,6 +117,24 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
    */
   readonly queries: Methods<Q, NamedQueryOptions>;
+
+  /**
+   * A method for each query of a machine from `defineMachine`, which follows its
+   * result: `for await (const job of member.live.job(input, { caller, signal }))`.
+   *
+   * The first result is linearizable. The query runs again after a write to a range
+   * that it has read, at most every 50 ms, and yields if the result differs.
+   * Results never go back in time, but skip the states that a busy consumer has
+   * missed. The passing of time alone reruns nothing. Do not change `input` until
+   * the iteration has ended.
+   *
+   * The iteration outlasts elections. It ends without an error if the signal
+   * aborts or the member is stopped, and otherwise throws the first error of
+   * {@linkcode RaftGroup.queries}. That includes `noLeader` or `timeout` once the
+   * member has lacked a quorum for `limits.timeoutMs`. After a `retryable` error,
+   * you can iterate again.
+   */
+  readonly live: LiveMethods<Q, LiveOptions>;
 
   /**
    * Replicates a command. Resolves with the machine's result when a quorum has

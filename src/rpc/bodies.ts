@@ -58,7 +58,11 @@ const SHARED = {
   query: z.strictObject({ calls: listOf(INPUT), ...READ }),
 };
 
-function listOf(shape: typeof INPUT) {
+const LIVE = z.strictObject({
+  calls: listOf({ ...INPUT, seen: z.optional(text(24)) }),
+});
+
+function listOf<Shape extends typeof INPUT>(shape: Shape) {
   const call = z.strictObject({ name: z.string(), ...shape });
   return z.array(z.nullable(call))
     .check(z.minLength(1), z.maxLength(MAX_SHARED_CALLS));
@@ -87,11 +91,13 @@ export function checkContentType({ headers }: Request): void {
 export function parseFields(
   { headers }: Request,
   body: string,
-  type: "command" | "query",
-  isShared: boolean,
+  type: "command" | "query" | "live",
+  isShared = false,
 ): Fields {
   const json = parseJson(body);
-  const schema: z.ZodMiniType<Fields> = (isShared ? SHARED : SINGLE)[type];
+  const schema: z.ZodMiniType<Fields> = type === "live"
+    ? LIVE
+    : (isShared ? SHARED : SINGLE)[type];
   let fields: Fields;
   try {
     fields = schema.safeParse(json).data ??
@@ -100,7 +106,7 @@ export function parseFields(
     throw invalid(messageOf(error));
   }
   const idempotencyKey = headers.get(KEY_HEADER.name);
-  if (idempotencyKey === null || type === "query") return fields;
+  if (idempotencyKey === null || type !== "command") return fields;
   // In the client's `headers`, one key would apply to all of its calls.
   if (fields.idempotencyKey ?? fields.once) {
     throw invalid(

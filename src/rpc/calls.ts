@@ -45,7 +45,13 @@ export type Operation =
 /** One attempt of an operation. */
 export type Call = Operation & { readonly timeoutMs: number };
 
-type AnyLocalGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
+export type AnyLocalGroup = LocalGroup<
+  unknown,
+  unknown,
+  unknown,
+  unknown,
+  unknown
+>;
 
 /** Runs a call that the member trusts, and returns its value. */
 export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {

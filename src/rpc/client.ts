@@ -81,7 +81,7 @@ const OPTIONS = z.strictObject({
  * @param urls Where `rpcApp` is mounted: one URL per member, or that of a load
  * balancer. In a browser, a URL may be relative.
  * @param options `headers` for authentication, and a custom `fetch`.
- * @returns A client with `commands`, `queries` and `watch`. It sends nothing
+ * @returns A client with `commands`, `queries`, `live` and `watch`. It sends nothing
  * until the first call, and needs no cleanup.
  * @throws {TypeError} If a URL or an option is invalid.
  *

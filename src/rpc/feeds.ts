@@ -1,5 +1,5 @@
 /**
- * Streams change feeds to authorized callers as server-sent events.
+ * Streams change feeds and live queries to authorized callers as server-sent events.
  *
  * @module
  */
@@ -37,7 +37,24 @@ interface FeedMember {
   readonly group: AnyGroup;
 }
 
-/** A feed ends after this time, so its reader must show current credentials. */
+/** Writes whole events in chunks that may end anywhere, and waits for the reader. */
+type Write = (
+  chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
+) => Promise<void>;
+
+/** What a stream carries between its pings. */
+export interface StreamContent {
+  /** How many of the `MAX_READERS` it counts as. */
+  readonly weight: number;
+  /** True if a ping needs no further proof that the member reaches a quorum. */
+  isCurrent(): boolean;
+  /** Returns the head of a first event, which precedes all pings. */
+  start?(): string;
+  /** Runs until the signal aborts. A `RaftError` is passed on to the reader. */
+  send(write: Write, signal: AbortSignal): Promise<void>;
+}
+
+/** A stream ends after this time, so its reader must show current credentials. */
 const FEED_MS = 60_000;
 export const MAX_READERS = 4_096;
 /**
@@ -58,7 +75,7 @@ const HEADERS = {
 const utf8 = new TextEncoder();
 
 /**
- * The feeds of all apps and groups of a host. Their memory is the shared cache,
+ * The streams of all apps and groups of a host. Their memory is the shared cache,
  * plus the chunks that are being written to at most `MAX_READERS` sockets.
  */
 export class RemoteFeeds {
@@ -80,21 +97,42 @@ export class RemoteFeeds {
   }
 
   /** @throws {RaftError} If the cursor is invalid, or there are too many readers. */
-  open(
+  watch(
     member: FeedMember,
     request: Request,
     caller: string,
     pipe?: FeedPipe,
   ): Response {
-    const after = request.headers.get("last-event-id") ??
+    let after = request.headers.get("last-event-id") ??
       new URL(request.url).searchParams.get("after");
     if (after !== null && parseCursor(after) === undefined) {
       throw invalid("after is not the cursor of an event or a query");
     }
+    return this.open(member, request, caller, {
+      weight: 1,
+      isCurrent: () => false,
+      start() {
+        const { historyId, stateIndex } = member.context.runner;
+        after ??= formatCursor(historyId, stateIndex);
+        return `event: start\nid: ${after}`;
+      },
+      send: (write, signal) => this.#sendEvents(member, after, write, signal),
+    }, pipe);
+  }
+
+  /** @throws {RaftError} If there are too many readers. */
+  open(
+    member: FeedMember,
+    request: Request,
+    caller: string,
+    content: StreamContent,
+    pipe?: FeedPipe,
+  ): Response {
+    const { weight } = content;
     // No caller may hold more than remains free.
     const held = this.#readersByCaller.get(caller) ?? 0;
-    if (held >= MAX_READERS - this.#readerCount) {
-      throw new RaftError("overloaded", "Cannot watch: too many readers");
+    if (held + weight > MAX_READERS - this.#readerCount) {
+      throw new RaftError("overloaded", "Cannot stream: too many readers");
     }
     const headers = { ...HEADERS };
     if (request.method === "HEAD") return new Response(null, { headers });
@@ -105,25 +143,25 @@ export class RemoteFeeds {
     });
     const writer = writable.getWriter();
     const { clock } = this.#engine;
-    this.#countReader(caller, 1);
-    void this.#stream(member, writer, after)
+    this.#countReader(caller, weight);
+    void this.#stream(member, writer, content)
       .then(() => within(writer.close(), PING_MS, { clock }))
       .catch(drop)
-      .finally(() => this.#countReader(caller, -1));
+      .finally(() => this.#countReader(caller, -weight));
     return new Response(readable, { headers });
   }
 
-  #countReader(caller: string, change: 1 | -1): void {
+  #countReader(caller: string, change: number): void {
     addCount(this.#readersByCaller, caller, change);
     this.#readerCount += change;
     if (this.#readerCount === 0) this.#cache.clear();
   }
 
-  /** Waits for each write, so a slow reader has no queue. Never rejects. */
+  /** Never rejects. */
   async #stream(
-    { context: { runner }, feed, group }: FeedMember,
+    { feed, group }: FeedMember,
     writer: FeedWriter,
-    given: string | null,
+    content: StreamContent,
   ): Promise<void> {
     const [{ budget }, { clock }] = [feed, this.#engine];
     const ending = new AbortController();
@@ -134,30 +172,25 @@ export class RemoteFeeds {
     const notify = async (head: string, data: unknown) => {
       if (!isInPage) await writer.write(utf8.encode(formatEvent(head, data)));
     };
+    const write: Write = async (chunks) => {
+      isInPage = true;
+      for await (const chunk of chunks) {
+        signal.throwIfAborted();
+        await unlessAborted(writer.write(chunk), signal);
+      }
+      isInPage = false;
+    };
     // A partitioned member would otherwise look like an idle group.
-    const confirm = () => group.barrier({ signal, timeoutMs: PING_MS });
+    const confirm = () =>
+      content.isCurrent() || group.barrier({ signal, timeoutMs: PING_MS });
     const ping = async () => {
       // An open feed would hold up the shutdown of the HTTP server.
       while (!group.status().draining) {
         await sleep(PING_MS, { clock, signal });
+        signal.throwIfAborted();
         await confirm();
         // A stalled reader must not keep this loop from noticing a shutdown.
         notify("event: ping", null).catch(noop);
-      }
-    };
-    const forward = async (after: string) => {
-      const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
-      const read = (entry: FeedEntry) => [this.#cache.read(feed, entry)];
-      const pause = () => this.#pause(signal);
-      for await (const page of feed.read(from, signal, { read, pause })) {
-        isInPage = true;
-        const chunks = coalesce(page);
-        const next = () => chunks.next().value;
-        for (let chunk; (chunk = await budget.resume(next)) !== undefined;) {
-          if (signal.aborted) return;
-          await writer.write(chunk);
-        }
-        isInPage = false;
       }
     };
     const timer = clock.setTimer(end, FEED_MS);
@@ -165,9 +198,9 @@ export class RemoteFeeds {
     writer.closed.catch(() => budget.resume(end));
     try {
       await confirm();
-      const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
-      await unlessAborted(notify(`event: start\nid: ${after}`, null), signal);
-      await Promise.race([forward(after), ping()]);
+      const head = content.start?.();
+      if (head !== undefined) await unlessAborted(notify(head, null), signal);
+      await Promise.race([content.send(write, signal), ping()]);
     } catch (thrown) {
       const error = group.status().stopped ? asRetryable(thrown) : thrown;
       if (isRaftError(error)) {
@@ -176,6 +209,22 @@ export class RemoteFeeds {
     } finally {
       clock.clearTimer(timer);
       await budget.resume(end);
+    }
+  }
+
+  async #sendEvents(
+    { feed }: FeedMember,
+    after: string | null,
+    write: Write,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
+    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry)];
+    const pause = () => this.#pause(signal);
+    for await (const page of feed.read(from, signal, { read, pause })) {
+      const chunks = coalesce(page);
+      const next = () => feed.budget.resume(() => chunks.next());
+      await write({ [Symbol.asyncIterator]: () => ({ next }) });
     }
   }
 

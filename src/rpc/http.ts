@@ -13,7 +13,7 @@ import { LENGTH_HEADER, type ResponseBody, type Result } from "./protocol.ts";
 export interface ConnectOptions {
   /**
    * Headers for `authorize`. A function runs once for each call, when you make
-   * it, and for each connection of a feed. So it can refresh a token, or act for
+   * it, and for each connection of a feed or live query. So it can refresh a token, or act for
    * the current user. Only calls with equal headers share a request.
    */
   readonly headers?:

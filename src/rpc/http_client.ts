@@ -13,8 +13,12 @@ import {
   type Reply,
   unwrapReply,
 } from "../contracts/named_calls.ts";
-import { READ_OPTIONS } from "../host/calls/call_options.ts";
-import type { Methods } from "../host/calls/named_calls.ts";
+import { EVENT_OPTIONS, READ_OPTIONS } from "../host/calls/call_options.ts";
+import type {
+  LiveMethods,
+  LiveOptions,
+  Methods,
+} from "../host/calls/named_calls.ts";
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
 import { interruptible, unlessAborted } from "../util/aborts.ts";
 import { within } from "../util/timers.ts";
@@ -33,6 +37,7 @@ import {
   toRecord,
 } from "./http.ts";
 import { follow } from "./http_feed.ts";
+import { LiveClient } from "./http_live.ts";
 import {
   isBuiltInName,
   MAX_BODY_BYTES,
@@ -51,6 +56,21 @@ export interface Client<C, Q, E> {
   readonly commands: Methods<C, RemoteCommandOptions>;
   /** A method for each query. By default, the read is linearizable. */
   readonly queries: Methods<Q, Omit<ReadOptions, "forward" | "minIndex">>;
+  /**
+   * A method for each query, which follows its result:
+   * `for await (const page of client.live.inbox(input, { signal }))`.
+   *
+   * It yields a linearizable result, and then each different one. Results never go
+   * back in time, even across a failover, but skip the states that a busy consumer
+   * or a hidden tab has missed. Queries with equal headers share one connection.
+   * The input may have up to 15,000 characters of JSON.
+   *
+   * The iteration ends without an error if the signal aborts. Otherwise, it throws
+   * the first error of `queries`, including `forbidden` at a renewal, and
+   * `unreachable`, `noLeader` or `timeout` after 10 s in which no member could serve
+   * it. After a `retryable` error, you can iterate again.
+   */
+  readonly live: LiveMethods<Q, Pick<LiveOptions, "signal">>;
   /**
    * Yields the events after the cursor `after`, or only new ones by default.
    * Once connected, it outlasts any outage, and resumes without gap or duplicate.
@@ -74,6 +94,7 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
       enqueue(http, queue, call, options, outcome);
   };
   const [command, query] = [createCaller("commands"), createCaller("queries")];
+  const live = new LiveClient(http);
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
       unwrapReply(await command(toCommand(call, options), options))
@@ -82,6 +103,14 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
       checkOptions("Cannot read", options, QUERY_OPTIONS);
       return unwrapReply(await query(call, options));
     }),
+    live: proxyMethods((call, options: LiveOptions = {}) => {
+      checkOptions(`Cannot call ${call.name}`, options, EVENT_OPTIONS);
+      const sent = copyInput(() => copyCall(call));
+      const start = (signal: AbortSignal) => live.follow(sent, signal);
+      return {
+        [Symbol.asyncIterator]: () => interruptible(start, options.signal),
+      };
+    }) as never,
     watch(options = {}) {
       checkOptions("Cannot watch", options, WATCH_OPTIONS);
       const start = (signal: AbortSignal) =>
@@ -143,7 +172,7 @@ function copyCall(call: NamedCall): SentCall {
 
 /** The client knows the names only as types, so almost any name is a method. */
 function proxyMethods<Call, Options>(
-  send: (call: NamedCall, options?: Options) => Promise<unknown>,
+  send: (call: NamedCall, options?: Options) => unknown,
 ): Methods<Call, Options> {
   return new Proxy({} as Methods<Call, Options>, {
     get: (target, name) =>

@@ -50,16 +50,27 @@ export class LargeBodies {
     return () => this.#requestBytes -= bytes;
   }
 
-  /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
+  /** @throws {RaftError} As {@linkcode encode} does. */
   respond(status: number, body: ResponseBody, caller: string): Response {
-    if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
-      throw overloaded();
-    }
-    const text = encodeBody(body);
+    const text = this.encode(body, caller);
     if (text.length <= SMALL_BYTES) return respond(status, text);
     const bytes = utf8.encode(text);
     const length = { [LENGTH_HEADER]: `${bytes.length}` };
     return respond(status, this.#stream(bytes, caller), length);
+  }
+
+  /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
+  encode(body: ResponseBody, caller: string): string {
+    if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
+      throw overloaded();
+    }
+    return encodeBody(body);
+  }
+
+  /** Counts a large part of a response until it has been read or cancelled. */
+  hold(text: string, caller: string): string | ReadableStream<Uint8Array> {
+    if (text.length <= SMALL_BYTES) return text;
+    return this.#stream(utf8.encode(text), caller);
   }
 
   /** Spares downloads that progress, or under load none would ever finish. */

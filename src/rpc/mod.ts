@@ -52,6 +52,7 @@ type HonoApp = Hono;
  *
  * - `POST /commands/NAME` and `POST /queries/NAME` take `{ input }` as JSON of
  *   up to 1 MiB, and respond with `{ value }` or `{ error }`.
+ * - `POST /live` streams the results of queries as they change.
  * - `GET /watch` streams the change feed as server-sent events.
  * - `GET /openapi.json` describes the exposed calls, and needs no credentials.
  *
@@ -121,6 +122,7 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
   return new Hono()
     .post("/commands/:name", call("command"))
     .post("/queries/:name", call("query"))
+    .post("/live", serve(({ req }) => server.live(req.raw)))
     .get("/watch", serve(({ req }) => server.watch(req.raw)))
     .get(
       "/openapi.json",

@@ -6,6 +6,7 @@
 import { $ZodType, toJSONSchema } from "zod/v4/core";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { type Schema, toParser } from "../contracts/state_machine.ts";
+import { MAX_SHARED_CALLS } from "./protocol.ts";
 import type { Exposed } from "./server.ts";
 
 const STRING = { type: "string" };
@@ -32,10 +33,11 @@ const ERROR = json(
     }, ["code", "message"]),
   }),
 );
+const EVENTS = { content: { "text/event-stream": {} } };
 const WATCH = {
   parameters: [{ name: "after", in: "query", schema: STRING }],
   responses: {
-    200: { description: "The feed", content: { "text/event-stream": {} } },
+    200: { description: "The feed", ...EVENTS },
     default: ERROR,
   },
 };
@@ -43,6 +45,7 @@ const WATCH = {
 export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
   const paths: Record<string, object> = {};
   const schemas: Record<string, unknown> = {};
+  const live: object[] = [];
   for (const [name, { schema, type }] of exposed) {
     if (type === "watch") {
       paths["/watch"] = { get: WATCH };
@@ -58,6 +61,11 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
       ),
     );
     const required = schema && isRequired(schema) ? ["input"] : [];
+    const input = schema ? { input: { $ref } } : {};
+    if (type === "query") {
+      const fields = { name: { const: name }, ...input, seen: STRING };
+      live.push(object(fields, ["name", ...required]));
+    }
     const post = {
       operationId: name,
       parameters: type === "command" ? [KEY_HEADER] : [],
@@ -65,7 +73,7 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
         required: true,
         ...json(
           "The call",
-          object(schema ? { input: { $ref } } : {}, required),
+          object(input, required),
         ),
       },
       responses: {
@@ -76,8 +84,20 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
     const folder = type === "command" ? "commands" : "queries";
     paths[`/${folder}/${encodeURIComponent(name)}`] = { post };
   }
+  if (live.length > 0) paths["/live"] = { post: describeLive(live) };
   const info = { title: "Remote calls", version: "1" };
   return { openapi: "3.1.0", info, paths, components: { schemas } };
+}
+
+function describeLive(oneOf: readonly object[]): object {
+  const calls = { type: "array", items: { oneOf }, maxItems: MAX_SHARED_CALLS };
+  return {
+    requestBody: { required: true, ...json("The queries", object({ calls })) },
+    responses: {
+      200: { description: "Their results", ...EVENTS },
+      default: ERROR,
+    },
+  };
 }
 
 /** JSON Schema cannot say whether a schema accepts `undefined`. */

@@ -26,7 +26,7 @@ export const MAX_SHARED_LENGTH = 15_000;
 export const LENGTH_HEADER = "balsa-length";
 /** The default timeout of a call, and the longest one of a single request. */
 export const TIMEOUT_MS = 10_000;
-/** How often a feed proves that its member can reach a quorum. */
+/** How often a stream proves that its member can reach a quorum. */
 export const PING_MS = 3_000;
 
 export interface SentCall {
@@ -34,6 +34,8 @@ export interface SentCall {
   /** JSON, with the tags of `codec/json.ts`. */
   readonly input?: unknown;
   readonly idempotencyKey?: string | undefined;
+  /** The `digest` of the result that a live query already has. */
+  readonly seen?: string | undefined;
 }
 
 /** Names the receipt of a request. `prepare` only asks for an `afterIndex`. */
@@ -66,6 +68,15 @@ export interface ResponseBody extends Result {
   readonly indexMs?: number | undefined;
   /** Present if the member has served a call, even if its handler threw. */
   readonly isLeader?: boolean;
+}
+
+/** An event of `POST /live`. An error is the last one of its query. */
+export interface LiveMessage {
+  /** The position of the query in the request. */
+  readonly at: number;
+  readonly digest?: string;
+  /** Absent if the first result equals the one that the client has `seen`. */
+  readonly result?: Result;
 }
 
 /** `await`, `JSON.stringify` and `String` use these, and must not start a call. */

@@ -35,8 +35,10 @@ import {
   reviveInput,
   toStatus,
 } from "./bodies.ts";
+import type { AnyLocalGroup } from "./calls.ts";
 import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
 import { LargeBodies } from "./large_bodies.ts";
+import { streamResults } from "./live_results.ts";
 import {
   isBuiltInName,
   MAX_BODY_BYTES,
@@ -72,7 +74,7 @@ export interface RpcOptions<Name extends string = string> {
    * but a non-empty string denies the request. Retries are recognized per
    * identity, so return something stable of up to 256 characters, such as a user
    * id. It runs for each call of a shared request, again when a call is retried,
-   * and every minute for a feed.
+   * and every minute for a feed or a live query.
    */
   readonly authorize: (
     call: RpcCall<Name>,
@@ -209,7 +211,38 @@ export class RpcServer {
         this.#admit(request, "watch", WATCH)
       );
       return RemoteFeeds.of(context.engine)
-        .open({ context, feed, group }, request, caller, pipe);
+        .watch({ context, feed, group }, request, caller, pipe);
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+      return respondToError(error);
+    }
+  }
+
+  /** Like {@linkcode watch}, for the live queries in the request's body. */
+  async live(request: Request, pipe?: FeedPipe): Promise<Response> {
+    const [group, context, feed] = [this.#member, this.#context, this.#feed];
+    try {
+      const text = await this.#bodies.text(request, SHARED_BODY_LIMITS);
+      checkContentType(request);
+      let parsed: Fields | undefined;
+      const parse = () => parsed ??= parseFields(request, text, "live");
+      const admissions = await this.#admitAll(request, "query", parse);
+      const caller = admissions.find(isAdmitted)?.caller;
+      if (caller === undefined) {
+        const first = admissions.find((it): it is Result => it !== null);
+        if (first === undefined) throw invalid("expected a query");
+        return respond(toStatus(first), encodeBody(first));
+      }
+      // The constructor has checked the class.
+      const { liveQueries } = group as AnyLocalGroup;
+      const content = streamResults(liveQueries, this.#large, {
+        admissions,
+        caller,
+        calls: parse().calls ?? [],
+        length: text.length,
+      });
+      return RemoteFeeds.of(context.engine)
+        .open({ context, feed, group }, request, caller, content, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);

@@ -290,11 +290,11 @@ function listResults(
   return results.map((it) => it && !isReply(it) ? it : undefined);
 }
 
-function isReply({ error }: Result): boolean {
+export function isReply({ error }: Result): boolean {
   return error === undefined || error.handler !== undefined;
 }
 
-function toReply({ error, value }: Result): Reply {
+export function toReply({ error, value }: Result): Reply {
   if (error === undefined) return { value };
   return {
     error: error.handler === "failed" ? { ...error, isBug: true } : error,

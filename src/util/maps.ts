@@ -5,7 +5,7 @@
  */
 
 /** Changes the count of `key` and returns it. A key with a count of 0 is removed. */
-export function addCount<K>(map: Map<K, number>, key: K, step: 1 | -1): number {
+export function addCount<K>(map: Map<K, number>, key: K, step: number): number {
   const count = (map.get(key) ?? 0) + step;
   if (count > 0) map.set(key, count);
   else map.delete(key);

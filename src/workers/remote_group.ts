@@ -28,8 +28,11 @@ import type { MembershipOutcome } from "../host/calls/memberships.ts";
 import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
 import {
   bindCommands,
+  bindLive,
   bindQueries,
   type CommandOptions,
+  type LiveMethods,
+  type LiveOptions,
   type Methods,
   type NamedQueryOptions,
 } from "../host/calls/named_calls.ts";
@@ -44,7 +47,7 @@ import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
-import { type FeedPosition, watchFeed } from "../host/feed/watch.ts";
+import { watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/context/announcer.ts";
 import { stopError } from "../host/context/stop_reasons.ts";
 import { explainDraining, explainStop } from "../host/member/explanation.ts";
@@ -120,6 +123,7 @@ export class RemoteGroup<C, R, Q, A, E>
   readonly closed: Promise<StopReason>;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
+  readonly live: LiveMethods<Q, LiveOptions>;
   readonly #options: RemoteGroupOptions;
   /** The problems that arise on this thread, such as those of backups. */
   readonly [PROBLEMS]: ProblemList;
@@ -147,6 +151,10 @@ export class RemoteGroup<C, R, Q, A, E>
     this.#view = view;
     this.commands = bindCommands(this, view.names);
     this.queries = bindQueries(this, view.names);
+    this.live = bindLive(
+      (call, signal) => this.#stream("readLive", call, signal),
+      view.names,
+    );
     this.closed = new Promise((resolve) => this.#onClosed = resolve);
   }
 
@@ -218,7 +226,7 @@ export class RemoteGroup<C, R, Q, A, E>
   watch(options: WatchOptions = {}): AsyncIterable<FeedItem<E>> {
     return watchFeed({
       open: (after) => this.call("openFeed", [after]),
-      pages: (from, signal) => this.#pages(from, signal),
+      pages: (from, signal) => this.#stream("readFeed", from, signal),
     }, options);
   }
 
@@ -472,18 +480,19 @@ export class RemoteGroup<C, R, Q, A, E>
     return iterator;
   }
 
-  /** Requests a page only when the reader has taken the previous one. */
-  async *#pages(
-    from: FeedPosition,
+  /** Requests a chunk only when the reader has taken the previous one. */
+  async *#stream<Chunk>(
+    method: "readFeed" | "readLive",
+    argument: unknown,
     signal: AbortSignal,
-  ): AsyncIterable<readonly FeedItem<E>[]> {
+  ): AsyncIterable<Chunk> {
     const { rpc } = this.#options;
-    const sent = this.call<number>("readFeed", [from]);
+    const sent = this.call<number>(method, [argument]);
     const source = await unlessAborted(sent, signal).catch((error) => {
       sent.then((late) => rpc.release(late)).catch(() => {});
       throw error;
     });
-    yield* rpc.read<readonly FeedItem<E>[]>(source, { signal });
+    yield* rpc.read<Chunk>(source, { signal });
   }
 
   async #untilReady(): Promise<void> {

@@ -14,7 +14,7 @@ import type {
   GroupEvent,
   GroupStatus,
 } from "../contracts/status.ts";
-import type { CallNames } from "../contracts/named_calls.ts";
+import type { CallNames, NamedCall } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
@@ -77,6 +77,7 @@ const OWN_METHODS: ReadonlySet<string> = new Set([
   "backup",
   "openFeed",
   "readFeed",
+  "readLive",
 ]);
 
 export interface ServedGroupOptions {
@@ -166,9 +167,18 @@ export class ServedGroup {
    * Opens the feed after `from`, and returns a source id for `RpcChannel.read`.
    */
   readFeed(from: FeedPosition): number {
+    return this.#offer((signal) => this.group.feed.pages(from, signal));
+  }
+
+  /** Like {@linkcode readFeed}, for the replies to a live query. */
+  readLive(call: NamedCall): number {
+    return this.#offer((signal) => this.group.follow(call, signal));
+  }
+
+  #offer(read: (signal: AbortSignal) => AsyncIterable<object>): number {
     const left = new AbortController();
     return this.#options.rpc.sources.add({
-      chunks: () => this.group.feed.pages(from, left.signal),
+      chunks: () => read(left.signal),
       release: () => left.abort(),
     });
   }

@@ -1,11 +1,13 @@
 /**
- * Builds a group's typed `commands` and `queries` on top of `command` and
- * `read`, for both local groups and groups on worker threads.
+ * Builds a group's typed `commands`, `queries` and `live`, for both
+ * local groups and groups on worker threads.
  *
  * @module
  */
 import * as z from "zod/mini";
+import { deepCopy } from "../../codec/lent_copy.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
@@ -13,8 +15,11 @@ import {
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
+import { interruptible } from "../../util/aborts.ts";
+import { copyBytes } from "../../util/bytes.ts";
+import { isSame } from "../../util/is_same.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
-import { PROPOSE_OPTIONS } from "./call_options.ts";
+import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "./call_options.ts";
 
 /** Options of a method of `member.commands`. */
 export interface CommandOptions extends ProposeOptions {
@@ -38,6 +43,14 @@ export interface NamedQueryOptions extends ReadOptions {
   readonly caller?: string;
 }
 
+/** Options of a method of `member.live`. A client's methods take only `signal`. */
+export interface LiveOptions {
+  /** Ends the iteration without an error. */
+  readonly signal?: AbortSignal | undefined;
+  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  readonly caller?: string;
+}
+
 /**
  * A method for each {@linkcode NamedCall} in the union `Call`.
  *
@@ -55,6 +68,19 @@ export type Methods<Call, Options> = {
     : never;
 };
 
+/**
+ * Like {@linkcode Methods}, but each method yields a series of results.
+ *
+ * @internal
+ */
+export type LiveMethods<Call, Options> = {
+  readonly [Name in keyof Methods<Call, Options>]:
+    Methods<Call, Options>[Name] extends
+      (...args: infer Args) => Promise<infer Output>
+      ? (...args: Args) => AsyncIterable<Output>
+      : never;
+};
+
 interface Group {
   command(call: unknown, options?: ProposeOptions): Promise<Reply>;
   read(query: unknown, options?: ReadOptions): Promise<unknown>;
@@ -63,6 +89,11 @@ interface Group {
 const COMMAND_OPTIONS: CallShape<CommandOptions> = {
   ...PROPOSE_OPTIONS,
   idempotencyKey: z.unknown(),
+  caller: z.unknown(),
+};
+
+const LIVE_OPTIONS: CallShape<LiveOptions> = {
+  ...EVENT_OPTIONS,
   caller: z.unknown(),
 };
 
@@ -101,10 +132,42 @@ export function bindQueries<Q>(
   );
 }
 
+/** @param follow Yields the reply of each run, until its signal aborts. */
+export function bindLive<Q>(
+  follow: (call: NamedCall, signal: AbortSignal) => AsyncIterable<Reply>,
+  names: CallNames | undefined,
+): LiveMethods<Q, LiveOptions> {
+  async function* results(call: NamedCall, signal: AbortSignal) {
+    let last: unknown;
+    try {
+      for await (const reply of follow(call, signal)) {
+        if (signal.aborted) return;
+        if (isSame(reply, last)) continue;
+        // The consumer may change its result.
+        last = deepCopy(reply, copyBytes);
+        yield unwrapReply(reply);
+      }
+    } catch (error) {
+      // As with `watch`, a shutdown ends only a running iteration quietly.
+      const isShutdown = last !== undefined && isRaftError(error, "stopped");
+      if (!isShutdown && !signal.aborted) throw error;
+    }
+  }
+  return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
+    checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
+    refuseUndefined(call, options, "caller");
+    const own = { ...call, caller: options.caller };
+    const start = (signal: AbortSignal) => results(own, signal);
+    return {
+      [Symbol.asyncIterator]: () => interruptible(start, options.signal),
+    };
+  }) as never;
+}
+
 /** Creates one method per name, each delegating to `send`. */
 export function bindMethods<Call, Options>(
   names: readonly string[] | undefined,
-  send: (call: NamedCall, options?: Options) => Promise<unknown>,
+  send: (call: NamedCall, options?: Options) => unknown,
 ): Methods<Call, Options> {
   const methods = (names ?? []).map((name) => [
     name,

@@ -59,6 +59,7 @@ import { StateChecks } from "./state_checks.ts";
 import { describeMember, isJoining, isReady } from "./status.ts";
 import { removalReason, toStopReason } from "../context/stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
+import type { LiveQueries } from "../calls/live_queries.ts";
 import type { EarlierLease } from "./earlier_lease.ts";
 import type { DivergenceRecord } from "./divergence.ts";
 import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
@@ -113,6 +114,8 @@ export class Member<C, R, Q, A> implements Participant {
    * hangs may still be pending.
    */
   readonly ended: Promise<void>;
+  /** Created for the first live query. */
+  live: LiveQueries | undefined;
   marked = false;
   applying = false;
   readonly #hasMachine: boolean;
@@ -354,6 +357,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.upgrades.tick();
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);
+    this.live?.tick();
     if (this.core.role === "leader" && this.core.committedInTerm) {
       this.#activation.tick(now);
       registerMembers(this.context);
@@ -659,6 +663,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#timeouts.stop();
     this.checks.stop();
     this.feed.stop();
+    this.live?.fail(this.context.stopError());
     this.#calls.rejectAll();
     this.snapshots.stop();
     this.context.discardWork();

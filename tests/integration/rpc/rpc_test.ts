@@ -217,7 +217,15 @@ describe("rpcApp", () => {
   test("describes the exposed calls", async ({ fetch }) => {
     const { components, paths, servers } =
       await (await fetch(`${URLS[0]}/openapi.json`)).json();
-    assertEquals(Object.keys(paths).length, OPTIONS.expose.length);
+    assertEquals(Object.keys(paths).length, OPTIONS.expose.length + 1);
+    const { schema } =
+      paths["/live"].post.requestBody.content["application/json"];
+    assertEquals(
+      schema.properties.calls.items.oneOf.map(
+        ({ required }: { required: string[] }) => required,
+      ),
+      [["name", "input"], ["name"], ["name"]],
+    );
     assertEquals(servers, [{ url: "/rpc" }]);
     assertObjectMatch(components.schemas, {
       add: { type: "integer" },

@@ -462,8 +462,11 @@ describe("A program", () => {
       "src/rpc/http.ts",
       "src/rpc/http_client.ts",
       "src/rpc/http_feed.ts",
+      "src/rpc/http_live.ts",
+      "src/rpc/http_stream.ts",
       "src/rpc/protocol.ts",
       "src/rpc/shared_request.ts",
+      "src/rpc/stream_turns.ts",
     ]);
   });
 

@@ -23,6 +23,7 @@ const ETCD_TESTS = "contrib/etcd/tests";
 const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
+    "host/calls/live_queries",
     "host/calls/values",
     "machines/define/guard",
     "service",
@@ -46,6 +47,7 @@ const RUNTIME_DEPENDENT = [
     "host/snapshots/sockets",
     "machines/define/round_trip",
     "rpc/fragmentation",
+    "rpc/live",
     "rpc/sockets",
     "service",
     "sqlite/connection",

@@ -195,6 +195,14 @@ export class Attacker {
     return this.open(this.leader.rpc, count, textOf);
   }
 
+  /** Like {@linkcode openFeeds}, for live queries. */
+  openLive(count: number, calls: readonly object[]): Promise<Socket[]> {
+    const body = JSON.stringify({ calls });
+    const textOf = (at: number) =>
+      requestText("/live", { user: `reader${at}` }, body);
+    return this.open(this.leader.rpc, count, textOf);
+  }
+
   /** Reads each connection until `text` or an error arrives, then pauses it. */
   async receive(sockets: readonly Socket[], text: string): Promise<void> {
     const outcomes = await Promise.all(sockets.map((it) => receive(it, text)));

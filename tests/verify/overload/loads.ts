@@ -341,6 +341,33 @@ export const LOADS: Readonly<Record<string, Load>> = {
       await watchers;
     },
   },
+  "live:many": {
+    expects: ["ok", "received"],
+    async run(it) {
+      const calls = [{ name: "scan", input: 20 }];
+      const streams = await it.openLive(it.about(1_000), calls);
+      await it.receive(streams, "digest");
+      for (let round = 1; round <= 5; round++) {
+        await it.command("fill", { from: 0, count: 20, bytes: 100 + round });
+        await it.receive(streams, "x".repeat(100 + round));
+      }
+    },
+  },
+  "live:slow": {
+    expects: ["received"],
+    async run(it) {
+      const calls = Array(10).fill({ name: "think", input: 2 });
+      await it.receive(await it.openLive(it.about(200), calls), '"at":9');
+    },
+  },
+  "live:unread": {
+    expects: ["opened"],
+    async run(it) {
+      const call = { name: "list", input: { count: 1, bytes: 1e6 } };
+      await it.openLive(it.about(500), Array(10).fill(call));
+      await sleep(2 * SUSTAIN_MS);
+    },
+  },
   "inputs:costly": {
     run: (it) =>
       sendInputs(it, MALLORY, Array.from(Array(20), () => costlyInput(it))),

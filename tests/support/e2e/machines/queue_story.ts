@@ -13,6 +13,7 @@ export const EXPECTED: unknown = {
   claimedTags: ["red", "blue"],
   refusal: ["lost", "Too late"],
   leftCount: 0,
+  liveCounts: [0, 1],
   events: ["added", "claimed", "expired", "claimed", "done"],
 };
 
@@ -31,7 +32,11 @@ export async function useQueue(
       events.push(next.value.event.type);
     }
   };
+  const tags = member.live.tags()[Symbol.asyncIterator]();
+  const liveCounts = [(await tags.next()).value.size];
   const id = await commands.add(new Set(["red", "blue"]));
+  liveCounts.push((await tags.next()).value.size);
+  await tags.return?.();
   const isRed = (await queries.tags()).get(id)?.has("red");
   const first = await commands.claim(100);
   await see("expired");
@@ -48,5 +53,5 @@ export async function useQueue(
   await feed.return?.();
   const claimedTags = [...second.tags];
   const leftCount = (await queries.tags()).size;
-  return { isRed, claimedTags, refusal, leftCount, events };
+  return { isRed, claimedTags, refusal, leftCount, liveCounts, events };
 }

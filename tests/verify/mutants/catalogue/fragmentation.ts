@@ -50,7 +50,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     what: "a character that spans two chunks of the feed is replaced",
     tests: ["tests/integration/rpc/fragmentation_test.ts"],
     patches: [{
-      file: "src/rpc/http_feed.ts",
+      file: "src/rpc/http_stream.ts",
       find: `decoder.decode(value, { stream: true })`,
       replace: `decoder.decode(value)`,
     }],

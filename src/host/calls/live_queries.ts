@@ -1,0 +1,172 @@
+/**
+ * Reruns queries when a write has changed what they read.
+ *
+ * A follower begins with a read barrier, and then reads this member's state,
+ * which only moves forward. So results never go back in time, even if the consumer
+ * comes from another member, and a rerun sends no message.
+ *
+ * @module
+ */
+import { isRaftError, type RaftError } from "../../contracts/errors.ts";
+import type {
+  NamedCall,
+  Reply,
+  Subscriber,
+} from "../../contracts/named_calls.ts";
+import type { GroupStatus } from "../../contracts/status.ts";
+import { addOnAbort, joinSignals } from "../../util/aborts.ts";
+import { noop } from "../../util/tasks.ts";
+import { sleep } from "../../util/timers.ts";
+import type { MemberContext } from "../context/context.ts";
+import type { ReadOptions, WaitOptions } from "../options.ts";
+
+/** The shortest time between two runs of a query. */
+export const RERUN_MS = 50;
+/** An ordinary read waits behind at most this many runs, however many are due. */
+export const MAX_RUNNING = 16;
+
+interface Group {
+  barrier(options?: WaitOptions): Promise<void>;
+  read(query: unknown, options: ReadOptions): Promise<unknown>;
+  status(): GroupStatus;
+}
+
+/** Converts the outcome of the query at a position, within the host's budget. */
+type Format<T> = (outcome: Reply | RaftError, at: number) => T;
+
+/** The live queries of one member. */
+export class LiveQueries {
+  readonly #context: MemberContext;
+  readonly #group: Group;
+  /** Each one aborts with the error that ends its follower. */
+  readonly #followers = new Set<AbortController>();
+  /** Starts the runs that wait for one of the `MAX_RUNNING`, oldest first. */
+  readonly #waiting: (() => void)[] = [];
+  #runningCount = 0;
+  #isConfirming = false;
+
+  constructor(context: MemberContext, group: Group) {
+    this.#context = context;
+    this.#group = group;
+  }
+
+  /** False if the group may have committed writes without this member. */
+  get isCurrent(): boolean {
+    const { quiesced, ready, staleMs } = this.#group.status();
+    // A quiesced member wakes up when it loses a connection (H107).
+    return ready &&
+      (quiesced || (staleMs ?? Infinity) < 2 * this.#context.electionMs);
+  }
+
+  /**
+   * Yields the outcome of each query, and again whenever it may have changed. The
+   * queries run one at a time and only on demand, so a slow consumer holds one
+   * result and causes no work. A query ends with its first error.
+   *
+   * @throws {RaftError} If the member stops, or cannot reach a quorum in time.
+   */
+  async *follow<T>(
+    calls: ReadonlyMap<number, NamedCall>,
+    ended: AbortSignal,
+    format: Format<T>,
+  ): AsyncGenerator<T, void, undefined> {
+    const { clock } = this.#context;
+    const follower = new AbortController();
+    const { release, signal } = joinSignals(ended, follower.signal);
+    const subscribers = new Map<number, Subscriber>();
+    const due = new Map(calls);
+    let resume = noop;
+    const subscribe = (at: number, call: NamedCall) => {
+      const subscriber = { wake: () => (due.set(at, call), resume()) };
+      subscribers.set(at, subscriber);
+      return { ...call, subscriber };
+    };
+    signal.throwIfAborted();
+    // A consumer that is stuck elsewhere would never reach `finally`.
+    const left = new Promise<void>((resolve) =>
+      addOnAbort(signal, () => {
+        for (const it of subscribers.values()) it.unsubscribe?.();
+        this.#followers.delete(follower);
+        release();
+        resume();
+        resolve();
+      })
+    );
+    this.#followers.add(follower);
+    void this.#context.idleLinks.keepOpenDuring(() => left);
+    try {
+      await this.#group.barrier({ signal });
+      for (;;) {
+        const nextAt = clock.now() + RERUN_MS;
+        for (const [at, call] of [...due]) {
+          due.delete(at);
+          yield await this.#run(subscribe(at, call), signal, (outcome) => {
+            if (isRaftError(outcome) || outcome.error !== undefined) {
+              subscribers.get(at)?.unsubscribe?.();
+              due.delete(at);
+            }
+            return format(outcome, at);
+          });
+        }
+        if (due.size === 0 && !signal.aborted) {
+          await new Promise<void>((resolve) => resume = resolve);
+        }
+        const pauseMs = Math.ceil(nextAt - clock.now());
+        if (pauseMs > 0) await sleep(pauseMs, { clock, signal });
+        signal.throwIfAborted();
+      }
+    } finally {
+      follower.abort(null);
+    }
+  }
+
+  /** Without this check, a partitioned member would look like an idle group. */
+  tick(): void {
+    if (this.#followers.size === 0 || this.#isConfirming) return;
+    if (this.isCurrent) return;
+    this.#isConfirming = true;
+    this.#group.barrier()
+      .catch((error) => this.fail(error))
+      .then(() => this.#isConfirming = false);
+  }
+
+  fail(error: unknown): void {
+    for (const follower of this.#followers) follower.abort(error);
+  }
+
+  async #run<T>(
+    call: NamedCall & { readonly subscriber: Subscriber },
+    signal: AbortSignal,
+    format: (outcome: Reply | RaftError) => T,
+  ): Promise<T> {
+    if (this.#runningCount < MAX_RUNNING) this.#runningCount++;
+    else await new Promise<void>((start) => this.#waiting.push(start));
+    try {
+      const outcome = await this.#read(call, signal).catch((error) => {
+        signal.throwIfAborted();
+        if (isRaftError(error)) return error;
+        throw error;
+      });
+      return await this.#context.engine.budget.resume(() => format(outcome));
+    } finally {
+      const start = this.#waiting.shift();
+      if (start === undefined) this.#runningCount--;
+      else start();
+    }
+  }
+
+  async #read(
+    { subscriber, ...call }: NamedCall & { readonly subscriber: Subscriber },
+    signal: AbortSignal,
+  ): Promise<Reply> {
+    const { prerequisiteOf } = this.#context.runner.internals;
+    const options = { consistency: "stale", signal } as const;
+    const reply = await this.#group.read({ ...call, subscriber }, options);
+    if (prerequisiteOf?.(reply) === undefined) return reply as Reply;
+    // The reply rests on initial values that another member might not share. Only
+    // a linearizable read waits until they are stored.
+    subscriber.unsubscribe?.();
+    subscriber.wake();
+    return await this.#group.read(call, { signal }) as Reply;
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * Receives server-sent events, for the feed and for live queries.
+ *
+ * @module
+ */
+import { createParser, type EventSourceMessage } from "eventsource-parser";
+import { joinSignals } from "../util/aborts.ts";
+import { noop } from "../util/tasks.ts";
+import { within } from "../util/timers.ts";
+import {
+  type Attempt,
+  Failover,
+  type Failure,
+  unreachable,
+} from "./failover.ts";
+import {
+  type HeaderRecord,
+  type HttpContext,
+  parseBody,
+  request,
+  toFailure,
+} from "./http.ts";
+import { PING_MS } from "./protocol.ts";
+import type { Turn } from "./stream_turns.ts";
+
+/** The messages of one connection, and why it has ended. */
+type Connection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
+
+export interface StreamRequest {
+  /** Includes the query string. */
+  readonly path: string;
+  readonly body?: string;
+  readonly headers: () => Promise<HeaderRecord>;
+  /** For the first message. */
+  readonly deadline: number;
+  /** Ends the stream without an error. */
+  readonly signal: AbortSignal;
+  readonly turn: Turn;
+}
+
+/** Any member can serve a stream, so clients begin with a random one. */
+export function spreadOut({ addresses, clock }: HttpContext): Failover {
+  const first = Math.floor(clock.random() * addresses.length);
+  const rotated = [...addresses.slice(first), ...addresses.slice(0, first)];
+  return new Failover(rotated, clock);
+}
+
+/** Yields the messages of the first member that sends one, and throws its failure. */
+export async function* openStream(
+  context: HttpContext,
+  failover: Failover,
+  stream: StreamRequest,
+): AsyncIterable<EventSourceMessage> {
+  const { deadline, signal, turn } = stream;
+  const send = async (attempt: Attempt) => {
+    const connection = listen(context, attempt, stream);
+    const next = await connection.next();
+    if (!next.done) return { value: { connection, next } };
+    return next.value ?? Promise.reject("the connection has ended");
+  };
+  let connection: Connection | undefined;
+  turn.isBusy = true;
+  try {
+    let next: Awaited<ReturnType<Connection["next"]>>;
+    ({ connection, next } = await failover.run(
+      { kind: "read", deadline, signal, send },
+    ));
+    for (; !next.done; next = await connection.next()) {
+      if (signal.aborted) return;
+      yield next.value;
+    }
+    if (next.value !== undefined) throw next.value.error;
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  } finally {
+    await connection?.return(undefined);
+  }
+}
+
+/** Ends with a failure if the member falls silent. */
+async function* listen(
+  context: HttpContext,
+  { address, signal: overtaken }: Attempt,
+  { body, headers, path, signal: ended, turn }: StreamRequest,
+): Connection {
+  const closing = new AbortController();
+  const { release, signal } = joinSignals(closing.signal, overtaken, ended);
+  const inTime = <T>(work: Promise<T>) =>
+    within(work, 2.5 * PING_MS, { clock: context.clock, signal });
+  let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+  const cancel = () => reader?.cancel().catch(noop);
+  // An attempt that loses the race is never resumed.
+  signal.addEventListener("abort", () => {
+    cancel();
+    release();
+  });
+  try {
+    const given = await inTime(headers());
+    const url = address + path;
+    const response = await inTime(request(context, url, given, signal, body));
+    const fail = (text: string) =>
+      toFailure(context, address, response, parseBody(text));
+    const type = response.headers.get("content-type");
+    if (!type?.startsWith("text/event-stream") || response.body === null) {
+      return fail(await inTime(response.text()));
+    }
+    reader = response.body.getReader();
+    const messages: EventSourceMessage[] = [];
+    const parser = createParser({ onEvent: (it) => messages.push(it) });
+    const decoder = new TextDecoder();
+    for (;;) {
+      const { done, value } = await inTime(reader.read());
+      if (done) return;
+      parser.feed(decoder.decode(value, { stream: true }));
+      turn.isBusy = messages.length === 0;
+      for (const message of messages.splice(0)) {
+        if (message.event === "failure") return fail(message.data);
+        yield message;
+      }
+    }
+  } catch (cause) {
+    return { error: unreachable(address, cause) };
+  } finally {
+    cancel();
+    closing.abort();
+  }
+}

@@ -1,0 +1,241 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+import { describe } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { MAX_READERS } from "../../../src/rpc/feeds.ts";
+import { MAX_HELD_BYTES } from "../../../src/rpc/large_bodies.ts";
+import { PING_MS } from "../../../src/rpc/protocol.ts";
+import { present } from "../../support/present.ts";
+import { Random } from "../../support/random.ts";
+import { Consumer } from "../../support/rpc/inbox.ts";
+import { type LiveWorld, test } from "../../support/rpc/live_world.ts";
+import { sleep } from "../../support/waiting.ts";
+
+/** Keeps a minute of virtual time cheap. */
+const QUIESCING = { tuning: { quiesceTicks: 20 } };
+
+function post({ apps }: LiveWorld, calls: unknown, user = "ada") {
+  return present(apps[0]).request("/live", {
+    method: "POST",
+    headers: { user, "content-type": "application/json" },
+    body: JSON.stringify({ calls }),
+  });
+}
+
+describe("client.live", () => {
+  test(
+    "shares one connection, and repeats no result when it is replaced",
+    async ({ client, leader, open, streams }) => {
+      const { live } = client();
+      const large = new Consumer(live.padded(200_000));
+      const a = new Consumer(live.inbox("a"));
+      await sleep(500);
+      assertEquals(streams.length, 1);
+      const b = new Consumer(live.inbox("b"));
+      await sleep(500);
+      await leader.commands.put([["b"], 0, "x"]);
+      await sleep(62_000);
+      assertEquals([streams.length, open().length], [3, 1]);
+      assert(streams.slice(1).every(({ bytes }) => bytes < 2_000));
+      assertEquals(large.results.map((it) => it.length), [200_000]);
+      assertEquals([a.results, b.results], [[[]], [[], ["x"]]]);
+    },
+    QUIESCING,
+  );
+
+  test("stops serving a query that has ended", async ({ client, leader, open, runs }) => {
+    const { live } = client();
+    const ending = new AbortController();
+    const a = new Consumer(live.inbox("a", { signal: ending.signal }));
+    const b = new Consumer(live.inbox("b"));
+    await sleep(500);
+    ending.abort();
+    await sleep(PING_MS);
+    runs.length = 0;
+    await leader.commands.put([["a", "b"], 0, "x"]);
+    await sleep(500);
+    await b.stop();
+    await sleep(10);
+    await leader.commands.put([["a", "b"], 0, "y"]);
+    await sleep(500);
+    assertEquals([runs, open(), a.end, b.end], [["b"], [], "done", "done"]);
+  });
+
+  test("ends only the query that is at fault", async ({ client, leader, open, rules }) => {
+    rules.authorize = ({ input }) => input === "secret" ? null : "ada";
+    const { live } = client();
+    const unknown = live as unknown as { ban: typeof live.inbox };
+    const good = new Consumer(live.caller());
+    const bad = [
+      live.inbox("a"),
+      live.inbox("secret"),
+      live.inbox(5 as never),
+      live.inbox("x".repeat(15_000)),
+      unknown.ban("ada"),
+    ].map((it) => new Consumer(it));
+    await sleep(500);
+    await leader.commands.ban("ada");
+    await sleep(500);
+    assertEquals(
+      bad.map(({ end }) => end),
+      ["banned", "forbidden", "invalidCommand", "tooLarge", "unknownCommand"],
+    );
+    assertEquals([good.results, good.end], [["ada"], undefined]);
+    assertEquals(open().length, 1);
+  });
+
+  test("gives each query its own error if none is admitted", async ({ client }) => {
+    const { live } = client({ headers: {} });
+    const unknown = live as unknown as { ban: typeof live.inbox };
+    const all = [live.inbox("a"), unknown.ban("")].map((it) =>
+      new Consumer(it)
+    );
+    await sleep(1_000);
+    assertEquals(all.map(({ end }) => end), ["forbidden", "unknownCommand"]);
+  });
+
+  test("finds the members that know its queries during a rollout", async ({ apps, client, serve }) => {
+    apps.splice(0, 3, serve(0, ["inbox"]), serve(1, ["caller"]), serve(2, []));
+    const { live } = client();
+    const all = [new Consumer(live.inbox("a")), new Consumer(live.caller())];
+    await sleep(2_000);
+    assertEquals(all.map(({ results }) => results), [[[]], ["ada"]]);
+    assertEquals(all.map(({ end }) => end), [undefined, undefined]);
+  });
+
+  test(
+    "keeps each caller's identity, and authorizes again at a renewal",
+    async ({ client, rules }) => {
+      const user = new AsyncLocalStorage<string>();
+      const { live } = client({
+        headers: () => ({ user: `${user.getStore()}` }),
+      });
+      const all = ["ada", "bob", "eve"].map((name) =>
+        user.run(name, () => new Consumer(live.caller()))
+      );
+      await sleep(500);
+      rules.authorize = ({ request: { headers } }) =>
+        headers.get("user") === "eve" ? null : headers.get("user");
+      await sleep(62_000);
+      assertEquals(all.map((it) => it.results), [["ada"], ["bob"], ["eve"]]);
+      assertEquals(all.map((it) => it.end), [
+        undefined,
+        undefined,
+        "forbidden",
+      ]);
+    },
+    QUIESCING,
+  );
+
+  test("never goes back in time while members fail and queries come and go", async ({ client, isolate, network, open }) => {
+    const { commands, live } = client();
+    const random = new Random(1);
+    const main = new Consumer(live.inbox("a"));
+    for (let n = 1; n <= 16; n++) {
+      if (n % 4 === 0) network.heal();
+      if (n % 4 === 1) isolate((open()[0]?.at ?? 0) + 1);
+      const other = new Consumer(live.inbox(`${n}`));
+      await commands.put([["a"], 0, `${n}`]);
+      await sleep(random.below(2_000));
+      await other.stop();
+    }
+    await sleep(3_000);
+    const seen = main.results.map(([text]) => Number(text ?? 0));
+    assertEquals(seen, [...new Set(seen)].sort((a, b) => a - b));
+    assertEquals([seen.at(-1), main.end], [16, undefined]);
+  });
+
+  test("leaves a member that is partitioned or stopped", async ({ client, isolate, members, network, open }) => {
+    const { commands, live } = client();
+    const all = [new Consumer(live.inbox("a")), new Consumer(live.inbox("a"))];
+    await sleep(500);
+    isolate(present(open()[0]).at + 1);
+    await commands.put([["a"], 0, "x"]);
+    await sleep(8_000);
+    network.heal();
+    await sleep(1_000);
+    await members[present(open()[0]).at]?.stop();
+    await commands.put([["a"], 0, "y"]);
+    await sleep(2_000);
+    for (const it of all) assertEquals(it.results, [[], ["x"], ["y"]]);
+    assertEquals(open().length, 1);
+  });
+
+  test("throws a retryable error without a quorum, and can be iterated again", async ({ client, isolate, network }) => {
+    const inbox = client().live.inbox("a");
+    const first = new Consumer(inbox);
+    await sleep(500);
+    [1, 2].forEach(isolate);
+    await sleep(20_000);
+    assertEquals(first.end, "noLeader");
+    network.heal();
+    const second = new Consumer(inbox);
+    await sleep(3_000);
+    assertEquals(second.results, [[]]);
+  });
+
+  test(
+    "lets the group quiesce between its pings",
+    async ({ client, members }) => {
+      new Consumer(client().live.inbox("a"));
+      await sleep(15_000);
+      for (let n = 0; n < 20; n++) {
+        assert(members.every((it) => it.status().quiesced));
+        await sleep(PING_MS / 10);
+      }
+    },
+    QUIESCING,
+  );
+
+  test("opens another connection when one is full", async ({ client, open }) => {
+    const { live } = client();
+    const all = Array.from({ length: 120 }, () => new Consumer(live.caller()));
+    await sleep(1_000);
+    assert(all.every(({ results }) => results.length === 1));
+    assertEquals(open().length, 2);
+  });
+});
+
+describe("POST /live", () => {
+  test("holds one result for a reader that has stalled", async (world) => {
+    const calls = Array(50).fill({ name: "padded", input: 10_000 });
+    const { body } = await post(world, calls);
+    for (let n = 0; n < 5; n++) {
+      await world.leader.commands.put([["a"], 0, `${n}`]);
+      await sleep(200);
+    }
+    assertEquals(world.runs.length, 1);
+    await body?.cancel();
+  });
+
+  test("counts large results against their caller's share", async (world) => {
+    const calls = [{ name: "padded", input: MAX_HELD_BYTES / 32 }];
+    const stalled = [];
+    for (let n = 0; n < 16; n++) stalled.push(await post(world, calls));
+    await sleep(100);
+    assert((await (await post(world, calls)).text()).includes("overloaded"));
+    const { live } = world.client({ headers: { user: "bob" } });
+    const other = new Consumer(live.padded(100_000));
+    await sleep(100);
+    assertEquals(other.results.length, 1);
+    for (const { body } of stalled) await body?.cancel();
+  });
+
+  test("counts a large request as several readers", async (world) => {
+    const calls = [{ name: "inbox", input: "x".repeat(43_000) }];
+    const held = [];
+    while (held.at(-1)?.status !== 503) held.push(await post(world, calls));
+    assertEquals(held.length - 1, Math.floor(MAX_READERS / 2 / 11));
+    held.push(await post(world, calls, "bob"));
+    assertEquals(held.at(-1)?.status, 200);
+    for (const { body } of held) await body?.cancel();
+  });
+
+  test("refuses malformed requests", async (world) => {
+    const call = { name: "caller" };
+    const many = Array(101).fill(call);
+    for (const calls of [[], [null], many, [{ ...call, caller: "eve" }], 5]) {
+      assertEquals((await post(world, calls)).status, 400);
+    }
+    assertEquals((await post(world, [{ name: "put" }])).status, 404);
+  });
+});
