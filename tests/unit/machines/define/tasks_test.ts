@@ -294,8 +294,8 @@ describe("A task", () => {
       "both a command and a task",
     );
     assertThrows(
-      // @ts-expect-error The command does not exist
       () =>
+        // @ts-expect-error The command does not exist
         defineMachine({ state: {}, commands, tasks: { b: { report: "c" } } }),
       RangeError,
       "tasks.b.report",
@@ -343,8 +343,8 @@ describe("member.work", () => {
       return name;
     };
     void member.work({ ping() {}, send });
-    // @ts-expect-error The result is not the input of the report
     await assertRejects(
+      // @ts-expect-error The result is not the input of the report
       () => member.work({ ping() {}, send: () => 7 }),
       TypeError,
       "already",
