@@ -24,7 +24,8 @@ import {
   toBounds,
 } from "../../machines/define/keys.ts";
 import { computeEtag } from "../../machines/define/repair.ts";
-import { FIELDS, type Row, versionOf } from "../../machines/define/store.ts";
+import { type Row, versionOf } from "../../machines/define/records.ts";
+import { FIELDS } from "../../machines/define/store.ts";
 import { type Timer, TIMERS } from "../../machines/define/timers.ts";
 import { Problem } from "../problem.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";

@@ -6,7 +6,8 @@
  */
 import { copyBytes } from "../../util/bytes.ts";
 import type { Bounds } from "./keys.ts";
-import { FIELDS, type Row, type Tables } from "./store.ts";
+import type { Row } from "./records.ts";
+import { FIELDS, type Tables } from "./store.ts";
 import { TIMERS } from "./timers.ts";
 
 /** The query behind {@linkcode listTables}. */

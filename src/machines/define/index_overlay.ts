@@ -21,7 +21,7 @@ import {
   UNLISTED,
 } from "./indexes.ts";
 import type { Bounds } from "./keys.ts";
-import type { Row } from "./store.ts";
+import type { Row } from "./records.ts";
 
 /** A lookup compares this many rows, plus those accessed since the previous one. */
 const RECENT_ROWS = 32;

@@ -15,7 +15,8 @@ import {
 import { MIGRATION } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
-import { type Row, Store, type Write } from "./store.ts";
+import type { Row } from "./records.ts";
+import { Store, type Write } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 import { Rows } from "./transaction.ts";
 

@@ -22,7 +22,7 @@ import {
   splitKey,
   successor,
 } from "./keys.ts";
-import { putRecord, type Row } from "./store.ts";
+import { putRecord, type Row } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
 
 export interface Index {

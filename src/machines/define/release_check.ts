@@ -21,7 +21,8 @@ import { suggestRepair } from "./repair.ts";
 import { createRowCheck, type RowCheck } from "./row_check.ts";
 import { AbandonedDataError, isExempt, isStamped } from "./stamp.ts";
 import type { StateView } from "./state_view.ts";
-import { META, type Row, type Store, type Write } from "./store.ts";
+import type { Row } from "./records.ts";
+import { META, type Store, type Write } from "./store.ts";
 import { TIMERS } from "./timers.ts";
 
 const SLICE_MS = 4;

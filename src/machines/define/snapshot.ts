@@ -22,7 +22,8 @@ import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import type { TreeCapture } from "../tree/record_tree.ts";
 import type { Indexer } from "./indexer.ts";
-import { Store, versionOf, type Write } from "./store.ts";
+import { versionOf } from "./records.ts";
+import { Store, type Write } from "./store.ts";
 
 const FORMAT = ["tables", 1] as const;
 

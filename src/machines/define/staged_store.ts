@@ -7,13 +7,8 @@
 import type { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
 import type { IndexSet } from "./indexes.ts";
-import {
-  readVersions,
-  type Row,
-  Store,
-  type Tables,
-  type Write,
-} from "./store.ts";
+import type { Row } from "./records.ts";
+import { readVersions, Store, type Tables, type Write } from "./store.ts";
 
 type RowWrite = Exclude<Write, { length: 3 }>;
 

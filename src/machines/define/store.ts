@@ -7,14 +7,11 @@
  */
 import { decodeCbor } from "../../codec/cbor.ts";
 import { hashText } from "../../codec/hash.ts";
-import {
-  RecordTree,
-  type TreeCapture,
-  type Written,
-} from "../tree/record_tree.ts";
+import { RecordTree, type TreeCapture } from "../tree/record_tree.ts";
 import { measureAt, type StoredValue } from "../tree/records.ts";
 import { type Indexing, IndexSet } from "./indexes.ts";
 import { ALL, encodeKey, only } from "./keys.ts";
+import { putRecord, type Row } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
@@ -33,12 +30,6 @@ export type Write =
   | readonly [table: string, key: string]
   | readonly [table: string, from: string, to: string]
   | readonly [table: string, newName: string, isRename: true];
-
-/** A stored or staged record. */
-export interface Row {
-  readonly revision: number;
-  readonly value: Uint8Array;
-}
 
 /** Read access to the state. A table exists while it has rows. */
 export interface Tables {
@@ -76,22 +67,6 @@ interface StoredTable {
   /** Sum of `measureRecord` over its records. */
   bytes: number;
   indexes: IndexSet | undefined;
-}
-
-/** Returns the version of the release that wrote a record. */
-export function versionOf(record: Row): number {
-  return record.revision;
-}
-
-export function putRecord(
-  tree: RecordTree,
-  key: string,
-  version: number,
-  value: Uint8Array,
-): Written {
-  // These values let the record omit its revision metadata.
-  const data = { revision: version, created: version, version: 1, lease: 0 };
-  return tree.put(key, value, () => data);
 }
 
 /** Adds a record to the sums of its table, or subtracts it. */

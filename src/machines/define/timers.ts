@@ -13,10 +13,8 @@ import { decodeCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
-import type { Place } from "./command_context.ts";
 import type { Index } from "./indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "./keys.ts";
-import type { Release } from "./release.ts";
 import type { Store, Tables } from "./store.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -70,7 +68,7 @@ type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
  * key at which an unfinished rewind continues.
  */
 type Clock = readonly [latest: number, cursor?: string];
-type Tasks = Release["tasks"];
+type Tasks = ReadonlyMap<string, { readonly report?: string | undefined }>;
 type Backoff = (retries: number) => number;
 
 const afterFailure: Backoff = (retries) =>
@@ -282,7 +280,7 @@ export class Timers {
   settle(
     { attempt, error, id, isBug, result }: Settlement,
     now: number,
-    { id: callId, maxBytes, term }: Place,
+    { id: callId, maxBytes, term }: Record<"id" | "maxBytes" | "term", number>,
     tasks: Tasks,
   ): void {
     const timer = this.#findDue(id, Infinity);

@@ -25,15 +25,8 @@ import {
   type TableKey,
 } from "./keys.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
-import {
-  FIELDS,
-  isInternal,
-  putRecord,
-  type Row,
-  type Tables,
-  versionOf,
-  type Write,
-} from "./store.ts";
+import { putRecord, type Row, versionOf } from "./records.ts";
+import { FIELDS, isInternal, type Tables, type Write } from "./store.ts";
 import type { RangeListener } from "./subscriptions.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
 import {

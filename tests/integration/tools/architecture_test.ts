@@ -237,7 +237,7 @@ const privateRegistries: readonly string[] = [
   "src/admin/listener/listen.ts servedInTurn",
   "src/core/check_conf.ts VERIFIED",
   "src/host/settings.ts usedMachines",
-  "src/machines/define/table.ts accesses",
+  "src/machines/define/table.ts bindings",
   "src/machines/define/table.ts declaredSchemas",
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
