@@ -24,6 +24,7 @@ import { ATTEMPT, SETTLE } from "./calls.ts";
 import type { Release, Task } from "./release.ts";
 import type { Store } from "./store.ts";
 import {
+  isSetAside,
   readAttempts,
   readTimer,
   scheduledTimers,
@@ -36,6 +37,11 @@ const MAX_RESULT_BYTES = 64 << 10;
 const MAX_ERROR_LENGTH = 500;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
 const SUSPECT_ATTEMPTS = 2;
+/**
+ * Suspects start this far apart, so that only the culprit collects attempts. Once
+ * set aside, one runs to its end before the next, in case the crash comes late.
+ */
+const STAGGER_MS = 1_000;
 /** The time that a member gets to call `work` after its start. */
 const ATTACH_MS = 10_000;
 const LATE_MS = 300_000;
@@ -46,8 +52,8 @@ type Outcome = Omit<Settlement, "id" | "attempt">;
 interface Run {
   readonly name: string;
   readonly attempt: number;
-  readonly isSuspect: boolean;
-  /** On the clock of `dueCommands`. */
+  /** No other suspect starts before this time on the clock of `dueCommands`. */
+  readonly aloneUntil: number;
   readonly deadline: number;
   readonly controller: AbortController;
   outcome?: Outcome;
@@ -57,7 +63,7 @@ interface Run {
 interface Plan {
   readonly requests: NamedCall[];
   waitMs: number;
-  /** Suspects run one at a time, so that only the culprit collects attempts. */
+  /** True if no further suspect may start. */
   hasSuspect: boolean;
 }
 
@@ -132,8 +138,14 @@ export class TaskRunner {
         if (term !== this.#term) continue;
         const [, input, failures = 0] = readTimer(store, dueAt, id);
         const [attempt, deadline] = [failures + count, now + task.timeoutMs];
+        const aloneUntil = !isSuspect
+          ? now
+          : isSetAside(store, [name, dueAt, id])
+          ? deadline
+          : now + STAGGER_MS;
+        if (isSuspect) plan.waitMs = Math.min(plan.waitMs, aloneUntil - now);
         const controller = new AbortController();
-        const run = { name, attempt, isSuspect, deadline, controller };
+        const run = { name, attempt, aloneUntil, deadline, controller };
         this.#runs.set(id, run);
         void this.#perform(id, run, task, input);
       }
@@ -168,7 +180,10 @@ export class TaskRunner {
         this.#drop(id, new Error("The task was cancelled"));
         continue;
       }
-      plan.hasSuspect ||= run.isSuspect;
+      if (now < run.aloneUntil) {
+        plan.hasSuspect = true;
+        plan.waitMs = Math.min(plan.waitMs, run.aloneUntil - now);
+      }
       if (run.outcome === undefined && now >= run.deadline) {
         const { timeoutMs } = this.#release.tasks.get(run.name) as Task;
         const error = `The task did not finish within ${timeoutMs} ms`;

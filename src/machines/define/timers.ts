@@ -159,6 +159,10 @@ export function readAttempts(store: Tables, id: string): Attempts {
   return record === undefined ? [0, 0] : decodeCbor(record.value) as Attempts;
 }
 
+export function isSetAside(store: Tables, key: AsideKey): boolean {
+  return store.get(SET_ASIDE, encodeKey(key)) !== undefined;
+}
+
 export function isStartedIn(id: string, term: Term): boolean {
   return id.includes(`-${sortable(term)}`);
 }

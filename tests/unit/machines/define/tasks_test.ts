@@ -231,6 +231,23 @@ describe("A task", () => {
       },
     ));
 
+  it("waits only a second for another that hangs, after two failovers in a row", () =>
+    withWorker(
+      (name, { attempt }) => name === "slow" || attempt < 3 ? hang() : name,
+      async (worker) => {
+        worker.start("slow", "a");
+        for (let count = 0; count < 2; count++) {
+          await worker.advance();
+          await worker.crash();
+        }
+        await worker.advance();
+        await worker.advance(999);
+        assertEquals(worker.events, []);
+        await worker.advance(1);
+        assertEquals(worker.events, ["a"]);
+      },
+    ));
+
   it("is not repeated if its report fails or refuses the result", async () => {
     for (const result of ["a", 7]) {
       await withWorker(() => result, async (worker) => {
