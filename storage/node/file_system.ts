@@ -8,19 +8,14 @@ import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { errorCode } from "../common/errors.ts";
-import { RaftError } from "../../src/contracts/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 
 /** An open file. */
 export type FileHandle = number;
 
-/**
- * How to open a file. `create` fails if the file exists. `durable` is like
- * `update`, but a write returns only when the data is on stable storage
- * (`O_DSYNC`).
- */
-export type OpenMode = "read" | "update" | "create" | "durable";
+/** How to open a file. `create` fails if the file exists. */
+export type OpenMode = "read" | "update" | "create";
 
 /**
  * The file system operations that the log uses. They fail with the errors of
@@ -83,24 +78,11 @@ export interface WalFileSystem {
   lock(path: string): Promise<DirectoryLock>;
 }
 
-const FLAGS: Readonly<Record<Exclude<OpenMode, "durable">, string>> = {
+const FLAGS: Readonly<Record<OpenMode, string>> = {
   read: "r",
   update: "r+",
   create: "wx+",
 };
-
-function toOpenFlags(mode: OpenMode): string | number {
-  if (mode !== "durable") return FLAGS[mode];
-  const { O_RDWR, O_DSYNC } = fs.constants;
-  // On macOS, O_DSYNC leaves data in the cache of the disk (H129).
-  if (O_DSYNC !== undefined && process.platform !== "darwin") {
-    return O_RDWR | O_DSYNC;
-  }
-  throw new RaftError(
-    "unsupported",
-    'Cannot open a log with flush "dsync": this system has no reliable O_DSYNC; use "fdatasync"',
-  );
-}
 
 /** Returns the file system of the host, based on `node:fs`. */
 export function nodeFileSystem(): WalFileSystem {
@@ -113,7 +95,7 @@ export function nodeFileSystem(): WalFileSystem {
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
     },
     checkPermissions,
-    open: (path, mode) => fs.openSync(path, toOpenFlags(mode), 0o600),
+    open: (path, mode) => fs.openSync(path, FLAGS[mode], 0o600),
     close: (file) => fs.closeSync(file),
     size: (file) => fs.fstatSync(file).size,
     write: (file, bytes, position) =>

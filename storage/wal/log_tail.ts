@@ -10,7 +10,7 @@ import {
   writeShutdownMarker,
 } from "./shutdown_marker.ts";
 import { isShortage } from "../common/errors.ts";
-import { writeFully, writeFullyLater } from "../node/file_system.ts";
+import { writeFully } from "../node/file_system.ts";
 import {
   FRAME,
   FRAME_HEADER_BYTES,
@@ -24,10 +24,8 @@ import type { RecoveredLog } from "./recovery.ts";
 import { fits, type LogPlace, type Segment } from "./segment.ts";
 import { SegmentSupply } from "./segment_supply.ts";
 
-/**
- * How a frame becomes durable: by a flush, by the write itself, or not at all.
- */
-export type FlushMode = "fdatasync" | "dsync" | "none";
+/** Whether a frame is flushed before its batches resolve. */
+export type FlushMode = "fdatasync" | "none";
 
 /** Options of {@linkcode LogTail}. */
 export interface LogTailOptions {
@@ -109,8 +107,7 @@ export class LogTail {
     if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
     if (!fits(this.#active, builder.length)) await this.#rotate();
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
-    const writing = this.#put(builder, FRAME.data);
-    if (writing !== undefined) await writing;
+    this.#put(builder, FRAME.data);
     onWritten();
     if (this.#options.flush === "fdatasync") await this.#sync();
   }
@@ -170,12 +167,8 @@ export class LogTail {
     this.#hasShutdownMarker = false;
   }
 
-  /**
-   * Writes a frame. With `flush: "dsync"` it is durable when the promise
-   * resolves. Otherwise it is written when this function returns, and durable
-   * after the next sync.
-   */
-  #put(builder: FrameBuilder, type: FrameType): Promise<void> | undefined {
+  /** Writes a frame, which is durable after the next sync. */
+  #put(builder: FrameBuilder, type: FrameType): void {
     const segment = this.#active;
     const offset = segment.end;
     const sequence = this.#chain.sequence + 1;
@@ -195,13 +188,8 @@ export class LogTail {
       checksum,
       records: readRecords(bytes, FRAME_HEADER_BYTES, bytes.length),
     };
-    if (this.#options.flush === "dsync") {
-      return writeFullyLater(fileSystem, segment.file, bytes, offset)
-        .then(() => this.#take(frame));
-    }
     writeFully(fileSystem, segment.file, bytes, offset);
     this.#take(frame);
-    return undefined;
   }
 
   /** Updates the state of the log after a frame was written to its segment. */
@@ -228,8 +216,8 @@ export class LogTail {
   }
 
   async #putFlushed(builder: FrameBuilder, type: FrameType): Promise<void> {
-    await this.#put(builder, type);
-    if (this.#options.flush !== "dsync") await this.#sync();
+    this.#put(builder, type);
+    await this.#sync();
   }
 
   #sync(): Promise<void> {

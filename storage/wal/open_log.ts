@@ -101,13 +101,8 @@ async function openLocked(
     readonly observer: StorageObserver;
   },
 ): Promise<OpenResult<OpenLog>> {
-  const { directory, fileSystem, flush, retainSnapshots } = settings;
-  const place = {
-    fileSystem,
-    directory,
-    identity: owner.identity,
-    isWriteThrough: flush === "dsync",
-  };
+  const { directory, fileSystem, retainSnapshots } = settings;
+  const place = { fileSystem, directory, identity: owner.identity };
   const store = new SnapshotStore({ ...place, retain: retainSnapshots });
   const choices = new SnapshotChoices(store, directory);
   let tails: Tails["entries"] = new Map();

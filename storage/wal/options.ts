@@ -36,11 +36,6 @@ export interface WalStorageOptions {
    *
    * - `"fdatasync"`: after the frame was written and flushed. The write
    *   survives a power loss.
-   * - `"dsync"`: after the frame was written to a file opened with `O_DSYNC`.
-   *   The write survives a power loss. This takes one system call instead of
-   *   two, but large writes are slower on some disks. Opening rejects with
-   *   `unsupported` on systems without `O_DSYNC`, and on macOS, where `O_DSYNC`
-   *   does not cover the disk's own cache.
    * - `"none"`: after the frame was written. The write survives a crash of the
    *   process, but not of the server. After a power loss, acknowledged writes
    *   may be missing, or the log may be corrupt. Do not use it for data that
@@ -92,7 +87,7 @@ const OPTIONS = z.strictObject(
   {
     directory: z.pipe(z.string(), z.transform((path) => resolve(path))),
     segmentBytes: z._default(wholeNumber(256, 1 << 30), 64 << 20),
-    flush: z._default(z.enum(["fdatasync", "dsync", "none"]), "fdatasync"),
+    flush: z._default(z.enum(["fdatasync", "none"]), "fdatasync"),
     tailBytes: TAIL_BYTES,
     retainSegments: z._default(wholeNumber(0, MAX_RETAINED), 0),
     retainSnapshots: z._default(wholeNumber(1, MAX_RETAINED), 2),

@@ -38,7 +38,6 @@ import {
 } from "./scan.ts";
 import {
   fillWithZeros,
-  frameMode,
   indexPath,
   listIndexFiles,
   listSegments,
@@ -279,7 +278,7 @@ async function openSegment(
 ): Promise<ScanTarget> {
   const { fileSystem, directory, identity } = place;
   const path = segmentPath(directory, sequence);
-  const file = fileSystem.open(path, frameMode(place));
+  const file = fileSystem.open(path, "update");
   try {
     const header = requireValid(
       await readSegmentHeader(fileSystem, file),

@@ -14,7 +14,6 @@ import {
 import { removeIfExists } from "./durable_file.ts";
 import {
   type FileHandle,
-  type OpenMode,
   type WalFileSystem,
   writeFully,
 } from "../node/file_system.ts";
@@ -74,12 +73,6 @@ export interface LogPlace {
   readonly fileSystem: WalFileSystem;
   readonly directory: string;
   readonly identity: LogIdentity;
-  /**
-   * True if writes to segments must return only when they are durable.
-   *
-   * @default false
-   */
-  readonly isWriteThrough?: boolean | undefined;
 }
 
 /** Returns the path of a segment. */
@@ -175,7 +168,7 @@ export async function createSegment(
     return {
       sequence,
       path,
-      file: openForFrames(place, path, file),
+      file,
       seed: headerSeed(header),
       headerBytes: header.length,
       capacity: Math.max(capacity, header.length),
@@ -187,28 +180,6 @@ export async function createSegment(
     removeQuietly(fileSystem, temporary);
     throw error;
   }
-}
-
-/** Returns the mode for opening a segment to which frames are written. */
-export function frameMode(place: LogPlace): OpenMode {
-  return place.isWriteThrough === true ? "durable" : "update";
-}
-
-/**
- * Reopens a new segment in mode `durable` if its frames need this mode. The
- * segment was created in mode `create`, because filling it with durable writes
- * would take many times as long.
- */
-function openForFrames(
-  place: LogPlace,
-  path: string,
-  file: FileHandle,
-): FileHandle {
-  const mode = frameMode(place);
-  if (mode === "update") return file;
-  const reopened = place.fileSystem.open(path, mode);
-  place.fileSystem.close(file);
-  return reopened;
 }
 
 /** Writes zeros over `[from, to)`. The caller must sync the file. */

@@ -30,7 +30,6 @@ const RUNTIME_DEPENDENT = [
     "smoke",
     "storage/common",
     "storage/kv/driver",
-    "storage/wal/dsync",
     "storage/wal/platform_limits",
     "util",
   ]),

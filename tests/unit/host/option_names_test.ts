@@ -215,7 +215,7 @@ const takers: readonly Taker[] = [
   },
   {
     name: "WalStorage",
-    lists: { flush: ["fdatasync", "dsync", "none"] },
+    lists: { flush: ["fdatasync", "none"] },
     call: (options) => new WalStorage({ directory: "none", ...options }),
   },
   { name: "MemoryStorage", call: (options) => new MemoryStorage(options) },

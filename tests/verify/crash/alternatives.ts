@@ -18,11 +18,6 @@ export type PendingData =
   & {
     /** Position in the list of all events. */
     readonly index: number;
-    /**
-     * True if the change is durable without a flush, because a synchronous
-     * write has returned.
-     */
-    isDurable: boolean;
   }
   & (
     | {
@@ -187,7 +182,7 @@ function listVersions(
   pending: readonly PendingData[],
 ): { sizes: number[]; sectors: Map<number, Uint8Array[]> } {
   let content = durable;
-  let sizes = [content.length];
+  const sizes = [content.length];
   const sectors = new Map<number, Uint8Array[]>();
   for (const data of pending) {
     const before = content;
@@ -199,11 +194,9 @@ function listVersions(
     for (let at = first; at < to; at += SECTOR_BYTES) {
       const known = sectors.get(at) ?? [readSector(before, at)];
       const next = readSector(content, at);
-      if (data.isDurable) sectors.set(at, [next]);
-      else if (!isSame(known.at(-1), next)) sectors.set(at, [...known, next]);
+      if (!isSame(known.at(-1), next)) sectors.set(at, [...known, next]);
     }
-    if (data.isDurable) sizes = [content.length];
-    else if (sizes.at(-1) !== content.length) sizes.push(content.length);
+    if (sizes.at(-1) !== content.length) sizes.push(content.length);
   }
   return { sizes, sectors };
 }

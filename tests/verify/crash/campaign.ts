@@ -26,7 +26,7 @@ export type DiskLie = "sync" | "syncDirectory";
 /**
  * Takes the place of an ignored event, so that later events keep their numbers.
  */
-const NO_EVENT: DiskEvent = { type: "settled", write: -1 };
+const NO_EVENT: DiskEvent = { type: "syncDirectory", folder: "", from: 0 };
 
 /** The result of a campaign. */
 export interface CampaignReport {
@@ -97,7 +97,7 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
   const seen = new Set<string>();
   for (const [moment, event] of run.events.entries()) {
     if (seen.size >= options.states) break;
-    disks.add(isLie(event, lie) ? NO_EVENT : event);
+    disks.add(event.type === lie ? NO_EVENT : event);
     if (!random.chance(options.momentShare ?? 1)) continue;
     const { submitted, acked, aside } = disks.marks;
     const wanted = {
@@ -124,9 +124,4 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
     }
   }
   return { states: seen.size, runs: 1, failures };
-}
-
-function isLie(event: DiskEvent, lie: DiskLie | undefined): boolean {
-  const { type } = event;
-  return lie === "sync" ? type === "sync" || type === "settled" : type === lie;
 }

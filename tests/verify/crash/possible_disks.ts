@@ -65,14 +65,7 @@ export class PossibleDisks {
         return;
       case "write":
       case "truncate":
-        this.#file(event.file).pending.push({
-          ...event,
-          index,
-          isDurable: false,
-        });
-        return;
-      case "settled":
-        this.#settle(event.write);
+        this.#file(event.file).pending.push({ ...event, index });
         return;
       case "sync":
         this.#sync(event.file, event.from);
@@ -159,14 +152,6 @@ export class PossibleDisks {
       this.#files.set(id, file);
     }
     return file;
-  }
-
-  #settle(write: number): void {
-    for (const { pending } of this.#files.values()) {
-      for (const data of pending) {
-        if (data.index === write) data.isDurable = true;
-      }
-    }
   }
 
   #sync(id: FileId, from: number): void {

@@ -40,8 +40,6 @@ export type DiskEvent =
     readonly bytes: Uint8Array;
   }
   | { readonly type: "truncate"; readonly file: FileId; readonly size: number }
-  /** The write at this position in the list of events is durable. */
-  | { readonly type: "settled"; readonly write: number }
   /**
    * The file was synced. All its changes before the event at position `from`
    * are durable.
@@ -98,7 +96,7 @@ export class Recorder implements WalFileSystem {
   readonly events: DiskEvent[] = [];
   readonly #random: Random;
   readonly #names = new Map<string, Node>();
-  readonly #open = new Map<number, { node: Node; mode: OpenMode }>();
+  readonly #open = new Map<number, Node>();
   /** Number of events on this disk, including those of earlier recorders. */
   #count: number;
   /** Files and directories for which a flush has failed. */
@@ -178,7 +176,7 @@ export class Recorder implements WalFileSystem {
       this.#addNames(path, [[path, node.id]]);
     }
     if (node === undefined) throw new SystemError("ENOENT", path);
-    this.#open.set(++this.#lastHandle, { node, mode });
+    this.#open.set(++this.#lastHandle, node);
     return this.#lastHandle;
   }
 
@@ -187,12 +185,11 @@ export class Recorder implements WalFileSystem {
   }
 
   size(file: number): number {
-    return this.#get(file).node.content.length;
+    return this.#get(file).content.length;
   }
 
   write(file: number, bytes: Uint8Array, position: number): number {
-    const write = this.#write(file, bytes, position);
-    if (this.#get(file).mode === "durable") this.#settle(write);
+    this.#write(file, bytes, position);
     return bytes.length;
   }
 
@@ -202,18 +199,13 @@ export class Recorder implements WalFileSystem {
     position: number,
   ): Promise<number> {
     await this.#pass();
-    const write = this.#write(file, bytes, position);
-    if (this.#get(file).mode === "durable") {
-      await this.flush();
-      this.#settle(write);
-    } else {
-      await this.#pass();
-    }
+    this.#write(file, bytes, position);
+    await this.#pass();
     return bytes.length;
   }
 
   truncate(file: number, size: number): void {
-    const { node } = this.#get(file);
+    const node = this.#get(file);
     node.content = node.content.slice(0, size);
     this.#add({ type: "truncate", file: node.id, size });
   }
@@ -223,7 +215,7 @@ export class Recorder implements WalFileSystem {
     bytes: Uint8Array,
     position: number,
   ): Promise<number> {
-    const { content } = this.#get(file).node;
+    const { content } = this.#get(file);
     await Promise.resolve();
     const part = content.subarray(position, position + bytes.length);
     bytes.set(part);
@@ -231,7 +223,7 @@ export class Recorder implements WalFileSystem {
   }
 
   async sync(file: number): Promise<void> {
-    const { id } = this.#get(file).node;
+    const { id } = this.#get(file);
     const from = this.#count;
     if (await this.#reaches(id)) this.#add({ type: "sync", file: id, from });
   }
@@ -318,8 +310,8 @@ export class Recorder implements WalFileSystem {
   }
 
   /** Returns the position of the write in the list of events. */
-  #write(file: number, bytes: Uint8Array, position: number): number {
-    const { node } = this.#get(file);
+  #write(file: number, bytes: Uint8Array, position: number): void {
+    const node = this.#get(file);
     const end = position + bytes.length;
     if (end > node.content.length) {
       const grown = new Uint8Array(end);
@@ -329,14 +321,9 @@ export class Recorder implements WalFileSystem {
     node.content.set(bytes, position);
     const copy = bytes.slice();
     this.#add({ type: "write", file: node.id, position, bytes: copy });
-    return this.#count - 1;
   }
 
-  #settle(write: number): void {
-    this.#add({ type: "settled", write });
-  }
-
-  #get(file: number): { node: Node; mode: OpenMode } {
+  #get(file: number): Node {
     const open = this.#open.get(file);
     if (open === undefined) throw new SystemError("EBADF", `${file}`);
     return open;

@@ -40,7 +40,6 @@ export async function recordRun(seed: number): Promise<RecordedRun> {
   const random = new Random(seed);
   const options: LogOptions = {
     segmentBytes: 300 + random.below(4) * 400,
-    flush: random.chance(0.2) ? "dsync" : "fdatasync",
     retainSegments: random.chance(0.2) ? 1 : 0,
     retainSnapshots: 1 + random.below(2),
   };

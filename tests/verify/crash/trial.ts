@@ -28,7 +28,7 @@ import type { Random } from "../../support/random.ts";
 /** Options for the logs of a run. */
 export type LogOptions = Pick<
   WalStorageOptions,
-  "segmentBytes" | "flush" | "retainSegments" | "retainSnapshots"
+  "segmentBytes" | "retainSegments" | "retainSnapshots"
 >;
 
 /**

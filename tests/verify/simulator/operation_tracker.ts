@@ -63,8 +63,6 @@ export class OperationTracker {
       this.#settle(({ file, index }) =>
         file === event.file && index < event.from
       );
-    } else if (event.type === "settled") {
-      this.#settle(({ index }) => index === event.write);
     }
   }
 

@@ -13,7 +13,6 @@ import type { SimRandom } from "../../../src/simulator/mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import type { DirectoryLock } from "../../../storage/node/lock.ts";
-import type { FlushMode } from "../../../storage/wal/log_tail.ts";
 import { PossibleDisks } from "../crash/possible_disks.ts";
 import { type DiskEvent, type Image, Recorder } from "../crash/recorder.ts";
 import { CheckedLog, type WrittenCommand } from "./checked_log.ts";
@@ -23,13 +22,11 @@ import { Random } from "../../support/random.ts";
 const DIRECTORY = "/log";
 const EMPTY_DISK: Image = { files: new Map(), folders: new Set() };
 const SEGMENT_BYTES = [1_000, 4_000, 16_000, 64_000];
-const FLUSH_MODES: readonly FlushMode[] = ["fdatasync", "fdatasync", "dsync"];
 
 /** Options of a log, which stay the same over all restarts. */
 interface LogSetting {
   readonly options: {
     readonly segmentBytes: number;
-    readonly flush: FlushMode;
     readonly retainSnapshots: number;
     readonly storageId: string;
   };
@@ -155,7 +152,6 @@ function drawSetting(random: SimRandom): LogSetting {
   );
   const options = {
     segmentBytes: random.pick(SEGMENT_BYTES),
-    flush: random.pick(FLUSH_MODES),
     retainSnapshots: random.between(1, 2),
     storageId: digits.join(""),
   };

@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "651badd9a6584b4e",
-      "651badd9a6584b4e",
-      "c8ce633d6be6a508",
+      "885b4b44150de194",
+      "885b4b44150de194",
+      "4ffb9078b6a90b30",
     ]);
   });
 });

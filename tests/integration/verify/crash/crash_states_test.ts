@@ -169,17 +169,14 @@ describe("PossibleDisks", () => {
     );
   });
 
-  it("never changes flushed data or durable writes", async () => {
+  it("never changes flushed data", async () => {
     const disks = await disksAfter(async (disk) => {
       const made = disk.open("/d/a", "create");
       disk.write(made, new Uint8Array(512), 0);
       await disk.sync(made);
       await disk.syncDirectory("/d");
-      const file = disk.open("/d/a", "durable");
-      disk.write(file, new Uint8Array(300).fill(1), 100);
-      await disk.writeLater(file, new Uint8Array(300).fill(2), 600);
     });
     assertEquals(disks.size, 1);
-    assertEquals(listed(disks), ["/d/a=900"]);
+    assertEquals(listed(disks), ["/d/a=512"]);
   });
 });

@@ -53,8 +53,6 @@ export interface CrashChoices {
 interface Write {
   readonly position: number;
   readonly bytes: Uint8Array;
-  /** True after a write through a `durable` handle has returned. */
-  isDurable?: boolean;
 }
 
 /** A truncation of a file to at most `size` bytes. */
@@ -71,7 +69,6 @@ class FakeFile {
 interface OpenFile {
   readonly file: FakeFile;
   readonly path: string;
-  readonly mode: OpenMode;
 }
 
 /**
@@ -174,7 +171,7 @@ export class FakeFileSystem implements WalFileSystem {
       file = made;
     }
     if (file === undefined) throw new SystemError("ENOENT", path);
-    this.#open.set(++this.#lastHandle, { file, path, mode });
+    this.#open.set(++this.#lastHandle, { file, path });
     return this.#lastHandle;
   }
 
@@ -188,7 +185,6 @@ export class FakeFileSystem implements WalFileSystem {
 
   write(handle: number, bytes: Uint8Array, position: number): number {
     const write = this.#write(handle, bytes, position);
-    write.isDurable = this.#get(handle).mode === "durable";
     return write.bytes.length;
   }
 
@@ -201,7 +197,6 @@ export class FakeFileSystem implements WalFileSystem {
     const write = this.#write(handle, bytes, position);
     // A crash before this method returns can still tear the write.
     await Promise.resolve();
-    write.isDurable = this.#get(handle).mode === "durable";
     return write.bytes.length;
   }
 
@@ -323,10 +318,6 @@ export class FakeFileSystem implements WalFileSystem {
       for (const write of file.unsynced) {
         if ("size" in write) {
           if (choices.keepBytes(1) > 0) content = changed(content, write);
-          continue;
-        }
-        if (write.isDurable === true) {
-          content = changed(content, write);
           continue;
         }
         for (const part of sectors(write)) {

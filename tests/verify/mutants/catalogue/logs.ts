@@ -62,8 +62,9 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     tests: CRASH_TESTS,
     patches: [{
       file: TAIL,
-      find: `if (this.#options.flush !== "dsync") await this.#sync();`,
-      replace: ``,
+      find: `this.#put(builder, type);
+    await this.#sync();`,
+      replace: `this.#put(builder, type);`,
     }],
   },
   {

@@ -189,7 +189,6 @@ type Fault = (at: number, type: Operation["type"]) => string | undefined;
 /** Performs a run with failing operations. */
 async function run(
   fault: Fault,
-  flush: "dsync" | "fdatasync" = "fdatasync",
 ): Promise<{
   readonly disk: FakeFileSystem;
   readonly count: number;
@@ -210,7 +209,7 @@ async function run(
     const code = fault(count++, type);
     if (code !== undefined) throw new SystemError(code, path);
   };
-  const storage = walOn(disk, { flush });
+  const storage = walOn(disk);
   await live(storage, done);
   await storage.close();
   disk.onOperation = () => {};
@@ -229,15 +228,14 @@ async function run(
  * operation. `lengthAt` says how many fail in a row.
  */
 async function failEach(
-  { code, flush, lengthAt, stride, types }: {
+  { code, lengthAt, stride, types }: {
     readonly code: string;
-    readonly flush?: "dsync" | "fdatasync";
     readonly lengthAt: (at: number) => number;
     readonly stride: number;
     readonly types?: readonly Operation["type"][] | undefined;
   },
 ): Promise<void> {
-  const whole = await run(() => undefined, flush);
+  const whole = await run(() => undefined);
   assertEquals(whole.failures, 0);
   const isFreed = !whole.disk.paths().includes(segmentFile(1));
   assert(isFreed, "no segment was deleted");
@@ -249,7 +247,7 @@ async function failEach(
         ? code
         : undefined;
     try {
-      failures += (await run(fault, flush)).failures;
+      failures += (await run(fault)).failures;
     } catch (cause) {
       throw new Error(`With operation ${first} failing`, { cause });
     }
@@ -277,14 +275,12 @@ describe("WalStorage on a failing disk", () => {
       failEach({ code: "EIO", lengthAt: () => length, stride: STRIDE }));
   }
 
-  for (const flush of ["fdatasync", "dsync"] as const) {
-    for (const [code, types] of Object.entries(CODES)) {
-      it(`loses no acknowledged data after ${code} (flush: ${flush})`, () => {
-        const lengthAt = (at: number) => at % 2 === 0 ? Infinity : 1;
-        const stride = Math.max(5, STRIDE);
-        return failEach({ code, flush, lengthAt, stride, types });
-      });
-    }
+  for (const [code, types] of Object.entries(CODES)) {
+    it(`loses no acknowledged data after ${code}`, () => {
+      const lengthAt = (at: number) => at % 2 === 0 ? Infinity : 1;
+      const stride = Math.max(5, STRIDE);
+      return failEach({ code, lengthAt, stride, types });
+    });
   }
 });
 
