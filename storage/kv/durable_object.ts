@@ -19,8 +19,6 @@
  *
  * @module
  */
-import * as z from "zod/mini";
-import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { closedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import type {
@@ -33,10 +31,11 @@ import type {
 } from "./ordered_kv.ts";
 import { pageRows } from "./paging.ts";
 import {
-  createTableSql,
+  CREATE_TABLE,
   type SqliteStatement,
   type SqliteValue,
   SqlTable,
+  TABLE,
 } from "./sql_table.ts";
 
 /**
@@ -59,28 +58,6 @@ export interface DurableObjectStorage {
   sync(): Promise<void>;
 }
 
-/** Options of {@linkcode useDurableObjectKv}. */
-export interface DurableObjectKvOptions {
-  /**
-   * Name of the table for the rows, which is created if it does not exist. Only
-   * letters, digits and underscores are allowed.
-   *
-   * @default "balsa_rows"
-   */
-  readonly table?: string | undefined;
-}
-
-const OPTIONS = z.strictObject(
-  {
-    table: z._default(
-      z.string().check(z.regex(/^[A-Za-z_][A-Za-z0-9_]{0,63}$/, {
-        error: "only letters, digits and underscores",
-      })),
-      "balsa_rows",
-    ),
-  } satisfies OptionShape<DurableObjectKvOptions>,
-);
-
 /** The platform allows 2 MB per row. */
 const LIMITS: KvLimits = {
   keyBytes: 1024,
@@ -89,59 +66,43 @@ const LIMITS: KvLimits = {
   batchOps: 10_000,
 };
 
-/** Tables in use, by storage. */
-const inUse = new WeakMap<DurableObjectStorage, Set<string>>();
+/** The storages that have an open engine. */
+const inUse = new WeakSet<DurableObjectStorage>();
 
 /**
- * Uses the storage of a Durable Object.
+ * Uses the storage of a Durable Object. The rows are in the table `balsa_rows`,
+ * which is created if it does not exist.
  *
  * @throws {RaftError} `locked` if the object already uses the table.
- * @throws {RangeError} If the name of the table is invalid.
  */
 // deno-lint-ignore require-await -- a rejection, never a throw
 export async function useDurableObjectKv(
   storage: DurableObjectStorage,
-  options: DurableObjectKvOptions = {},
 ): Promise<OrderedKv> {
-  const { table } = parseOptions(
-    "Cannot use a Durable Object",
-    OPTIONS,
-    options,
-  );
-  const tables = inUse.get(storage) ?? new Set();
-  if (tables.has(table)) {
-    throw lockedError(table, "this object already has it open");
+  if (inUse.has(storage)) {
+    throw lockedError(TABLE, "this object already has it open");
   }
-  const engine = new DurableObjectKv(storage, table, () => {
-    tables.delete(table);
-  });
-  inUse.set(storage, tables.add(table));
+  const engine = new DurableObjectKv(storage);
+  inUse.add(storage);
   return engine;
 }
 
 class DurableObjectKv implements OrderedKv {
-  readonly name: string;
+  readonly name: string = TABLE;
   readonly limits: KvLimits = LIMITS;
   readonly #storage: DurableObjectStorage;
   readonly #table: SqlTable;
-  readonly #release: () => void;
   #isClosed = false;
 
-  constructor(
-    storage: DurableObjectStorage,
-    table: string,
-    release: () => void,
-  ) {
+  constructor(storage: DurableObjectStorage) {
     this.#storage = storage;
-    this.name = table;
-    this.#release = release;
     const prepare = (sql: string): SqliteStatement => {
       const all = (...values: SqliteValue[]) =>
         storage.sql.exec(sql, ...values).toArray();
       return { all, run: all, get: (...values) => all(...values)[0] };
     };
-    prepare(createTableSql(table)).run();
-    this.#table = new SqlTable(table, table, prepare);
+    prepare(CREATE_TABLE).run();
+    this.#table = new SqlTable(TABLE, prepare);
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
@@ -174,7 +135,7 @@ class DurableObjectKv implements OrderedKv {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#release();
+    inUse.delete(this.#storage);
   }
 
   #requireOpen(): void {

@@ -36,10 +36,7 @@ export type {
   RowSet,
 } from "./ordered_kv.ts";
 export { openDenoKv } from "./deno.ts";
-export {
-  type DurableObjectKvOptions,
-  useDurableObjectKv,
-} from "./durable_object.ts";
+export { useDurableObjectKv } from "./durable_object.ts";
 export {
   openSqliteKv,
   type SqliteDatabase,

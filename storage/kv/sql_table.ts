@@ -35,10 +35,12 @@ export interface SqliteStatement {
   finalize?(): unknown;
 }
 
-/** Returns the statement that creates the table unless it exists. */
-export function createTableSql(table: string): string {
-  return `CREATE TABLE IF NOT EXISTS ${table} (k BLOB PRIMARY KEY, v BLOB NOT NULL) WITHOUT ROWID`;
-}
+/** Name of the table. */
+export const TABLE = "balsa_rows";
+
+/** Creates the table unless it exists. */
+export const CREATE_TABLE =
+  `CREATE TABLE IF NOT EXISTS ${TABLE} (k BLOB PRIMARY KEY, v BLOB NOT NULL) WITHOUT ROWID`;
 
 /** Returns a property of a row or an error, or `undefined` for a primitive. */
 export function readField(value: unknown, name: string): unknown {
@@ -53,19 +55,15 @@ export class SqlTable {
   >;
 
   /** `name` identifies the engine in errors. */
-  constructor(
-    name: string,
-    table: string,
-    prepare: (sql: string) => SqliteStatement,
-  ) {
-    const range = `SELECT k, v FROM ${table} WHERE k >= ? AND k < ?`;
+  constructor(name: string, prepare: (sql: string) => SqliteStatement) {
+    const range = `SELECT k, v FROM ${TABLE} WHERE k >= ? AND k < ?`;
     this.#name = name;
     this.#statements = {
-      get: prepare(`SELECT v FROM ${table} WHERE k = ?`),
+      get: prepare(`SELECT v FROM ${TABLE} WHERE k = ?`),
       set: prepare(
-        `INSERT INTO ${table} (k, v) VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v`,
+        `INSERT INTO ${TABLE} (k, v) VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v`,
       ),
-      delete: prepare(`DELETE FROM ${table} WHERE k = ?`),
+      delete: prepare(`DELETE FROM ${TABLE} WHERE k = ?`),
       forward: prepare(`${range} ORDER BY k LIMIT ?`),
       backward: prepare(`${range} ORDER BY k DESC LIMIT ?`),
     };

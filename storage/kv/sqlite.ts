@@ -48,7 +48,7 @@ import type {
 } from "./ordered_kv.ts";
 import { pageRows } from "./paging.ts";
 import {
-  createTableSql,
+  CREATE_TABLE,
   readField,
   type SqliteStatement,
   SqlTable,
@@ -163,7 +163,7 @@ function setUp(database: SqliteDatabase, path: string): void {
   for (const pragma of HARDEN) database.exec(pragma);
   // The first access takes the exclusive lock, which lasts until `close`.
   database.exec("BEGIN IMMEDIATE");
-  if (isNew) database.exec(createTableSql("balsa_rows"));
+  if (isNew) database.exec(CREATE_TABLE);
   database.exec("COMMIT");
   checkpointWal(database);
 }
@@ -229,11 +229,7 @@ class SqliteKv implements OrderedKv {
     this.name = path;
     this.#lock = lock;
     this.#database = database;
-    this.#table = new SqlTable(
-      path,
-      "balsa_rows",
-      (sql) => database.prepare(sql),
-    );
+    this.#table = new SqlTable(path, (sql) => database.prepare(sql));
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw

@@ -18,7 +18,6 @@ import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../../src/core/types.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../../src/admin/metrics/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
-import { useDurableObjectKv } from "../../../storage/kv/durable_object.ts";
 import { KvStorage } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
@@ -227,10 +226,6 @@ const takers: readonly Taker[] = [
     name: "KvStorage",
     call: (options) =>
       new KvStorage({ open: () => new MemoryKv().open(), ...options }),
-  },
-  {
-    name: "useDurableObjectKv()",
-    call: (options) => useDurableObjectKv(Object.create(null), options),
   },
   {
     name: "openSqliteKv()",

@@ -27,16 +27,14 @@ interface ObjectState {
   readonly storage: DurableObjectStorage;
 }
 
-/** A storage under test that keeps its data in its own table. */
+/** A storage under test that drops its table when it is done. */
 class TableUnderTest implements StorageUnderTest {
   readonly #storage: DurableObjectStorage;
-  readonly #table: string;
   readonly #fault = new Fault();
   #last: OrderedKv | undefined;
 
-  constructor(storage: DurableObjectStorage, table: string) {
+  constructor(storage: DurableObjectStorage) {
     this.#storage = storage;
-    this.#table = table;
   }
 
   attach(): KvStorage {
@@ -63,18 +61,18 @@ class TableUnderTest implements StorageUnderTest {
   }
 
   fingerprint(): Promise<string> {
-    const query = `SELECT hex(k) AS k, hex(v) AS v FROM ${this.#table}`;
+    const query = "SELECT hex(k) AS k, hex(v) AS v FROM balsa_rows";
     const rows = this.#storage.sql.exec(`${query} ORDER BY k`).toArray();
     return Promise.resolve(JSON.stringify(rows));
   }
 
   dispose(): Promise<void> {
-    this.#storage.sql.exec(`DROP TABLE ${this.#table}`).toArray();
+    this.#storage.sql.exec("DROP TABLE balsa_rows").toArray();
     return Promise.resolve();
   }
 
   #open(): Promise<OrderedKv> {
-    return useDurableObjectKv(this.#storage, { table: this.#table });
+    return useDurableObjectKv(this.#storage);
   }
 }
 
@@ -96,10 +94,9 @@ export class Member {
 
   /** Runs each case of the storage contract and returns the results. */
   async #runSuite(): Promise<(readonly [string, string])[]> {
-    let tables = 0;
     const cases = storageCases({
       snapshots: true,
-      create: () => new TableUnderTest(this.#storage, `case_${++tables}`),
+      create: () => new TableUnderTest(this.#storage),
     });
     const results: (readonly [string, string])[] = [];
     for (const { name, run } of cases) {
