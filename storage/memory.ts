@@ -57,11 +57,6 @@ export interface MemoryStorageOptions {
    */
   readonly onFlush?: ((flush: number) => void | Promise<void>) | undefined;
   /**
-   * Capacity of the disk for entries and snapshots, in bytes. A write beyond it
-   * fails as on a full disk. Default: no limit.
-   */
-  readonly capacityBytes?: number | undefined;
-  /**
    * Maximum size of the newest entries that `open` returns per group, in bytes.
    *
    * @default 4 MiB
@@ -91,7 +86,6 @@ const AMOUNT = z.custom<number>(
 const OPTIONS = z.strictObject(
   {
     onFlush: z.optional(callback<MemoryStorageOptions["onFlush"]>()),
-    capacityBytes: z._default(AMOUNT, Infinity),
     tailBytes: z._default(wholeNumber(0), 4 << 20),
   } satisfies OptionShape<MemoryStorageOptions>,
 );
@@ -142,19 +136,12 @@ interface GroupChange {
   readonly entries?: readonly Entry[];
 }
 
-/** The changes of one call, which a flush applies to the durable image. */
-interface UnflushedCall {
-  readonly changes: readonly GroupChange[];
-  /** True if the disk has no room for the changes. */
-  readonly exceedsCapacity: boolean;
-}
-
 /**
  * Storage that keeps the log and snapshots in memory, for tests. **All data is
  * lost when the process exits.**
  *
  * It simulates a disk: `crash()` discards unflushed writes, `attach()` reuses
- * the data for a restart, and the options can make it slow, broken or full.
+ * the data for a restart, and `onFlush` can make it slow or broken.
  * Each member needs its own instance.
  *
  * For durable alternatives, see `docs/guides/storage.md`.
@@ -180,8 +167,8 @@ export class MemoryStorage implements Storage {
   #disk: Disk;
   /** Everything written, flushed or not. */
   #live = new Image();
-  /** Oldest first. */
-  #unflushed: UnflushedCall[] = [];
+  /** The changes of each call that is not flushed yet, oldest first. */
+  #unflushed: (readonly GroupChange[])[] = [];
   /** Replaced by each `open`. */
   #queue = this.#newQueue();
   #flushCount = 0;
@@ -244,7 +231,7 @@ export class MemoryStorage implements Storage {
       options,
     );
     const kept = this.#unflushed.slice(0, keepUnflushed);
-    for (const { changes } of kept) this.#disk.durable.apply(changes);
+    for (const changes of kept) this.#disk.durable.apply(changes);
     this.#stop(new RaftError("stopped", "Cannot use the storage: it crashed"));
     if (this.#disk.owner === this) this.#disk.owner = undefined;
     return this.attach();
@@ -457,8 +444,7 @@ export class MemoryStorage implements Storage {
     options: WriteOptions = {},
   ): Promise<void> {
     this.#live.apply(changes);
-    const exceedsCapacity = this.#live.bytes > this.#options.capacityBytes;
-    this.#unflushed.push({ changes, exceedsCapacity });
+    this.#unflushed.push(changes);
     if (options.sync === false) return Promise.resolve();
     return this.#queue.run(this.#flush);
   }
@@ -469,12 +455,7 @@ export class MemoryStorage implements Storage {
     await this.#options.onFlush?.(++this.#flushCount);
     // A crash has replaced the list and rejected the waiting callers.
     if (unflushed !== this.#unflushed) return;
-    for (const { changes, exceedsCapacity } of unflushed.splice(0, count)) {
-      if (exceedsCapacity) {
-        throw new Error(
-          `The disk is full: it has room for ${this.#options.capacityBytes} bytes`,
-        );
-      }
+    for (const changes of unflushed.splice(0, count)) {
       this.#disk.durable.apply(changes);
     }
   };
@@ -513,12 +494,6 @@ interface GroupImage {
  */
 class Image {
   readonly #groups = new Map<GroupId, GroupImage>();
-  #bytes = 0;
-
-  /** Total size of all entries and snapshots in bytes. */
-  get bytes(): number {
-    return this.#bytes;
-  }
 
   contentsOf(group: GroupId): GroupContents<SnapshotBytes> | undefined {
     return this.#groups.get(group)?.contents;
@@ -534,9 +509,7 @@ class Image {
   apply(changes: readonly GroupChange[]): void {
     for (const { contents, entries = [], group } of changes) {
       const known = this.#groups.get(group);
-      if (known !== undefined) this.#bytes -= snapshotBytes(known.contents);
       if (contents === undefined) {
-        this.#bytes -= entriesBytes(known?.entries.values ?? []);
         this.#groups.delete(group);
         continue;
       }
@@ -550,8 +523,6 @@ class Image {
       image.contents = contents;
       const gone = image.entries.update(contents.bounds, entries);
       for (const entry of gone) image.damaged.delete(entry);
-      this.#bytes += snapshotBytes(contents) + entriesBytes(entries) -
-        entriesBytes(gone);
     }
   }
 
@@ -602,7 +573,6 @@ class Image {
 
   copy(): Image {
     const copy = new Image();
-    copy.#bytes = this.#bytes;
     for (const [group, { contents, damaged, entries }] of this.#groups) {
       copy.#groups.set(group, {
         contents,
@@ -616,16 +586,6 @@ class Image {
 
 function entryAt({ entries }: GroupImage, index: LogIndex): Entry | undefined {
   return entries.values[index - entries.firstIndex];
-}
-
-function entriesBytes(entries: readonly Entry[]): number {
-  return entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-}
-
-function snapshotBytes(
-  { data, waiting }: GroupContents<SnapshotBytes>,
-): number {
-  return (data?.bytes.length ?? 0) + (waiting?.data.bytes.length ?? 0);
 }
 
 function copyEntry(entry: Entry): Entry {

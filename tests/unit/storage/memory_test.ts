@@ -290,29 +290,6 @@ describe("MemoryStorage on a slow disk", () => {
   });
 });
 
-describe("MemoryStorage on a full disk", () => {
-  it("rejects a write that does not fit and all later writes, but keeps the earlier ones (H56)", async () => {
-    const storage = await opened(new MemoryStorage({ capacityBytes: 1000 }));
-    await storage.write([createGroup(1), append(1, [command(1, 1, 500)])]);
-    const error = await assertRejects(
-      () => storage.write([append(1, [command(1, 2, 500)])]),
-      RaftError,
-      "The disk is full",
-    );
-    assertEquals(error.code, "storageFailed");
-    await assertRejects(() => storage.write([append(1, [command(1, 2, 1)])]));
-    assertEquals(await lastIndex(storage.crash()), 1);
-  });
-
-  it("can use the space that a truncation has freed", async () => {
-    const storage = await opened(new MemoryStorage({ capacityBytes: 1000 }));
-    await storage.write([createGroup(1), append(1, [command(1, 1, 900)])]);
-    await storage.write([append(1, [command(2, 1, 800)])]);
-    await storage.write([append(1, [command(2, 2, 50)])]);
-    assertEquals(await lastIndex(storage.crash()), 2);
-  });
-});
-
 describe("MemoryStorage with a snapshot", () => {
   it("rejects entries that the snapshot already contains (H64)", async () => {
     const storage = await opened(new MemoryStorage());

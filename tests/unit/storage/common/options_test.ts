@@ -2,7 +2,6 @@ import { describe, it } from "node:test";
 import { assertNotEquals, assertThrows } from "@std/assert";
 import { randomId } from "../../../../storage/common/options.ts";
 import { KvStorage } from "../../../../storage/kv/mod.ts";
-import { MemoryStorage } from "../../../../storage/memory.ts";
 import { WalStorage } from "../../../../storage/wal/mod.ts";
 import { inTwoSeededRuns } from "../../../support/seeded_runtime.ts";
 import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
@@ -16,7 +15,6 @@ describe("The constructor of a storage", () => {
     retainSnapshots: () => new WalStorage({ directory, retainSnapshots: 0 }),
     storageId: () => new KvStorage({ open, storageId: "0F" }),
     tailBytes: () => new KvStorage({ open, tailBytes: (64 << 20) + 1 }),
-    capacityBytes: () => new MemoryStorage({ capacityBytes: -1 }),
   };
   for (const [name, create] of Object.entries(outOfRange)) {
     it(`names ${name} if it is out of range`, () => {
