@@ -122,7 +122,7 @@ async function lock(name: string, held: AbortSignal) {
  * keeps reconnecting, which lets the browser's own queue advance.
  */
 function count(name: string, held: AbortSignal): () => boolean {
-  if (!("BroadcastChannel" in page)) return () => false;
+  if (typeof BroadcastChannel === "undefined") return () => false;
   const channel = new BroadcastChannel(name);
   let otherCount = 0;
   channel.onmessage = () => otherCount++;

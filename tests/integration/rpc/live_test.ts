@@ -195,6 +195,44 @@ describe("client.live", () => {
   });
 });
 
+describe("A hidden tab", () => {
+  test("connects once, and catches up when it is shown", async ({ client, leader, open }) => {
+    const document = Object.assign(new EventTarget(), {
+      visibilityState: "hidden",
+    });
+    const show = async (visibilityState: string) => {
+      document.visibilityState = visibilityState;
+      document.dispatchEvent(new Event("visibilitychange"));
+      await sleep(500);
+    };
+    const globals = { document, navigator: {}, BroadcastChannel: undefined };
+    const saved = Object.getOwnPropertyDescriptors(globalThis);
+    for (const [name, value] of Object.entries(globals)) {
+      Object.defineProperty(globalThis, name, { value, configurable: true });
+    }
+    const tab = client();
+    const feed = new Consumer(tab.watch());
+    const inbox = new Consumer(tab.live.inbox("a"));
+    try {
+      await sleep(1_500);
+      for (const text of ["x", "y"]) {
+        assertEquals(open(), []);
+        await leader.commands.put([["a"], 0, text]);
+        await show("visible");
+        await show("hidden");
+      }
+      assertEquals(feed.results.map(({ event }) => event), ["x", "y"]);
+      assertEquals(inbox.results, [[], ["x"], ["y"]]);
+    } finally {
+      await Promise.all([feed.stop(), inbox.stop()]);
+      for (const name of Object.keys(globals)) {
+        Reflect.deleteProperty(globalThis, name);
+        if (saved[name]) Object.defineProperty(globalThis, name, saved[name]);
+      }
+    }
+  });
+});
+
 describe("POST /live", () => {
   test("holds one result for a reader that has stalled", async (world) => {
     const calls = Array(50).fill({ name: "padded", input: 10_000 });

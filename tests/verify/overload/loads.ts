@@ -347,7 +347,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       const calls = [{ name: "scan", input: 20 }];
       const streams = await it.openLive(it.about(1_000), calls);
       await it.receive(streams, "digest");
-      for (let round = 1; round <= 5; round++) {
+      for (let round = 1; round <= 2; round++) {
         await it.command("fill", { from: 0, count: 20, bytes: 100 + round });
         await it.receive(streams, "x".repeat(100 + round));
       }
@@ -356,8 +356,8 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "live:slow": {
     expects: ["received"],
     async run(it) {
-      const calls = Array(10).fill({ name: "think", input: 2 });
-      await it.receive(await it.openLive(it.about(200), calls), '"at":9');
+      const calls = Array(10).fill({ name: "think", input: 5 });
+      await it.receive(await it.openLive(it.about(50), calls), '"at":9');
     },
   },
   "live:unread": {

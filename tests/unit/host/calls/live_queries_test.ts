@@ -34,6 +34,18 @@ describe("member.live", () => {
     assertEquals(results, [["x"]]);
   });
 
+  test("sees a write that arrives in a snapshot", async ({ follower, isolate, leader, network }) => {
+    const { results } = new Consumer(follower.live.inbox("a"));
+    await sleep(500);
+    isolate(follower.id);
+    await leader.commands.put([["a"], 0, "x"]);
+    await leader.purge();
+    network.heal();
+    await sleep(3_000);
+    assert(follower.status().snapshotIndex > 0);
+    assertEquals(results, [[], ["x"]]);
+  });
+
   test("runs as its caller, and ends with the handler's error", async ({ leader }) => {
     const ada = new Consumer(leader.live.inbox("a", { caller: "ada" }));
     const bob = new Consumer(leader.live.inbox("a", { caller: "bob" }));
