@@ -11,7 +11,7 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     id: "kv-expires-a-renewed-lease",
     hazard: "–",
     what: "an expiry ends a lease that was renewed after it was proposed",
-    tests: ["tests/unit/machines/kv/leases_test.ts"],
+    tests: ["tests/integration/machines/kv/leases_test.ts"],
     patches: [{
       file: "src/machines/kv/machine.ts",
       find: `renewals !== found.renewals`,
@@ -22,7 +22,7 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     id: "kv-key-stays-with-its-old-lease",
     hazard: "–",
     what: "the end of a lease deletes a key that no longer belongs to it",
-    tests: ["tests/unit/machines/kv/model_test.ts"],
+    tests: ["tests/integration/machines/kv/model_test.ts"],
     patches: [{
       file: "src/machines/kv/leases.ts",
       find: `this.#leases.get(from)?.keys.delete(sortKey);`,
@@ -35,7 +35,7 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "locks have the token 0 after a snapshot is restored",
     tests: [
       "tests/unit/machines/kv/snapshot_test.ts",
-      "tests/unit/machines/kv/leases_test.ts",
+      "tests/integration/machines/kv/leases_test.ts",
     ],
     patches: [{
       file: "src/machines/kv/snapshot.ts",
@@ -58,7 +58,7 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     id: "kv-nested-txn-is-unchecked",
     hazard: "–",
     what: "the writes of a nested transaction are never refused",
-    tests: ["tests/unit/machines/kv/txn_test.ts"],
+    tests: ["tests/integration/machines/kv/txn_test.ts"],
     patches: [{
       file: "src/machines/kv/txn.ts",
       find: `? flatten(step) : [step]`,

@@ -25,7 +25,7 @@ const CRASH_TESTS: readonly string[] = [
   "tests/integration/verify/crash/crash_states_test.ts",
 ];
 const DAMAGE_TESTS: readonly string[] = [
-  "tests/unit/storage/wal/damage_test.ts",
+  "tests/integration/storage/wal/damage_test.ts",
 ];
 const CONTRACT_TESTS: readonly string[] = [
   "tests/integration/storage/wal/contract_test.ts",
@@ -186,7 +186,7 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     hazard: "H48",
     what:
       "recovery cuts the log at a damaged frame although valid frames follow",
-    tests: ["tests/unit/storage/wal/bit_rot_test.ts"],
+    tests: ["tests/integration/storage/wal/bit_rot_test.ts"],
     patches: [{
       file: RECOVERY,
       find: `if (remains.frameAt !== undefined) {`,
@@ -286,7 +286,7 @@ const READING_MUTANTS: readonly Mutant[] = [
     id: "spoilt-entry-served",
     hazard: "H60",
     what: "a read does not verify the checksum of an entry",
-    tests: [...DAMAGE_TESTS, "tests/unit/storage/wal/bit_rot_test.ts"],
+    tests: [...DAMAGE_TESTS, "tests/integration/storage/wal/bit_rot_test.ts"],
     patches: [{
       file: READER,
       find: `record.group === group &&
