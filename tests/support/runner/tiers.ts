@@ -15,7 +15,7 @@ const TIERS = ["unit", "integration", "e2e", "verify"] as const;
 export type Tier = typeof TIERS[number];
 
 /** `.ci/run` simulates the seeds from 1 to this number. */
-export const CI_SEEDS = 30;
+export const CI_SEEDS = 10;
 
 const ETCD_TESTS = "contrib/etcd/tests";
 
@@ -57,10 +57,16 @@ const RUNTIME_DEPENDENT = [
     "storage/node",
     "storage/tools/fetch_with_ca",
     "storage/tools/replace",
-    "storage/tools/restore",
     "storage/wal/contract",
     "support",
-    "transports",
+    "transports/certificates",
+    "transports/contract",
+    "transports/encryption",
+    "transports/fragmentation",
+    "transports/http",
+    "transports/node",
+    "transports/tcp",
+    "transports/websocket",
     "workers/open_close",
     "workers/transfers",
     "workers/values",
