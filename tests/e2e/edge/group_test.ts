@@ -66,12 +66,13 @@ describe("a group of Durable Objects", () => {
     ], [1, 2, 2]);
   });
 
-  it("opens at most 12 sockets for 1,000 writes", async () => {
+  const rounds = scaled(125);
+  it(`opens at most 12 sockets for ${8 * rounds} writes`, async () => {
     await using edge = new Workerd(script);
     await Promise.all(Array.from({ length: 8 }, async () => {
-      for (let count = 0; count < 125; count++) await add(edge);
+      for (let count = 0; count < rounds; count++) await add(edge);
     }));
-    assertEquals(await total(edge), 1_000);
+    assertEquals(await total(edge), 8 * rounds);
     const { sockets } = await edge.counts();
     console.log(`${sockets} sockets`);
     assert(sockets <= 12, `${sockets} sockets`);

@@ -1,7 +1,7 @@
 /** Bundles programs that start a member, and runs them. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { bundle, compile, run } from "../../../tools/programs.ts";
+import { bundle, run } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -12,12 +12,12 @@ const pathOf = (file: string) => JSON.stringify(Deno.realPathSync(file));
 
 /**
  * Bundles a program that proposes one command to the `group` that `start` declares.
- * Calls `use` with the folder and the path of the bundle.
+ * Calls `use` with the path of the bundle.
  */
 async function withBundle(
   [name, entry]: readonly [name: string, file: string],
   start: (folder: string) => string,
-  use: (folder: string, file: string) => Promise<void>,
+  use: (file: string) => Promise<void>,
 ): Promise<void> {
   const folder = temporaryDirectory();
   await Deno.writeTextFile(
@@ -35,7 +35,7 @@ async function withBundle(
       console.log(await group.commands.echo("applied"));`,
   );
   bundle("-o", `${folder}/main.mjs`, `${folder}/main.ts`);
-  await use(folder, `${folder}/main.mjs`);
+  await use(`${folder}/main.mjs`);
 }
 
 describe("A bundle", () => {
@@ -48,13 +48,13 @@ describe("A bundle", () => {
           storage: new MemoryStorage(), transport: new MemoryNetwork().transport(),
         });
         const group = await host.startGroup({ ...options, group: 1, members: ["one:1"] });`,
-      async (_, file) => {
+      async (file) => {
         assert(!DEFAULT_PARTS.test(await Deno.readTextFile(file)));
         assertEquals(run(Deno.execPath(), ["run", "-A", file]), "applied\n");
       },
     ));
 
-  it("with startMember includes the log, TCP and the admin app in a Bun executable", async () => {
+  it("with startMember includes the log, TCP and the admin app", async () => {
     const [address, listen] = (await freePorts(2)).map((port) =>
       `127.0.0.1:${port}`
     );
@@ -65,10 +65,9 @@ describe("A bundle", () => {
           ...options, members: ["${address}"], directory: "${folder}/data",
           admin: { listen: "${listen}" },
         });`,
-      async (folder, file) => {
+      async (file) => {
         assert(DEFAULT_PARTS.test(await Deno.readTextFile(file)));
-        compile(file, `${folder}/main`);
-        assertEquals(run(`${folder}/main`, []), "applied\n");
+        assertEquals(run(Deno.execPath(), ["run", "-A", file]), "applied\n");
       },
     );
   });

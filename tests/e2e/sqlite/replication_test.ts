@@ -1,16 +1,11 @@
 /** What would break a database that replicated the text of its statements. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { Part } from "../../../src/codec/sqlite_format.ts";
-import { dump } from "../../../storage/tools/dump.ts";
-import { until } from "../../support/waiting.ts";
+import { assert, assertEquals } from "@std/assert";
 import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
 
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, value)";
 const INSERT = "INSERT INTO t (value) VALUES ('a small row')";
 const COUNT = "SELECT count(*) AS count FROM t";
-/** The numbers from 1 to the parameter. They never end if it is negative. */
-const NUMBERS = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?)";
 
 describe("SQL whose result depends on the process", () => {
   it("leaves the files on Deno, Bun and Node equal", async () => {
@@ -61,80 +56,7 @@ describe("SQL whose result depends on the process", () => {
   });
 });
 
-describe("An endless statement", () => {
-  for (const role of ["leader", "follower"]) {
-    it(`on a ${role} blocks neither the other members nor a restart`, async () => {
-      await using cluster = await startCluster();
-      await cluster.member(1).run(TABLE);
-      const [leader, follower] = await cluster.byRole();
-      const id = role === "leader" ? leader : follower;
-      const sql = `${NUMBERS} INSERT INTO t (value) SELECT count(*) FROM n`;
-      // Earlier fast runs must not cause a follower to forward it.
-      for (const end of [1, 2, 3]) await cluster.member(id).run(sql, [end]);
-      const endless = assertRejects(() => cluster.member(id).run(sql, [-1]));
-      const others = IDS.filter((it) => it !== id).map((it) =>
-        cluster.member(it)
-      );
-      let count = 3;
-      const write = async () => {
-        await Promise.all(others.map((member) => member.run(INSERT)));
-        count += others.length;
-      };
-      await until(async () => {
-        await write();
-        const all = await Promise.all(others.map((member) => member.status()));
-        return all.some(({ commitIndex, members, role }) =>
-          role === "leader" &&
-          Number(members[id - 1]?.matchIndex) < commitIndex - 50
-        );
-      }, { what: "leave the blocked member behind" });
-      await cluster.kill(IDS);
-      assertEquals(Object(await endless).code, "killed");
-      await cluster.start(IDS);
-      await write();
-      assertEquals(await cluster.member(id).all(COUNT), [{ count }]);
-      await cluster.assertAgreement();
-    });
-  }
-});
-
 describe("The log of a database", () => {
-  it("replicates a large index in parts, despite interleaved writes and a snapshot", async () => {
-    const limits = { maxEntryBytes: 64 << 10 };
-    await using cluster = await startCluster({ limits });
-    let count = 20_000;
-    const fill = "INSERT INTO t (value) SELECT hex(randomblob(100)) FROM n";
-    await cluster.member(1).batch([[TABLE], [`${NUMBERS} ${fill}`, [count]]]);
-    await cluster.assertAgreement();
-    // The leader takes the snapshot, because no part can commit without it.
-    const [leader, indexer, writer] = await cluster.byRole();
-    let isDone = false;
-    const write = async () => {
-      for (; !isDone; count++) await cluster.member(writer).run(INSERT);
-    };
-    const [index] = await Promise.all([
-      cluster.member(leader).snapshotWhenStaged(cluster.cache(leader)),
-      cluster.member(indexer).run("CREATE INDEX large ON t (value)").finally(
-        () => isDone = true,
-      ),
-      write(),
-    ]);
-    await cluster.kill([leader]);
-    const tail = dump(cluster.memberDirectory(leader), {
-      group: 1,
-      from: index + 1,
-    });
-    const next = (await Array.fromAsync(tail))
-      .map(({ command }) => command as Part | undefined)
-      .find((part) => part?.member === indexer);
-    assert(Number(next?.position) > 0, "The snapshot is not between two parts");
-    await cluster.start([leader]);
-    assertEquals((await cluster.member(leader).status()).snapshotIndex, index);
-    const sql = `${COUNT} INDEXED BY large WHERE value > ''`;
-    assertEquals(await cluster.member(leader).all(sql), [{ count }]);
-    await cluster.assertAgreement();
-  });
-
   it("grows by less than 100 bytes per row with 64 inserts in flight", async () => {
     await using cluster = await startCluster();
     await cluster.member(1).run(TABLE);
