@@ -5,6 +5,7 @@ import { applyOverrides } from "../../../../src/simulator/options/overrides.ts";
 import type { SimOptions } from "../../../../src/simulator/options/options.ts";
 import { simulate } from "../../../../src/simulator/mod.ts";
 import { Adder, adding } from "../../../verify/simulator/adder.ts";
+import { scaled } from "../../../support/effort.ts";
 
 /** Starts a simulation with options that the types may not allow. */
 function start(options: object): Promise<unknown> {
@@ -37,7 +38,7 @@ describe("options of simulate()", () => {
   });
 
   it("accept all values that drawOptions() returns", () => {
-    for (let seed = 0; seed < 300; seed++) {
+    for (let seed = 0; seed < scaled(300); seed++) {
       const drawn = drawOptions(seed);
       const { seed: _, ...overrides } = drawn;
       assertEquals(applyOverrides(drawn, overrides), drawn);

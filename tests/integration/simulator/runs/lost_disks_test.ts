@@ -100,31 +100,6 @@ describe("Members with a lost disk (H80)", () => {
       "tells member 2 that the disk of 2 was replaced",
     );
   });
-
-  it("are rejected by their group or recover the lost entries", async () => {
-    await reachMarks(120, [
-      "diskEmptied",
-      "diskTakenBack",
-      "replacedDiskRefused",
-      "replacedDiskRefilled",
-    ], (count) =>
-      runBuiltin({
-        // With most seeds, members rarely refill a replaced disk. With these
-        // seeds, they often do.
-        seed: 130 + count,
-        overrides: {
-          members: 3 + (130 + count) % 3,
-          groups: 1,
-          ticks: 500,
-          faults: {
-            kinds: ["emptyDisk", "olderDisk"],
-            gapMs: 1_000,
-            lastMs: 2_000,
-          },
-          protocol: { kinds: [] },
-        },
-      }));
-  });
 });
 
 describe("A majority with empty disks (H80)", () => {

@@ -28,6 +28,7 @@ import {
   type AdderHistory,
   adding,
 } from "../../../verify/simulator/adder.ts";
+import { scaled } from "../../../support/effort.ts";
 import { findFailure } from "../../../verify/simulator/bench.ts";
 
 /** Options for runs with restarts, restored snapshots and sent snapshots. */
@@ -157,7 +158,7 @@ describe("simulate() with a user's state machine", () => {
     const { machine, next } = registerWorkload(
       drawRegisterShares(new SimRandom(1), true),
     );
-    for (let seed = 1; seed <= 4; seed++) {
+    for (let seed = 1; seed <= scaled(4); seed++) {
       const { failure } = await simulate({
         machine,
         next,
@@ -282,7 +283,7 @@ describe("simulate() with a user's state machine", () => {
       assertEquals(failure, undefined);
       return hash;
     };
-    for (let seed = 1; seed <= 3; seed++) {
+    for (let seed = 1; seed <= scaled(3); seed++) {
       assertEquals(
         await runWith(seed, [1, 5, 2]),
         await runWith(seed, [4, 1]),
@@ -333,6 +334,7 @@ describe("simulate() with a user's state machine", () => {
       seed: 1,
       overrides: {
         ...BUSY,
+        ticks: Math.max(100, scaled(500)),
         sessions: { clientRate: 0 },
         core: { quiesceTicks: 60 },
         flags: [],

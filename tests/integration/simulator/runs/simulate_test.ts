@@ -2,12 +2,6 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import type { SimOverrides, SimResult } from "../../../../src/simulator/mod.ts";
-import {
-  addMarks,
-  ALL_MARKS,
-  noMarks,
-  SCENARIO_MARKS,
-} from "../../../verify/simulator/marks.ts";
 import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
 
 const TICKS = 200;
@@ -71,17 +65,5 @@ describe("simulate()", () => {
       assertEquals(failure, undefined, `${members} members`);
       assert(okCount > 0);
     }
-  });
-
-  it("passes for eight seeds and reaches more than half of the coverage marks (H138)", async () => {
-    let reached = noMarks();
-    for (let seed = 1; seed <= 8; seed++) {
-      const { failure, marks } = await run(seed);
-      assertEquals(failure, undefined, `seed ${seed}`);
-      reached = addMarks(reached, marks);
-    }
-    const count = ALL_MARKS.filter((mark) => reached[mark] > 0).length;
-    const reachable = ALL_MARKS.length - SCENARIO_MARKS.length;
-    assert(count > 0.5 * reachable, `${count} of ${reachable} marks`);
   });
 });

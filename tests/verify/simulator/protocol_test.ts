@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import type { Mark } from "../../../verify/simulator/marks.ts";
-import type { SimOverrides } from "../../../../src/simulator/mod.ts";
-import type { ProtocolFaultKind } from "../../../../src/simulator/options/options.ts";
-import { reachMarks } from "../../../verify/simulator/bench.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { Mark } from "./marks.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
+import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
+import { reachMarks } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */
 const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {

@@ -1,14 +1,14 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { RaftError } from "../../../../src/contracts/errors.ts";
-import { LocalGroup } from "../../../../src/host/local_group.ts";
-import type { Committed } from "../../../../src/host/options.ts";
-import type { CheckName } from "../../../../src/simulator/base/violation.ts";
-import { type SimOverrides, simulate } from "../../../../src/simulator/mod.ts";
-import { adding } from "../../../verify/simulator/adder.ts";
-import { findFailure } from "../../../verify/simulator/bench.ts";
-import { replace } from "../../../verify/simulator/bugs.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import { LocalGroup } from "../../../src/host/local_group.ts";
+import type { Committed } from "../../../src/host/options.ts";
+import type { CheckName } from "../../../src/simulator/base/violation.ts";
+import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import { adding } from "./adder.ts";
+import { findFailure } from "./bench.ts";
+import { replace } from "./bugs.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** Clients that write one command at a time, without sessions. */
 const WRITERS: SimOverrides = {

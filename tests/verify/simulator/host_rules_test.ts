@@ -1,12 +1,12 @@
 import { describe, it } from "node:test";
-import { RaftError } from "../../../../src/contracts/errors.ts";
-import { LocalGroup } from "../../../../src/host/local_group.ts";
-import { Tombstones } from "../../../../src/host/tombstones.ts";
-import type { ProtocolFaultKind } from "../../../../src/simulator/options/options.ts";
-import type { SimOverrides } from "../../../../src/simulator/mod.ts";
-import { findFailure } from "../../../verify/simulator/bench.ts";
-import { replace } from "../../../verify/simulator/bugs.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import { LocalGroup } from "../../../src/host/local_group.ts";
+import { Tombstones } from "../../../src/host/tombstones.ts";
+import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
+import { findFailure } from "./bench.ts";
+import { replace } from "./bugs.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /**
  * Operators that use the public API. The only faults are pauses and isolated

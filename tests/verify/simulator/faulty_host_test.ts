@@ -1,13 +1,13 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { RawNode } from "../../../../src/core/raw_node.ts";
-import type { Entry } from "../../../../src/core/types.ts";
-import type { SimOverrides } from "../../../../src/simulator/mod.ts";
-import type { CheckName } from "../../../../src/simulator/base/violation.ts";
-import type { SimFailure } from "../../../../src/simulator/simulate.ts";
-import type { SimHooks } from "../../../../src/simulator/world/context.ts";
-import { findFailure } from "../../../verify/simulator/bench.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { RawNode } from "../../../src/core/raw_node.ts";
+import type { Entry } from "../../../src/core/types.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
+import type { CheckName } from "../../../src/simulator/base/violation.ts";
+import type { SimFailure } from "../../../src/simulator/simulate.ts";
+import type { SimHooks } from "../../../src/simulator/world/context.ts";
+import { findFailure } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** One group without membership changes. */
 const SHORT: SimOverrides = {
