@@ -92,10 +92,9 @@ function fill(count: number, start = 0): Work {
 
 function compare(one: unknown[], other: unknown[]): number {
   for (const [at, a] of one.entries()) {
-    const b = other[at];
-    if (a == null || b == null) {
-      if (a != b) return a == null ? -1 : 1;
-    } else if (a < b || a > b) return a < b ? -1 : 1;
+    // Only strings can be missing, and none is empty.
+    const [left, right] = [a ?? "", other[at] ?? ""];
+    if (left < right || left > right) return left < right ? -1 : 1;
   }
   return 0;
 }
@@ -209,14 +208,14 @@ describe("An index", () => {
       } as const;
       for (const reverse of [false, true]) {
         const ids: number[] = [];
-        for (let after: string | undefined;;) {
+        let after: string | undefined;
+        do {
           const page = [
             ...index.entries({ ...range, after, limit: 2, reverse }),
           ];
           ids.push(...page.map(([[, id]]) => id));
           after = page.at(-1)?.[2];
-          if (after === undefined) break;
-        }
+        } while (after !== undefined);
         assertEquals(ids, reverse ? [6, 5, 4, 3, 2] : [2, 3, 4, 5, 6]);
       }
       assertEquals(index.count({ prefix: ["ne"] }), 0);

@@ -149,10 +149,8 @@ export class Proposals`,
     tests: bankTests,
     patches: [{
       file: "src/machines/define/timers.ts",
-      find: `this.remove(id);
-    return timer;`,
-      replace: `if (timer[2] === 0) this.remove(id);
-    return timer;`,
+      find: `if (timer !== undefined) this.#finish(id, timer);`,
+      replace: `if (timer?.[2] === 0) this.#finish(id, timer);`,
     }],
   },
   {

@@ -269,7 +269,7 @@ export const TABLES: readonly Mutant[] = [
     patches: [{
       file: `${DEFINE}/migrations.ts`,
       find: `oldest : version]);
-    meta.delete(CURSOR_KEY);`,
+  meta.delete(CURSOR_KEY);`,
       replace: `oldest : version]);`,
     }],
   },
