@@ -9,13 +9,14 @@ import { defineMachine, HandlerError, Table } from "@balsa/raft";
 import * as z from "zod";
 
 const DAY_MS = 86_400_000;
-const PAGE_SIZE = 100;
 
 const JOB = z.object({
   id: z.int(),
   body: z.string(),
   maxAttempts: z.int(),
   attempts: z.int(),
+  status: z.enum(["ready", "claimed", "dead"]),
+  claim: z.object({ token: z.string(), timer: z.string() }).optional(),
 });
 
 export type Job = z.infer<typeof JOB>;
@@ -24,28 +25,28 @@ export type Claim = Job & { token: string };
 
 export const newQueue = defineMachine({
   state: {
-    // Ids increase, so the first row is the oldest job.
-    ready: new Table({ key: z.int(), row: JOB }),
-    claimed: new Table({
+    // Ids increase, so the first row with each status is its oldest job.
+    jobs: new Table({
       key: z.int(),
-      row: z.object({ job: JOB, token: z.string(), timer: z.string() }),
+      row: JOB,
+      indexes: { byStatus: { on: ["status", "id"] } },
     }),
-    dead: new Table({ key: z.int(), row: JOB }),
     done: 0,
   },
   event: z.object({
     type: z.enum(["added", "claimed", "expired", "done", "dead"]),
     id: z.int(),
   }),
+  tasks: { alert: { input: z.string() } },
   commands: {
     add: {
       input: z.object({
         body: z.string().max(65_536),
         maxAttempts: z.int().min(1).default(3),
       }),
-      run(state, input, ctx) {
+      run({ jobs }, input, ctx) {
         const id = ctx.id;
-        state.ready.set(id, { ...input, id, attempts: 0 });
+        jobs.set(id, { ...input, id, attempts: 0, status: "ready" });
         ctx.emit({ type: "added", id });
         return id;
       },
@@ -54,28 +55,26 @@ export const newQueue = defineMachine({
       input: z.object({
         visibilityMs: z.int().min(1).max(DAY_MS).default(30_000),
       }),
-      run(state, { visibilityMs }, ctx) {
-        const oldest = state.ready.first();
-        if (oldest === undefined) return null;
-        const [id, job] = oldest;
+      run({ jobs }, { visibilityMs }, ctx) {
+        const [job] = jobs.index("byStatus").values({ prefix: ["ready"] });
+        if (job === undefined) return null;
         job.attempts++;
-        const token = crypto.randomUUID();
-        const timer = ctx.after(visibilityMs, "expire", id);
-        state.ready.delete(id);
-        state.claimed.set(id, { job, token, timer });
-        ctx.emit({ type: "claimed", id });
-        return { ...job, token };
+        job.status = "claimed";
+        const timer = ctx.after(visibilityMs, "expire", job.id);
+        job.claim = { token: crypto.randomUUID(), timer };
+        ctx.emit({ type: "claimed", id: job.id });
+        return { ...job, token: job.claim.token };
       },
     },
     ack: {
       input: z.object({ id: z.int(), token: z.string() }),
       run(state, { id, token }, ctx) {
-        const claim = state.claimed.get(id);
+        const claim = state.jobs.get(id)?.claim;
         if (claim?.token !== token) {
           throw new HandlerError("lost", `The claim on job ${id} has ended`);
         }
         ctx.cancel(claim.timer);
-        state.claimed.delete(id);
+        state.jobs.delete(id);
         state.done++;
         ctx.emit({ type: "done", id });
       },
@@ -83,27 +82,35 @@ export const newQueue = defineMachine({
     // The timer of a claim runs this command.
     expire: {
       input: z.int(),
-      run(state, id, ctx) {
-        const job = state.claimed.get(id)?.job;
-        if (job === undefined) return;
-        state.claimed.delete(id);
+      run({ jobs }, id, ctx) {
+        const job = jobs.get(id);
+        if (job?.claim === undefined) return;
+        delete job.claim;
         const isDead = job.attempts >= job.maxAttempts;
-        (isDead ? state.dead : state.ready).set(id, job);
+        job.status = isDead ? "dead" : "ready";
+        if (isDead) ctx.after(0, "alert", `Job ${id} is a dead letter`);
         ctx.emit({ type: isDead ? "dead" : "expired", id });
       },
     },
   },
   queries: {
-    stats: ({ claimed, dead, done, ready }, _, { cursor }) => ({
-      cursor,
-      ready: ready.size,
-      claimed: claimed.size,
+    stats: ({ done, jobs }) => ({
+      ready: jobs.index("byStatus").count({ prefix: ["ready"] }),
+      claimed: jobs.index("byStatus").count({ prefix: ["claimed"] }),
+      dead: jobs.index("byStatus").count({ prefix: ["dead"] }),
       done,
-      dead: dead.size,
     }),
-    deadLetters: {
-      input: z.int().optional(),
-      run: ({ dead }, after) => [...dead.values({ after, limit: PAGE_SIZE })],
+    list: {
+      input: z.object({
+        status: JOB.shape.status.exclude(["claimed"]), // Those hold tokens.
+        from: z.int().default(0),
+        limit: z.int().min(1).max(100).default(100),
+      }),
+      run: ({ jobs }, { from, limit, status }) => [
+        ...jobs.index("byStatus")
+          .values({ prefix: [status], from: [status, from], limit }),
+      ],
     },
+    cursor: (_state, _input, { cursor }) => cursor, // For readers of the feed
   },
 });

@@ -39,6 +39,7 @@ const { data: env, error } = z.object({
   JOIN: z.stringbool().optional(),
   DATA_DIRECTORY: z.string().default("data"),
   BACKUP_DIRECTORY: z.string().min(1).optional(),
+  ALERT_URL: z.url().optional(),
   DRAIN_MS: z.coerce.number().optional(),
 }).safeParse(process.env);
 if (error) {
@@ -59,12 +60,20 @@ const queue = await startMember({
   machine: newQueue(),
 }).catch(exitWithError);
 if (env.BACKUP_DIRECTORY) scheduleBackups(queue, { to: env.BACKUP_DIRECTORY });
+queue.work({
+  async alert(body, { signal }) {
+    if (env.ALERT_URL === undefined) return;
+    const reply = await fetch(env.ALERT_URL, { method: "POST", body, signal });
+    await reply.body?.cancel();
+    if (!reply.ok) throw new Error(`ALERT_URL responded with ${reply.status}`);
+  },
+}).catch(exitWithError);
 
 const { hostname, port } = new URL(env.HTTP_URL);
 const urls = (env.PUBLIC_URLS ?? [env.HTTP_URL]).map((url) => new URL(url));
 const origins = urls.map((url) => url.origin);
 const rpc = rpcApp(queue, {
-  expose: ["add", "claim", "ack", "stats", "deadLetters", "$watch"],
+  expose: ["add", "claim", "ack", "stats", "list", "cursor", "$watch"],
   authorize: () => "anyone",
 });
 

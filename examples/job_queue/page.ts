@@ -4,15 +4,6 @@ import { connect } from "@balsa/raft/client";
 import type { newQueue } from "./machine.ts";
 import { claimNext } from "./worker.ts";
 
-/** How each event changes the numbers. */
-const CHANGES = {
-  added: { ready: 1 },
-  claimed: { ready: -1, claimed: 1 },
-  expired: { claimed: -1, ready: 1 },
-  done: { claimed: -1, done: 1 },
-  dead: { claimed: -1, dead: 1 },
-};
-
 const $ = (id: string) => document.getElementById(id) as HTMLInputElement;
 const report = (error: unknown) => $("error").textContent = `${error}`;
 
@@ -42,24 +33,20 @@ onClick("add", async () => {
 onClick("finish", async () => queue.commands.ack(await claimNext(queue)));
 onClick("abandon", () => claimNext(queue, { visibilityMs: 2_000 }));
 
-async function follow() {
-  const { cursor, ...counts } = await queue.queries.stats();
-  for (const [stage, n] of Object.entries(counts)) $(stage).value = `${n}`;
-  report("");
-  for await (const { event } of queue.watch({ after: cursor })) {
-    for (const [stage, n] of Object.entries(CHANGES[event.type])) {
-      $(stage).value = `${Number($(stage).value) + n}`;
-    }
-    const item = document.createElement("li");
-    item.className = event.type;
-    item.textContent = `Job ${event.id} ${event.type}`;
-    $("events").prepend(item);
-    $("events").children[100]?.remove();
+// A live query fails over by itself, but ends if no member answers for 10 s.
+async function follow<T>(results: AsyncIterable<T>, show: (result: T) => void) {
+  try {
+    for await (const result of results) show(result);
+  } catch (error) {
+    $("outage").textContent = `Reconnecting… ${error}`;
+    setTimeout(follow, 1_000, results, show);
   }
 }
 
-// The feed fails over by itself, but a tab that has slept may have to start over.
-while (true) {
-  await follow().catch(report);
-  await new Promise((resolve) => setTimeout(resolve, 1_000));
-}
+follow(queue.live.stats(), (counts) => {
+  for (const [status, n] of Object.entries(counts)) $(status).value = `${n}`;
+  $("outage").textContent = "";
+});
+follow(queue.live.list({ status: "ready", limit: 10 }), (jobs) => {
+  $("jobs").innerText = jobs.map((job) => `${job.id}: ${job.body}`).join("\n");
+});

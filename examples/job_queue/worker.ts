@@ -1,5 +1,5 @@
 /** What a worker needs besides the client. It runs wherever `fetch` does. */
-import { type ClientFor, isRaftError } from "@balsa/raft/client";
+import type { ClientFor } from "@balsa/raft/client";
 import type { Claim, newQueue } from "./machine.ts";
 
 /** Claims the oldest job. If there is none, waits for one without polling. */
@@ -7,18 +7,11 @@ export async function claimNext(
   queue: ClientFor<typeof newQueue>,
   options: { visibilityMs?: number } = {},
 ): Promise<Claim> {
-  while (true) {
-    const { cursor, ready } = await queue.queries.stats();
-    // The result is null too if another worker was faster.
-    const job = ready > 0 ? await queue.commands.claim(options) : null;
-    if (job !== null) return job;
-    try {
-      // This continues exactly where the query ended, so it misses no job.
-      for await (const { event } of queue.watch({ after: cursor })) {
-        if (event.type === "added" || event.type === "expired") break;
-      }
-    } catch (error) {
-      if (!isRaftError(error, "compacted")) throw error;
-    }
+  // A count would not do: it can be the same after a claim and a new job.
+  for await (const [next] of queue.live.list({ status: "ready", limit: 1 })) {
+    // The result is null if another worker was faster.
+    const job = next && await queue.commands.claim(options);
+    if (job) return job;
   }
+  throw new Error("The live query has ended");
 }

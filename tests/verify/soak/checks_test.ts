@@ -4,7 +4,13 @@ import { assertEquals, assertMatch } from "@std/assert";
 import { Ledger } from "./ledger.ts";
 import { compareQuarters } from "./resources.ts";
 
-const JOB = { id: 1, body: "a", attempts: 1, maxAttempts: 3 };
+const JOB = {
+  id: 1,
+  body: "a",
+  attempts: 1,
+  maxAttempts: 3,
+  status: "claimed",
+} as const;
 const NONE = { ready: 0, claimed: 0, done: 0, dead: 0 };
 
 function finishOneJob(): Ledger {

@@ -47,7 +47,7 @@ export class Load {
   }
 
   async start(): Promise<void> {
-    void this.#follow((await this.readStats()).cursor);
+    void this.#follow(await this.#connect().queries.cursor(undefined, PATIENT));
     for (let i = 0; i < PRODUCERS + WORKERS; i++) {
       this.#running.push(this.#run(i < PRODUCERS));
     }
@@ -78,7 +78,8 @@ export class Load {
       return stats.ready + stats.claimed === 0 && stats;
     }, { what: "empty the queue", limitMs: 300_000, everyMs: 20 });
     for (const dead: Job[] = [];;) {
-      const page = await queue.queries.deadLetters(dead.at(-1)?.id, PATIENT);
+      const from = (dead.at(-1)?.id ?? 0) + 1;
+      const page = await queue.queries.list({ status: "dead", from }, PATIENT);
       if (page.length === 0) return { stats, dead };
       dead.push(...page);
     }

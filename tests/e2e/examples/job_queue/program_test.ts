@@ -31,7 +31,7 @@ describe("the job queue server", () => {
       await operator.grow(servers.all.slice(0, 3));
       for (const { url } of servers.members) {
         const queue = connect<typeof newQueue>(`${url}/rpc`);
-        const { cursor: after } = await queue.queries.stats();
+        const after = await queue.queries.cursor();
         const id = await queue.commands.add({ body: url });
         const signal = AbortSignal.timeout(60_000);
         const feed = queue.watch({ after, signal })[Symbol.asyncIterator]();
@@ -71,6 +71,23 @@ describe("the job queue server", () => {
         (await ask(`${server.url}/rpc/commands/add`, { body: "a" })).status,
         200,
       );
+    }));
+
+  it("reports a dead letter to ALERT_URL, and retries after an error", () =>
+    withCluster({}, async ({ operator, servers }) => {
+      const alerts: string[] = [];
+      const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+      await using receiver = Deno.serve(options, async (request) => {
+        const isFirst = alerts.push(await request.text()) === 1;
+        return new Response(null, { status: isFirst ? 500 : 204 });
+      });
+      servers.env.ALERT_URL = `http://127.0.0.1:${receiver.addr.port}`;
+      await operator.grow(servers.all.slice(0, 1));
+      const queue = connect<typeof newQueue>(`${servers.url(1)}/rpc`);
+      const id = await queue.commands.add({ body: "a", maxAttempts: 1 });
+      await claimNext(queue, { visibilityMs: 1 });
+      await servers.until("send the alert again", () => alerts.length === 2);
+      assertEquals(alerts, Array(2).fill(`Job ${id} is a dead letter`));
     }));
 
   it("names all missing settings, and exits with 2", async () => {

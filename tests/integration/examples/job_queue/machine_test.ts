@@ -1,7 +1,12 @@
 import { afterEach, describe, it } from "node:test";
-import { type ClientFor, connect, HandlerError } from "@balsa/raft/client";
+import {
+  type ClientFor,
+  connect,
+  HandlerError,
+  RaftError,
+} from "@balsa/raft/client";
 import { rpcApp } from "@balsa/raft/rpc";
-import { startTestCluster, type TestClusterOptions } from "@balsa/raft/testing";
+import { startTestCluster } from "@balsa/raft/testing";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { claimNext } from "../../../../examples/job_queue/worker.ts";
@@ -10,17 +15,21 @@ type Queue = ClientFor<typeof newQueue>;
 
 const running: { stop(): Promise<void> }[] = [];
 
-async function startService(options?: TestClusterOptions) {
-  const cluster = await startTestCluster(newQueue, options);
+async function startService() {
+  const cluster = await startTestCluster(newQueue);
   running.push(cluster);
+  const alerts: string[] = [];
+  for (const member of cluster.members) {
+    void member.work({ alert: (text) => alerts.push(text) });
+  }
   const connectTo = (id: number) => {
     const app = rpcApp(cluster.member(id), {
-      expose: ["add", "claim", "ack", "stats", "deadLetters", "$watch"],
+      expose: ["add", "claim", "ack", "stats", "list", "cursor", "$watch"],
       authorize: () => "anyone",
     });
     return connect<typeof newQueue>("http://queue", { fetch: app.request });
   };
-  return { cluster, one: connectTo(1), two: connectTo(2) };
+  return { alerts, cluster, one: connectTo(1), two: connectTo(2) };
 }
 
 function assertLost(ack: Promise<void>) {
@@ -50,7 +59,7 @@ describe("the job queue", () => {
     await assertLost(one.commands.ack({ id, token: "x" }));
     await one.commands.ack(job);
     await assertLost(one.commands.ack(job));
-    const { cursor: _, ...counts } = await two.queries.stats();
+    const counts = await two.queries.stats();
     assertEquals(counts, { ready: 1, claimed: 0, done: 1, dead: 0 });
   });
 
@@ -65,8 +74,8 @@ describe("the job queue", () => {
   });
 
   it("retries a timed-out job, and eventually dead-letters it", async () => {
-    const { cluster, one, two } = await startService();
-    const start = (await one.queries.stats()).cursor;
+    const { alerts, cluster, one, two } = await startService();
+    const start = await one.queries.cursor();
     await one.commands.add({ body: "hard", maxAttempts: 2 });
     const options = { visibilityMs: 5_000 };
 
@@ -75,7 +84,7 @@ describe("the job queue", () => {
     await cluster.advance(4_999);
     assertEquals((await one.queries.stats()).claimed, 1);
     await cluster.advance(1);
-    const { token, ...job } = await waiting;
+    const { token, claim: _, ...job } = await waiting;
     await cluster.advance(5_000);
 
     const messages = await readFeed(two, start, 5);
@@ -85,8 +94,11 @@ describe("the job queue", () => {
     );
     assert(token !== first.token);
     await assertLost(one.commands.ack(first));
-    assertEquals(await one.queries.deadLetters(), [{ ...job, attempts: 2 }]);
-    assertEquals(await one.queries.deadLetters(job.id), []);
+    const status = "dead";
+    assertEquals(await one.queries.list({ status }), [{ ...job, status }]);
+    assertEquals(await one.queries.list({ status, from: job.id + 1 }), []);
+    assertEquals(job.attempts, 2);
+    assertEquals(alerts, [`Job ${job.id} is a dead letter`]);
   });
 
   it("cancels the timer of an acknowledged job", async () => {
@@ -103,7 +115,7 @@ describe("the job queue", () => {
   it("resumes between the events of calls that share a log entry", async () => {
     const { cluster, two } = await startService();
     const one = cluster.member(1);
-    let after = (await one.queries.stats()).cursor;
+    let after = await one.queries.cursor();
     const ids = await Promise.all(
       ["a", "b", "c"].map((body) => one.commands.add({ body })),
     );
@@ -116,16 +128,30 @@ describe("the job queue", () => {
     }
   });
 
-  it("gives a worker a job that was added during a gap in the feed", async () => {
-    const { one } = await startService({ limits: { maxFeedEvents: 1 } });
-    const late: Queue = {
-      ...one,
-      async *watch(options) {
-        for (const body of ["a", "b"]) await one.commands.add({ body });
-        yield* one.watch(options);
-      },
+  it("lists no claimed job, which would reveal its token", async () => {
+    const { one } = await startService();
+    const listed = one.queries.list({ status: "claimed" as never });
+
+    assertEquals(
+      (await assertRejects(() => listed, RaftError)).code,
+      "invalidCommand",
+    );
+  });
+
+  it("gives a worker a job that replaces the one it has lost to another", async () => {
+    const { one, two } = await startService();
+    await one.commands.add({ body: "lost" });
+    let isFirst = true;
+    const claim: Queue["commands"]["claim"] = async (input) => {
+      if (!isFirst) return await one.commands.claim(input);
+      isFirst = false;
+      await two.commands.claim({});
+      await two.commands.add({ body: "next" });
+      return null;
     };
 
-    assertEquals((await claimNext(late)).body, "a");
+    const slow = { ...one, commands: { ...one.commands, claim } };
+
+    assertEquals((await claimNext(slow)).body, "next");
   });
 });

@@ -1,7 +1,7 @@
 /** Tests the live page of the compiled job queue in a browser. */
 import { describe, it } from "node:test";
-import { connect } from "@balsa/raft/client";
-import { assertEquals } from "@std/assert";
+import { type ClientFor, connect } from "@balsa/raft/client";
+import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import type { Page } from "playwright-core";
 import type { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { present } from "../../../support/present.ts";
@@ -10,17 +10,56 @@ import { withCluster } from "../../../support/e2e/examples/job_queue/operator.ts
 
 const { open } = useBrowser();
 
-/** Opens the page at `url`, and makes it read the feed from `feedUrl` at first. */
-async function openPage(url: string, feedUrl: string): Promise<Page> {
+/** A page, and what it has done so far. */
+interface Tab {
+  readonly page: Page;
+  /** The origin of each response to a request for live queries. */
+  readonly streams: string[];
+  /** Each number of ready jobs that it has shown. */
+  readonly shown: number[];
+}
+
+/** Opens the page at `url`, and makes `liveUrl` serve its live queries at first. */
+async function openTab(url: string, liveUrl: string): Promise<Tab> {
   const page = await open("about:blank");
+  const tab: Tab = { page, streams: [], shown: [] };
+  page.on("response", (response) => {
+    const { origin, pathname } = new URL(response.url());
+    if (pathname === "/rpc/live" && response.ok()) tab.streams.push(origin);
+  });
   await page.route(
-    ({ origin, pathname }) => pathname === "/rpc/watch" && origin !== feedUrl,
+    ({ origin, pathname }) => pathname === "/rpc/live" && origin !== liveUrl,
     (route) => route.abort(),
   );
-  await Promise.all([page.waitForResponse(/\/rpc\/watch/), page.goto(url)]);
+  await page.goto(url);
+  await see(page, "#ready", "0");
   // While it intercepts requests, Playwright answers CORS preflights itself.
   await page.unrouteAll();
-  return page;
+  await page.exposeFunction("record", (n: number) => tab.shown.push(n));
+  await page.evaluate(`new MutationObserver(() => record(Number(ready.value)))
+    .observe(ready, { childList: true, characterData: true, subtree: true })`);
+  return tab;
+}
+
+function see(page: Page, id: string, text: string): Promise<void> {
+  return page.locator(id, { hasText: new RegExp(`^${text}$`) }).waitFor();
+}
+
+function capture(page: Page, name: string): Promise<unknown> {
+  return page.screenshot({ path: `dist/screenshots/queue-${name}.png` });
+}
+
+/** The job is added, but the page sees a failure, and its user tries again. */
+async function addAfterFailure(page: Page, queue: ClientFor<typeof newQueue>) {
+  await page.route("**/commands/add", async (route) => {
+    const { idempotencyKey, input } = route.request().postDataJSON();
+    await queue.commands.add(input, { idempotencyKey });
+    await route.fulfill({ status: 403 });
+  });
+  await press(page, "#add");
+  await page.getByRole("alert").getByText("403").waitFor();
+  await page.unrouteAll();
+  await press(page, "#add");
 }
 
 async function press(page: Page, id: string): Promise<void> {
@@ -30,7 +69,7 @@ async function press(page: Page, id: string): Promise<void> {
 
 describe("the live page of the job queue", () => {
   it(
-    "shows each event once across a kill -9 of the leader",
+    "never goes back in time across a kill -9 of the leader that serves it",
     NEEDS_BROWSER,
     () =>
       withCluster({}, async ({ operator, servers }) => {
@@ -41,62 +80,68 @@ describe("the live page of the job queue", () => {
         const members = await operator.members();
         const leader = present(members.find((it) => it.leader)).server;
         const follower = present(members.find((it) => !it.leader)).server;
-        const orphan = await openPage(leader.url, leader.url);
-        const other = await openPage(follower.url, leader.url);
+        const tabs = [
+          await openTab(leader.url, leader.url),
+          await openTab(follower.url, leader.url),
+        ] as const;
+        const [{ page: orphan }, { page: other }] = tabs;
 
-        const ids: number[] = [];
+        const lines: string[] = [];
         const add = async (count: number) => {
           while (count-- > 0) {
-            ids.push(await queue.commands.add({ body: "a", maxAttempts: 1 }));
+            const body = `resize ${lines.length + 1}.png`;
+            const id = await queue.commands.add({ body, maxAttempts: 1 });
+            lines.push(`${id}: ${body}`);
           }
         };
-        const see = (page: Page, count: number) =>
-          page.getByRole("listitem").nth(count - 1).waitFor();
         await add(5);
-        for (const page of [orphan, other]) await see(page, 5);
+        for (const { page, streams } of tabs) {
+          await see(page, "#ready", "5");
+          assertEquals(streams, [leader.url]);
+        }
+        await capture(orphan, "before");
+        await add(2);
         await Promise.all([
           add(20),
-          add(2).then(() => servers.kill([leader.id])),
+          servers.kill([leader.id]).then(() => capture(orphan, "during")),
         ]);
-        ids.sort((a, b) => a - b);
+        for (const { page, shown, streams } of tabs) {
+          await see(page, "#ready", "27");
+          assertNotEquals(streams.at(-1), leader.url);
+          assertEquals(shown, shown.toSorted((a, b) => a - b));
+          assert(shown.includes(5));
+        }
+
+        // Without a quorum, the live queries end, and the page starts them again.
+        await servers.kill([follower.id]);
+        for (const { page } of tabs) await page.locator("#outage").waitFor();
+        await capture(orphan, "no-quorum");
+        servers.start(leader);
+        for (const { page } of tabs) {
+          await page.locator("#outage").waitFor({ state: "hidden" });
+        }
+
         await press(orphan, "#finish");
         await press(other, "#abandon");
-        await orphan.locator("li.dead").waitFor();
-
-        // The job is added, but the page sees a failure, and its user tries again.
-        let lastId = 0;
-        await other.route("**/commands/add", async (route) => {
-          const { idempotencyKey, input } = route.request().postDataJSON();
-          lastId = await queue.commands.add(input, { idempotencyKey });
-          await route.fulfill({ status: 403 });
-        });
-        await press(other, "#add");
-        await other.getByRole("alert").getByText("403").waitFor();
-        await other.unrouteAll();
-        await press(other, "#add");
+        await see(other, "#dead", "1");
+        await addAfterFailure(other, queue);
         await queue.commands.claim({ visibilityMs: 3_600_000 });
 
-        const expected = [
-          ...ids.map((id) => `Job ${id} added`),
-          ...[`Job ${ids[0]} claimed`, `Job ${ids[0]} done`],
-          ...[`Job ${ids[1]} claimed`, `Job ${ids[1]} dead`],
-          ...[`Job ${lastId} added`, `Job ${ids[2]} claimed`],
-        ].reverse();
         await other.setViewportSize({ width: 360, height: 740 });
         await other.emulateMedia({ colorScheme: "dark" });
         for (
-          const [name, page] of Object.entries({
-            desktop: orphan,
-            phone: other,
-          })
+          const [name, page] of Object.entries({ after: orphan, phone: other })
         ) {
-          await see(page, expected.length);
+          await see(page, "#ready", "25");
+          await see(page, "#dead", "1");
+          await see(page, "#claimed", "1");
+          await see(page, "#jobs", `${lines[3]}[^]*`);
           const read = (selector: string) =>
-            page.locator(selector).allTextContents();
-          assertEquals(await read("li"), expected);
+            page.locator(selector).allInnerTexts();
+          assertEquals(await read("#jobs"), [lines.slice(3, 13).join("\n")]);
           assertEquals(await read("output"), ["25", "1", "1", "1"]);
           assertEquals(await read("#error"), [""]);
-          await page.screenshot({ path: `dist/screenshots/queue-${name}.png` });
+          await capture(page, name);
           await page.close();
         }
       }),

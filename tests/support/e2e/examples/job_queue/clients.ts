@@ -96,7 +96,8 @@ export class Clients {
       return stats?.ready === 0 && stats.claimed === 0;
     });
     for (const dead: SeenJob[] = [];;) {
-      const page = await this.read<SeenJob[]>("deadLetters", dead.at(-1)?.id);
+      const from = (dead.at(-1)?.id ?? 0) + 1;
+      const page = await this.read<SeenJob[]>("list", { status: "dead", from });
       if (page.length === 0) return dead;
       dead.push(...page);
     }
