@@ -407,7 +407,11 @@ export class LocalGroup<C, R, Q, A, E>
     if (worker === undefined) {
       throw new TypeError("Cannot run tasks: the machine declares none");
     }
-    await this.whileLeading(worker.lead, options).finally(worker.detach);
+    // Unlike a leader job, a worker lets idle connections close, since a due task
+    // wakes the group.
+    await whileLeading(this, worker.lead, options.signal).finally(
+      worker.detach,
+    );
   }
 
   /** For {@linkcode whileLeading}, also on another thread. */

@@ -73,6 +73,8 @@ export class TaskRunner {
   #host: TaskHost | undefined;
   /** The term in which this member leads. */
   #term: Term | undefined;
+  /** A leader that shuts down must begin no attempts in the rest of its term. */
+  #endedTerm: Term | undefined;
   /** When this member was first seen without a worker, on the wall clock. */
   #unattendedSince: number | undefined;
 
@@ -95,11 +97,12 @@ export class TaskRunner {
       throw refuse(`the function for the task ${name} is missing`);
     }
     this.#host = host;
+    host.requestCheck();
     return {
       lead: (signal, term) => {
-        this.#term = term;
+        [this.#term, this.#endedTerm] = [term, undefined];
         addOnAbort(signal, () => {
-          this.#term = undefined;
+          [this.#term, this.#endedTerm] = [undefined, term];
           for (const id of this.#runs.keys()) this.#drop(id, signal.reason);
         });
         host.requestCheck();
@@ -111,7 +114,7 @@ export class TaskRunner {
   /** Starts the attempts that are committed, and returns the next requests. */
   plan(store: Store, now: number, term: Term): Plan {
     const plan: Plan = { requests: [], waitMs: Infinity, hasSuspect: false };
-    if (this.#host === undefined) return plan;
+    if (this.#host === undefined || term === this.#endedTerm) return plan;
     if (term === this.#term) this.#reviewRuns(store, now, plan);
     for (const [name, task] of this.#release.tasks) {
       const runs = [...this.#runs.values()].filter((run) => run.name === name);
@@ -129,13 +132,13 @@ export class TaskRunner {
         if (isSuspect && plan.hasSuspect) continue;
         plan.hasSuspect ||= isSuspect;
         free--;
-        if (!isBegun) {
+        plan.waitMs = Math.min(plan.waitMs, task.timeoutMs);
+        // To a follower, a task is due until it is settled. The host then keeps
+        // checking on the leader, whose failure a quiesced group might not notice.
+        if (!isBegun || term !== this.#term) {
           plan.requests.push({ name: ATTEMPT, input: id });
           continue;
         }
-        // On Durable Objects, this also revives a group whose leader was evicted.
-        plan.waitMs = Math.min(plan.waitMs, task.timeoutMs);
-        if (term !== this.#term) continue;
         const [, input, failures = 0] = readTimer(store, dueAt, id);
         const [attempt, deadline] = [failures + count, now + task.timeoutMs];
         const aloneUntil = !isSuspect
