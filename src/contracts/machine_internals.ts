@@ -115,6 +115,8 @@ export interface MachineInternals {
   readonly limitState?:
     | ((quota: () => number, evenShare: () => number) => void)
     | undefined;
+  /** The tasks that the machine declares. Absent if there are none. */
+  readonly taskNames?: readonly string[] | undefined;
   /**
    * Gives a machine with tasks the functions of `member.work`.
    *

@@ -87,12 +87,17 @@ export interface TaskTypes<Signatures> {
 /**
  * The argument of `member.work`, for a machine with these queries.
  *
+ * @typeParam Extra Further properties of the functions' second argument
+ *
  * @internal
  */
-export type TaskFunctions<Query> = Query extends TaskTypes<infer Signatures> ? {
+export type TaskFunctions<Query, Extra = unknown> = Query extends
+  TaskTypes<infer Signatures> ? {
     readonly [Name in keyof Signatures]: Signatures[Name] extends
-      (input: infer Input) => infer Result
-      ? (input: Input, task: TaskContext) => Result | PromiseLike<Result>
+      (input: infer Input) => infer Result ? (
+        input: Input,
+        task: TaskContext & Extra,
+      ) => Result | PromiseLike<Result>
       : never;
   }
   : never;

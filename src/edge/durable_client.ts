@@ -52,7 +52,8 @@ export interface DurableWriteOptions extends WaitOptions {
  * most once, however often it is sent.
  *
  * The calls reject with the same errors as those of a `RaftGroup`, including
- * `code` and `outcome`, or with `unreachable` if no object responds.
+ * `code` and `outcome`, or with `unreachable` if no object responds. It has no
+ * live queries, which an object serves itself (see `docs/deployment/edge.md`).
  */
 export interface DurableClient<C, R, Q, A> {
   /** A method for each command of a machine from `defineMachine`. */
@@ -103,9 +104,18 @@ export function createDurableClient<C, R, Q, A>(
   const { command, query, ...methods } = new DurableCalls(context);
   return {
     ...methods,
+    // The type omits it, so this is for callers without types.
+    ...{ live: bindMethods(names?.queries, refuseLive) },
     commands: bindMethods(names?.commands, command),
     queries: bindMethods(names?.queries, query),
   };
+}
+
+function refuseLive(): never {
+  throw new RaftError(
+    "unsupported",
+    "Cannot follow a query through this client: use member.live or rpcApp in the object",
+  );
 }
 
 class DurableCalls {

@@ -202,6 +202,7 @@ export class MemberObject<Group> extends DurableObject
       const member = await run.member;
       member.ready.then(() => this.#wakeNewcomers(member)).catch(noop);
       this.#lead(member).catch(noop);
+      this.#settings.startWork?.(member);
       ({ code } = await member.closed);
       await member.stop();
     } catch (error) {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { TaskFunctions } from "../contracts/named_calls.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Term } from "../core/types.ts";
 import type { ListedMember } from "../host/options.ts";
@@ -59,6 +60,15 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    * @default {none: only the Worker can reach the objects}
    */
   readonly url?: string | undefined;
+  /**
+   * The argument of `member.work` in each object: a function for each of the
+   * machine's `tasks`. It is required if the machine has any. The second argument of
+   * a function also holds the object's `member`, for reading the state. The objects
+   * stay awake while a task runs, and hibernate until the next one is due.
+   */
+  readonly work?:
+    | NoInfer<TaskFunctions<Q, { readonly member: RaftGroup<C, R, Q, A, E> }>>
+    | undefined;
   /**
    * Runs in the object that leads, like `whileLeading` of a member. With this
    * option, the objects never hibernate, so the work fails over even without

@@ -10,6 +10,8 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
+import type { TaskContext } from "../contracts/named_calls.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
 import {
@@ -38,6 +40,8 @@ export interface Settings {
   /** See `registry.ts`. A witness needs none, as it cannot bootstrap alone. */
   readonly registry?: ObjectRef;
   readonly machine?: AnyGroupOptions["machine"];
+  /** Starts the worker of a member, if the machine has tasks. */
+  readonly startWork?: ((member: AnyGroup) => void) | undefined;
   readonly whileLeading?:
     | ((member: AnyGroup, signal: AbortSignal, term: number) => unknown)
     | undefined;
@@ -118,6 +122,7 @@ const GROUP = z.strictObject(
         }),
       ),
     ),
+    work: z.optional(z.custom<AnyGroupOptions["work"]>()),
     whileLeading: z.optional(callback<AnyGroupOptions["whileLeading"]>()),
   } satisfies OptionShape<AnyGroupOptions>,
 );
@@ -135,7 +140,7 @@ const WITNESS = z.strictObject({
 /** @throws {TypeError | RangeError} If an option or the binding is wrong. */
 export function groupSettings(options: DurableOptions, env: object): Settings {
   const action = "Cannot configure a group of Durable Objects";
-  const { binding, machine, members, url, whileLeading } = parseOptions(
+  const { binding, machine, members, url, whileLeading, work } = parseOptions(
     action,
     GROUP,
     options,
@@ -166,6 +171,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
     registry: toObjectRef(namespace, "registry", undefined),
     machine,
+    startWork: toWorkStarter(machine(), work, action),
     whileLeading,
     objectAt(address) {
       if (members.includes(address)) return undefined;
@@ -212,6 +218,37 @@ export function witnessSettings(
     member: { ...withDefaults(options, action), members, id: own.id },
     ...publicAccess(options, action),
     objectAt: (address) => address === own.address ? object : undefined,
+  };
+}
+
+/**
+ * Checks the option `work` at once. Inside an object, nobody would see
+ * `member.work` reject, and the tasks would never run.
+ */
+function toWorkStarter(
+  machine: object,
+  work: unknown,
+  action: string,
+): Settings["startWork"] {
+  const { taskNames } = internalsOf(machine);
+  if (taskNames === undefined) {
+    if (work === undefined) return undefined;
+    throw new TypeError(`${action}: work is set, but the machine has no tasks`);
+  }
+  const given = Object(work);
+  const missing = taskNames.find((name) => typeof given[name] !== "function");
+  if (missing !== undefined) {
+    throw new TypeError(
+      `${action}: work.${missing} is missing, expected the function that performs this task`,
+    );
+  }
+  return (member) => {
+    const functions = taskNames.map((name) => [
+      name,
+      (input: unknown, task: TaskContext) =>
+        given[name](input, { ...task, member }),
+    ]);
+    void member.work(Object.fromEntries(functions) as never);
   };
 }
 

@@ -328,7 +328,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * @throws {TypeError} If the machine has no tasks, a function is missing, or
    * the member has a worker already.
-   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
+   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`, which starts no
+   * machine with tasks.
    *
    * @example A welcome mail
    * ```ts

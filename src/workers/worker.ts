@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import type { GroupOptions } from "../host/options.ts";
 import { type DestroyOptions, LocalHost } from "../host/raft_host.ts";
@@ -188,6 +189,12 @@ class GroupRunner<D> {
     const host = await this.#running();
     const machine = this.#newMachine(name);
     checkMachine("Cannot start a group", machine);
+    if (internalsOf(machine).taskNames !== undefined) {
+      throw new RaftError(
+        "unsupported",
+        `Cannot start a group: the machine ${name} has tasks, which cannot run on a worker thread. Start it with a RaftHost`,
+      );
+    }
     const group = await host.startWithSettings(
       host.resolveSettings(options),
       machine,

@@ -237,6 +237,7 @@ export class WorkerHost<M extends Machines = Machines>
    * worker whose storage has failed gets no new groups.
    *
    * @throws {TypeError | RangeError | RaftError} Like `RaftHost.startGroup`.
+   * The code is `unsupported` for a machine with tasks.
    */
   async startGroup<N extends keyof M & string>(
     options: WorkerGroupOptions<N>,

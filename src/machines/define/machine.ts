@@ -162,6 +162,7 @@ export class TableMachine
         this.#own.quota = () => quota() - this.#own.store.indexBytes,
       shareBudget: (budget) => this.#budget = budget,
       ...release.tasks.size > 0 && {
+        taskNames: [...release.tasks.keys()],
         attachWorker: (host) => this.#tasks.attach(host),
         isWorking: () => this.#tasks.isBusy,
       },
@@ -349,7 +350,9 @@ export class TableMachine
       else wakeAt = Math.min(wakeAt, expireAt);
     }
     if (wakeAt === Infinity) return { commands };
-    return { commands, nextAt: now + (wakeAt - wallNow), isPersistent: true };
+    // A running task would not survive the hibernation of a Durable Object.
+    const isPersistent = !this.#tasks.isBusy;
+    return { commands, nextAt: now + (wakeAt - wallNow), isPersistent };
   }
 
   /** Measures every row again, to check the running count. O(rows). */

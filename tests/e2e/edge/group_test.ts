@@ -7,9 +7,11 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import type { GroupStatus } from "../../../mod.ts";
+import { connect } from "../../../src/rpc/client.ts";
 import { scaled } from "../../support/effort.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import type { NewCounter } from "./group_worker.ts";
 import { Workerd } from "./workerd.ts";
 
 const NAMES = ["weur", "enam", "wnam"];
@@ -78,10 +80,19 @@ describe("a group of Durable Objects", () => {
     assert(sockets <= 12, `${sockets} sockets`);
   });
 
-  it("applies each write once while objects are aborted, and keeps it after a restart", async () => {
+  it("applies each write once while objects are aborted, shows it live, and keeps it after a restart", async () => {
     await using edge = new Workerd(script);
     const results: number[] = [];
     let isWriting = true;
+    const base = await edge.url();
+    const urls = NAMES.map((name) => `${base}rpc/${name}`);
+    const seen: number[] = [];
+    const ended = new AbortController();
+    const following = (async () => {
+      const { live } = connect<NewCounter>(urls);
+      const { signal } = ended;
+      for await (const it of live.total(undefined, { signal })) seen.push(it);
+    })();
     const writers = Array.from({ length: 4 }, async () => {
       while (isWriting) results.push(await add(edge));
     });
@@ -97,6 +108,13 @@ describe("a group of Durable Objects", () => {
       results.toSorted((a, b) => a - b),
       results.map((_, at) => at + 1),
     );
+    await Promise.race([
+      following,
+      until(() => seen.at(-1) === results.length),
+    ]);
+    ended.abort();
+    await following.catch(() => {});
+    assertEquals(seen, seen.toSorted((a, b) => a - b));
     assert((await edge.counts()).constructors >= 12);
     await edge.restart();
     assertEquals(await total(edge), results.length);
@@ -223,6 +241,21 @@ const waitingCases: Record<string, () => Promise<void>> = {
     await call(edge, "commands.later", 10_000, PATIENT);
     await edge.restart();
     await untilNotes(edge, 1);
+  },
+
+  async "hibernates until a task is due, and repeats it after an eviction, without a call"() {
+    await using edge = new Workerd(script, { SENDER: "shop" });
+    await add(edge);
+    await call(edge, "commands.mail", 50_000, PATIENT);
+    await untilNotes(edge, 1);
+    assert((await edge.counts()).constructors >= 7);
+    await abort(edge, NAMES);
+    await untilNotes(edge, 2);
+    const mail = await until(async () =>
+      await call<object | null>(edge, "queries.mailOf", "shop", PATIENT) ??
+        false
+    );
+    assertEquals(mail, { from: "shop", attempt: 2, total: 1 });
   },
 
   async "ends a lease without a call, and then hibernates"() {

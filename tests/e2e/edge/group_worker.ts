@@ -3,9 +3,11 @@ import * as z from "zod";
 import {
   defineMachine,
   type ExtendedMachine,
+  type GroupOf,
   HandlerError,
   isRaftError,
   Table,
+  type TaskContext,
 } from "../../../mod.ts";
 import {
   durableGroup,
@@ -13,20 +15,33 @@ import {
 } from "../../../src/edge/mod.ts";
 import type { Namespace, ObjectState } from "../../../src/edge/platform.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
+import { rpcApp } from "../../../src/rpc/mod.ts";
 import { KvStorage, useDurableObjectKv } from "../../../storage/kv/mod.ts";
 import { counts } from "./probe.ts";
 
 interface Env {
   readonly MEMBER: Namespace;
   readonly OPTIONS?: object;
+  readonly SENDER?: string;
   readonly MODE?: "kv" | "job";
 }
 
 /** Notes that the objects record in the background. */
 const notes: string[] = [];
 
+export type NewCounter = typeof newCounter;
+
 const newCounter = defineMachine({
-  state: { total: 0, rows: new Table<number, string>() },
+  state: {
+    total: 0,
+    rows: new Table<number, string>(),
+    mails: new Table({
+      key: z.int(),
+      row: z.object({ from: z.string(), attempt: z.int(), total: z.int() }),
+      indexes: { bySender: { on: ["from"], unique: true } },
+    }),
+  },
+  tasks: { send: { report: "sent", timeoutMs: 3_600_000 } },
   commands: {
     add: { input: z.int(), run: (state, n) => state.total += n },
     store: {
@@ -35,13 +50,24 @@ const newCounter = defineMachine({
     },
     later: { input: z.int(), run: (_, ms, ctx) => ctx.after(ms, "ring") },
     ring: { run: () => notes.push("rang") },
+    mail: { input: z.int(), run: (_, ms, ctx) => ctx.after(ms, "send") },
+    sent: {
+      input: z.object({ from: z.string(), attempt: z.int(), total: z.int() }),
+      run: ({ mails }, mail) => void mails.set(mails.size, mail),
+    },
     fail: {
       run() {
         throw new HandlerError("soldOut", "No seat is left", { left: 0 });
       },
     },
   },
-  queries: { total: (state) => state.total },
+  queries: {
+    total: (state) => state.total,
+    mailOf: {
+      input: z.string(),
+      run: ({ mails }, from) => mails.index("bySender").get(from) ?? null,
+    },
+  },
 });
 
 const stores: KvMachine[] = [];
@@ -58,6 +84,19 @@ async function job(_: unknown, signal: AbortSignal): Promise<void> {
   await new Promise((end) => signal.addEventListener("abort", end));
 }
 
+/** The first attempt never ends, and has no timer that would keep its object loaded. */
+const workFor = ({ SENDER = "" }: Env) => ({
+  async send(
+    _: unknown,
+    task: TaskContext & { member: GroupOf<typeof newCounter> },
+  ) {
+    const { attempt, member } = task;
+    notes.push(`attempt ${attempt}`);
+    if (attempt === 1) await new Promise(() => {});
+    return { from: SENDER, attempt, total: await member.queries.total() };
+  },
+});
+
 const group = durableGroup((
   env: Env,
 ): DurableGroupOptions<unknown, unknown, unknown, unknown> => ({
@@ -68,6 +107,7 @@ const group = durableGroup((
     unknown,
     unknown
   >,
+  work: (env.MODE === "kv" ? undefined : workFor(env)) as never,
   whileLeading: env.MODE === "job" ? job : undefined,
   ...env.OPTIONS,
 }));
@@ -77,6 +117,7 @@ const down = new Set<string>();
 
 export class Member extends group.Member {
   readonly #state: ObjectState & { abort(): void };
+  #rpc: ReturnType<typeof rpcApp> | undefined;
 
   constructor(state: ObjectState & { abort(): void }, env: Env) {
     super(state, env);
@@ -107,6 +148,14 @@ export class Member extends group.Member {
       return Response.json(
         await old.read({ name: "total" }).catch(({ code }) => code),
       );
+    }
+    if (pathname === "/live") {
+      const member = await this.member() as GroupOf<NewCounter>;
+      this.#rpc ??= rpcApp(member, {
+        expose: ["total"],
+        authorize: () => "anyone",
+      });
+      return await this.#rpc.fetch(request) as Response;
     }
     if (pathname === "/state") {
       const member = await this.member();
@@ -167,6 +216,10 @@ export default {
         return Response.json(
           stores.filter((it) => it.remainingMs(Number(name), 0) !== undefined)
             .length,
+        );
+      case "rpc":
+        return await env.MEMBER.get(env.MEMBER.idFromName(name), {}).fetch(
+          new Request(`http://object/${action}`, request),
         );
       case "object":
         return await env.MEMBER.get(env.MEMBER.idFromName(name), {}).fetch(

@@ -1,10 +1,13 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
+import { defineMachine } from "../../../mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { WorkerHost } from "../../../src/workers/mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
+import { withWorkerGroup } from "./worker_group.ts";
+import { assertMentions } from "../../support/messages.ts";
 import { sleep } from "../../support/waiting.ts";
 
 const address = "127.0.0.1:1";
@@ -73,5 +76,21 @@ describe("a machine with open() and close() in a worker", () => {
     } finally {
       await host.stop();
     }
+  });
+});
+
+describe("a machine with tasks in a worker", () => {
+  it("is refused at its start, because they would never run", async () => {
+    const machine = defineMachine({
+      state: {},
+      tasks: { mail: {} },
+      commands: {},
+    })();
+    const { code, message } = await assertRejects(
+      () => withWorkerGroup(machine, {}, () => Promise.resolve()),
+      RaftError,
+    );
+    assertEquals(code, "unsupported");
+    assertMentions(message, "tasks", "RaftHost");
   });
 });

@@ -34,14 +34,20 @@ const HOUR_MS = 3_600_000;
 
 const newMachine = defineMachine({
   state: { added: [] as number[], fired: [] as number[] },
+  tasks: {
+    call: { input: z.int(), report: "fire" },
+    hang: { timeoutMs: 60_000 },
+  },
   commands: {
     add: {
       input: z.int(),
       run(state, n, ctx) {
         state.added.push(n);
-        ctx.after([1_000, 40_000, HOUR_MS][n % 3] ?? 0, "fire", n);
+        const delayMs = [1_000, 40_000, HOUR_MS][n % 3] ?? 0;
+        ctx.after(delayMs, n % 4 === 0 ? "call" : "fire", n);
       },
     },
+    startHanging: { run: (_, __, ctx) => ctx.after(HOUR_MS, "hang") },
     fire: { input: z.int(), run: (state, n) => state.fired.push(n) },
   },
 });
@@ -77,14 +83,14 @@ class SimulatedObject {
       random: time.random,
       planWakeUp: (wakeUp) => alarm.plan(wakeUp),
     };
-    const transport = network.transport();
+    const transport = Object.assign(network.transport(), { idleMs: 2_000 });
     const send = transport.send.bind(transport);
     transport.send = (address, envelopes) => {
       objects.get(address)?.wake();
       return send(address, envelopes);
     };
     this.machine = newMachine();
-    const member: Promise<unknown> = startCustomMember({
+    const started = startCustomMember({
       id: ADDRESSES.indexOf(this.#address) + 1,
       members: ADDRESSES,
       machine: withVirtualGlobals(this.machine, clock),
@@ -95,6 +101,16 @@ class SimulatedObject {
       snapshots: { entries: 20, trailing: 5 },
       tuning: { quiesceTicks: 20, heartbeatTicks: 2 },
     });
+    void started.then((member) =>
+      member.work({
+        call: (n, { signal }) => sleep(3_000, { clock, signal }).then(() => n),
+        hang: (_, { attempt, signal }) =>
+          attempt > 1 || new Promise(() => {
+            signal.onabort = () => this.#world.aborts.push(signal.reason.name);
+          }),
+      })
+    );
+    const member: Promise<unknown> = started;
     return this.#run = { alarm, member: member as Promise<AnyGroup> };
   }
 
@@ -110,6 +126,8 @@ class SimulatedObject {
 }
 
 class World {
+  /** Why the attempts of the task `hang` were aborted. */
+  readonly aborts: string[] = [];
   readonly clock = new ManualClock();
   readonly network = new MemoryNetwork({
     schedule: (run) => this.clock.schedule(run),
@@ -217,11 +235,19 @@ async function simulate(seed: number): Promise<(string | undefined)[]> {
 }
 
 describe("simulated Durable Objects", () => {
-  it("report accurate outcomes, fire all timers without incoming calls, and leave no alarm set", async () => {
+  it("report accurate outcomes, fire all timers and tasks without incoming calls, and leave no alarm set", async () => {
     const seen = new Set<string | undefined>();
     for (let seed = 1; seed <= scaled(20); seed++) {
       for (const outcome of await simulate(seed)) seen.add(outcome);
     }
     assertEquals(seen, new Set(["acknowledged", "notAppended", "unknown"]));
+  });
+
+  it("stay awake while a task runs, and hibernate before and after it", async () => {
+    const world = new World();
+    const member = present(world.objects.get("a:1")).wake().member;
+    const write = member.then((it) => it.propose({ name: "startHanging" }));
+    await Promise.all([write, world.run()]);
+    assertEquals(world.aborts, ["TimeoutError"]);
   });
 });

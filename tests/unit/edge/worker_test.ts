@@ -14,6 +14,12 @@ const machine = defineMachine({
   state: { total: 0 },
   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
 });
+const withTasks = defineMachine({
+  state: { sent: 0 },
+  tasks: { mail: { input: z.string(), report: "mailed" }, ping: {} },
+  commands: { mailed: { input: z.int(), run: (state, n) => state.sent += n } },
+  queries: { sent: (state) => state.sent },
+});
 const GROUP = { machine, members: ["weur", "enam", "wnam"] };
 const secret = "s".repeat(32);
 const WITNESS = { address: "wss://w.example/raft", role: "witness" } as const;
@@ -45,6 +51,13 @@ describe("durableGroup", () => {
     ],
     ["a public URL without a secret", { url: "wss://w.example" }, "secret"],
     ["a missing binding", { binding: "COUNTER" }, "env.COUNTER"],
+    ["tasks without functions", { machine: withTasks }, "work.mail"],
+    [
+      "a task without a function",
+      { machine: withTasks, work: { mail: () => 1 } },
+      "work.ping",
+    ],
+    ["functions without tasks", { work: {} }, "no tasks"],
     ["a misplaced option", { timeoutMs: 5 }, "limits.timeoutMs"],
   ];
   for (const [name, options, fact] of mistakes) {
@@ -57,6 +70,26 @@ describe("durableGroup", () => {
     });
   }
 
+  it("types the functions of tasks, which can use env and the member", () => {
+    const { members } = GROUP;
+    const group = durableGroup((own: typeof env & { PRICE: number }) => ({
+      members,
+      machine: withTasks,
+      work: {
+        mail: async (to, { attempt, member }) =>
+          to.length * attempt * own.PRICE + await member.queries.sent(),
+        ping: () => {},
+      },
+    }));
+    group.connect({ ...env, PRICE: 1 }).commands.mailed satisfies unknown;
+    durableGroup({
+      members,
+      machine: withTasks,
+      // @ts-expect-error: `mailed` takes a number
+      work: { mail: (to) => to, ping: () => {} },
+    });
+  });
+
   it("rejects non-plain input, and requires client and sequence together", async () => {
     const { commands, propose } = durableGroup(GROUP).connect(env);
     const call = { name: "add", input: 1 } as const;
@@ -67,6 +100,15 @@ describe("durableGroup", () => {
       RaftError,
     );
     assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("refuses live queries, and names the alternative", () => {
+    const work = { mail: () => 1, ping: () => {} };
+    const group = durableGroup({ ...GROUP, machine: withTasks, work });
+    const { live } = Object(group.connect(env));
+    const { code, message } = assertThrows(() => live.sent(), RaftError);
+    assertEquals(code, "unsupported");
+    assertMentions(message, "rpcApp");
   });
 
   it("refuses the calls of operators", async () => {

@@ -42,6 +42,17 @@ export const EDGE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "edge-hibernates-during-a-task",
+    hazard: "H107",
+    what: "an object hibernates although one of its tasks is running",
+    tests: ["tests/unit/edge/simulation_test.ts"],
+    patches: [{
+      file: "src/machines/define/machine.ts",
+      find: `isPersistent = !this.#tasks.isBusy`,
+      replace: `isPersistent = true`,
+    }],
+  },
+  {
     id: "edge-keeps-its-alarm",
     hazard: "H107",
     what: "an object keeps waking although its machine has no work",
