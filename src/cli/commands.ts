@@ -493,8 +493,13 @@ const TABLE_COMMANDS: Commands = {
       name: "kind",
       value: "command|query",
       help: "which one to run, if both have this name",
+    }, {
+      name: "caller",
+      value: "USER",
+      help:
+        "act for the user with this ID, which the handler sees as ctx.caller",
     }, ...OF_GROUP],
-    examples: ["stats", `hold '{"seat":"A1"}'`],
+    examples: ["stats", `hold '{"seat":"A1"}' --caller alice`],
     run: runCall,
   },
   "row set": {

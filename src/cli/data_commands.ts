@@ -76,10 +76,11 @@ export function acceptRelease(call: Call): Promise<ExitCode> {
 /** `call NAME [JSON]` */
 export async function runCall(call: Call): Promise<ExitCode> {
   const [name, input] = call.args;
+  const [kind, caller] = [call.flags.get("kind"), call.flags.get("caller")];
   const { result } = await call.servers.read(
     "/data/call",
     z.object({ result: z.unknown().optional() }),
-    jsonPost({ name, kind: call.flags.get("kind"), input: parseJson(input) }),
+    jsonPost({ name, kind, caller, input: parseJson(input) }),
   );
   if (call.form === "json") call.io.out(JSON.stringify({ result }));
   else call.io.out(result === undefined ? "done" : formatJson(result, 2));

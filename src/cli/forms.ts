@@ -23,6 +23,7 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
   FILE: TEXT,
   GROUP: [(text) => !/^\.\.?$/.test(text), "the number or the name of a group"],
   NAME: TEXT,
+  USER: TEXT,
   "URL,…": TEXT,
   ID,
   INDEX: ID,

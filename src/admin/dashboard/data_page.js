@@ -212,6 +212,7 @@ $("#call").onsubmit = (event) => {
   event.preventDefault();
   if (callField.value === "") return;
   const { kind, name } = JSON.parse(callField.value);
+  const caller = $("#call input").value || undefined;
   const showResult = (text, className = "") => {
     write($("#result"), text);
     $("#result").className = className;
@@ -221,13 +222,14 @@ $("#call").onsubmit = (event) => {
     const text = $("#call textarea").value.trim();
     const input = text === "" ? undefined : JSON.parse(text);
     const path = `/groups/${place.group}/data/call`;
-    const response = await post(path, { kind, name, input }, signal);
+    const response = await post(path, { kind, name, input, caller }, signal);
     showResult(stringify((await response.json()).result, 2) || "Done");
     if (kind === "command") browse(place);
   };
+  const title = `Run ${name}${caller ? ` as ${stringify(caller)}` : ""}`;
   if (kind === "query") {
     run().catch(({ message }) => showResult(message, "problem"));
-  } else ask(`Run ${name}`, "This command may change data.", run);
+  } else ask(title, "This command may change data.", run);
 };
 
 $("#filter").onsubmit = (event) => {

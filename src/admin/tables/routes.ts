@@ -11,6 +11,7 @@ import { fromJson, toExactJson } from "../../codec/json.ts";
 import {
   HandlerBugError,
   HandlerError,
+  MAX_CALLER_LENGTH,
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
@@ -62,6 +63,7 @@ const callSchema = z.strictObject({
   name: z.string(),
   kind: z.enum(["command", "query"]).optional(),
   input: z.unknown().optional(),
+  caller: z.string().min(1).max(MAX_CALLER_LENGTH).optional(),
 });
 
 export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
@@ -152,7 +154,8 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   });
   app.openapi({
     ...post("/data/call", parts, MAX_BODY_BYTES),
-    summary: "Runs a command or query. `kind` is needed if both have the name",
+    summary:
+      "Runs a command or query, on behalf of `caller` if given. `kind` is needed if both have the name",
     request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
     responses: returns(z.object({ result: z.unknown().optional() })),
   }, async (c) => {
@@ -162,12 +165,19 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
       parseOrRefuse(() => fromJson(call.input))
     );
     const methods = findMethods(member, call);
+    const { caller, name } = call;
+    const options = { timeoutMs, ...caller !== undefined && { caller } };
     const run = (): Promise<unknown> =>
-      bodies.admit(() => Reflect.get(methods, call.name)(input, { timeoutMs }))
+      bodies.admit(() => Reflect.get(methods, name)(input, options))
         .catch(refuseCall);
-    const result = methods === member.queries
+    const action = caller === undefined
+      ? `call ${name}`
+      : `call ${name} as ${JSON.stringify(caller)}`;
+    const result = methods === member.commands
+      ? await audit(c, member, action, run)
+      : caller === undefined
       ? await run()
-      : await audit(c, member, `call ${call.name}`, run);
+      : await audit(c, member, action, run, "operatorRead");
     return await bodies.admit(() =>
       c.json(
         result === undefined ? {} : { result: toExactJson(result) },
@@ -251,16 +261,21 @@ function refuseCall(error: unknown): never {
   throw new Problem(422, isBug ? "handlerBug" : "handlerError", message);
 }
 
-/** Logs a write and its outcome. Error messages stay out: they can quote values. */
+/**
+ * Logs an action and its outcome. Error messages stay out: they can quote values.
+ *
+ * @param event Each has its own rate limit, so reads cannot hide a write.
+ */
 async function audit<T>(
   context: Context,
   { group, host, id }: AnyGroup,
   action: string,
-  write: () => Promise<T>,
+  run: () => Promise<T>,
+  event: "operatorWrite" | "operatorRead" = "operatorWrite",
 ): Promise<T> {
   let outcome = "done";
   try {
-    return await write();
+    return await run();
   } catch (thrown) {
     const { error } = describeFailure(thrown, "POST").body;
     const verdict = error.outcome === "unknown" ? "outcome unknown" : "refused";
@@ -269,7 +284,7 @@ async function audit<T>(
   } finally {
     const log = logOf(host).ofMember(group, id);
     const line = `${identify(context)} asked to ${action}: ${outcome}`;
-    log.write("warn", "operatorWrite", `${log.subject}: ${line}`);
+    log.write("warn", event, `${log.subject}: ${line}`);
   }
 }
 

@@ -170,6 +170,7 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
       ["/data/repair", `{"action":"set",${row},"value":${any()}}`],
       ["/data/repair", `{"action":"retry","id":${any()}}`],
       ["/data/call", `{"name":${or('"echo"')},"input":${any()}}`],
+      ["/data/call", `{"name":"echo","caller":${any()}}`],
     ];
     for (const [path, body] of operations) {
       await expectStatus(/^[24]/, bearer(TOKEN), admin + path, body);
