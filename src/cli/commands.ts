@@ -476,13 +476,24 @@ const TABLE_COMMANDS: Commands = {
     flags: [
       { name: "key", value: "KEY", help: "print one row in full" },
       {
+        name: "index",
+        value: "NAME",
+        help: "print the rows in the order of this index",
+      },
+      {
         name: "prefix",
         value: "PREFIX",
-        help: "start of a string key, or first parts of a tuple",
+        help:
+          "start of a string key, first parts of a tuple, or first values of the index",
       },
       ...BROWSE_FLAGS,
     ],
-    examples: ["", "jobs --key 7", "jobs --json --backup monday.backup"],
+    examples: [
+      "",
+      "jobs --key 7",
+      "jobs --index byStatus --prefix failed",
+      "jobs --json --backup monday.backup",
+    ],
     notes: "KEY and PREFIX are JSON, or a string without quotes.",
     run: showData,
   },
@@ -518,21 +529,21 @@ const TABLE_COMMANDS: Commands = {
   },
   timers: {
     takes: "",
-    help: "print the pending timers and their last errors",
+    help: "print the pending timers and tasks, and their last errors",
     flags: BROWSE_FLAGS,
     examples: [""],
     run: showTimers,
   },
   "timers retry": {
     takes: "TIMER",
-    help: "run a failed timer now",
+    help: "run a failed timer or task now",
     flags: OF_GROUP,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
   },
   "timers cancel": {
     takes: "TIMER",
-    help: "delete a timer without running it",
+    help: "delete a timer or task, and abort a running attempt",
     flags: OF_GROUP,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,

@@ -24,24 +24,31 @@ const MAX_CELL_LENGTH = 200;
 /** `data [TABLE]` */
 export async function showData(call: Call): Promise<ExitCode> {
   const [table] = call.args;
-  const isSingle = call.flags.has("key");
-  if (table === undefined && (isSingle || call.flags.has("prefix"))) {
+  const has = (flag: string) => call.flags.has(flag);
+  if (table === undefined && ["key", "prefix", "index"].some(has)) {
     throw usage("Cannot select rows: TABLE is missing");
+  }
+  if (has("index") && has("backup")) {
+    throw usage(
+      "Cannot use --index with --backup: a backup has no indexes, because each member derives them",
+    );
   }
   const reader = await openReader(call);
   if (table !== undefined) {
-    return await (isSingle ? printRow : printRows)(call, reader, table);
+    return await (has("key") ? printRow : printRows)(call, reader, table);
   }
   const all = await reader.list();
   const tables = all.filter(({ name }) => name !== "$fields")
-    .map(({ isCapped, name, rowCount }) => ({
+    .map(({ indexes, isCapped, name, rowCount }) => ({
       table: name,
       rows: isCapped ? `${rowCount}+` : rowCount,
+      indexes: indexes?.map((index) => index.name),
     }));
+  const extra = tables.some((it) => it.indexes) ? ["indexes"] : [];
   call.io.out(
     call.form === "json"
       ? tables.map((table) => JSON.stringify(table))
-      : [...formatRows(["table", "rows"], tables), ""],
+      : [...formatRows(["table", "rows", ...extra], tables), ""],
   );
   if (tables.length === all.length) return EXIT.ok;
   return await printRows(call, reader, "$fields");
@@ -130,13 +137,19 @@ async function printRows(
   table: string,
 ): Promise<ExitCode> {
   const isJson = call.form === "json";
-  const prefix = call.flags.get("prefix");
+  const [index, prefix] = [call.flags.get("index"), call.flags.get("prefix")];
   let limit = call.number("limit") ??
     (isJson ? Number.MAX_SAFE_INTEGER : DEFAULT_ROWS);
   const rows: PageBody["rows"] = [];
   let page: PageBody | undefined;
   do {
-    page = await reader.page({ table, prefix, limit, after: page?.next });
+    page = await reader.page({
+      table,
+      index,
+      prefix,
+      limit,
+      after: page?.next,
+    });
     limit -= page.rows.length;
     if (isJson) {
       const lines = page.rows.map((row) => JSON.stringify(row));
@@ -159,7 +172,8 @@ async function printRow(
 ): Promise<ExitCode> {
   const { flags, form, io } = call;
   const key = call.required("key");
-  const { actions, rows: [row] } = await reader.page({ table, key });
+  const index = flags.get("index");
+  const { actions, rows: [row] } = await reader.page({ table, index, key });
   if (row === undefined) {
     throw new ExitError(EXIT.failed, `Cannot find the key ${key} in ${table}`);
   }

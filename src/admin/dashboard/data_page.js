@@ -14,11 +14,15 @@ const REPAIRS = {
     "Delete",
     "This cannot be undone. No handler runs, so related rows stay as they are.",
   ],
-  retry: ["Retry", "The timer's command runs now."],
-  cancel: ["Cancel", "The timer is deleted, and its command does not run."],
+  retry: ["Retry", "The command or task runs now."],
+  cancel: [
+    "Cancel",
+    "The command or task will not run. A running task is aborted and not reported, but its outside call may still take effect.",
+  ],
 };
 
 const groupField = $("#data-group select");
+const indexField = $("#filter select");
 const prefixField = $("#filter input");
 const callField = $("#call select");
 /** What is shown. `previous` is the place of the preceding page. */
@@ -62,7 +66,7 @@ async function browse(wanted) {
     return await response.json();
   };
   place = wanted;
-  const { after = "", group, prefix = "" } = wanted;
+  const { after = "", group, index, prefix = "" } = wanted;
   prefixField.value = prefix;
   try {
     showGroups(await get("/groups"));
@@ -72,6 +76,7 @@ async function browse(wanted) {
     if (table === undefined) throw new Error("There are no tables yet");
     const query = new URLSearchParams({
       table,
+      ...index && { index },
       prefix,
       after,
       limit: PAGE_ROWS,
@@ -121,6 +126,7 @@ function showOverview({ commands = [], queries = [], tables = [] }) {
   const isSql = commands.length + queries.length === 0;
   $("#call").hidden = $("#call-title").hidden = isSql;
   prefixField.hidden = isSql || place.table === "$timers";
+  showIndexes(tables.find(({ name }) => name === place.table) ?? {});
   const chosen = callField.value;
   const toOption = (kind) => (name) => {
     const value = JSON.stringify({ kind, name });
@@ -130,6 +136,19 @@ function showOverview({ commands = [], queries = [], tables = [] }) {
     ...queries.map(toOption("query")),
     ...commands.map(toOption("command")),
   );
+}
+
+function showIndexes({ indexes = [] }) {
+  indexField.hidden = indexes.length === 0;
+  indexField.replaceChildren(
+    new Option("By key", ""),
+    ...indexes.map(({ name }) => new Option(name, name)),
+  );
+  indexField.value = place.index ?? "";
+  const parts = indexes.find(({ name }) => name === place.index)?.on
+    .map((at) => typeof at === "number" ? `key[${at}]` : at);
+  prefixField.ariaLabel = parts ? "First values" : "Key prefix";
+  prefixField.placeholder = parts ? `[${parts.join(", ")}]` : "Key prefix";
 }
 
 function formatCount(count, isCapped) {
@@ -151,8 +170,9 @@ function showRows(page, shown) {
     const line = create("tr", "");
     line.append(...columns.map((name) => createCell(name, row[name])));
     if (actions.length === 0) return line;
+    const canRetry = "error" in row && row.state !== "running";
     line.appendChild(create("td", "", { className: "actions" })).append(
-      ...actions.filter((action) => action !== "retry" || "error" in row)
+      ...actions.filter((action) => action !== "retry" || canRetry)
         .map((action) => createRepairButton(action, row, shown)),
     );
     return line;
@@ -175,6 +195,9 @@ function createCell(column, value) {
     !/^(key|value|input)$/.test(column);
   const text = isText ? escapeText(value) : stringify(value);
   const cell = create("td", text.slice(0, MAX_CELL_LENGTH));
+  if (column === "due" && place.table === "$timers") {
+    write(cell, text.replace("T", "\n"));
+  }
   cell.dataset.column = column;
   cell.classList.toggle("long", text.length > 16);
   if (text.length > MAX_CELL_LENGTH) {
@@ -186,12 +209,14 @@ function createCell(column, value) {
 
 function createRepairButton(
   action,
-  { etag, id, key, value },
+  { etag, id, key, kind, value },
   { group, table },
 ) {
   const [label, text] = REPAIRS[action];
   const title = `${label} ${
-    id ? `timer ${id}` : `${table}[${stringify(key)}]`
+    id
+      ? `${kind === "task" ? kind : "timer"} ${id}`
+      : `${table}[${stringify(key)}]`
   }`;
   const editor = $("#editor textarea");
   const send = async (signal) => {
@@ -234,10 +259,12 @@ $("#call").onsubmit = (event) => {
 
 $("#filter").onsubmit = (event) => {
   event.preventDefault();
-  const { group, prefix = "", table } = place;
+  const { group, index, prefix = "", table } = place;
   const { value } = prefixField;
-  browse(value === prefix ? place : { group, table, prefix: value });
+  browse(value === prefix ? place : { group, table, index, prefix: value });
 };
 
+indexField.onchange = () =>
+  browse({ group: place.group, table: place.table, index: indexField.value });
 groupField.onchange = () => browse({ group: groupField.value });
 addEventListener("hashchange", showView);

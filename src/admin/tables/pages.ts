@@ -26,6 +26,7 @@ import {
 import { computeEtag } from "../../machines/define/repair.ts";
 import { type Row, versionOf } from "../../machines/define/records.ts";
 import { FIELDS } from "../../machines/define/store.ts";
+import { toIndexBounds } from "../../machines/define/table_index.ts";
 import { type Timer, TIMERS } from "../../machines/define/timers.ts";
 import { Problem } from "../problem.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
@@ -56,42 +57,46 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
   actions: ["set"],
   describe: ROWS.describe,
 }).set(TIMERS, {
-  columns: ["id", "due", "command", "input", "failures", "error"],
+  columns: ["id", "due", "kind", "name", "state", "input", "failures", "error"],
   actions: ["retry", "cancel"],
   describe(key, timer) {
     const [dueAt, id] = key as [number, string];
-    const [command, raw, failures, error] = timer as Timer;
+    const [name, raw, , error] = timer as Timer;
     const input = raw === undefined ? raw : toExactJson(raw);
     // Unlike `toISOString`, this does not throw beyond the range of dates.
     const due = new Date(dueAt).toJSON();
-    return { id, due, command, input, failures, error };
+    return { id, due, name, input, error };
   },
 });
 
-/** @throws {Problem} 404 for an unknown table, and 400 for a malformed key. */
+/** @throws {Problem} 404 for an unknown table or index, and 400 for a malformed key. */
 export async function readPage(
   source: TableSource,
   query: PageQuery,
   admit: Admit = (work) => Promise.resolve(work()),
 ): Promise<PageBody> {
-  const { after = "", limit = MAX_PAGE_ROWS, table } = query;
-  requireTable((await source.list()).map(({ name }) => name), table);
-  const { from, to } = await findBounds(source, query);
+  const { after = "", index, limit = MAX_PAGE_ROWS, table } = query;
+  const tables = await source.list();
+  requireTable(tables.map(({ name }) => name), table);
+  const { from, to } = index === undefined
+    ? await findBounds(source, query)
+    : await findIndexBounds(source, query, tables);
   // UTF-8 could not represent a key with a lone surrogate.
   const start = successor(Buffer.from(after, "base64url").toString("utf16le"));
-  const range = { table, from: start > from ? start : from, to, limit };
-  const { remaining, rows } = await source.scan(range);
+  const range = { table, index, from: start > from ? start : from, to, limit };
+  const { last, remaining, rows } = await source.scan(range);
   const { describe, ...layout } = LAYOUTS.get(table) ?? ROWS;
-  const last = Buffer.from(rows.at(-1)?.[0] ?? "", "utf16le");
+  const next = Buffer.from(last, "utf16le").toString("base64url");
   return {
     ...layout,
     rows: await admit(() =>
-      rows.map(([key, row]) =>
-        describe(decodeKey(key), decodeOwnCbor(row.value), row)
-      )
+      rows.map(([key, row, status]) => ({
+        ...describe(decodeKey(key), decodeOwnCbor(row.value), row),
+        ...status,
+      }))
     ),
     remaining,
-    next: remaining > 0 ? last.toString("base64url") : undefined,
+    next: remaining > 0 ? next : undefined,
   };
 }
 
@@ -125,6 +130,42 @@ async function findBounds(
     }
     const isPart = Array.isArray(sample) && !Array.isArray(start);
     return toBounds({ prefix: isPart ? [start] : start });
+  });
+}
+
+async function findIndexBounds(
+  source: TableSource,
+  { index, key, prefix = "", table }: PageQuery,
+  tables: TableSize[],
+): Promise<Bounds> {
+  const id = `${table}.${index}`;
+  const { indexes = [] } = tables.find(({ name }) => name === table) ?? {};
+  const { on } = indexes.find(({ name }) => name === index) ?? {};
+  if (on === undefined) {
+    const why = indexes.length === 0
+      ? "this member's release has no index for the table as it is stored"
+      : `expected one of ${indexes.map(({ name }) => name).join(", ")}`;
+    throw new Problem(
+      404,
+      "noSuchIndex",
+      `Cannot find the index ${id}: ${why}`,
+    );
+  }
+  if (key !== undefined) {
+    const message = `Cannot use the index ${id} with a key: use a prefix`;
+    throw new Problem(400, "badRequest", message);
+  }
+  if (prefix === "") return ALL;
+  // Whether 12 means 12 or "12" depends on the first values of the index.
+  const strings = toIndexBounds({ id, on }, { from: [""] });
+  const { rows } = await source.scan({ table, index, ...strings, limit: 1 });
+  return parseOrRefuse(() => {
+    const json = parseKeyText(prefix);
+    const isLiteral = typeof json === "number" ||
+      /^(?:true|false|null)$/.test(prefix);
+    const literal = () => rows.length > 0 ? prefix : JSON.parse(prefix);
+    const values = isLiteral ? literal() : fromJson(json);
+    return toIndexBounds({ id, on }, { prefix: [values].flat() });
   });
 }
 

@@ -89,12 +89,15 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     const ask = async <T>(name: string, input?: unknown) =>
       unwrapReply(await member.read({ name, input }, { timeoutMs })) as T;
     const list: TableReader["list"] = () => ask(LIST_TABLES);
-    const source: TableSource = { list, scan: (it) => ask(SCAN_TABLE, it) };
+    const source: TableSource = {
+      list,
+      scan: (it) => ask(SCAN_TABLE, { ...it, term: member.status().term }),
+    };
     return { list, page: (query) => readPage(source, query, bodies.admit) };
   };
   app.openapi({
     ...route("get", "/data", guard, "operate"),
-    summary: "Lists the tables, commands and queries of a group",
+    summary: "Lists the tables, indexes, commands and queries of a group",
     request: NO_PARAMETERS,
     responses: returns(tablesSchema),
   }, async (c) => {
@@ -108,7 +111,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/data/rows", guard, "operate"),
     summary:
-      "Returns a page of a table, `$fields` or `$timers`. To continue, pass its `next` as `after`",
+      "Returns a page of a table, `$fields` or `$timers`. With `index`, the rows are in its order, and `prefix` selects its first values. To continue, pass its `next` as `after`",
     request: { query: pageQuery },
     responses: returns(pageSchema),
   }, async (c) => {

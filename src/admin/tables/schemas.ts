@@ -18,6 +18,11 @@ export const tablesSchema = z.object({
       name: z.string(),
       rowCount: z.int(),
       isCapped: z.boolean().optional(),
+      indexes: z.array(z.object({
+        name: z.string(),
+        /** Properties of the row, and positions in its key. */
+        on: z.array(z.union([z.string(), z.int()])),
+      })).optional(),
     }),
   ),
   commands: z.array(z.string()),
@@ -27,6 +32,7 @@ export type TablesBody = z.infer<typeof tablesSchema>;
 
 export const pageQuery = z.strictObject({
   table: z.string(),
+  index: z.string().optional(),
   key: z.string().optional(),
   prefix: z.string().optional(),
   /** The `next` of the previous page. */

@@ -98,7 +98,7 @@ function toLiteral([it]: KeyPart): string {
 function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
   const refuse = (why: string) =>
     new Problem(400, "badRequest", `Cannot read ${query.table}: ${why}`);
-  if (query.key !== undefined || query.prefix) {
+  if (query.key !== undefined || query.index !== undefined || query.prefix) {
     throw refuse("to filter an SQL table, use balsa sql");
   }
   if (!query.after) return undefined;

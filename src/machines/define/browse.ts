@@ -4,11 +4,15 @@
  *
  * @module
  */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import type { Term } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
-import type { Bounds } from "./keys.ts";
+import { type Index, rowKeyOf } from "./indexes.ts";
+import { type Bounds, decodeKey } from "./keys.ts";
 import type { Row } from "./records.ts";
+import type { Release } from "./release.ts";
 import { FIELDS, type Tables } from "./store.ts";
-import { TIMERS } from "./timers.ts";
+import { isSetAside, readAttempts, type Timer, TIMERS } from "./timers.ts";
 
 /** The query behind {@linkcode listTables}. */
 export const LIST_TABLES = "$tables";
@@ -22,15 +26,34 @@ const MAX_PAGE_BYTES = 128 << 10;
 export interface TableSize {
   readonly name: string;
   readonly rowCount: number;
+  /** Those of the running release, also before a pending rename. */
+  readonly indexes?: { name: string; on: Index["on"][number][] }[] | undefined;
 }
 
 export interface PageRange extends Bounds {
   readonly table: string;
+  /** With the name of an index, the bounds select its entries. */
+  readonly index?: string | undefined;
   readonly limit: number;
+  /** The current term, which tells running tasks from interrupted ones. */
+  readonly term?: Term | undefined;
+}
+
+/** What an operator sees of a timer besides its row. */
+export interface TimerStatus {
+  /** Absent in a backup, and if the release lacks the name. */
+  readonly kind: "command" | "task" | undefined;
+  readonly state: "waiting" | "running" | "set aside";
+  /** For a task, this includes the attempts that a leader did not finish. */
+  readonly failures: number;
 }
 
 export interface StoredPage {
-  readonly rows: readonly (readonly [sortKey: string, row: Row])[];
+  readonly rows: readonly (
+    readonly [sortKey: string, row: Row, status?: TimerStatus]
+  )[];
+  /** The position of the last row in the table or index. */
+  readonly last: string;
   /** How many rows of the range follow. */
   readonly remaining: number;
 }
@@ -42,22 +65,66 @@ export function listTables(
 ): TableSize[] {
   const stored = store.names.filter((name) => !name.startsWith("$"));
   return [...new Set([...stored, ...declared].sort()), FIELDS, TIMERS]
-    .map((name) => ({ name, rowCount: store.tree(name)?.size ?? 0 }));
+    .map((name) => ({
+      name,
+      rowCount: store.tree(name)?.size ?? 0,
+      indexes: indexesOf(store, name)
+        ?.map(({ name, on }) => ({ name, on: [...on] })),
+    }));
 }
 
+/** The index of the timers is internal. */
+function indexesOf(store: Tables, table: string): readonly Index[] | undefined {
+  return table === TIMERS ? undefined : store.indexes(table)?.indexing.indexes;
+}
+
+/** @param release Tells tasks from commands, which the store cannot. */
 export function scanTable(
   store: Tables,
-  { from, limit, table, to }: PageRange,
+  { from, index: name, limit, table, term, to }: PageRange,
+  release?: Release,
 ): StoredPage {
-  const tree = store.tree(table);
+  const index = indexesOf(store, table)?.find((it) => it.name === name);
+  const tree = name === undefined
+    ? store.tree(table)
+    : index && store.indexes(table)?.entriesOf(index);
   const count = tree && from < to ? tree.rank(to) - tree.rank(from) : 0;
-  const rows: [string, Row][] = [];
+  const rows: StoredPage["rows"][number][] = [];
   let bytes = 0;
-  for (const [key, { revision, value }] of tree?.from(from) ?? []) {
+  let last = "";
+  for (const entry of tree?.from(from) ?? []) {
     if (rows.length >= Math.min(count, limit, MAX_PAGE_ROWS)) break;
+    const key = index ? rowKeyOf(index, entry[0]) : entry[0];
+    const { revision, value } = index ? store.get(table, key) as Row : entry[1];
     bytes += key.length + value.length;
     if (bytes > MAX_PAGE_BYTES && rows.length > 0) break;
-    rows.push([key, { revision, value: copyBytes(value) }]);
+    const row = { revision, value: copyBytes(value) };
+    rows.push(
+      table === TIMERS
+        ? [key, row, inspectTimer(store, key, row, release, term)]
+        : [key, row],
+    );
+    [last] = entry;
   }
-  return { rows, remaining: count - rows.length };
+  return { rows, last, remaining: count - rows.length };
+}
+
+function inspectTimer(
+  store: Tables,
+  key: string,
+  row: Row,
+  release: Release | undefined,
+  term: Term = Infinity,
+): TimerStatus {
+  const [dueAt, id] = decodeKey(key) as [number, string];
+  const [name, , failures] = decodeOwnCbor(row.value) as Timer;
+  const state = isSetAside(store, [name, dueAt, id]) ? "set aside" : "waiting";
+  if (!release?.tasks.has(name)) {
+    const kind = release?.commands.has(name) ? "command" : undefined;
+    return { kind, state, failures };
+  }
+  const [count, attemptTerm] = readAttempts(store, id);
+  return count > 0 && attemptTerm >= term
+    ? { kind: "task", state: "running", failures: failures + count - 1 }
+    : { kind: "task", state, failures: failures + count };
 }

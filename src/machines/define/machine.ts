@@ -279,7 +279,7 @@ export class TableMachine
       return { value: listTables(store, release.tables) };
     }
     if (call.name === SCAN_TABLE) {
-      return { value: scanTable(store, call.input as PageRange) };
+      return { value: scanTable(store, call.input as PageRange, release) };
     }
     const handler = release.queries.get(call.name);
     if (handler === undefined) {

@@ -2,17 +2,41 @@
 import { assertEquals } from "@std/assert";
 import axe from "axe-core";
 import { it } from "node:test";
+import type { Page } from "playwright-core";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
 import { TOKEN } from "../../support/admin/cluster.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
+import { newMails } from "../../support/machines/define/mails.ts";
 import {
   confirm,
   NEEDS_BROWSER,
   useBrowser,
 } from "../../support/e2e/browser.ts";
+import { until } from "../../support/waiting.ts";
 
 const { open } = useBrowser();
+
+function drive(page: Page) {
+  return {
+    click: (name: string) => page.getByRole("button", { name }).first().click(),
+    see: (text: string) =>
+      page.locator("#data, dialog").getByText(text).waitFor(),
+    capture: (name: string) =>
+      page.screenshot({
+        path: `dist/screenshots/data-${name}.png`,
+        fullPage: true,
+      }),
+  };
+}
+
+async function assertAccessible(page: Page): Promise<void> {
+  await page.evaluate(axe.source);
+  assertEquals(
+    await page.evaluate("axe.run().then((it) => it.violations)"),
+    [],
+  );
+}
 
 it(
   "an operator browses, calls and repairs on the Data page",
@@ -34,15 +58,7 @@ it(
       adminApp(cluster.member(1), { token: TOKEN, anonymous: "read" }).fetch,
     );
     await using page = await open(`http://127.0.0.1:${server.addr.port}/`);
-    const click = (name: string) =>
-      page.getByRole("button", { name }).first().click();
-    const see = (text: string) =>
-      page.locator("#data, dialog").getByText(text).waitFor();
-    const capture = (name: string) =>
-      page.screenshot({
-        path: `dist/screenshots/data-${name}.png`,
-        fullPage: true,
-      });
+    const { capture, click, see } = drive(page);
 
     await page.getByRole("link", { name: "Data" }).click();
     await page.locator("#token input").fill(TOKEN);
@@ -80,11 +96,7 @@ it(
     await click("Timers");
     await see("The mail server is offline");
     await capture("timers");
-    await page.evaluate(axe.source);
-    assertEquals(
-      await page.evaluate("axe.run().then((it) => it.violations)"),
-      [],
-    );
+    await assertAccessible(page);
     for (const action of ["Retry", "Cancel"]) {
       await click(`${action} timer`);
       await confirm(page);
@@ -100,5 +112,84 @@ it(
     await confirm(page);
     await see("true");
     await capture("phone");
+  },
+);
+
+it(
+  "an operator uses an index, acts for a user and manages tasks",
+  NEEDS_BROWSER,
+  async () => {
+    await using cluster = await startTestCluster(newMails);
+    const { commands } = cluster.member(1);
+    await commands.put(Array.from({ length: 50 }, (_, at) => [
+      [at < 45 ? "acme" : "globex", at],
+      { to: `user${at}@example.com`, isSent: at % 2 === 1 },
+    ]));
+    const aborted = Promise.withResolvers<void>();
+    let isFull = true;
+    for (const member of cluster.members) {
+      if (member.id > 1) adminApp(member);
+      void member.work({
+        sendMail(to, { signal }) {
+          if (to.startsWith("bob")) {
+            signal.addEventListener("abort", () => aborted.resolve());
+            return aborted.promise.then(() => false);
+          }
+          if (isFull) throw new Error("The mailbox is full");
+          return true;
+        },
+      });
+    }
+    await commands.send("ada@example.com");
+    await commands.send("bob@example.com");
+    await commands.remind();
+    await using server = Deno.serve(
+      { hostname: "127.0.0.1", port: 0, onListen() {} },
+      adminApp(cluster.member(1), { insecure: true }).fetch,
+    );
+    await using page = await open(`http://127.0.0.1:${server.addr.port}/#data`);
+    const { capture, click, see } = drive(page);
+
+    await page.getByLabel("Index").selectOption("bySent");
+    await page.getByPlaceholder("[key[0], isSent]").fill('["acme", true]');
+    await click("Refresh");
+    await see("1–20 of 22");
+    await click("Next");
+    await see("21–22 of 22");
+    await click('Edit mails[["acme",43]]');
+    await page.getByLabel("Value as JSON").fill('{"to":"x","isSent":false}');
+    await confirm(page);
+    await see("21–21 of 21");
+    await page.getByLabel("Act for user").fill("ada");
+    await page.locator("#call select").selectOption("sign (command)");
+    await click("Run");
+    await see('Run sign as "ada"');
+    await confirm(page);
+    await see('"caller": "ada"');
+    await capture("index");
+    await assertAccessible(page);
+    await page.getByLabel("First values").fill("[1, 2, 3]");
+    await click("Refresh");
+    await see("at most 2 values");
+
+    await page.locator("#call select").selectOption("whoami (query)");
+    await click("Run");
+    await page.locator("#result", { hasText: /^"ada"$/ }).waitFor();
+    await click("Timers");
+    await see("The mailbox is full");
+    await see("running");
+    await page.getByRole("heading", { name: "needs attention" }).waitFor();
+    await capture("tasks");
+    await page.setViewportSize({ width: 390, height: 700 });
+    await capture("tasks-phone");
+    const running = page.getByRole("row", { name: "running" });
+    assertEquals(await running.getByRole("button").allInnerTexts(), ["Cancel"]);
+    await running.getByRole("button").click();
+    await confirm(page);
+    await aborted.promise;
+    isFull = false;
+    await click("Retry task");
+    await confirm(page);
+    await until(async () => await cluster.member(1).queries.reports() === 1);
   },
 );

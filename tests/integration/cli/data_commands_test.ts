@@ -168,7 +168,7 @@ describe("balsa data", () => {
       await until(() => member.problems().length > 0);
       assertMatch(
         await run("timers"),
-        /notify +\d+ +The mail server is offline/,
+        /command +notify +waiting +\d+ +The mail server is offline/,
       );
       assertMatch(await run("timers", "retry", id), /^committed/);
       assertMatch(await run("timers", "cancel", id), /^committed/);

@@ -237,5 +237,6 @@ describe("balsa data on a database", () => {
       assertMatch(await run(["data"]), /^0: .*shadowed +7\nt +10000\+/s);
       assertMatch(await run(["data", "t"]), /\n50\n10000\+ more/);
       assertMatch(await run(["data", "t", "--key", "1"]), /^1: .*balsa sql/);
+      assertMatch(await run(["data", "t", "--index", "i"]), /^1: .*balsa sql/);
     }));
 });

@@ -3,13 +3,21 @@ import { adminApp } from "@balsa/raft/admin";
 import { getRequestListener } from "@hono/node-server";
 import { balsa, withServer } from "./run.ts";
 
+type Member = Parameters<typeof adminApp>[0];
+
+/** Building an app takes longer than running a command. */
+const apps = new WeakMap<Member, ReturnType<typeof adminApp>>();
+
 /** Returns the output, or the exit code and the error. */
 export async function operate(
-  member: Parameters<typeof adminApp>[0],
+  member: Member,
   ...args: string[]
 ): Promise<string> {
-  const { fetch } = adminApp(member, { insecure: true });
-  const listener = getRequestListener(fetch, { overrideGlobalObjects: false });
+  const app = apps.get(member) ?? adminApp(member, { insecure: true });
+  apps.set(member, app);
+  const listener = getRequestListener(app.fetch, {
+    overrideGlobalObjects: false,
+  });
   let output = "";
   await withServer(listener, async (address) => {
     const { code, err, out } = await balsa(...args, "--endpoint", address);
@@ -20,7 +28,7 @@ export async function operate(
 
 /** Runs a command with `--json`, and parses its lines. */
 export async function listJson(
-  member: Parameters<typeof adminApp>[0],
+  member: Member,
   ...args: string[]
   // deno-lint-ignore no-explicit-any -- as from JSON.parse
 ): Promise<any[]> {

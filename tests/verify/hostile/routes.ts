@@ -167,6 +167,7 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
     const operations: [string, string?][] = [
       [`/data/rows?table=rows&key=${inUrl()}`],
       [`/data/rows?table=rows&prefix=${inUrl()}`],
+      [`/data/rows?table=rows&index=${inUrl()}`],
       ["/data/repair", `{"action":"set",${row},"value":${any()}}`],
       ["/data/repair", `{"action":"retry","id":${any()}}`],
       ["/data/call", `{"name":${or('"echo"')},"input":${any()}}`],

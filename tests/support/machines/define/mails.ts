@@ -67,5 +67,5 @@ export const newLetters = defineMachine({
       letters: (row) => ({ ...row, host: row.to.split("@")[1].toLowerCase() }),
     },
   },
-  commands: {},
+  commands: { reset: { run: (state) => void (state.reports = 0) } },
 });

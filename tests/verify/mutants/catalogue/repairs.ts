@@ -108,6 +108,28 @@ export const REPAIRS: readonly Mutant[] = [
     }],
   },
   {
+    id: "read-for-user-not-audited",
+    hazard: "–",
+    what: "an operator's query for a user leaves no trace",
+    tests: ["tests/integration/admin/caller_test.ts"],
+    patches: [{
+      file: "src/admin/tables/routes.ts",
+      find: `audit(c, member, action, run, "operatorRead")`,
+      replace: `run()`,
+    }],
+  },
+  {
+    id: "index-page-continues-at-row-key",
+    hazard: "–",
+    what: "the next page of an index starts at the key of a row",
+    tests: ["tests/integration/cli/index_pages_test.ts"],
+    patches: [{
+      file: "src/machines/define/browse.ts",
+      find: `[last] = entry;`,
+      replace: `last = key;`,
+    }],
+  },
+  {
     id: "field-shape-not-in-fingerprint",
     hazard: "–",
     what: "a release that only changes a field is not checked",

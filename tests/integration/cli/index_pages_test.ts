@@ -1,0 +1,143 @@
+/** Browses a table by an index, with `balsa data` and the admin API. */
+import { assertEquals, assertMatch } from "@std/assert";
+import { describe, it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import { startTestCluster } from "@balsa/raft/testing";
+import { assertRefused, call } from "../../support/admin/cluster.ts";
+import { listJson, operate } from "../../support/cli/operator.ts";
+import { withVirtualTime } from "../../support/host/virtual_time.ts";
+import {
+  type Mail,
+  newLetters,
+  newMails,
+} from "../../support/machines/define/mails.ts";
+
+type Cluster = Awaited<ReturnType<typeof startTestCluster<typeof newMails>>>;
+type Member = Parameters<typeof operate>[0];
+
+/** Mail `n` has the key `["a", n]`, or `["b", n]` if `n` is odd. */
+function withMails(
+  mails: Partial<Mail>[],
+  test: (cluster: Cluster) => Promise<void>,
+  size = 1,
+): Promise<void> {
+  return withVirtualTime(async () => {
+    await using cluster = await startTestCluster(newMails, { size });
+    await cluster.member(1).commands.put(mails.map((mail, at) => [
+      [at % 2 === 0 ? "a" : "b", at],
+      { to: "", isSent: false, ...mail },
+    ]));
+    await test(cluster);
+  }, { realIo: true });
+}
+
+/** Returns the numbers of the mails. */
+async function find(member: Member, index: string, prefix = "") {
+  const args = ["data", "mails", "--index", index, "--prefix", prefix];
+  return (await listJson(member, ...args)).map(({ key }) => key[1]);
+}
+
+describe("balsa data --index", () => {
+  it("filters by first values of every type", () =>
+    withMails([
+      { to: "true", isSent: true, sentAt: new Date(9) },
+      { to: "12", isSent: true, sentAt: new Date(5) },
+      { to: "123" },
+      { to: "\ud800" },
+    ], async (cluster) => {
+      const member = cluster.member(1);
+      const cases: [index: string, prefix: string, found: number[]][] = [
+        ["byTo", "", [1, 2, 0, 3]],
+        ["byTo", "12", [1]],
+        ["byTo", '"12"', [1]],
+        ["byTo", "[12]", []],
+        ["byTo", "true", [0]],
+        ["byTo", '"\\ud800"', [3]],
+        ["bySent", "a", [2, 0]],
+        ["bySent", '["b",true]', [1]],
+        ["byFlag", "false", [2, 3]],
+        ["byTime", "[]", [2, 3, 1, 0]],
+        ["byTime", "null", [2, 3]],
+        ["byTime", "5", [1]],
+        ["byTime", '{"$date":"1970-01-01T00:00:00.009Z"}', [0]],
+      ];
+      for (const [index, prefix, found] of cases) {
+        assertEquals(await find(member, index, prefix), found, prefix);
+      }
+      assertMatch(await operate(member, "data"), /mails +4 +.*byTo.*bySent/);
+    }));
+
+  it("bounds its pages, and continues among equal values after a deletion", () =>
+    withMails(Array(1_100).fill({}), async (cluster) => {
+      const member = cluster.member(1);
+      const app = adminApp(member, { insecure: true });
+      const get = async (query: string) =>
+        (await call(app, `GET /data/rows?table=mails&index=${query}`)).json;
+      const { next, remaining, rows } = await get("bySent&prefix=a&limit=999");
+      assertEquals([rows.length, remaining], [500, 50]);
+      const { etag, key } = rows.at(-1);
+      const repair = { action: "delete", table: "mails", key, etag };
+      assertEquals((await call(app, "POST /data/repair", repair)).status, 200);
+      const rest = await get(`bySent&prefix=a&after=${next}`);
+      assertEquals(
+        [rest.rows[0].key, rest.rows.length, rest.next],
+        [["a", 1_000], 50, undefined],
+      );
+      assertEquals(new Set(await find(member, "byTo")).size, 1_099);
+      // The entries are small, but the limit is on the rows.
+      const large = { to: "x", isSent: true, text: "x".repeat(100_000) };
+      await member.commands.put([[["c", 1], large], [["c", 2], large]]);
+      const page = await get("byTo&prefix=x");
+      assertEquals([page.rows.length, page.remaining], [1, 1]);
+    }));
+
+  it("says why it cannot use an index", () =>
+    withMails([{}], async (cluster) => {
+      const member = cluster.member(1);
+      const cases = {
+        "mails --index nope": /expected one of byTo, bySent/,
+        "mails --index byTo --key 1": /use a prefix/,
+        "mails --index byTo --prefix [1,2]": /mails.byTo.* at most 1 value/,
+        "mails --index byTo --prefix {}": /mails.byTo.* expected a string/,
+        "mails --index byTo --prefix [[1]]": /mails.byTo.* expected a string/,
+        "mails --index byTo --backup file": /a backup has no indexes/,
+        "$fields --index byTo": /has no index/,
+        "--index byTo": /TABLE is missing/,
+      };
+      for (const [line, expected] of Object.entries(cases)) {
+        const output = await operate(member, "data", ...line.split(" "));
+        assertMatch(output, new RegExp(`^[12]: .*${expected.source}`));
+      }
+      const app = adminApp(member, { insecure: true });
+      const internal = await call(app, "GET /data/rows?table=$timers&index=");
+      assertRefused(internal, 404, "noSuchIndex");
+    }));
+
+  it("lists stored rows by their migrated values while an upgrade is pending", () =>
+    withMails(
+      [{ to: "a@Z" }, { to: "b@Y" }, { to: "invalid" }],
+      async (cluster) => {
+        const member = await cluster.restart(3, newLetters);
+        const args = ["data", "mails", "--index", "byHost", "--prefix", "z"];
+        const [{ value, version }] = await listJson(member, ...args);
+        assertEquals([version, value], [1, { to: "a@Z", isSent: false }]);
+        // The release is refused for the last row, which it cannot list.
+        assertEquals(await find(member, "byHost"), [1, 0]);
+        assertEquals(await find(cluster.member(1), "byTo"), [0, 1, 2]);
+
+        const mail = { to: "c@X", isSent: false };
+        await cluster.member(1).commands.put([[["a", 2], mail]]);
+        assertEquals(await find(member, "byHost"), [2, 1, 0]);
+        for (const id of [1, 2]) await cluster.restart(id, newLetters);
+        await cluster.advance(0);
+        const rows = await listJson(
+          member,
+          "data",
+          "letters",
+          "--index=byHost",
+        );
+        assertEquals(rows.map(({ value }) => value.host), ["x", "y", "z"]);
+      },
+      3,
+    ));
+});
