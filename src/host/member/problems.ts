@@ -4,6 +4,7 @@
  * @module
  */
 import type { Problem } from "../../contracts/problems.ts";
+import { isWitness } from "../../core/tracker.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { StatusSources } from "./status.ts";
 
@@ -38,7 +39,9 @@ export function findProblems(
     );
   }
   problems.push(...quota?.problems() ?? []);
-  return [...problems, ...snapshots.problems(), ...runner.problems()];
+  // A witness never uses its machine, so it needs no worker for tasks either.
+  const ofMachine = isWitness(core.conf, id) ? [] : runner.problems();
+  return [...problems, ...snapshots.problems(), ...ofMachine];
 }
 
 export function describeOutdated(

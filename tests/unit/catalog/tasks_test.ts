@@ -7,6 +7,7 @@ import { startCatalog } from "@balsa/raft/catalog";
 import {
   addressOf,
   type Hosts,
+  WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
 import { present } from "../../support/present.ts";
@@ -163,5 +164,20 @@ describe("a task in a named group", () => {
       await catalog.delete("mails");
       await Promise.all(workers.values());
       assert(signal.aborted);
+    }));
+});
+
+describe("a member without a worker", () => {
+  it("has a problem, unless it is a witness", () =>
+    withHosts(3, async (hosts) => {
+      const { members } = WITH_WITNESS;
+      const all = await Promise.all(IDS.map(async (id) => {
+        const host = await hosts.startHost(id, { tuning: { tickMs: 500 } });
+        return host.startGroup({ group: 1, id, members, machine: newMailer() });
+      }));
+      const codes = () =>
+        all.map((it) => it.problems().map(({ code }) => code));
+      await until(() => codes()[0]?.includes("noTaskWorker"), { everyMs: 500 });
+      assertEquals(codes(), [["noTaskWorker"], ["noTaskWorker"], []]);
     }));
 });
