@@ -52,7 +52,7 @@ export type RaftErrorCode =
   | "invalidCommand"
   /**
    * `authorize` of `rpcApp`, or a middleware in front of it, has denied a remote
-   * call. Send valid credentials.
+   * call, or the renewal of a feed or live query. Send valid credentials.
    */
   | "forbidden"
   /**
