@@ -259,14 +259,19 @@ export class Timers {
 
   /** Sets the timer aside if too many earlier attempts have never finished. */
   recordAttempt(id: string, now: number, term: Term, tasks: Tasks): void {
-    const isTask = tasks.has(this.#findDue(id, now)?.[0] ?? "$");
-    // A command is checked when it fires, but a task has no later request.
-    const timer = isTask ? this.#findRunnable(id, now) : this.#findDue(id, now);
+    const timer = this.#findDue(id, now);
     const attempts = this.#transaction.rows(ATTEMPTS);
     if (timer === undefined) return;
     const key = encodeKey(id);
     const [count, lastTerm] = attempts.get(key) as Attempts ?? [0, 0];
     if (lastTerm === term) return;
+    const isTask = tasks.has(timer[0]);
+    // A command is checked when it fires, but a task has no later request.
+    if (isTask && this.#findRunnable(id, now) === undefined) {
+      // It has moved, and its next attempt must not repeat a number.
+      if (count > 0) attempts.set(key, [count, lastTerm]);
+      return;
+    }
     if (count < MAX_ATTEMPTS) return attempts.set(key, [count + 1, term]);
     const reason = "it has blocked or crashed several leaders in a row";
     // One of the attempts becomes a failure, so that their sum stays the same.

@@ -248,6 +248,20 @@ describe("A task", () => {
       },
     ));
 
+  it("keeps counting its attempts after other tasks have paused it", () =>
+    withWorker(hang, async (worker) => {
+      const ids = worker.start("a", "b", "c", "d");
+      // The last one has begun when the third culprit pauses them all.
+      for (let crashes = 0; crashes < 12; crashes++) {
+        await worker.advance();
+        await worker.crash();
+      }
+      for (const id of ids.slice(0, -1)) worker.call("cancel", id);
+      await worker.advance(60_000);
+      const calls = worker.calls.filter((call) => call.startsWith("d"));
+      assertEquals(calls, ["d1", "d2"]);
+    }));
+
   it("is not repeated if its report fails or refuses the result", async () => {
     for (const result of ["a", 7]) {
       await withWorker(() => result, async (worker) => {
