@@ -66,6 +66,7 @@ export async function runLiveness(
   await converge(world, "after quiescing, without a write");
   await serveAfterHibernation(world, random);
   await awaitCalls(world);
+  for (const check of world.finalChecks) await check();
   await awaitDefinedMachines(world);
   for (const { changes } of groups) changes.check();
   await until(world, () => !world.readers.some((it) => it.isDelayed), {

@@ -42,6 +42,8 @@ export class Simulation extends World {
   repairCustomFaults: (() => Promise<void>) | undefined;
   /** Lets a test inject one more fault, once every member has recovered. */
   lateFault: ((random: SimRandom) => Promise<void>) | undefined;
+  /** Lets a test wait for its own work, before the final states are compared. */
+  readonly finalChecks: (() => Promise<void>)[] = [];
   readonly #emptyHosts: EmptyHosts;
   readonly #nemesis: Nemesis;
   /** In the order of `groups`. */

@@ -355,6 +355,11 @@ export class TableMachine
     return { commands, nextAt: now + (wakeAt - wallNow), isPersistent };
   }
 
+  /** The part of the quota that the indexes use, for the simulator. */
+  get indexBytes(): number {
+    return this.#own.store.indexBytes;
+  }
+
   /** Measures every row again, to check the running count. O(rows). */
   recountBytes(): number {
     const { store } = this.#own;

@@ -88,6 +88,8 @@ export interface HandlerAudit {
   executed(execution: Execution): void;
   /** Called before each command is applied. May throw a `Violation`. */
   applies(command: CommittedCommand<unknown>): void;
+  /** Called with the workload's invariant, and may throw like it. */
+  checkState(): void;
   /** Called after each step of the release's check. */
   checkedRelease(): void;
 }
@@ -280,6 +282,7 @@ export class Handlers {
     if (this.isFaulty || isUnfit(this.versions)) return;
     let cause: unknown = "it returned false";
     try {
+      this.audit?.checkState();
       const result = isDefined(this.machine)
         ? this.machine.inspect(invariant)
         : invariant(this.own);

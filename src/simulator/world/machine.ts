@@ -10,7 +10,7 @@ import {
   type MachineFork,
   setInternals,
 } from "../../contracts/machine_internals.ts";
-import type { NamedCall } from "../../contracts/named_calls.ts";
+import type { NamedCall, Subscriber } from "../../contracts/named_calls.ts";
 import {
   type CommittedCommand,
   type DueCommands,
@@ -270,7 +270,9 @@ export class WatchedMachine
       // Clone the answer for the history, because later commands may mutate it.
       return tryClone(answer);
     };
-    const answer = this.#work(this.#machine.query(query, at));
+    const { subscriber } = given as { subscriber?: Subscriber };
+    const own = subscriber ? { ...query as NamedCall, subscriber } : query;
+    const answer = this.#work(this.#machine.query(own, at));
     if (answer instanceof Promise) return this.#later(answer.then(compared));
     const copy = compared(answer);
     if (this.handlers.isDefined) this.#answers.set(copy as object, answer);

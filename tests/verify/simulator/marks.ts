@@ -1,6 +1,6 @@
 /**
- * The coverage marks of a campaign: those of the simulator, the remote client
- * and the scenarios.
+ * The coverage marks of a campaign: those of the simulator, the bank, the remote
+ * client and the scenarios.
  *
  * @module
  */
@@ -332,6 +332,43 @@ export const MARKS = [
 
 export type Mark = (typeof MARKS)[number];
 
+/** Marks of the bank's indexes, tasks and live queries. */
+export const BANK_MARKS = [
+  // Indexes.
+  "indexAdded",
+  "indexRestored",
+  "indexListsOldRows",
+  "indexedTableRenamed",
+  "indexPrefixDeleted",
+  "indexRangeDeleted",
+  "duplicateRefused",
+  // Tasks.
+  "taskReported",
+  "taskReportRetried",
+  "taskRetried",
+  "taskTimedOut",
+  "taskAborted",
+  "taskReturnedAfterAbort",
+  "taskCrashedLeader",
+  "taskTakenOver",
+  "taskRepeatedAfterSuccess",
+  "taskSetAside",
+  "taskCancelled",
+  "taskCancelledLate",
+  "taskConcurrencyReached",
+  "taskWokeGroup",
+  // Live queries.
+  "liveUpdated",
+  "liveUpdatedRemotely",
+  "liveSleptThroughWrite",
+  "liveOutlastedLeader",
+  "liveChangedMember",
+  "liveWhileQuiesced",
+  "liveFailed",
+] as const;
+
+export type BankMark = (typeof BANK_MARKS)[number];
+
 /** Marks of the bank's remote client, and of the reader of its salt. */
 export const REMOTE_MARKS = [
   "initialValueShared",
@@ -394,12 +431,13 @@ export const SCENARIO_MARKS = [
 export type ScenarioMark = (typeof SCENARIO_MARKS)[number];
 
 export type Coverage = Readonly<
-  Record<Mark | RemoteMark | ScenarioMark, number>
+  Record<Mark | BankMark | RemoteMark | ScenarioMark, number>
 >;
 
 /** In the order in which reports list them. */
 export const ALL_MARKS = [
   ...MARKS,
+  ...BANK_MARKS,
   ...REMOTE_MARKS,
   ...SCENARIO_MARKS,
 ] as const;

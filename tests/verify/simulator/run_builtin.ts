@@ -21,6 +21,7 @@ import { newProtocolNemesis } from "./attacks/nemesis_protocol.ts";
 import { watchCoverage } from "./coverage.ts";
 import {
   addMarks,
+  type BankMark,
   type Coverage,
   type Mark,
   type RemoteMark,
@@ -33,7 +34,6 @@ import {
 } from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
-import { startRemoteClient } from "./workloads/remote_client.ts";
 import { startSaltReader } from "./workloads/salt_reader.ts";
 import {
   drawStateKinds,
@@ -65,16 +65,15 @@ export interface BuiltinResult extends SimResult {
 
 export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
   const options = resolveOptions(run);
-  const marks = new MarkCounter<Mark | RemoteMark>();
+  const marks = new MarkCounter<Mark | BankMark | RemoteMark>();
   const result = await runWorkload(options, createWorkload(options), {
     ...run,
     newChanger: newProtocolNemesis,
     addActors(world) {
       setUpWrongStates(world);
       watchCoverage(world, marks);
-      startRemoteClient(world, marks);
       if (!options.host.definedMachine) return;
-      setUpBank(world, drawFault(options));
+      setUpBank(world, marks, drawFault(options));
       for (const group of world.groups) startSaltReader(group, marks);
     },
   });

@@ -5,6 +5,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 import { ACCESS_BUGS } from "./access.ts";
+import { BANK_FEATURE_BUGS } from "./bank_features.ts";
 import { BATCH_BUGS } from "./batches.ts";
 import { CALLS } from "./calls.ts";
 import { CATALOG_BUGS } from "./catalog.ts";
@@ -52,6 +53,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...EFFECTS,
   ...FEED_BUGS,
   ...TABLES,
+  ...BANK_FEATURE_BUGS,
   ...REPAIRS,
   ...QUOTAS,
   ...ERASURE_BUGS,

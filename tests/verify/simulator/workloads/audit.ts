@@ -7,6 +7,10 @@
  */
 import type { BatchReply, CallOutcome } from "../../../../src/codec/batch.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
+import type {
+  NamedCall,
+  Reply,
+} from "../../../../src/contracts/named_calls.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
 import {
@@ -15,7 +19,11 @@ import {
   parseEffect,
 } from "../../../../src/machines/define/calls.ts";
 import { TableMachine } from "../../../../src/machines/define/machine.ts";
-import { FIELDS, META } from "../../../../src/machines/define/store.ts";
+import {
+  FIELDS,
+  META,
+  type Write,
+} from "../../../../src/machines/define/store.ts";
 import { isUnfit } from "../../../../src/rsm/versions.ts";
 import { isRecord } from "../../../../src/simulator/base/records.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
@@ -40,14 +48,26 @@ import { seededRandom } from "../../../../src/util/random.ts";
 import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import { checkQuota } from "./quota_checks.ts";
 
+/** A committed effect, and the calls that have made it. */
+export interface LoggedEffect {
+  readonly index: LogIndex;
+  readonly calls:
+    readonly (readonly [Partial<NamedCall>, Pick<Reply, "error">])[];
+  readonly writes: readonly Write[];
+}
+
 export interface AuditParts {
   /**
    * Shared by all members: the executions that nobody has verified yet, who ran
-   * them, and whether one of their handlers was stopped.
+   * them, the size of that member's indexes, and whether a handler was stopped.
    */
   readonly unverified: WeakMap<
     Execution,
-    { readonly hasStop: boolean; readonly leader: Handlers }
+    {
+      readonly hasStop: boolean;
+      readonly indexBytes: number;
+      readonly leader: Handlers;
+    }
   >;
   /**
    * Set if the release after the last one is faulty. Returns true if this state
@@ -56,6 +76,10 @@ export interface AuditParts {
   readonly exposesFault: ((state: unknown) => boolean) | undefined;
   /** Called after this member has run the command of a timer. */
   readonly onTimer: (id: unknown) => void;
+  /** Called before this member applies an effect. */
+  readonly onEffect: (effect: LoggedEffect) => void;
+  /** Called after an effect with these writes, and after a restore with none. */
+  readonly checkState: (writes: readonly Write[] | undefined) => void;
 }
 
 export class EffectAudit implements HandlerAudit {
@@ -67,6 +91,8 @@ export class EffectAudit implements HandlerAudit {
   readonly #stops: HandlerStops;
   /** Number of stops before the current request. */
   #stopCount = 0;
+  /** The writes of the effect that is being applied. */
+  #writes: readonly Write[] | undefined;
 
   constructor(handlers: Handlers, parts: AuditParts) {
     const { own, parts: { random, world } } = handlers;
@@ -97,6 +123,7 @@ export class EffectAudit implements HandlerAudit {
     this.#stops.numbers = undefined;
     unverified.set(execution, {
       hasStop: this.#stops.count !== this.#stopCount,
+      indexBytes: this.#own.indexBytes,
       leader: this.#handlers,
     });
     if (isRecord(request) && request.name === FIRE) onTimer(request.input);
@@ -110,23 +137,40 @@ export class EffectAudit implements HandlerAudit {
     executions.isFaultExposed ||= machine.inspect(exposesFault) === true;
   }
 
+  checkState(): void {
+    const writes = this.#writes;
+    this.#writes = undefined;
+    this.#parts.checkState(writes);
+  }
+
+  applies({ command, ...entry }: CommittedCommand<unknown>): void {
+    const execution = this.#handlers.parts.executions.at(entry);
+    if (execution === undefined) return;
+    const [reply, writes] = parseEffect(command);
+    const requests = execution.batch?.calls ?? [execution.request];
+    const calls = splitReply(execution, reply)
+      .map((outcome, at) => [Object(requests[at]), Object(outcome)] as const);
+    this.#writes = writes;
+    this.#parts.onEffect({ index: entry.index, calls, writes });
+    this.#verify(execution, command, entry.index);
+  }
+
   /**
    * Executes the request of an entry again, on the state before the entry, with
    * the leader's time and random numbers. The effect must be the same.
    */
-  applies({ command: effect, ...entry }: CommittedCommand<unknown>): void {
+  #verify(execution: Execution, effect: unknown, index: LogIndex): void {
     const { unverified } = this.#parts;
-    const { executions, release, world } = this.#handlers.parts;
-    const execution = executions.at(entry);
-    if (execution?.release !== release) return;
-    const { hasStop, leader } = unverified.get(execution) ?? {};
+    const { release, world } = this.#handlers.parts;
+    if (execution.release !== release) return;
+    const { hasStop, indexBytes = 0, leader } = unverified.get(execution) ?? {};
     // An upgrade may store initial values that only the leader's process knows.
     const tables = parseEffect(effect)[1].map(([table]) => table);
     const isUpgrade = tables.includes(META) && tables.includes(FIELDS);
     if (isUpgrade && leader !== this.#handlers) return;
     if (!unverified.delete(execution)) return;
     if (hasStop && execution.batch === undefined) {
-      return this.#checkStoppedTimer(parseEffect(effect), entry.index);
+      return this.#checkStoppedTimer(parseEffect(effect), index);
     }
     const machine = withVirtualGlobals(this.#own, {
       wallNow: () => execution.wallNow,
@@ -135,7 +179,8 @@ export class EffectAudit implements HandlerAudit {
     });
     const outcomes = splitReply(execution, parseEffect(effect)[0]);
     checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
-    this.quota = execution.quota;
+    // A leader counts the indexes of its applied state, which may be behind.
+    this.quota = execution.quota - indexBytes + this.#own.indexBytes;
     this.#stops.isSuspended = true;
     let expected = internalsOf(machine).fork?.().execute(
       omitStopped(execution, outcomes).request,
@@ -160,7 +205,7 @@ export class EffectAudit implements HandlerAudit {
       "stateMachineSafety",
       `The effect of ${
         describeRequest(execution)
-      } at index ${entry.index} is ${found}, but the state before this entry gives ${wanted}`,
+      } at index ${index} is ${found}, but the state before this entry gives ${wanted}`,
     );
   }
 

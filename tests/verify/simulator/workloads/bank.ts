@@ -3,6 +3,7 @@
  * one adds a command and a field, and changes a handler. The third one has a new
  * version, which counts all money in cents, and changes the shape of a field. The
  * last release of a run also adds a field whose initial value differs on each member.
+ * `cards.ts` has its indexes, and `payouts.ts` its tasks.
  *
  * @module
  */
@@ -18,6 +19,7 @@ import type {
   Migration,
   ReadonlyState,
 } from "../../../../src/machines/define/types.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type {
   AnyMachine,
@@ -26,16 +28,30 @@ import type {
 } from "../../../../src/simulator/base/workload.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
-import { type AuditParts, EffectAudit } from "./audit.ts";
+import type { BankMark, RemoteMark } from "../marks.ts";
+import { type AuditParts, EffectAudit, type LoggedEffect } from "./audit.ts";
+import { CardAudit, CardHistory } from "./card_checks.ts";
+import {
+  ACCOUNT_COUNT,
+  CARD_EDIT,
+  CARD_MIGRATION,
+  CARD_QUERIES,
+  CENTS,
+  declareCards,
+  editCards,
+} from "./cards.ts";
 import { type OnTimer, outlastHarmfulTimer } from "./harmful_timer.ts";
+import { startLiveReaders } from "./live_readers.ts";
+import { payOut, recall, RECEIPT, sent, TASKS } from "./payouts.ts";
+import { startRemoteClient } from "./remote_client.ts";
 import { startRepairs } from "./repairs.ts";
+import { TaskChecks } from "./task_checks.ts";
+import { TaskWorkers } from "./task_workers.ts";
 
 /** The least `maxEntryBytes` for the bank. Only its longest notes exceed it. */
 export const BANK_ENTRY_BYTES = 1_500;
 
-const ACCOUNT_COUNT = 4;
 const OPENING_BALANCE = 1_000;
-const CENTS = 100;
 /** With more rows than this, a booking replaces the rows of its account by one. */
 const MAX_LEDGER_ROWS = 12;
 const MAX_NOTES = 60;
@@ -60,6 +76,7 @@ const STATE = {
   holds: new Table<string, Hold>(),
   /** Filler rows that produce effects with many writes. */
   notes: new Table<number, number>(),
+  payouts: new Table<number, string>(),
   fees: 0,
   /** The stored amount that stands for 1 in a command. */
   unit: 1,
@@ -82,6 +99,7 @@ const TO_CENTS: Migration<Bank> = {
   ledger: (amount) => amount * CENTS,
   holds: (hold) => ({ ...hold, amount: hold.amount * CENTS }),
   notes: null,
+  ...CARD_MIGRATION,
   $fields: (fields) => ({
     ...fields,
     fees: fields.fees * CENTS,
@@ -114,10 +132,21 @@ function defineFaulty(fault: Fault): () => AnyMachine {
     accounts: (row, id) => ({ ...row, id: key.parse(id) }),
   };
   return defineMachine({
-    state: { ...rest, ...tables[fault], auditCount: 0 } as unknown as Bank,
+    state: {
+      ...rest,
+      ...declareCards(2),
+      ...tables[fault],
+      auditCount: 0,
+    } as unknown as Bank,
     event: z.object({ type: z.string(), at: z.date() }),
     commands: commandsOf(2),
-    queries: { balance: () => 0, statement: () => [], salt: () => null },
+    tasks: TASKS,
+    queries: {
+      ...CARD_QUERIES,
+      balance: () => 0,
+      statement: () => [],
+      salt: () => null,
+    },
     ...(fault === "migration" &&
       { version: 2, migrations: { 2: migration } }) as object,
   });
@@ -140,19 +169,48 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
 }
 
 /** Adds the faults and checks that need to know the bank. */
-export function setUpBank(world: Simulation, fault?: Fault): void {
+export function setUpBank(
+  world: Simulation,
+  marks: MarkCounter<BankMark | RemoteMark>,
+  fault?: Fault,
+): void {
   const onTimers = new Map<SimGroup, OnTimer>();
   const unverified: AuditParts["unverified"] = new WeakMap();
   const exposesFault = fault &&
     ((state: unknown) => (state as Bank).accounts.has(BAD_ACCOUNT));
-  world.lateFault = (random) => outlastHarmfulTimer(world, random, onTimers);
+  const histories = world.groups.map(() => new CardHistory(marks));
+  const remoteReaders = startRemoteClient(world, marks, histories);
+  world.lateFault = async (random) => {
+    for (const reader of remoteReaders) await reader.awaitCurrent(world);
+    // An open stream would keep its host from hibernating.
+    for (const reader of remoteReaders) reader.stop();
+    await outlastHarmfulTimer(world, random, onTimers);
+  };
   for (const group of world.groups) {
-    startRepairs(group, { spareTable: "notes", spareTimer: "note" });
+    const history = histories[group.group - 1] as CardHistory;
+    const tasks = new TaskChecks(marks);
+    startLiveReaders(world, { group, history, marks });
+    const workers = new TaskWorkers(group, tasks, marks);
+    world.finalChecks.push(() => workers.finish(world));
+    startRepairs(group, {
+      spareTable: "notes",
+      spareTimers: ["note", "notify"],
+    });
+    let lastIndex = 0;
+    const onEffect = (effect: LoggedEffect) => {
+      if (effect.index <= lastIndex) return;
+      lastIndex = effect.index;
+      history.record(effect);
+      tasks.record(effect);
+    };
     group.listen({
       installed(member, handlers) {
         const onTimer = (id: unknown) => onTimers.get(group)?.(id, member);
+        const cardAudit = new CardAudit(handlers, marks);
         handlers.audit = new EffectAudit(handlers, {
+          checkState: (writes) => cardAudit.check(writes),
           exposesFault,
+          onEffect,
           onTimer,
           unverified,
         });
@@ -167,6 +225,7 @@ function defineBank(release: number, added: object | false): () => AnyMachine {
   return defineMachine({
     state: {
       ...STATE,
+      ...declareCards(release),
       unit: release < 3 ? 1 : CENTS,
       ...release > 1 && { auditCount: 0 },
       ...release > 2 && { holdCounts: NEW_HOLD_COUNTS },
@@ -175,7 +234,9 @@ function defineBank(release: number, added: object | false): () => AnyMachine {
     event: z.object({ type: z.string(), at: z.date() }),
     idempotency: IDEMPOTENCY,
     commands: release > 1 ? commands : firstCommands,
+    tasks: TASKS,
     queries: {
+      ...CARD_QUERIES,
       balance: { input: ACCOUNT, run: balanceOf },
       salt: (state) => Reflect.get(state, "salt"),
       statement: {
@@ -217,6 +278,13 @@ function commandsOf(release: number) {
   const transfer = z.object({ from: ACCOUNT, to: ACCOUNT, amount: AMOUNT });
   return {
     ...HOLD_COMMANDS,
+    editCards: command(
+      CARD_EDIT,
+      (state, edit, { id }) => editCards(release, state, edit, id),
+    ),
+    payOut: command(z.int(), payOut),
+    recall: command(z.boolean(), recall),
+    sent: command(RECEIPT, sent),
     transfer: command(transfer, (state, { amount, from, to }, ctx) => {
       const fee = Math.floor(Math.random() * 3 * release) * state.unit;
       book(state, to, amount * state.unit, ctx);
@@ -346,6 +414,7 @@ function drawOperation(
   const amount = random.chance(0.02) ? 0 : random.between(1, 600);
   const ms = random.pick([0, 200, 2_000, 20_000]);
   const transfer = ["transfer", { from: account, to, amount }] as const;
+  const edit = { count: random.between(1, 6), isCareful: random.chance(0.5) };
   const [name, input] = random.pick<readonly [string, unknown]>([
     transfer,
     transfer,
@@ -353,6 +422,11 @@ function drawOperation(
     ["hold", { account, amount, ms }],
     ["hold", { account, amount, ms }],
     ["capture", { to }],
+    ["editCards", edit],
+    ["editCards", edit],
+    random.chance(0.8)
+      ? ["payOut", random.pick([0, 0, 1_000])]
+      : ["recall", true],
     ["note", { count: random.between(1, 80) }],
     random.chance(0.05) ? ["payInterest", false] : transfer,
     releaseCount > 1 ? ["audit", random.between(1, 3)] : transfer,

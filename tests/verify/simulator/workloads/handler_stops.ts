@@ -5,6 +5,7 @@
  * @module
  */
 import type { Guard } from "../../../../src/machines/define/guard.ts";
+import { MIGRATION } from "../../../../src/machines/define/migrations.ts";
 import { StagedStore } from "../../../../src/machines/define/staged_store.ts";
 import { Store } from "../../../../src/machines/define/store.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
@@ -64,7 +65,9 @@ export class HandlerStops {
   #interrupted: { readonly name: string | undefined } | undefined;
   #callStart = 0;
   /** Repeated interruptions would fail a call that was only starved. */
-  #isRetry = false;
+  #starved: unknown;
+  /** Handlers see another one. */
+  readonly #realDate = Date;
 
   constructor(
     guard: Guard,
@@ -81,7 +84,8 @@ export class HandlerStops {
     const run = guard.run.bind(guard);
     guard.run = (name, work, undo) =>
       run(name, () => {
-        this.#callStart = this.numbers?.position ?? 0;
+        // An index converts old rows in the middle of other calls.
+        if (name !== MIGRATION) this.#callStart = this.numbers?.position ?? 0;
         const result = work();
         // The handler may have swallowed the interruption.
         return this.#interrupted === undefined ? result : interrupt();
@@ -90,8 +94,10 @@ export class HandlerStops {
 
   #watch(work: () => void, limitMs: number): number | void {
     const { isCalm, marks } = this.#world;
-    const isSpared = this.isSuspended || this.#isRetry || isCalm;
-    this.#isRetry = false;
+    // `apply` and `restore` measure their slices on the real clock, so drawing a
+    // number for each one would make the run irreproducible.
+    const isSpared = this.isSuspended || work === this.#starved || isCalm ||
+      Date === this.#realDate;
     const rate = this.numbers ? REQUEST_RATE : OTHER_RATE;
     if (isSpared || !this.#random.chance(rate)) return work();
     const count = this.#random.below(this.#random.pick(MAX_ACCESSES));
@@ -100,7 +106,9 @@ export class HandlerStops {
     // A real stop skips the `finally` block that has cleared the name.
     const name = this.#guard.running = interrupted.name;
     if (name === undefined) marks.hit("interruptedBetweenCalls");
-    else if (this.numbers) this.numbers.position = this.#callStart;
+    else if (this.numbers && name !== MIGRATION) {
+      this.numbers.position = this.#callStart;
+    }
     // A migration or a release check that loops would refuse a sound release.
     const isHandler = name !== undefined && this.#handlerNames.includes(name);
     if (isHandler && this.#random.chance(LOOP_RATE)) {
@@ -109,7 +117,7 @@ export class HandlerStops {
       return limitMs;
     }
     marks.hit("starvedCallRepeated");
-    this.#isRetry = true;
+    this.#starved = work;
     return 0;
   }
 

@@ -4,6 +4,8 @@
  * Runtimes differ in how many microtasks their bodies and streams take. To stay
  * deterministic, these only make progress in events in which nothing else runs.
  *
+ * After the faults, it serves only live queries, and does so reliably.
+ *
  * @module
  */
 import type { MemberId } from "../../../../src/core/types.ts";
@@ -14,7 +16,9 @@ import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
+import { noop } from "../../../../src/util/tasks.ts";
 import type { RemoteMark } from "../marks.ts";
+import { CARD_QUERIES } from "./cards.ts";
 import { identify, USER_HEADER } from "./remote_checks.ts";
 import type { RemoteTraffic } from "./remote_traffic.ts";
 
@@ -41,8 +45,9 @@ export class HttpNetwork {
   readonly #marks: MarkCounter<RemoteMark>;
   readonly #random: SimRandom;
   readonly #traffic: RemoteTraffic;
-  /** One for each run of a member. */
+  /** One for each run of a member, and another one after the faults. */
   readonly #servers = new WeakMap<object, RpcServer>();
+  readonly #calmServers = new WeakMap<object, RpcServer>();
 
   constructor({ group, marks, random, traffic }: NetworkParts) {
     this.#group = group;
@@ -53,11 +58,12 @@ export class HttpNetwork {
 
   readonly fetch = (url: string, init: RequestInit): Promise<Response> =>
     new Promise((resolve, reject) => {
-      const { members, time, world } = this.#group;
+      const { time, world } = this.#group;
       const attempt = this.#traffic.sent(url, init);
+      const isServed = () => !world.isCalm || url.endsWith("/live");
       const receive = async (response: Response) => {
         const { headers, status } = response;
-        if (init.body === undefined && response.ok) return resolve(response);
+        if (attempt === undefined && response.ok) return resolve(response);
         const text = await response.text();
         attempt?.ended(text);
         resolve(new Response(text, { status, headers: sized(headers, text) }));
@@ -70,8 +76,7 @@ export class HttpNetwork {
         reject(new TypeError("Connection reset"));
       };
       const send = () => {
-        const member = members.find((it) => url.startsWith(`${toUrl(it)}/`)) ??
-          this.#random.pick(members);
+        const member = this.#route(url);
         const respond = (response: Response | undefined) =>
           this.#transmit(reset, () => {
             if (response === undefined) return reset();
@@ -83,7 +88,9 @@ export class HttpNetwork {
           member.handle === undefined ? reset() : member.host.process
             .run(() => {
               attempt?.arrived();
-              return this.#serve(member, url, init);
+              return isServed()
+                ? this.#serve(member, url, init)
+                : Promise.resolve(undefined);
             })
             .then(respond, (error) => {
               if (error !== AUTHORIZE_FAILURE) return time.fail(error);
@@ -91,19 +98,37 @@ export class HttpNetwork {
             });
         this.#transmit(reset, () => {
           // A proxy may refuse one copy of a request, and pass on the other.
-          if (this.#random.chance(FAULT_RATE / 2)) respond(this.#limitRate());
-          else if (!world.isCalm && !world.links.wake(member.id, arrive)) {
+          if (this.#isFaulty(FAULT_RATE / 2)) respond(this.#limitRate());
+          else if (isServed() && !world.links.wake(member.id, arrive)) {
             arrive();
           }
         });
       };
       send();
-      if (!this.#random.chance(3 * FAULT_RATE)) return;
+      if (!this.#isFaulty(3 * FAULT_RATE)) return;
       this.#marks.hit("remoteRequestDuplicated");
       // A late copy meets a state in which its calls would end differently.
       if (this.#random.chance(0.5)) send();
       else this.#later(this.#random.below(MAX_DELAY_MS), send);
     });
+
+  /** After the faults, every address leads to a member that can serve. */
+  #route(url: string): SimMember {
+    const { members, oracle, world } = this.#group;
+    if (!world.isCalm) {
+      return members.find((it) => url.startsWith(`${toUrl(it)}/`)) ??
+        this.#random.pick(members);
+    }
+    return this.#random.pick(
+      this.#group.settledMembers().filter(({ id }) =>
+        !oracle.committed.isWitness(id)
+      ),
+    );
+  }
+
+  #isFaulty(rate: number): boolean {
+    return !this.#group.world.isCalm && this.#random.chance(rate);
+  }
 
   #limitRate(): Response {
     const [hasHeader, seconds] = [
@@ -117,8 +142,10 @@ export class HttpNetwork {
 
   #transmit(reset: () => void, deliver: () => void): void {
     const random = this.#random;
-    const delayMs = random.below(random.chance(FAULT_RATE) ? MAX_DELAY_MS : 20);
-    if (!random.chance(2 * FAULT_RATE)) this.#later(delayMs, deliver);
+    const delayMs = random.below(
+      this.#isFaulty(FAULT_RATE) ? MAX_DELAY_MS : 20,
+    );
+    if (!this.#isFaulty(2 * FAULT_RATE)) this.#later(delayMs, deliver);
     else if (random.chance(0.8)) this.#later(delayMs, reset);
   }
 
@@ -132,13 +159,17 @@ export class HttpNetwork {
     { signal, ...init }: RequestInit,
   ): Promise<Response | undefined> {
     const server = this.#serverOf(member);
-    if (server === undefined || this.#group.world.isCalm) return undefined;
+    if (server === undefined) return undefined;
     const [, route, name = ""] = new URL(url).pathname.split("/");
     if (route === "watch" && signal) {
       const request = new Request(url, init);
       return await server.watch(request, this.#openPipe(member, signal));
     }
     const headers = sized(init.headers, `${init.body}`);
+    if (route === "live" && signal) {
+      const request = new Request(url, { ...init, headers });
+      return await server.live(request, this.#openPipe(member, signal));
+    }
     const type = route === "commands" ? "command" : "query";
     return await server.call(
       new Request(url, { ...init, headers }),
@@ -152,17 +183,24 @@ export class HttpNetwork {
     const commands = Object.keys(handle?.commands ?? {});
     // Witnesses have no commands.
     if (handle === undefined || commands.length === 0) return undefined;
-    const random = this.#random;
-    const server = this.#servers.get(handle) ??
+    const servers = this.#group.world.isCalm
+      ? this.#calmServers
+      : this.#servers;
+    const server = servers.get(handle) ??
       new RpcServer(handle as AnyGroup, {
-        expose: [...commands, "balance", "statement"]
-          .filter(() => !random.chance(HIDDEN_RATE)).concat("$watch"),
+        expose: [
+          ...commands,
+          "balance",
+          "statement",
+          ...Object.keys(CARD_QUERIES),
+        ]
+          .filter(() => !this.#isFaulty(HIDDEN_RATE)).concat("$watch"),
         authorize: ({ name, request }) => {
-          if (random.chance(FAULT_RATE)) throw AUTHORIZE_FAILURE;
+          if (this.#isFaulty(FAULT_RATE)) throw AUTHORIZE_FAILURE;
           return identify(`${request.headers.get(USER_HEADER)}`, name);
         },
       });
-    this.#servers.set(handle, server);
+    servers.set(handle, server);
     return server;
   }
 
@@ -181,8 +219,10 @@ export class HttpNetwork {
         if (!isBroken && !signal.aborted) run();
       });
     const write = (bytes: Uint8Array) => {
+      // A killed process may keep running briefly.
+      if (process.isOver) return new Promise<void>(noop);
       deliver(() => {
-        isBroken = random.chance(FAULT_RATE);
+        isBroken = this.#isFaulty(FAULT_RATE);
         if (!isBroken) return stream.enqueue(bytes);
         stream.enqueue(bytes.subarray(0, random.below(bytes.length)));
         if (random.chance(0.8)) stream.close();

@@ -1,6 +1,6 @@
 /**
  * Calls the bank and follows its feed through the production HTTP client, until
- * the faults end.
+ * the faults end. Its live queries go on until their readers are stopped.
  *
  * @module
  */
@@ -25,8 +25,10 @@ import {
   toReply,
 } from "../../../../src/simulator/workloads/named_calls.ts";
 import { sleep } from "../../../../src/util/timers.ts";
-import type { RemoteMark } from "../marks.ts";
+import type { BankMark, RemoteMark } from "../marks.ts";
+import type { CardHistory } from "./card_checks.ts";
 import { BALANCER, HttpNetwork, toUrl } from "./http_network.ts";
+import { type LiveMethods, LiveReader } from "./live_readers.ts";
 import {
   checkAnswer,
   checkRejection,
@@ -57,15 +59,17 @@ interface Sender {
   readonly timeoutMs: number;
 }
 
+/** @param histories Those of the groups, in their order. */
 export function startRemoteClient(
   world: Simulation,
-  marks: MarkCounter<RemoteMark>,
-): void {
+  marks: MarkCounter<BankMark | RemoteMark>,
+  histories: readonly CardHistory[],
+): LiveReader[] {
   const { options, time, workload } = world;
   const random = new SimRandom(options.seed).fork("remote client");
   const group = random.pick(world.groups);
   const { commands, feed } = group;
-  if (commands === undefined || options.clients.count === 0) return;
+  if (commands === undefined || options.clients.count === 0) return [];
   const locals = world.clientsOf(group);
   const checks = new RemoteChecks(commands);
   const ending = new AbortController();
@@ -227,4 +231,16 @@ export function startRemoteClient(
   for (const work of [burst, follow]) void repeat(work);
   // An open feed would keep the group from quiescing.
   clock.setTimer(() => ending.abort(), options.ticks * options.clock.tickMs);
+
+  const source = {
+    name: "the remote client",
+    live: client.live as LiveMethods,
+    enter: (run: () => void) => run(),
+    isGone: () => false,
+    sender: () => network.lastSender,
+  };
+  const history = histories[group.group - 1] as CardHistory;
+  const parts = { group, history, marks, random: random.fork("live") };
+  // Their queries share a connection if they begin under the same user.
+  return [1, 2].map(() => new LiveReader(parts, () => source));
 }

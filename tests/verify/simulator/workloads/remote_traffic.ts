@@ -38,9 +38,9 @@ export class RemoteTraffic {
     this.#marks = marks;
   }
 
-  /** Returns `undefined` for the request of a feed. */
+  /** Returns `undefined` for the request of a stream. */
   sent(url: string, init: RequestInit): ObservedAttempt | undefined {
-    if (init.body === undefined) return undefined;
+    if (init.body === undefined || url.endsWith("/live")) return undefined;
     const fields: Fields = JSON.parse(`${init.body}`);
     const { calls = [fields], once } = fields;
     const isQuery = url.includes("/queries/");

@@ -29,14 +29,14 @@ const MAX_THINK_MS = 1_000;
 export interface Spares {
   /** The table whose rows may be deleted. */
   readonly spareTable: string;
-  /** The command whose timers may be cancelled. */
-  readonly spareTimer: string;
+  /** The commands and tasks whose timers may be cancelled. */
+  readonly spareTimers: readonly string[];
 }
 
 /** Repairs data until the faults end. */
 export function startRepairs(
   group: SimGroup,
-  { spareTable, spareTimer }: Spares,
+  { spareTable, spareTimers }: Spares,
 ): void {
   const { marks, time, world } = group;
   const random = group.random.fork("repairs");
@@ -57,7 +57,9 @@ export function startRepairs(
     const key = decodeKey(sortKey);
     const value = decodeOwnCbor(row.value);
     if (table === TIMERS) {
-      const action = (value as Timer)[0] === spareTimer ? "cancel" : "retry";
+      const action = spareTimers.includes((value as Timer)[0])
+        ? "cancel"
+        : "retry";
       return { action, id: [key].flat()[1] };
     }
     const action = table === spareTable ? "delete" : "set";

@@ -1,0 +1,121 @@
+/**
+ * Bugs in indexes, live queries and tasks. The simulated bank must find them all.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const DEFINE = "src/machines/define";
+const BANK_TEST = "tests/verify/simulator/bank_features_test.ts";
+const INDEX_TESTS = ["tests/unit/machines/define/indexes_test.ts", BANK_TEST];
+const LIVE_TESTS = [
+  "tests/unit/machines/define/subscriptions_test.ts",
+  "tests/unit/host/calls/live_queries_test.ts",
+  "tests/integration/rpc/live_test.ts",
+  BANK_TEST,
+];
+const TASK_TESTS = ["tests/unit/machines/define/tasks_test.ts", BANK_TEST];
+
+/** All mutants of this file. */
+export const BANK_FEATURE_BUGS: readonly Mutant[] = [
+  {
+    id: "index-keeps-deleted-range",
+    hazard: "–",
+    what:
+      "an index that starts with other values keeps the rows of a deleted range",
+    tests: INDEX_TESTS,
+    patches: [{
+      file: `${DEFINE}/indexes.ts`,
+      find: `this.move(key, left, UNLISTED, onWrite);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "index-misses-edit-in-place",
+    hazard: "–",
+    what: "a lookup does not see that the handler has edited a row in place",
+    tests: INDEX_TESTS,
+    patches: [{
+      file: `${DEFINE}/index_overlay.ts`,
+      find: `if (!listed || this.#isEdited(listed))`,
+      replace: `if (!listed)`,
+    }],
+  },
+  {
+    id: "unique-index-checks-only-new-rows",
+    hazard: "–",
+    what: "a command can give an existing row the unique value of another one",
+    tests: INDEX_TESTS,
+    patches: [{
+      file: `${DEFINE}/transaction.ts`,
+      find: `values !== this.#storedValues(index, key)`,
+      replace: `!this.#storedValues(index, key)`,
+    }],
+  },
+  {
+    id: "live-query-misses-new-entry",
+    hazard: "–",
+    what: "a row that enters the range of an index wakes no live query",
+    tests: LIVE_TESTS,
+    patches: [{
+      file: `${DEFINE}/indexes.ts`,
+      find: `onWrite?.(id, only(values + key));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "live-query-without-barrier",
+    hazard: "–",
+    what: "a live query begins with the state of a member that is behind",
+    tests: LIVE_TESTS,
+    patches: [{
+      file: "src/host/calls/live_queries.ts",
+      find: `await this.#group.barrier({ signal });`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "remote-live-query-drops-updates",
+    hazard: "–",
+    what: "a remote client ignores each result after the first",
+    tests: LIVE_TESTS,
+    patches: [{
+      file: "src/rpc/http_live.ts",
+      find: `if (result === undefined) return;`,
+      replace: `if (result === undefined || query.result) return;`,
+    }],
+  },
+  {
+    id: "task-exceeds-concurrency",
+    hazard: "–",
+    what: "running tasks do not count against the concurrency limit",
+    tests: TASK_TESTS,
+    patches: [{
+      file: `${DEFINE}/task_runner.ts`,
+      find: `task.concurrency - runs.length`,
+      replace: `task.concurrency`,
+    }],
+  },
+  {
+    id: "task-attempt-repeated",
+    hazard: "–",
+    what: "a new leader continues the attempt of its predecessor",
+    tests: TASK_TESTS,
+    patches: [{
+      file: `${DEFINE}/task_runner.ts`,
+      find: `const isBegun = attemptTerm === term;`,
+      replace: `const isBegun = count > 0;`,
+    }],
+  },
+  {
+    id: "failed-task-dropped",
+    hazard: "–",
+    what: "a task whose function has thrown is not retried",
+    tests: TASK_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers.ts`,
+      find: `else this.#move(id, failed, now, now + afterFailure(timer[2]));`,
+      replace: `else this.remove(id);`,
+    }],
+  },
+];
