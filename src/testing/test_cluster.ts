@@ -372,8 +372,10 @@ class Cluster<NewMachine extends () => unknown>
   #nextAt(patientUntil: number): number | undefined {
     if (!this.#hasMajority()) return Infinity;
     const leader = this.#leader();
-    const due = leader?.due();
-    const isWorking = leader && internalsOf(leader.machine).isWorking?.();
+    // A call to a follower can resolve before the leader has applied its timer.
+    if (!leader || this.#instances.some(isAheadOf(leader))) return undefined;
+    const due = leader.due();
+    const isWorking = internalsOf(leader.machine).isWorking?.();
     if (isWorking && this.#realClock.now() < patientUntil) return undefined;
     return due?.commands.length === 0 ? due.nextAt ?? Infinity : undefined;
   }
@@ -456,6 +458,12 @@ class Cluster<NewMachine extends () => unknown>
       ),
     );
   }
+}
+
+function isAheadOf(leader: Instance): (other: Instance) => boolean {
+  // Unlike the status, this index moves in the turn that calls `dueCommands`.
+  const applied = LocalGroup.memberOf(leader.group)?.core.appliedIndex ?? 0;
+  return ({ group }) => group.status().appliedIndex > applied;
 }
 
 function addressOf(id: MemberId): string {

@@ -185,6 +185,34 @@ describe("startTestCluster", () => {
     assertEquals(cluster.machine(1).size, 0);
   });
 
+  it("fires a timer that a follower has applied before the leader", async () => {
+    const gate = Promise.withResolvers<void>();
+    class Bell {
+      command = z.string();
+      isSlow = false;
+      last = "";
+      apply(entries: readonly { command: string }[]) {
+        const apply = () => entries.map(({ command }) => this.last = command);
+        return this.isSlow ? gate.promise.then(apply) : apply();
+      }
+      dueCommands = () => ({ commands: this.last === "set" ? ["ring"] : [] });
+      query = () => this.last;
+      snapshot = () => new Uint8Array();
+      restore() {}
+    }
+    const cluster = await start(() => new Bell());
+    await cluster.advance(0);
+    const { id } = await cluster.leader();
+    cluster.machine(id).isSlow = true;
+    await cluster.member(id % 3 + 1).propose("set");
+
+    const advanced = cluster.advance(0);
+    setTimeout(gate.resolve);
+    await advanced;
+
+    assertEquals(cluster.machine(id).last, "ring");
+  });
+
   it("gives up on a timer that is always due", async () => {
     const newLoop = defineMachine({
       state: {},
