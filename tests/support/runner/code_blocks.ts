@@ -43,17 +43,27 @@ function writeBlocksOf(file: string): string[] {
       `Cannot test ${file}: expected each code block to be closed, and marked ts or js`,
     );
   }
-  return blocks.flatMap(({ groups = {}, index }) => {
-    const { code = "", flags = "", language, margin = "" } = groups;
+  const lineOf = (index: number) => text.slice(0, index).split("\n").length;
+  const nameOf = ({ groups = {}, index }: RegExpExecArray) =>
+    `${file.replace(/\W/g, "_")}_${lineOf(index)}.${groups["language"]}`;
+  return blocks.flatMap((block) => {
+    const { code = "", flags = "", margin = "" } = block.groups ?? {};
     if (/\bignore\b/.test(flags)) return [];
-    const line = text.slice(0, index).split("\n").length;
-    const name = `${file.replace(/\W/g, "_")}_${line}.${language}`;
-    // The query gives each block its own instance of a guide's helper module.
-    const locate = (path: string) =>
-      `${pathToFileURL(resolve(dirname(file), path))}?${name}`;
+    const [line, name] = [lineOf(block.index), nameOf(block)];
+    const locate = (path: string) => {
+      // A block that begins with `// NAME` is that file for the others on its page.
+      const saved = blocks.find(({ groups }) =>
+        groups?.["code"]?.startsWith(`// ${path.replace("./", "")}\n`)
+      );
+      if (saved !== undefined) return `./${nameOf(saved)}`;
+      // The query gives each block its own instance of a guide's helper module.
+      return `${pathToFileURL(resolve(dirname(file), path))}?${name}`;
+    };
     const source = code.split("\n").map((it) => it.slice(margin.length))
       .join("\n")
-      .replace(/(?<=\b(?:from|import) ")\.[^"]+/g, locate);
+      .replace(/(?<=\b(?:from|import) ")\.[^"]+/g, locate)
+      // Hono has the same hooks, so the project needs no React.
+      .replace('from "react"', 'from "hono/jsx"');
     // With the padding, an error has the line number of the original.
     write(name, `${"\n".repeat(line)}${source}`);
     const title = JSON.stringify(`${file}:${line}`);
