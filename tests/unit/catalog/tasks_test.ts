@@ -41,8 +41,10 @@ const newMailer = defineMachine({
 });
 
 /** A call of the task's function, which the test settles. */
-interface Attempt extends TaskContext, PromiseWithResolvers<string> {
+interface Attempt extends TaskContext {
   readonly host: number;
+  readonly resolve: (to: string) => void;
+  readonly reject: (error: Error) => void;
 }
 
 /** Starts a group on three hosts. Their transport sends no pings. */
@@ -56,11 +58,10 @@ async function startMailer(hosts: Hosts) {
       newMachine: newMailer,
       groupOptions: () => ({ tuning: { quiesceTicks: 20 } }),
       onStart({ member }) {
-        const send = (_: unknown, task: TaskContext) => {
-          const result = Promise.withResolvers<string>();
-          attempts.push({ ...task, ...result, host: id });
-          return result.promise;
-        };
+        const send = (_: unknown, task: TaskContext) =>
+          new Promise<string>((resolve, reject) => {
+            attempts.push({ ...task, host: id, reject, resolve });
+          });
         workers.set(id, member.work({ send }));
       },
     });
