@@ -92,7 +92,7 @@ class SimulatedObject {
     this.machine = newMachine();
     const started = startCustomMember({
       id: ADDRESSES.indexOf(this.#address) + 1,
-      members: ADDRESSES,
+      members: [...objects.keys()],
       machine: withVirtualGlobals(this.machine, clock),
       storage: this.#storage,
       transport,
@@ -132,9 +132,13 @@ class World {
   readonly network = new MemoryNetwork({
     schedule: (run) => this.clock.schedule(run),
   });
-  readonly objects = new Map(
-    ADDRESSES.map((it) => [it, new SimulatedObject(this, it)]),
-  );
+  readonly objects = new Map<string, SimulatedObject>();
+
+  constructor(addresses = ADDRESSES) {
+    for (const it of addresses) {
+      this.objects.set(it, new SimulatedObject(this, it));
+    }
+  }
 
   /** Runs until there is neither a timer nor an alarm. */
   async run(): Promise<void> {
@@ -244,10 +248,13 @@ describe("simulated Durable Objects", () => {
   });
 
   it("stay awake while a task runs, and hibernate before and after it", async () => {
-    const world = new World();
-    const member = present(world.objects.get("a:1")).wake().member;
-    const write = member.then((it) => it.propose({ name: "startHanging" }));
-    await Promise.all([write, world.run()]);
-    assertEquals(world.aborts, ["TimeoutError"]);
+    // A single object has no followers that keep it awake.
+    for (const addresses of [ADDRESSES, ["a:1"]]) {
+      const world = new World(addresses);
+      const member = present(world.objects.get("a:1")).wake().member;
+      const write = member.then((it) => it.propose({ name: "startHanging" }));
+      await Promise.all([write, world.run()]);
+      assertEquals(world.aborts, ["TimeoutError"]);
+    }
   });
 });
