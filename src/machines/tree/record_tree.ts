@@ -257,16 +257,6 @@ class Page {
     if (freeBytes > this.#usedBytes / 16) this.#reallocate(this.#usedBytes);
   }
 
-  /** See {@linkcode RecordTree.check}. */
-  *check(): Generator<string, void> {
-    let usedBytes = 0;
-    for (const at of this.#positions) {
-      usedBytes += recordLength(this.#view, at);
-      yield readKey(this.#view, at);
-    }
-    assertHolds(usedBytes === this.#usedBytes, "a page's byte count is right");
-  }
-
   #read(at: number): StoredValue {
     return new StoredValue(this.#view, at, this.#longValues?.get(at));
   }
@@ -503,28 +493,6 @@ class Branch {
     return [lows[0] ?? "", branch];
   }
 
-  /** See {@linkcode RecordTree.check}. */
-  *check(): Generator<string, void> {
-    let size = 0;
-    for (const [index, child] of this.#children.entries()) {
-      const low = this.#lows[index] ?? "";
-      const end = this.#lows[index + 1];
-      assertHolds(
-        child.generation.number <= this.generation.number,
-        "a child is not newer than its branch",
-      );
-      for (const key of child.check()) {
-        assertHolds(
-          (index === 0 || key >= low) && (end === undefined || key < end),
-          `key ${key} is within the bounds of its page`,
-        );
-        yield key;
-      }
-      size += child.size;
-    }
-    assertHolds(size === this.#size, "a branch's key count is right");
-  }
-
   /** Returns the index of the child for a key. */
   #indexOf(sortKey: string): number {
     let low = 1;
@@ -639,27 +607,8 @@ export class RecordTree {
     fork.#root = this.#root;
     return fork;
   }
-
-  /**
-   * Verifies all invariants. For tests. O(n).
-   *
-   * @throws {Error} If an invariant does not hold.
-   */
-  check(): void {
-    let last: string | undefined;
-    for (const key of this.#root.check()) {
-      assertHolds(last === undefined || last < key, `key ${key} is in order`);
-      last = key;
-    }
-  }
 }
 
 function after({ number, tree }: Generation): Generation {
   return { tree, number: number + 1 };
-}
-
-function assertHolds(condition: boolean, what: string): void {
-  if (!condition) {
-    throw new Error(`The record tree is inconsistent: expected that ${what}`);
-  }
 }

@@ -4,7 +4,6 @@ import {
   assertEquals,
   assertLess,
   assertStrictEquals,
-  assertThrows,
 } from "@std/assert";
 import { toSortKey } from "../../../../src/machines/kv/key_order.ts";
 import { RecordTree } from "../../../../src/machines/tree/record_tree.ts";
@@ -14,6 +13,7 @@ import type {
 } from "../../../../src/machines/tree/records.ts";
 import { below, seededRandom } from "../../../support/random.ts";
 import { scaled } from "../../../support/effort.ts";
+import { checkTree } from "../../../support/machines/tree/check_tree.ts";
 
 type Item = KeyData & { readonly value: Uint8Array };
 
@@ -141,7 +141,7 @@ function compareWithNaive(plan: KeyPlan, seed: number): void {
     }
     assertEquals(tree.size, naive.size, where);
     if (step % 100 === 0) {
-      tree.check();
+      checkTree(tree);
       const from = plan.draw(random, step);
       const expected = naive.from(from);
       assertEquals(itemsOf(tree.from(from)), expected, where);
@@ -152,7 +152,7 @@ function compareWithNaive(plan: KeyPlan, seed: number): void {
       }
     }
   }
-  tree.check();
+  checkTree(tree);
   assertEquals(itemsOf(tree.from("")), naive.from(""));
 }
 
@@ -186,7 +186,7 @@ describe("RecordTree", () => {
       }
       for (let at = 0; at < 1_000; at++) {
         tree.delete(`${(at * 7) % 1_000}`);
-        tree.check();
+        checkTree(tree);
       }
       assertEquals(tree.size, 0);
       assertEquals(Array.from(tree.from("")), []);
@@ -199,12 +199,12 @@ describe("RecordTree", () => {
     for (let at = 0; at < 5_000; at++) {
       put(tree, `${below(random, 1e6)}`, plain(at, new Uint8Array(2_000)));
     }
-    tree.check();
+    checkTree(tree);
     const keys = Array.from(tree.from(""), ([key]) => key);
     assertEquals(keys, keys.toSorted());
     assertEquals(tree.rank(keys[4_000] ?? ""), 4_000);
     for (const key of keys) tree.delete(key);
-    tree.check();
+    checkTree(tree);
     assertEquals(tree.size, 0);
   });
 
@@ -233,7 +233,7 @@ describe("RecordTree", () => {
       const [key = ""] = inFlight.splice(below(random, inFlight.length), 1);
       tree.put(key, item.value, () => item);
     }
-    tree.check();
+    checkTree(tree);
     const pages = new Set(
       Array.from(tree.from(""), ([, stored]) => stored.value.buffer),
     );
@@ -305,7 +305,7 @@ describe("RecordTree.capture()", () => {
         taken.push({ capture: tree.capture(), items });
       }
     }
-    tree.check();
+    checkTree(tree);
     for (const { capture, items } of taken) {
       assertEquals(itemsOf(capture.entries()), items);
       const from = items.filter(([key]) => key >= "15");
@@ -326,19 +326,5 @@ describe("RecordTree.capture()", () => {
       put(tree, `x${key}`, plain(1));
     }
     assertEquals(found, Array.from({ length: 1_000 }, (_, at) => at));
-  });
-});
-
-describe("RecordTree.check()", () => {
-  it("detects keys in the wrong order", () => {
-    const tree = new RecordTree();
-    for (const key of ["1", "5", "9"]) put(tree, key, plain(1));
-    tree.check();
-    const stored = tree.get("5");
-    assert(stored !== undefined);
-    // The value is empty, so the byte before it belongs to the key.
-    const { buffer, byteOffset } = stored.value;
-    new Uint8Array(buffer)[byteOffset - 1] = 48;
-    assertThrows(() => tree.check(), Error, "The record tree is inconsistent");
   });
 });

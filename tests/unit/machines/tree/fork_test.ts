@@ -8,6 +8,7 @@ import {
 } from "../../../../src/machines/tree/record_tree.ts";
 import { listOf, property } from "../../../support/core/properties/property.ts";
 import { present } from "../../../support/present.ts";
+import { checkTree } from "../../../support/machines/tree/check_tree.ts";
 
 /** The revision and the hash of each key's record, by the number of the key. */
 type Model = Map<number, readonly [revision: number, hash: number]>;
@@ -59,7 +60,7 @@ class Family {
 
   check(): void {
     for (const { model, tree } of this.#pairs) {
-      tree.check();
+      checkTree(tree);
       assertSame(tree.from(""), model);
     }
     for (const [capture, model] of this.#captures) {
