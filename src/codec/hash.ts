@@ -10,19 +10,19 @@ const C1 = 0xcc9e2d51;
 const C2 = 0x1b873593;
 
 /** Scrambles one 32-bit word. */
-function scramble(word: number): number {
+export function scramble(word: number): number {
   const product = Math.imul(word, C1);
   return Math.imul((product << 15) | (product >>> 17), C2);
 }
 
 /** Adds a scrambled word to the hash. */
-function absorb(hash: number, scrambled: number): number {
+export function absorb(hash: number, scrambled: number): number {
   const mixed = hash ^ scrambled;
   return (Math.imul((mixed << 13) | (mixed >>> 19), 5) + 0xe6546b64) | 0;
 }
 
 /** Mixes all bits of the hash. The result is unsigned. */
-function finish(hash: number, length: number): number {
+export function finish(hash: number, length = 0): number {
   let mixed = hash ^ length;
   mixed = Math.imul(mixed ^ (mixed >>> 16), 0x85ebca6b);
   mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35);

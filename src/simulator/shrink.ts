@@ -14,7 +14,7 @@ import {
 import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { deepMerge } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
-import { isRecord } from "./base/records.ts";
+import { isRecord } from "../util/is_object.ts";
 
 /** Options of {@linkcode shrink}. */
 export interface ShrinkOptions {

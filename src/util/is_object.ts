@@ -11,3 +11,9 @@ export function isObject(
   return typeof value === "function" ||
     typeof value === "object" && value !== null;
 }
+
+export function isRecord(
+  value: unknown,
+): value is { readonly [name: string]: unknown } {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}

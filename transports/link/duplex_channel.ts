@@ -31,11 +31,6 @@ export interface DuplexTraits {
   readonly remote: string;
   /** Destroys the stream and the connection below it. */
   readonly destroy: () => void;
-  /**
-   * True if the stream may still read the written bytes after the write
-   * callback. The channel then writes a copy.
-   */
-  readonly keepsBytes?: boolean;
   /** Reading waits for this promise. If it rejects, every read fails. */
   readonly ready?: Promise<void>;
   /** Clock for the timeout of `end`. Default: the clock of the runtime. */
@@ -126,8 +121,7 @@ export class DuplexChannel implements ByteChannel {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     return new Promise((resolve, reject) => {
       this.#writer = { resolve, reject };
-      const own = this.#traits.keepsBytes ? bytes.slice() : bytes;
-      this.#stream.write(own, (error) => {
+      this.#stream.write(bytes, (error) => {
         this.#writer = undefined;
         if (error) reject(error);
         else resolve();

@@ -3,22 +3,11 @@
  *
  * @module
  */
+import { absorb, finish, scramble } from "../../codec/hash.ts";
 
 /** Mixes `value` modulo 2^32 into a 32-bit `hash`. */
 export function mix32(hash: number, value: number): number {
-  let k = Math.imul(value | 0, 0xcc9e2d51);
-  k = (k << 15) | (k >>> 17);
-  let h = hash ^ Math.imul(k, 0x1b873593);
-  h = (h << 13) | (h >>> 19);
-  return (Math.imul(h, 5) + 0xe6546b64) | 0;
-}
-
-/** Spreads the bits of a 32-bit hash. */
-export function finish32(hash: number): number {
-  let h = hash;
-  h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
-  h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);
-  return (h ^ (h >>> 16)) >>> 0;
+  return absorb(hash, scramble(value));
 }
 
 export function hashBytes(bytes: Uint8Array): number {
@@ -32,7 +21,7 @@ export function hashBytes(bytes: Uint8Array): number {
     );
   }
   for (; i < bytes.length; i++) hash = mix32(hash, bytes[i] ?? 0);
-  return finish32(hash);
+  return finish(hash);
 }
 
 /** Two 32-bit digests of one stream of numbers. */
@@ -50,8 +39,7 @@ export class TraceHash {
 
   /** Returns the digest so far as 16 hexadecimal digits. */
   digest(): string {
-    const hex = (value: number) =>
-      finish32(value).toString(16).padStart(8, "0");
+    const hex = (value: number) => finish(value).toString(16).padStart(8, "0");
     return hex(this.#high) + hex(this.#low);
   }
 }

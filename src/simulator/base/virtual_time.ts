@@ -68,6 +68,11 @@ export class VirtualTime {
     this.#queue.schedule(Math.ceil(delayMs), { event, run });
   }
 
+  /** Resolves in an event after `delayMs` milliseconds. */
+  sleep(delayMs: number, event: SimEvent): Promise<void> {
+    return new Promise((resolve) => this.later(delayMs, event, resolve));
+  }
+
   /**
    * Stops virtual time while a state machine does real asynchronous work.
    *

@@ -13,10 +13,11 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import { finish32, hashBytes, mix32 } from "../base/trace_hash.ts";
+import { hashBytes, mix32 } from "../base/trace_hash.ts";
 import { type ConfRoles, rolesAfter } from "./conf_model.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { fail } from "../base/violation.ts";
+import { finish } from "../../codec/hash.ts";
 
 /**
  * Digest of the client's original command, even if the entry stores only its
@@ -47,7 +48,7 @@ function entryDigest(entry: Entry): number {
  * prefix before it.
  */
 function chainDigest(previous: number, entry: Entry): number {
-  return finish32(
+  return finish(
     mix32(mix32(mix32(previous, entry.index), entry.term), entryDigest(entry)),
   );
 }

@@ -13,7 +13,7 @@ import {
 } from "../../codec/batch.ts";
 import { encodeCbor } from "../../codec/cbor.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
-import { isRecord } from "../base/records.ts";
+import { isRecord } from "../../util/is_object.ts";
 
 /** A request split from its tags. */
 export interface Untagged {

@@ -17,7 +17,7 @@ import {
   type SimOverrides,
   TAIL_SHAPES,
 } from "./options.ts";
-import { isRecord } from "../base/records.ts";
+import { isRecord } from "../../util/is_object.ts";
 
 /**
  * With `leaseReads`, this also clamps the clock drift that the seed drew.

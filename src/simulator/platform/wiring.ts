@@ -420,10 +420,7 @@ export class Wiring implements HostNetwork {
 
   #pause(host: MemberId): Promise<void> {
     const { chunkMs, random, time } = this.#parts;
-    const delay = 1 + random.below(chunkMs());
-    return new Promise((resolve) => {
-      time.later(delay, { type: "piece", host }, resolve);
-    });
+    return time.sleep(1 + random.below(chunkMs()), { type: "piece", host });
   }
 }
 

@@ -625,9 +625,7 @@ export class SimClients {
 
   #pause(): Promise<void> {
     const delay = this.#random.below(this.#group.options.clients.timeoutMs);
-    return new Promise((resolve) => {
-      this.#group.time.later(delay, { type: "client" }, resolve);
-    });
+    return this.#group.time.sleep(delay, { type: "client" });
   }
 }
 

@@ -130,9 +130,7 @@ export class FeedReader {
   async #pause(): Promise<void> {
     const delayMs = this.#random.below(MAX_PAUSE_MS);
     this.#isPaused = true;
-    await new Promise<void>((resolve) =>
-      this.#group.time.later(delayMs, { type: "client" }, resolve)
-    );
+    await this.#group.time.sleep(delayMs, { type: "client" });
     this.#isPaused = false;
   }
 

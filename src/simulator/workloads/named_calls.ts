@@ -28,7 +28,7 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 import { type Connections, DIRECT_RATE, type Reply } from "./connections.ts";
-import { isRecord } from "../base/records.ts";
+import { isRecord } from "../../util/is_object.ts";
 
 /** Fraction of calls with the option `timeoutMs`. */
 const TIMEOUT_RATE = 0.2;

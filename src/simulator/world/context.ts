@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { InstallSnapshot, Message } from "../../core/message.ts";
+import type { InstallSnapshot } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready, RestoredState } from "../../core/ready.ts";
@@ -37,8 +37,6 @@ export interface SimHooks {
   onRestore?(id: MemberId, restored: RestoredState): RestoredState;
   /** Changes a Ready before the host processes it. */
   onReady?(id: MemberId, ready: Ready, core: RawNode): Ready;
-  /** Changes a message of a Ready. */
-  onSend?(message: Message, core: RawNode): Message;
   /**
    * Checks to disable, to find out whether other checks detect the same bug.
    */

@@ -188,10 +188,6 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.#listeners.push(listener);
   }
 
-  get ids(): MemberId[] {
-    return this.members.map(({ id }) => id);
-  }
-
   memberOf(id: MemberId): SimMember | undefined {
     return this.members.find((member) => member.id === id);
   }
@@ -237,10 +233,6 @@ export class SimGroup implements GroupContext, MemberProgram {
       .findLast((check) => check.length === left.length);
     return complete !== undefined &&
       tally(complete, voters.length).type === "open";
-  }
-
-  crash(id: MemberId): void {
-    this.world.crash(this.world.ensureHost(id));
   }
 
   /** Starts a joining member, unless it already exists. */

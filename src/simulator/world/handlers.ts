@@ -41,8 +41,8 @@ import {
 import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
-import { isRecord } from "../base/records.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import { isRecord } from "../../util/is_object.ts";
 
 /** A quota that no run reaches. */
 export const AMPLE_QUOTA = 1 << 30;

@@ -26,7 +26,7 @@ import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isOutdated } from "../../rsm/versions.ts";
 import type { SimRandom } from "../base/prng.ts";
-import { finish32, mix32 } from "../base/trace_hash.ts";
+import { mix32 } from "../base/trace_hash.ts";
 import { fail } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
 import {
@@ -40,6 +40,7 @@ import type { MemberView } from "../checks/member_view.ts";
 import type { SimProcess } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
 import type { Handlers } from "./handlers.ts";
+import { finish } from "../../codec/hash.ts";
 
 /** One in this many requests uses up the budget of the leader's turn. */
 const SLOW_EVERY = 5;
@@ -411,10 +412,8 @@ export class WatchedMachine
       ? 0
       : this.#random.below(options.host.applyMs + 1);
     if (delayMs === 0) return outcome;
-    const waited = new Promise<void>((resolve) => {
-      const host = this.#member.id;
-      time.later(delayMs, { type: "applied", host, about: { group } }, resolve);
-    });
+    const event = { type: "applied", host: this.#member.id, about: { group } };
+    const waited = time.sleep(delayMs, event);
     return Promise.all([outcome, this.#process.outside(waited)])
       .then(([known]) => known);
   }
@@ -619,5 +618,5 @@ async function hashSnapshot(machine: AnyMachine): Promise<number> {
     for (const byte of chunk) digest = mix32(digest, byte);
   }
   source.release?.();
-  return finish32(digest);
+  return finish(digest);
 }

@@ -5,15 +5,13 @@
  * @module
  */
 import { deriveHistoryId } from "../../codec/history_id.ts";
-import { isRaftError } from "../../contracts/errors.ts";
 import type { CoreConfig } from "../../core/config.ts";
-import type { Message } from "../../core/message.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import type { MachineDisk } from "../base/workload.ts";
-import { type Callee, expectSettled } from "../checks/call_deadlines.ts";
+import type { Callee } from "../checks/call_deadlines.ts";
 import {
   type CheckedMember,
   type GroupHandle,
@@ -124,17 +122,6 @@ export class SimMember implements CheckedMember {
   silentMs(id: MemberId): number {
     if (id === this.id) return 0;
     return this.host.process.now() - (this.#heardAt.get(id) ?? -Infinity);
-  }
-
-  takeSnapshot(): void {
-    const { options, time } = this.#team.world;
-    const { timeoutMs } = options.clients;
-    const settled = this.handle?.snapshot();
-    if (settled === undefined) return;
-    expectSettled(time, this.host, { kind: "snapshot", settled, timeoutMs });
-    settled.catch((error) => {
-      if (!isRaftError(error)) time.fail(error);
-    });
   }
 
   /** Calls the core directly, which the public API does not allow. */
@@ -256,8 +243,8 @@ export class SimMember implements CheckedMember {
   }
 
   #readyTaken(core: RawNode, taken: Ready): Ready {
-    const ready = this.#hooked(core, taken);
-    const { checks, oracle } = this.#team;
+    const { checks, oracle, world: { hooks } } = this.#team;
+    const ready = hooks.onReady?.(this.id, taken, core) ?? taken;
     this.#check(() => {
       for (const message of ready.messages) {
         if (message.type === "installSnapshot") {
@@ -271,18 +258,6 @@ export class SimMember implements CheckedMember {
       oracle.observe(this, core);
     });
     return ready;
-  }
-
-  #hooked(core: RawNode, ready: Ready): Ready {
-    const { onReady, onSend } = this.#team.world.hooks;
-    const taken = onReady?.(this.id, ready, core) ?? ready;
-    if (onSend === undefined) return taken;
-    const change = (message: Message) => onSend(message, core);
-    return {
-      ...taken,
-      messages: taken.messages.map(change),
-      messagesAfterPersist: taken.messagesAfterPersist.map(change),
-    };
   }
 
   /** Runs a check. A violation ends the whole run, not only this member. */

@@ -114,7 +114,8 @@ export class ByteStream extends EventEmitter implements DuplexLike {
   }
 
   write(bytes: Uint8Array, callback: (error?: Error | null) => void): void {
-    if (this.isOpen) this.#out?.write(bytes, callback);
+    // The pipe keeps the bytes after the callback, when the caller reuses them.
+    if (this.isOpen) this.#out?.write(bytes.slice(), callback);
     else if (!this.owner.process.isOver) callback(new Error("write EPIPE"));
   }
 

@@ -8,6 +8,7 @@ import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
 import { findFailure } from "./bench.ts";
 import { runBuiltin } from "./run_builtin.ts";
+import { changeMessages } from "../../support/simulator/hooks.ts";
 
 /** One group without membership changes. */
 const SHORT: SimOverrides = {
@@ -104,10 +105,11 @@ const PARTS: readonly BrokenPart[] = [
     check: "readIndex",
     wrong: "a leader that sends an uncommitted read index (H94)",
     hooks: {
-      onSend: (message) =>
+      onReady: changeMessages((message) =>
         message.type === "readIndexResponse"
           ? { ...message, index: message.index + 1_000 }
-          : message,
+          : message
+      ),
     },
   },
   {
@@ -115,20 +117,22 @@ const PARTS: readonly BrokenPart[] = [
     wrong:
       "heartbeats with a higher commit index than the follower's log (H28)",
     hooks: {
-      onSend: (message, core) =>
+      onReady: changeMessages((message, core) =>
         message.type === "heartbeat"
           ? { ...message, commitIndex: core.commitIndex }
-          : message,
+          : message
+      ),
     },
   },
   {
     check: "messageTruth",
     wrong: "appends with a commit index that is not committed yet",
     hooks: {
-      onSend: (message) =>
+      onReady: changeMessages((message) =>
         message.type === "appendEntries"
           ? { ...message, commitIndex: message.commitIndex + 1 }
-          : message,
+          : message
+      ),
     },
   },
   {
@@ -179,10 +183,11 @@ describe("Simulator with a faulty host", () => {
 
   it("the convergence check detects followers that never commit", async () => {
     const { kind } = await failureWith({
-      onSend: (message) =>
+      onReady: changeMessages((message) =>
         message.type === "heartbeat" || message.type === "appendEntries"
           ? { ...message, commitIndex: 0 }
-          : message,
+          : message
+      ),
     }, ({ check }) => check === "convergence");
     assertEquals(kind, "liveness");
   });

@@ -23,6 +23,7 @@ import {
 import { findFailure } from "./bench.ts";
 import { startBug } from "./bugs.ts";
 import { type BuiltinRun, runBuiltin } from "./run_builtin.ts";
+import { changeMessages } from "../../support/simulator/hooks.ts";
 
 const SEEDS = 25;
 
@@ -188,7 +189,7 @@ describe("Simulator with a broken protocol", () => {
   it("messageTruth detects a removal notice to a member that was not removed (H80)", async () => {
     await assertFinds("messageTruth", {
       hooks: {
-        onSend: (message) =>
+        onReady: changeMessages((message) =>
           message.type === "heartbeatResponse"
             ? {
               type: "removed",
@@ -198,7 +199,8 @@ describe("Simulator with a broken protocol", () => {
               reason: "removed",
               version: 1,
             }
-            : message,
+            : message
+        ),
       },
     });
   });

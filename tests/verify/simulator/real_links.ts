@@ -283,7 +283,7 @@ function channelOf(stream: ByteStream, other: MemberId): ByteChannel {
   return new DuplexChannel(stream, {
     remote: `member-${other}:0`,
     destroy: () => stream.destroy(),
-    keepsBytes: true,
+
     clock: stream.owner.process,
   });
 }

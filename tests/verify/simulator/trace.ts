@@ -6,9 +6,9 @@
  */
 import { toHex } from "../../../src/util/bytes.ts";
 import type { SimOverrides } from "../../../src/simulator/options/options.ts";
-import { isRecord } from "../../../src/simulator/base/records.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { type BuiltinRun, resolveOptions, runBuiltin } from "./run_builtin.ts";
+import { isRecord } from "../../../src/util/is_object.ts";
 
 /** Version of the trace format, stored in the first line. */
 export const TRACE_VERSION = 2;

@@ -13,6 +13,7 @@ import {
   type BuiltinResult,
   runBuiltin,
 } from "../../../verify/simulator/run_builtin.ts";
+import { changeMessages } from "../../../support/simulator/hooks.ts";
 
 async function run(
   seed: number,
@@ -135,10 +136,11 @@ describe("Disks of simulated hosts", () => {
 describe("Liveness phase", () => {
   /** Turns all votes into rejections, so that no member wins an election. */
   const deaf: SimHooks = {
-    onSend: (message: Message) =>
+    onReady: changeMessages((message: Message) =>
       message.type === "requestVoteResponse"
         ? { ...message, reject: true }
-        : message,
+        : message
+    ),
   };
 
   it("fails within its limit if no member can become leader (H139)", async () => {

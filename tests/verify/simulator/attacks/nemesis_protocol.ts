@@ -49,6 +49,7 @@ import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { checkAcceptedChange } from "./accepted_change.ts";
 import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
+import { crash, idsOf, takeSnapshot } from "../actions.ts";
 
 /**
  * Maximum time from an election to the membership change that follows it
@@ -173,7 +174,7 @@ class ProtocolNemesis {
       // Only operators purge, because the core has no such action.
       case "purge":
       case "snapshot":
-        return random.pick(members).takeSnapshot();
+        return takeSnapshot(this.#group, random.pick(members));
       case "figureEight":
         if (this.#figureEight.begin()) this.#nextFigure();
         return;
@@ -329,7 +330,7 @@ class ProtocolNemesis {
 
   #crash(id: MemberId): void {
     if (this.#group.memberOf(id)?.core === undefined) return;
-    this.#group.crash(id);
+    crash(this.#group, id);
     this.#later(
       `restart ${id}`,
       () => this.#group.world.ensureHost(id).start(),
@@ -359,7 +360,7 @@ class ProtocolNemesis {
   }
 
   #isolate(id: MemberId): void {
-    const links = linksOf(id, this.#group.ids);
+    const links = linksOf(id, idsOf(this.#group));
     this.#group.network.cut(links);
     this.#later(`heal ${id}`, () => this.#group.network.heal(links));
   }

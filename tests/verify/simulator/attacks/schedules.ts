@@ -21,6 +21,7 @@ import {
 } from "../../../../src/simulator/platform/network.ts";
 import type { SimClients } from "../../../../src/simulator/workloads/clients.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import { crash, idsOf } from "../actions.ts";
 
 /**
  * Draws the members to cut off from a leader: the smallest possible majority of
@@ -282,7 +283,7 @@ export class Stranding {
     const group = this.#group;
     this.#after(delayMs, `bounce ${id}`, () => {
       if (group.memberOf(id)?.core === undefined) return;
-      group.crash(id);
+      crash(group, id);
       this.#after(1, `restart ${id}`, () => group.world.ensureHost(id).start());
     });
   }
@@ -318,7 +319,7 @@ export class Stranding {
 
   /** The links between the members in `outside` and all other members. */
   #linksTo(outside: readonly MemberId[]): Link[] {
-    const inside = this.#group.ids.filter((id) => !outside.includes(id));
+    const inside = idsOf(this.#group).filter((id) => !outside.includes(id));
     return linksBetween(inside, outside);
   }
 
@@ -407,7 +408,7 @@ export class FigureEight {
         const others = this.#voters().filter((id) => id !== leader);
         if (others.length < 2) return this.stop();
         this.#rival = this.#random.pick(others);
-        return this.#enter("rival", linksOf(leader, this.#group.ids));
+        return this.#enter("rival", linksOf(leader, idsOf(this.#group)));
       }
       case "rival":
         if (leader !== this.#rival) return;
@@ -436,7 +437,7 @@ export class FigureEight {
     const needed = voters.length >> 1;
     if (others.length < needed) return this.stop();
     this.#receivers = this.#random.shuffle(others).slice(0, needed);
-    const away = this.#group.ids.filter((id) =>
+    const away = idsOf(this.#group).filter((id) =>
       id !== this.#first && !this.#receivers.includes(id)
     );
     this.#enter("again", linksBetween(away, [this.#first, ...this.#receivers]));
@@ -477,7 +478,7 @@ export class FigureEight {
   }
 
   #linksFrom(id: MemberId): Link[] {
-    return linksOf(id, this.#group.ids).filter(({ from }) => from === id);
+    return linksOf(id, idsOf(this.#group)).filter(({ from }) => from === id);
   }
 
   #voters(): readonly MemberId[] {

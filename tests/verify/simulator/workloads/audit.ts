@@ -25,7 +25,6 @@ import {
   type Write,
 } from "../../../../src/machines/define/store.ts";
 import { isUnfit } from "../../../../src/rsm/versions.ts";
-import { isRecord } from "../../../../src/simulator/base/records.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
   splitReply,
@@ -47,6 +46,7 @@ import { isSame } from "../../../../src/util/is_same.ts";
 import { seededRandom } from "../../../../src/util/random.ts";
 import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import { checkQuota } from "./quota_checks.ts";
+import { isRecord } from "../../../../src/util/is_object.ts";
 
 /** A committed effect, and the calls that have made it. */
 export interface LoggedEffect {

@@ -39,6 +39,7 @@ import {
 import type { DivergenceHandler } from "../../../../src/simulator/world/host.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { Flaw } from "./flaw.ts";
+import { takeSnapshot } from "../actions.ts";
 
 /**
  * Faults that make replicas diverge. The public `simulate` lacks them, because
@@ -206,7 +207,7 @@ class WrongStates implements DivergenceHandler, GroupListener {
     world.crash(host);
     const awayMs = this.#random.between(AWAY_MS / 2, AWAY_MS);
     world.time.later(awayMs, { type: "fault", about: "snapshot" }, () => {
-      if (leader.isRunning) leader.takeSnapshot();
+      if (leader.isRunning) takeSnapshot(this.#group, leader);
     });
     this.#later(awayMs + RESTART_MS, () => host.start());
   }
