@@ -169,7 +169,7 @@ export class Compactor implements LogObserver {
 
   /** Deletes a segment durably. Returns false if that failed. */
   async #remove({ sequence }: SealedSegment): Promise<boolean> {
-    const { groups, segments, source, writer } = this.#options;
+    const { segments, source, writer } = this.#options;
     const { fileSystem, directory } = source;
     const path = segmentPath(directory, sequence);
     try {
@@ -189,7 +189,6 @@ export class Compactor implements LogObserver {
       return false;
     }
     segments.dropOldest();
-    groups.live.forget(sequence);
     return true;
   }
 
