@@ -28,7 +28,7 @@ import {
 import { writerEnded } from "./common/errors.ts";
 import { messageOf, RaftError } from "../src/contracts/errors.ts";
 import { copyBytes, joinBytes } from "../src/util/bytes.ts";
-import { checkRange } from "./common/log_bounds.ts";
+import { checkRange, newestEntries } from "./common/log_bounds.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -566,7 +566,9 @@ class Image {
   describe(tailBytes: number): StoredGroup[] {
     return [...this.#groups].sort(([a], [b]) => a - b).map(([group, image]) => {
       for (const { index } of image.damaged) throw damage(group, index);
-      const tail = copyTail(image.entries.values, tailBytes);
+      const tail = newestEntries(image.entries.values, tailBytes).map(
+        copyEntry,
+      );
       return { ...describeGroup(group, image.contents), tail };
     });
   }
@@ -592,19 +594,6 @@ function copyEntry(entry: Entry): Entry {
   return entry.type === "command"
     ? { ...entry, data: copyBytes(entry.data) }
     : structuredClone(entry);
-}
-
-function copyTail(entries: readonly Entry[], maxBytes: number): Entry[] {
-  let at = entries.length;
-  let bytes = 0;
-  while (at > 0) {
-    const entry = entries[at - 1];
-    if (entry === undefined) break;
-    bytes += entryBytes(entry);
-    if (bytes > maxBytes) break;
-    at--;
-  }
-  return entries.slice(at).map(copyEntry);
 }
 
 function damage(group: GroupId, index: LogIndex): RaftError {

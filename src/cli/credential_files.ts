@@ -3,10 +3,11 @@
  *
  * @module
  */
-import { createPrivateKey, X509Certificate } from "node:crypto";
-
-/** First line of a certificate in PEM. */
-const BEGIN = "-----BEGIN CERTIFICATE-----";
+import { createPrivateKey } from "node:crypto";
+import {
+  parseCertificates,
+  pemOf,
+} from "../../transports/node/certificates.ts";
 
 /**
  * Parses the content of a token file. Clients send the token in the first line.
@@ -31,11 +32,7 @@ export function parseTokens(text = ""): readonly string[] {
  * @throws {Error} If a certificate is damaged, or there is none.
  */
 export function normalizeCertificates(text = ""): string {
-  const [, ...certificates] = text.split(BEGIN)
-    .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
-  if (certificates.length === 0) throw new Error("There is no certificate");
-  for (const certificate of certificates) void new X509Certificate(certificate);
-  return certificates.join("");
+  return pemOf(parseCertificates(text));
 }
 
 /** Returns the one or two lines of a file. */
@@ -58,7 +55,7 @@ export function parsePair(
   key: string = "",
 ): { readonly cert: string; readonly key: string } {
   const cert = normalizeCertificates(certificates);
-  const own = new X509Certificate(cert);
+  const [own] = parseCertificates(cert);
   if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };
   throw new Error("The certificate and the key do not belong together");
 }

@@ -22,8 +22,8 @@
  */
 import * as z from "zod/mini";
 import { sha256 } from "./checksum.ts";
-import { confStateFromArray, confStateToArray } from "./cbor.ts";
-import { natural } from "./schema.ts";
+import { confStateToArray } from "./cbor.ts";
+import { natural, parseConfState } from "./schema.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -290,7 +290,7 @@ async function afterHead(
 
 function parseConf(conf: unknown): ConfState {
   try {
-    return confStateFromArray(conf);
+    return parseConfState(conf);
   } catch (cause) {
     throw corrupt("its configuration has an invalid shape", cause);
   }

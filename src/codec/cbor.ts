@@ -15,7 +15,7 @@ import {
   type ValueRules,
 } from "./cbor_writer.ts";
 import { HISTORY_ID } from "./history_id.ts";
-import { parseConfChange, parseConfState } from "./schema.ts";
+import { parseConfChange } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
@@ -209,10 +209,6 @@ export function entryPayload(entry: Entry): Uint8Array {
       return NO_BYTES;
     case "confChange":
       return encodeConfChange(entry.change);
-    default: {
-      const unreachable: never = entry;
-      return unreachable;
-    }
   }
 }
 
@@ -303,9 +299,4 @@ function optionalFields(
 ): unknown[] {
   const fields = [clusterId, restoredThrough, removedAddresses ?? 0];
   return fields.slice(0, fields.findLastIndex((field) => field !== 0) + 1);
-}
-
-/** The inverse of {@linkcode confStateToArray}. Validates everything. */
-export function confStateFromArray(value: unknown): ConfState {
-  return parseConfState(value);
 }

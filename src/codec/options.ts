@@ -77,10 +77,9 @@ export function numberWhere(
   test: (value: number) => boolean,
   error: string,
 ): z.ZodMiniType<number, number> {
-  return z.custom<number>((value) => typeof value === "number", {
-    error,
-    params: { isTypeError: true },
-  }).check(z.refine(test, { error }));
+  return ofType<number>(error, (value) => typeof value === "number").check(
+    z.refine(test, { error }),
+  );
 }
 
 /** A string that is not empty. Without `most`, its length has no limit. */
@@ -99,18 +98,25 @@ export function utf8Text(most?: number): z.ZodMiniString<string> {
 
 /** A function. Unlike `z.function`, the schema does not wrap it. */
 export function callback<T>(): z.ZodMiniType<T, T> {
-  return z.custom<T>((value) => typeof value === "function", {
-    error: "a function",
-    params: { isTypeError: true },
-  });
+  return ofType("a function", (value) => typeof value === "function");
 }
 
 /** An `AbortSignal`. */
 export function abortSignal(): z.ZodMiniType<AbortSignal, AbortSignal> {
-  return z.custom<AbortSignal>((value) => value instanceof AbortSignal, {
-    error: "an AbortSignal",
-    params: { isTypeError: true },
-  });
+  return ofType("an AbortSignal", (value) => value instanceof AbortSignal);
+}
+
+/**
+ * A value that passes `test`. Any other one is a `TypeError`.
+ *
+ * @param found Replaces the value in the message, because it may be a secret.
+ */
+export function ofType<T>(
+  error: string,
+  test: (value: unknown) => boolean,
+  found?: string,
+): z.ZodMiniType<T, T> {
+  return z.custom<T>(test, { error, params: { isTypeError: true, found } });
 }
 
 /** An implementation of the interface `T`. The object is not copied. */

@@ -10,7 +10,6 @@ import type { AppendEntries, MessageHeader } from "../core/message.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 import { copyBytes, joinBytes } from "../util/bytes.ts";
 import {
-  confStateFromArray,
   confStateToArray,
   decodeConfChange,
   encodeConfChange,
@@ -27,6 +26,7 @@ import {
   MAX_MESSAGE_COMMANDS,
   MAX_MESSAGE_ENTRIES,
   natural,
+  parseConfState,
   storageId,
 } from "./schema.ts";
 import { struct, toWire } from "./struct.ts";
@@ -84,7 +84,7 @@ const entries = z.codec(
 
 // Configurations and their changes are sent as they are stored.
 const conf = z.codec(z.unknown(), z.custom<ConfState>(), {
-  decode: confStateFromArray,
+  decode: parseConfState,
   encode: confStateToArray,
 });
 const confChange = z.codec(view, z.custom<ConfChange>(), {

@@ -301,9 +301,5 @@ export function entryBytes(entry: Entry): number {
       return ENTRY_OVERHEAD_BYTES;
     case "confChange":
       return ENTRY_OVERHEAD_BYTES + 48 * (1 + entry.change.steps.length);
-    default: {
-      const unreachable: never = entry;
-      return unreachable;
-    }
   }
 }

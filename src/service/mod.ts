@@ -34,7 +34,12 @@ import { RaftError } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
-import { type OptionShape, parseOptions, text } from "../codec/options.ts";
+import {
+  ofType,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../codec/options.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
 import type { DnsMembers, ListedMember } from "../host/options.ts";
 import { resolveMembers } from "../host/settings.ts";
@@ -60,6 +65,7 @@ export type {
   ForceAtStart,
   RestoreAtStart,
 } from "../../storage/tools/recovering_storage.ts";
+import { isRecord } from "../util/is_object.ts";
 
 /**
  * Options of {@linkcode startMember}.
@@ -174,27 +180,18 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
 const ACTION = "Cannot start a member";
 
 // The transport and the storage check the options that are passed on to them.
+/** Options that a module checks once it is loaded. They may contain secrets. */
+function anObject<T>(): z.ZodMiniType<T, T> {
+  return ofType("an object", isRecord, "is not an object");
+}
+
 const OPTIONS = z.strictObject(
   {
     ...MEMBER_OPTIONS,
     directory: z.optional(text()),
     secret: z.optional(z.custom<TcpTransportOptions["secret"]>()),
-    tcp: z.optional(z.custom<Omit<TcpTransportOptions, "secret">>(
-      (tcp) => typeof tcp === "object" && tcp !== null && !Array.isArray(tcp),
-      {
-        error: "an object",
-        // The value may be the secret, so the message must not show it.
-        params: { isTypeError: true, found: "is not an object" },
-      },
-    )),
-    admin: z.optional(z.custom<AdminServerOptions>(
-      (admin) => typeof admin === "object" && admin !== null,
-      // The value may be the admin token, so the message must not show it.
-      {
-        error: "an object",
-        params: { isTypeError: true, found: "is not an object" },
-      },
-    )),
+    tcp: z.optional(anObject<Omit<TcpTransportOptions, "secret">>()),
+    admin: z.optional(anObject<AdminServerOptions>()),
     storage: z.optional(MEMBER_OPTIONS.storage),
     transport: z.optional(MEMBER_OPTIONS.transport),
     recovery: z.prefault(

@@ -3,18 +3,7 @@
  *
  * @module
  */
-
-/** The parts of `node:process` that {@linkcode prepareProcess} uses. */
-interface Process {
-  readonly pid: number;
-  readonly env: Record<string, string | undefined>;
-  on(signal: "SIGINT" | "SIGTERM", listener: () => void): unknown;
-  listenerCount(signal: "SIGINT" | "SIGTERM"): number;
-  exit(code: number): never;
-}
-
-/** The signals that ask a program to stop, and their exit codes in a shell. */
-const STOP_SIGNALS = [["SIGINT", 130], ["SIGTERM", 143]] as const;
+import { type Process, STOP_SIGNALS } from "./signals.ts";
 
 /** Call this once, before the program listens for signals or sends a request. */
 export function prepareProcess(process: Process): void {
@@ -26,7 +15,7 @@ export function prepareProcess(process: Process): void {
   // As PID 1 in a container, a process ignores signals that it has no listener
   // for. Commands that need to clean up add their own.
   if (process.pid !== 1) return;
-  for (const [signal, code] of STOP_SIGNALS) {
+  for (const [signal, code] of Object.entries(STOP_SIGNALS)) {
     process.on(signal, () => {
       if (process.listenerCount(signal) === 1) process.exit(code);
     });

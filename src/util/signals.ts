@@ -8,7 +8,10 @@
  * The global `process` of Deno, Bun and Node. Importing `node:process` instead
  * would keep the importers from loading on edge runtimes.
  */
-interface Process {
+export interface Process {
+  readonly pid: number;
+  readonly env: Record<string, string | undefined>;
+  listenerCount(signal: string): number;
   on(signal: string, listener: () => void): unknown;
   off(signal: string, listener: () => void): unknown;
   exit(code: number): never;
@@ -17,7 +20,7 @@ interface Process {
 /** Repeats of a signal within this time count as one request. */
 const REPEAT_MS = 1_000;
 /** The exit codes with which a shell reports the signals. */
-const STOP_SIGNALS = { SIGINT: 130, SIGTERM: 143 } as const;
+export const STOP_SIGNALS = { SIGINT: 130, SIGTERM: 143 } as const;
 
 type StopSignal = keyof typeof STOP_SIGNALS;
 

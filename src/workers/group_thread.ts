@@ -26,6 +26,7 @@ import type {
   WorkerGroupSettings,
   WorkerStarted,
 } from "./worker.ts";
+import { setNewest } from "../util/maps.ts";
 
 /**
  * Limit on the peer messages and refusal reports queued for a worker. Any
@@ -273,10 +274,7 @@ export class GroupThread {
       this.#findings.push(event);
     }
     if (event.type === "peer") {
-      this.#peers.delete(event.address);
-      this.#peers.set(event.address, event);
-      const [oldest = ""] = this.#peers.keys();
-      if (this.#peers.size > MAX_PEERS) this.#peers.delete(oldest);
+      setNewest(this.#peers, event.address, event, MAX_PEERS);
     }
     this.#onEvent(event);
   }

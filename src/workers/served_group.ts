@@ -18,6 +18,7 @@ import type { CallNames, NamedCall } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
+import { setNewest } from "../util/maps.ts";
 
 /** A group of any type. The other thread knows the types. */
 type AnyGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
@@ -185,12 +186,7 @@ export class ServedGroup {
 
   #session(client: string): Session<unknown, unknown> {
     const session = this.#sessions.get(client) ?? this.group.session(client);
-    this.#sessions.delete(client);
-    this.#sessions.set(client, session);
-    if (this.#sessions.size > MAX_SESSIONS) {
-      const [oldest = ""] = this.#sessions.keys();
-      this.#sessions.delete(oldest);
-    }
+    setNewest(this.#sessions, client, session, MAX_SESSIONS);
     return session;
   }
 }

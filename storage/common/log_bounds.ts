@@ -5,13 +5,15 @@
  *
  * @module
  */
-import type {
-  EntryId,
-  GroupId,
-  LogIndex,
-  MemberId,
-  Term,
-  TermRun,
+import {
+  type Entry,
+  entryBytes,
+  type EntryId,
+  type GroupId,
+  type LogIndex,
+  type MemberId,
+  type Term,
+  type TermRun,
 } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { GroupWrite, ReadRange } from "../../src/contracts/storage.ts";
@@ -283,4 +285,21 @@ function checkInteger(
   throw new RangeError(
     `Cannot write to group ${write.group}: ${name} is ${value}, expected a whole number of at least ${least}`,
   );
+}
+
+/**
+ * Returns the newest entries that fit into `maxBytes`.
+ *
+ * @param overheadBytes Added to the size of each entry.
+ */
+export function newestEntries(
+  entries: readonly Entry[],
+  maxBytes: number,
+  overheadBytes = 0,
+): Entry[] {
+  let bytes = 0;
+  const tooOld = entries.findLastIndex((entry) =>
+    (bytes += entryBytes(entry) + overheadBytes) > maxBytes
+  );
+  return entries.slice(tooOld + 1);
 }

@@ -5,8 +5,9 @@
  * @module
  */
 
-import { confStateFromArray, confStateToArray } from "../../src/codec/cbor.ts";
+import { confStateToArray } from "../../src/codec/cbor.ts";
 import type { AppliedConf, SnapshotMeta } from "../../src/core/types.ts";
+import { parseConfState } from "../../src/codec/schema.ts";
 
 /** Returns `[index, term, conf]`. */
 export function snapshotToArray(
@@ -21,7 +22,7 @@ export function snapshotFromArray(value: unknown): SnapshotMeta {
   return {
     index: asInteger(index),
     term: asInteger(term),
-    conf: confStateFromArray(conf),
+    conf: parseConfState(conf),
   };
 }
 
@@ -33,7 +34,7 @@ export function appliedToArray({ index, conf }: AppliedConf): unknown[] {
 /** The inverse of {@linkcode appliedToArray}. Throws if it is malformed. */
 export function appliedFromArray(value: unknown): AppliedConf {
   const [index, conf] = asArray(value);
-  return { index: asInteger(index), conf: confStateFromArray(conf) };
+  return { index: asInteger(index), conf: parseConfState(conf) };
 }
 
 /** Returns `value`, or throws if it is not an array. */

@@ -4,14 +4,11 @@
  *
  * @module
  */
-import {
-  confStateFromArray,
-  decodeCbor,
-  encodeCbor,
-} from "../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import { snapshotToArray } from "../common/meta_arrays.ts";
+import { parseConfState } from "../../src/codec/schema.ts";
 
 /** An unfinished snapshot. */
 export interface PartialSnapshot {
@@ -40,7 +37,7 @@ export function decodePartial(body: Uint8Array): PartialSnapshot | undefined {
     typeof chunkBytes !== "number" || typeof index !== "number" ||
     typeof term !== "number"
   ) return undefined;
-  const meta = { index, term, conf: confStateFromArray(conf) };
+  const meta = { index, term, conf: parseConfState(conf) };
   return { id, token, chunkBytes, meta };
 }
 

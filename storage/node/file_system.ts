@@ -101,31 +101,17 @@ export function nodeFileSystem(): WalFileSystem {
     write: (file, bytes, position) =>
       fs.writeSync(file, bytes, 0, bytes.length, position),
     writeLater: (file, bytes, position) =>
-      new Promise((resolve, reject) =>
-        fs.write(file, bytes, 0, bytes.length, position, (error, count) => {
-          if (error) reject(error);
-          else resolve(count);
-        })
+      promised((done) =>
+        fs.write(file, bytes, 0, bytes.length, position, done)
       ),
     read: (file, bytes, position) =>
-      new Promise((resolve, reject) =>
-        fs.read(file, bytes, 0, bytes.length, position, (error, count) => {
-          if (error) reject(error);
-          else resolve(count);
-        })
-      ),
+      promised((done) => fs.read(file, bytes, 0, bytes.length, position, done)),
     truncate: (file, bytes) => fs.ftruncateSync(file, bytes),
-    sync: (file) =>
-      new Promise((resolve, reject) =>
-        fs.fdatasync(file, (error) => error ? reject(error) : resolve())
-      ),
+    sync: (file) => promised((done) => fs.fdatasync(file, done)),
     syncDirectory,
     rename: (from, to) => fs.renameSync(from, to),
     unlink: (path) => fs.unlinkSync(path),
-    unlinkLater: (path) =>
-      new Promise((resolve, reject) =>
-        fs.unlink(path, (error) => error ? reject(error) : resolve())
-      ),
+    unlinkLater: (path) => promised((done) => fs.unlink(path, done)),
     lock: (path) => lockDirectory(path),
   };
 }
@@ -156,16 +142,20 @@ function makeDirectory(path: string): readonly string[] {
   return missing;
 }
 
-function syncDirectory(path: string): Promise<void> {
+async function syncDirectory(path: string): Promise<void> {
   // Windows cannot flush a directory: `fsync` fails with EPERM.
-  if (process.platform === "win32") return Promise.resolve();
+  if (process.platform === "win32") return;
+  const file = fs.openSync(path, "r");
+  await promised((done) => fs.fsync(file, done))
+    .finally(() => fs.closeSync(file));
+}
+
+/** Calls a function of `node:fs` that takes a callback. */
+function promised<T = void>(
+  call: (done: (error: Error | null, result?: T) => void) => void,
+): Promise<T> {
   return new Promise((resolve, reject) => {
-    const file = fs.openSync(path, "r");
-    fs.fsync(file, (error) => {
-      fs.closeSync(file);
-      if (error) reject(error);
-      else resolve();
-    });
+    call((error, result) => error ? reject(error) : resolve(result as T));
   });
 }
 

@@ -4,11 +4,7 @@
  * @module
  */
 import type { EntryRun } from "../common/log_bounds.ts";
-import {
-  confStateFromArray,
-  decodeCbor,
-  entryFromPayload,
-} from "../../src/codec/cbor.ts";
+import { decodeCbor, entryFromPayload } from "../../src/codec/cbor.ts";
 import { copyBytes, getU64, viewOf } from "../../src/util/bytes.ts";
 import type {
   AppliedConf,
@@ -22,6 +18,7 @@ import type {
 } from "../../src/core/types.ts";
 import { snapshotFromArray } from "../common/meta_arrays.ts";
 import { checksum, RECORD, RECORD_HEADER_BYTES } from "./format.ts";
+import { parseConfState } from "../../src/codec/schema.ts";
 
 /** Length of an encoded hard state. */
 export const HARD_STATE_BYTES = 25;
@@ -102,7 +99,7 @@ export function readSnapshot(record: RecordView): SnapshotMeta {
   return {
     index: getU64(view, payload),
     term: getU64(view, payload + 8),
-    conf: confStateFromArray(decodeCbor(cborAt(record, 16))),
+    conf: parseConfState(decodeCbor(cborAt(record, 16))),
   };
 }
 
@@ -129,7 +126,7 @@ export function readHardState(record: RecordView, skip = 0): HardState {
 export function readConf(record: RecordView): AppliedConf {
   return {
     index: getU64(record.view, record.payload),
-    conf: confStateFromArray(decodeCbor(cborAt(record, 8))),
+    conf: parseConfState(decodeCbor(cborAt(record, 8))),
   };
 }
 

@@ -6,12 +6,7 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
-import {
-  type Entry,
-  entryBytes,
-  type GroupId,
-  type LogIndex,
-} from "../../src/core/types.ts";
+import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { GroupState } from "./groups.ts";
 import {
   examineSpan,
@@ -21,6 +16,7 @@ import {
 } from "./reader.ts";
 import { isDamage } from "../common/errors.ts";
 import { readRun, type RecordView } from "./records.ts";
+import { newestEntries } from "../common/log_bounds.ts";
 
 /**
  * Approximate memory of an entry in addition to its payload: the object, its
@@ -82,7 +78,9 @@ export async function readTails(
   for (const [group, tail] of tails) {
     // Relocated entries can follow newer ones in the file.
     tail.sort((a, b) => a.index - b.index);
-    tails.set(group, newest(tail, maxBytes));
+    // `planTail` cannot keep to the limit, because decoded entries take more memory
+    // than their records.
+    tails.set(group, newestEntries(tail, maxBytes, OVERHEAD_BYTES));
   }
   return { entries: tails, damages };
 }
@@ -125,21 +123,4 @@ function planTail(
     through = from - 1;
   }
   return runs;
-}
-
-/**
- * Returns the newest entries that fit into `maxBytes`. `planTail` cannot ensure
- * this, because decoded entries take more memory than their records.
- */
-function newest(entries: Entry[], maxBytes: number): Entry[] {
-  let at = entries.length;
-  let bytes = 0;
-  while (at > 0) {
-    const entry = entries[at - 1];
-    if (entry === undefined) break;
-    bytes += entryBytes(entry) + OVERHEAD_BYTES;
-    if (bytes > maxBytes) break;
-    at--;
-  }
-  return at === 0 ? entries : entries.slice(at);
 }

@@ -8,7 +8,8 @@
  *
  * @module
  */
-import { lookup, type LookupAddress } from "node:dns";
+import type { LookupAddress } from "node:dns";
+import { lookup } from "node:dns/promises";
 import type { LookupFunction } from "node:net";
 import type { HostPort } from "../link/channel.ts";
 
@@ -68,13 +69,7 @@ export class Names {
 
 /** The lookups of this process. */
 export const names: Names = new Names(
-  (name, hints) =>
-    new Promise((resolve, reject) => {
-      lookup(name, { all: true, hints }, (error, addresses) => {
-        if (error === null) resolve(addresses);
-        else reject(error);
-      });
-    }),
+  (name, hints) => lookup(name, { all: true, hints }),
   () => performance.now(),
 );
 

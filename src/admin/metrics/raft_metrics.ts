@@ -107,12 +107,18 @@ type SnapshotProgress = Extract<
 /** Time series of one group. `null` leaves a series out. */
 type Series = readonly (readonly [labels: Labels, value: number | null])[];
 
+type Read = (
+  status: GroupStatus,
+  group: MeasuredGroup,
+) => number | null | Series;
+
+/** The fields of a status that are metrics as they are. */
+type Field =
+  | "term"
+  | Extract<keyof GroupStatus, `${string}${"Index" | "Bytes"}`>;
+
 /** A metric of a group: its name, its description and its values. */
-type Gauge = readonly [
-  name: string,
-  help: string,
-  read: (status: GroupStatus, group: MeasuredGroup) => number | null | Series,
-];
+type Gauge = readonly [name: string, help: string, read: Read | Field];
 
 const GAUGES: readonly Gauge[] = [
   [
@@ -120,7 +126,7 @@ const GAUGES: readonly Gauge[] = [
     "1 for the member's current role, otherwise 0.",
     ({ role }) => stateSet({ role }, ROLES),
   ],
-  ["term", "Current term.", ({ term }) => term],
+  ["term", "Current term.", "term"],
   [
     "leader_id",
     "ID of the leader, or 0 if none is known.",
@@ -141,43 +147,27 @@ const GAUGES: readonly Gauge[] = [
     "Calls waiting for a result.",
     (_, { pendingCount }) => pendingCount,
   ],
-  ["first_index", "First entry in the log.", ({ firstIndex }) => firstIndex],
-  ["last_index", "Last entry in the log.", ({ lastIndex }) => lastIndex],
-  [
-    "stable_index",
-    "Last entry on the disk of this member.",
-    ({ stableIndex }) => stableIndex,
-  ],
-  [
-    "commit_index",
-    "Last entry that is known to be committed.",
-    ({ commitIndex }) => commitIndex,
-  ],
+  ["first_index", "First entry in the log.", "firstIndex"],
+  ["last_index", "Last entry in the log.", "lastIndex"],
+  ["stable_index", "Last entry on the disk of this member.", "stableIndex"],
+  ["commit_index", "Last entry that is known to be committed.", "commitIndex"],
   [
     "applied_index",
     "Last entry that the state machine has applied.",
-    ({ appliedIndex }) => appliedIndex,
+    "appliedIndex",
   ],
-  ["log_bytes", "Size of the log.", ({ logBytes }) => logBytes],
-  [
-    "snapshot_index",
-    "Last entry in the newest snapshot.",
-    ({ snapshotIndex }) => snapshotIndex,
-  ],
-  [
-    "snapshot_bytes",
-    "Size of the newest snapshot.",
-    ({ snapshotBytes }) => snapshotBytes,
-  ],
+  ["log_bytes", "Size of the log.", "logBytes"],
+  ["snapshot_index", "Last entry in the newest snapshot.", "snapshotIndex"],
+  ["snapshot_bytes", "Size of the newest snapshot.", "snapshotBytes"],
   [
     "state_bytes",
     "Memory that the state needs. Absent if the machine does not count it.",
-    ({ stateBytes }) => stateBytes,
+    "stateBytes",
   ],
   [
     "state_quota_bytes",
     "Size of the state from which commands that grow it fail.",
-    ({ maxStateBytes }) => maxStateBytes,
+    "maxStateBytes",
   ],
   [
     "member_lag_entries",
@@ -320,7 +310,9 @@ export class RaftMetrics implements HostMetrics {
     for (const [name, help, read] of GAUGES) {
       text.begin(`balsa_raft_${name}`, "gauge", help);
       for (const { group, name: label, status } of shown) {
-        const found = read(status, group);
+        const found = typeof read === "string"
+          ? status[read]
+          : read(status, group);
         const series: Series = Array.isArray(found) ? found : [[{}, found]];
         for (const [labels, value] of series) {
           if (value === null) continue;

@@ -86,10 +86,8 @@ export class HostEventLog {
       case "dropped":
         // Events are dropped only for subscribers, never for the log.
         return;
-      default: {
-        const unreachable: never = event;
-        return unreachable;
-      }
+      default:
+        return event satisfies never;
     }
   }
 

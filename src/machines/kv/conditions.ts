@@ -55,10 +55,8 @@ export function holds(expect: KvExpectation, found: number): boolean {
       return expect.revisions.includes(found);
     case "noneOf":
       return !expect.revisions.includes(found);
-    default: {
-      const unreachable: never = expect;
-      throw unknownType("expectation", unreachable);
-    }
+    default:
+      throw unknownType("expectation", expect satisfies never);
   }
 }
 
@@ -206,10 +204,8 @@ function isOrdered(order: number, is: KvComparison["is"]): boolean {
       return order > 0;
     case "less":
       return order < 0;
-    default: {
-      const unreachable: never = is;
-      throw unknownType("comparison", { type: unreachable });
-    }
+    default:
+      throw unknownType("comparison", { type: is satisfies never });
   }
 }
 

@@ -134,9 +134,7 @@ function operate(
     }
     case "range":
       return content.range(step, shareValues);
-    default: {
-      const unreachable: never = step;
-      throw unknownType("operation", unreachable);
-    }
+    default:
+      throw unknownType("operation", step satisfies never);
   }
 }

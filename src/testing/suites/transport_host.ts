@@ -14,6 +14,7 @@ import type {
 import { joinBytes } from "../../util/bytes.ts";
 import { SAMPLES } from "./transport_samples.ts";
 import { sleep } from "../../util/timers.ts";
+import { isSame } from "../../util/is_same.ts";
 
 /** The options that a case needs for its transport. */
 export interface TransportSetup {
@@ -79,11 +80,7 @@ export async function eventually(
 ): Promise<void> {
   const giveUpMs = performance.now() + TIMEOUT_MS;
   while (!condition()) {
-    if (performance.now() > giveUpMs) {
-      throw new Error(
-        `The transport violates its contract: timeout while waiting for: ${what}`,
-      );
-    }
+    check(performance.now() <= giveUpMs, `timeout while waiting for: ${what}`);
     await sleep(PAUSE_MS);
   }
 }
@@ -159,6 +156,16 @@ export class Host implements TransportHandler {
       this.transport.send(peer.address, HELLO);
       return peer.received.length > before;
     });
+  }
+
+  /** Sends a frame until it has arrived, and returns the receiver's copy. */
+  async deliver(peer: Host, frame: readonly Envelope[]): Promise<unknown> {
+    const find = () => peer.received.find((it) => isSame(it.envelopes, frame));
+    await eventually("the frame arrives unchanged", () => {
+      this.transport.send(peer.address, frame);
+      return find() !== undefined;
+    });
+    return find()?.envelopes;
   }
 
   /** All reported states of the peer at `address`, oldest first. */

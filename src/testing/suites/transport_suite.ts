@@ -68,20 +68,12 @@ const MESSAGE_CASES: TransportCases = {
   async "messages arrive unchanged and only at the host that they were sent to"(
     bench,
   ) {
-    const [a, b, c] = [
-      await bench.host(),
-      await bench.host(),
-      await bench.host(),
-    ];
+    const [a, b] = await bench.pair();
+    const c = await bench.host();
     const frames = sampleFrames();
     await a.connect(b);
     await a.connect(c);
-    for (const frame of frames) {
-      await eventually("the frame arrives unchanged", () => {
-        a.transport.send(b.address, frame);
-        return b.received.some(({ envelopes }) => isSame(envelopes, frame));
-      });
-    }
+    for (const frame of frames) await a.deliver(b, frame);
     const sent = [...frames, HELLO];
     for (const { envelopes } of b.received) {
       check(
@@ -208,20 +200,11 @@ const MESSAGE_CASES: TransportCases = {
     const [a, b] = await bench.pair();
     await a.connect(b);
     const copies: Envelope[][] = [];
-    const kept: (readonly Envelope[])[] = [];
+    const kept: unknown[] = [];
     for (let round = 1; round <= 50; round++) {
       const data = new Uint8Array(10 + 40 * round).fill(round);
-      const index = round;
-      const frame = [sampleAppend(index, data)];
-      await eventually("the frame arrives", () => {
-        a.transport.send(b.address, frame);
-        return b.received.some(({ envelopes }) => isSame(envelopes, frame));
-      });
-      const [got] = b.received.filter(({ envelopes }) =>
-        isSame(envelopes, frame)
-      );
-      if (got !== undefined) kept.push(got.envelopes);
-      copies.push([sampleAppend(index, data.slice())]);
+      kept.push(await a.deliver(b, [sampleAppend(round, data)]));
+      copies.push([sampleAppend(round, data.slice())]);
       data.fill(0xaa);
     }
     check(

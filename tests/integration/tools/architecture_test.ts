@@ -131,6 +131,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "root",
       "storage/common",
       "storage/tools",
+      "transports/node",
       "node:",
       "npm:@bomb.sh/tab",
       "npm:commander",

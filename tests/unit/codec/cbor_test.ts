@@ -7,7 +7,6 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as cborX from "cbor-x";
 import fc from "fast-check";
 import {
-  confStateFromArray,
   confStateToArray,
   decodeCbor,
   decodeConfChange,
@@ -28,6 +27,7 @@ import {
 import { digestValue } from "../../../src/codec/value_hash.ts";
 import { assertSameData, plainData } from "../../support/plain_data.ts";
 import { scaled } from "../../support/effort.ts";
+import { parseConfState } from "../../../src/codec/schema.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };
 
@@ -81,13 +81,13 @@ describe("Encoded membership changes", () => {
 describe("Encoded configurations", () => {
   it("round-trip", () => {
     const bytes = encodeCbor(confStateToArray(CONF));
-    assertEquals(confStateFromArray(decodeCbor(bytes)), CONF);
+    assertEquals(parseConfState(decodeCbor(bytes)), CONF);
   });
 
   it("are rejected if a list is missing or an id is 0 (H15)", () => {
     const array = confStateToArray(CONF);
-    assertThrows(() => confStateFromArray(array.slice(1)));
-    assertThrows(() => confStateFromArray([[0], ...array.slice(1)]));
+    assertThrows(() => parseConfState(array.slice(1)));
+    assertThrows(() => parseConfState([[0], ...array.slice(1)]));
   });
 });
 
