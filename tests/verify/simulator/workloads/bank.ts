@@ -424,7 +424,7 @@ function drawOperation(
     ["capture", { to }],
     ["editCards", edit],
     ["editCards", edit],
-    random.chance(0.8)
+    random.chance(0.7)
       ? ["payOut", random.pick([0, 0, 1_000])]
       : ["recall", true],
     ["note", { count: random.between(1, 80) }],

@@ -22,7 +22,7 @@ import { ACCOUNT_COUNT, type CardQuery, CODES } from "./cards.ts";
 
 const MAX_THINK_MS = 2_000;
 /** Probability that a reader turns to another query after thinking. */
-const LEAVE_RATE = 0.08;
+const LEAVE_RATE = 0.15;
 /** Fraction of results that keep their consumer busy. */
 const BUSY_RATE = 0.15;
 /** A remote client may depend on a member that is cut off until the stream is renewed. */
@@ -120,12 +120,12 @@ export class LiveReader {
   }
 
   #begin(): void {
-    const { group: { time }, random } = this.#parts;
+    const { time } = this.#parts.group;
     const source = this.#chooseSource();
     if (source === undefined) return;
     const iteration: Iteration = this.#iteration = {
       source,
-      query: drawQuery(random),
+      query: this.#chooseQuery(),
       controller: new AbortController(),
       isOver: false,
     };
@@ -135,6 +135,19 @@ export class LiveReader {
         else if (error.retryable) this.#parts.marks.hit("liveFailed");
       }).finally(() => iteration.isOver = true);
     });
+  }
+
+  /** Favours the results that have just changed, which reveal a stale read. */
+  #chooseQuery(): CardQuery {
+    const { history, random } = this.#parts;
+    const { latest } = history;
+    const hasChanged = (query: CardQuery) =>
+      !isSame(
+        history.answerAt(latest, query),
+        history.answerAt(latest - 1, query),
+      );
+    const queries = Array.from({ length: 8 }, () => drawQuery(random));
+    return queries.find(hasChanged) ?? drawQuery(random);
   }
 
   async #follow(iteration: Iteration): Promise<void> {
@@ -195,7 +208,12 @@ function chooseMember(
   const { links } = group.world;
   const eligible = () =>
     group.world.isCalm ? group.settledMembers() : group.members;
-  const member = random.pick(eligible());
+  const { lastIndex } = group.oracle.committed;
+  const behind = eligible()
+    .filter(({ core }) => core !== undefined && core.appliedIndex < lastIndex);
+  // Only these could answer with a state from before the iteration.
+  const prefersBehind = behind.length > 0 && random.chance(0.7);
+  const member = random.pick(prefersBehind ? behind : eligible());
   const { handle, host: { process }, id } = member;
   if (links.wake(id, () => {}) || handle === undefined) return undefined;
   return {

@@ -11,7 +11,10 @@ import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { GroupHandle } from "../../../../src/simulator/checks/member_checks.ts";
 import { until } from "../../../../src/simulator/liveness.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
-import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import {
+  type SimGroup,
+  STATE_CHECK_MS,
+} from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { describeData } from "../../../../src/util/describe_data.ts";
 import { noop } from "../../../../src/util/tasks.ts";
@@ -57,11 +60,19 @@ export class TaskWorkers {
   /** Waits until every task is done and reported. */
   async finish(world: Simulation): Promise<void> {
     const [checks, group] = [this.#checks, this.#group];
+    const { electionMs, options: { clock, core }, time } = world;
+    // A task must also run if its group has quiesced during the backoff.
+    const quiesceMs = (core.quiesceTicks ?? 0) * clock.tickMs;
+    const idleAt = time.now + STATE_CHECK_MS + 2 * quiesceMs;
+    while (quiesceMs > 0 && checks.pending.length > 0 && time.now < idleAt) {
+      if (group.leader()?.core?.quiesced) break;
+      await time.runUntil(time.now + electionMs);
+    }
     await until(world, () => {
       if (checks.pending.length === 0) return true;
       if (group.leader()?.core?.quiesced) this.#marks.hit("taskWokeGroup");
       // The wall clocks stand still, and so the hosts set no timers for backoffs.
-      for (const { clock } of world.hosts) clock.step(CLOCK_STEP_MS);
+      for (const host of world.hosts) host.clock.step(CLOCK_STEP_MS);
       for (
         const { handle } of world.groups.flatMap((it) => it.leader() ?? [])
       ) {
