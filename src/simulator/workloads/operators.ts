@@ -191,7 +191,9 @@ export class Operators {
 
   /** After a purge, the disk must have no entry that was acknowledged before. */
   #purge(member: SimMember): void {
-    const isWitness = member.core?.conf.witnesses.includes(member.id);
+    // A new witness gets entries without payloads before it learns of its role.
+    const isWitness = member.core?.conf.witnesses.includes(member.id) ||
+      this.#group.oracle.committed.isWitness(member.id);
     const { seenIndex } = this.#clients;
     const done = member.handle?.purge().then(() => {
       const { firstIndex } = member.disk.durable;
