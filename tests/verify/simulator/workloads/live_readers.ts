@@ -201,13 +201,17 @@ export function startLiveReaders(
   }
 }
 
-/** Once the faults have ended, only a member of the group will do. */
+/** Once the faults have ended, only a member with the current data will do. */
 function chooseMember(
   { group, marks, random }: LiveParts,
 ): LiveSource | undefined {
   const { links } = group.world;
   const eligible = () =>
-    group.world.isCalm ? group.settledMembers() : group.members;
+    group.world.isCalm
+      ? group.settledMembers().filter(({ id }) =>
+        !group.oracle.committed.isWitness(id)
+      )
+      : group.members;
   const { lastIndex } = group.oracle.committed;
   const behind = eligible()
     .filter(({ core }) => core !== undefined && core.appliedIndex < lastIndex);
