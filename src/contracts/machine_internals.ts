@@ -141,6 +141,7 @@ export interface MachineInternals {
 /** What a machine needs to perform its tasks. */
 export interface TaskHost {
   readonly group: GroupId;
+  readonly maxEntryBytes: number;
   readonly functions: Readonly<
     Record<string, (input: unknown, task: TaskContext) => unknown>
   >;

@@ -50,10 +50,10 @@ export type Reply<Value = unknown> =
 export interface Subscriber {
   /**
    * Called at most once per run of the query, synchronously inside `apply` or
-   * `restore`. The subscription has then ended.
+   * `restore`.
    */
   wake(): void;
-  /** Set by the machine when the query runs. Ends the subscription; idempotent. */
+  /** Set by the machine when the query runs. Frees the subscription, also after `wake`. */
   unsubscribe?: () => void;
 }
 

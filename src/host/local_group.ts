@@ -401,6 +401,7 @@ export class LocalGroup<C, R, Q, A, E>
     const member = this.#member;
     const worker = member.runner.internals.attachWorker?.({
       group: member.group,
+      maxEntryBytes: this.#options.settings.core.maxEntryBytes,
       functions: functions as TaskHost["functions"],
       requestCheck: () => member.checkTimeouts(),
     });

@@ -319,8 +319,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * A task runs **at least once**: it is repeated if its function throws or exceeds
    * `timeoutMs`, and after a failover. Retries wait 1 s, then twice as long each
-   * time, up to a minute. To give up, return a failure once `attempt` is high
-   * enough. The result of the first attempt that commits is the input of the
+   * time, up to a minute. To give up, begin by returning a failure if `attempt` is
+   * high enough. The result of the first attempt that commits is the input of the
    * task's `report` command, which takes effect exactly once.
    *
    * Resolves when the member stops or `options.signal` aborts.

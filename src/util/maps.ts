@@ -1,5 +1,5 @@
 /**
- * Counters and bounded caches in a plain `Map`.
+ * Counters, groups and bounded caches in a plain `Map`.
  *
  * @module
  */
@@ -22,4 +22,15 @@ export function setNewest<K, V>(
   map.delete(key);
   map.set(key, value);
   if (map.size > maxSize) map.delete(map.keys().next().value as K);
+}
+
+/** Returns the value of `key`, which `create` supplies if there is none. */
+export function getOrAdd<K, V>(
+  map: Map<K, V>,
+  key: K,
+  create: () => NoInfer<V>,
+): V {
+  let value = map.get(key);
+  if (value === undefined) map.set(key, value = create());
+  return value;
 }

@@ -78,6 +78,7 @@ export class LiveQueries {
     let resume = noop;
     const subscribe = (at: number, call: NamedCall) => {
       const subscriber = { wake: () => (due.set(at, call), resume()) };
+      subscribers.get(at)?.unsubscribe?.();
       subscribers.set(at, subscriber);
       return { ...call, subscriber };
     };

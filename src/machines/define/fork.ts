@@ -104,7 +104,7 @@ const NO_VALUE: Reply = { value: undefined };
 const SETTLEMENT: z.ZodMiniType<Settlement> = z.object({
   id: z.string(),
   attempt: z.number(),
-  result: z.optional(z.unknown()),
+  result: z.optional(z.instanceof(Uint8Array)),
   error: z.optional(z.string()),
   isBug: z.optional(z.boolean()),
 });
@@ -330,6 +330,7 @@ export class Fork implements MachineFork {
 
   /** Even reading changes the staged store, so an interruption can corrupt it. */
   readonly #rebuild = (): void => {
+    this.#store = undefined;
     this.#rebase();
     const writes = this.#finished.flatMap((one) => one.writes);
     // The first call that has writes carries the upgrade.
@@ -563,19 +564,38 @@ export class Fork implements MachineFork {
   }
 
   /** Adds the effects that are not applied yet to a view of the applied state. */
-  #withRecent<View extends Pick<Store, "write">>(store: View): View {
+  #withRecent<View extends Pick<Store, "write">>(
+    store: View,
+    skipped: ReadonlySet<string> = new Set(),
+  ): View {
     const { lastIndex } = this.#source;
     this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
     this.#recentCount = 0;
     for (const { writes } of this.#recent) {
-      for (const write of writes) store.write(write);
+      for (const write of writes) {
+        if (!skipped.has(write[0])) store.write(write);
+      }
       this.#recentCount += 1 + writes.length;
     }
     return store;
   }
 
   readonly #rebase = (): void => {
-    this.#store = this.#withRecent(new StagedStore(this.#source.store));
+    const { lastIndex, release, store } = this.#source;
+    const [old, staged] = [this.#store, new StagedStore(store)];
+    const bulk = this.#recent.flatMap(({ index, writes }) =>
+      index > lastIndex ? writes.filter(({ length }) => length === 3) : []
+    );
+    // Each range deletion may take milliseconds with indexes, too long to repeat all.
+    const canKeep = old !== undefined &&
+      bulk.every((write) => write[2] !== true);
+    const kept = new Set(
+      bulk.map(([table]) => table).filter((it) =>
+        canKeep && release.indexes.has(it)
+      ),
+    );
+    for (const table of kept) staged.adopt(table, old as StagedStore);
+    this.#store = this.#withRecent(staged, kept);
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };

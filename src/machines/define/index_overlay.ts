@@ -52,7 +52,7 @@ export const DELETED: Copy = { value: undefined };
 
 /** How the overlay lists a row that the handler holds. */
 interface Listed {
-  readonly row: unknown;
+  readonly row: Record<string, unknown>;
   /** The indexed properties at that time, which are cheap to compare. */
   readonly properties: readonly unknown[];
   readonly listing: Listing;
@@ -65,6 +65,8 @@ export class IndexOverlay {
   readonly #stored: IndexSet;
   /** The names of all indexed properties. */
   readonly #names: readonly string[];
+  /** The positions in `#names` that a lookup has depended on. */
+  readonly #watched: number[] = [];
   readonly #listed = new Map<string, Listed>();
   /** The rows that the next lookup compares, the least recently accessed first. */
   readonly #recent = new Map<string, Listed | undefined>();
@@ -79,9 +81,8 @@ export class IndexOverlay {
     this.#set = this.#stored = stored;
     this.#source = source;
     for (const key of source.copies.keys()) this.#recent.set(key, undefined);
-    this.#names = stored.indexing.indexes.flatMap(({ on }) =>
-      on.filter((at) => typeof at === "string")
-    );
+    const all = new Set(stored.indexing.indexes.flatMap(({ on }) => on));
+    this.#names = [...all].filter((at) => typeof at === "string");
   }
 
   noteAccess(key: string): void {
@@ -99,7 +100,12 @@ export class IndexOverlay {
   }
 
   /** Returns the indexes with all changes so far. The next lookup may change them. */
-  lookUp(): IndexSet {
+  lookUp({ on }: Index): IndexSet {
+    this.#names.forEach((name, at) => {
+      if (on.includes(name) && !this.#watched.includes(at)) {
+        this.#watched.push(at);
+      }
+    });
     const recent = this.#recent;
     this.#lookupCount++;
     recent.forEach((listed, key) => {
@@ -175,16 +181,19 @@ export class IndexOverlay {
     if (indexes.some((_, at) => from[at] !== listing[at])) {
       this.#own().move(key, from, listing);
     }
-    const properties = this.#names.map((name) => read(row, name));
-    const listed = { row, properties, listing };
+    const properties = this.#names.map((name) => normalize(Object(row)[name]));
+    const listed = { row: Object(row), properties, listing };
     this.#listed.set(key, listed);
     return listed;
   }
 
   #isEdited({ properties, row }: Listed): boolean {
-    return this.#names.some((name, at) =>
-      !Object.is(read(row, name), properties[at])
-    );
+    for (const at of this.#watched) {
+      const value = row[this.#names[at] as string];
+      const old = properties[at];
+      if (value !== old && !Object.is(normalize(value), old)) return true;
+    }
+    return false;
   }
 
   #noteMissedEdit(listed: Listed): void {
@@ -200,8 +209,7 @@ export class IndexOverlay {
 }
 
 /** A date can change in place too. */
-function read(row: unknown, name: string): unknown {
-  const value = Object(row)[name];
+function normalize(value: unknown): unknown {
   return value instanceof Date ? value.getTime() : value;
 }
 

@@ -213,6 +213,7 @@ export class TableMachine
           : reply,
       );
     }
+    this.#subscriptions.flush();
     const waiting = this.#waiting;
     if (waiting !== undefined && waiting.index <= own.lastIndex) {
       this.#waiting = undefined;

@@ -4,7 +4,8 @@
  * @module
  */
 import type { Subscriber } from "../../contracts/named_calls.ts";
-import { afterPrefix, type Bounds, firstPart } from "./keys.ts";
+import { getOrAdd } from "../../util/maps.ts";
+import { afterPrefix, type Bounds, firstPart, successor } from "./keys.ts";
 
 /** Reports an access. `space` is the name of a table, or the id of an index. */
 export type RangeListener = (space: string, range: Bounds) => void;
@@ -14,15 +15,21 @@ const MAX_RANGES = 256;
 /** The bucket of the ranges that span several first key parts. */
 const WIDE = "";
 
-type Bucket = Map<Subscriber, Bounds[]>;
+/** The ranges of one subscriber, by subscriber. */
+type Readers = Map<Subscriber, Bounds[]>;
+
+interface Bucket {
+  readonly ranges: Readers;
+  /** Single rows, by key. A page of an index reads one for each entry. */
+  readonly rows: Map<string, Readers>;
+}
 
 /** The ranges that one run of a query has read, by space. */
 export class ReadSet {
   readonly ranges = new Map<string, Bounds[]>();
 
   readonly add: RangeListener = (space, range) => {
-    const ranges = this.ranges.get(space) ?? [];
-    this.ranges.set(space, ranges);
+    const ranges = getOrAdd(this.ranges, space, () => []);
     const last = ranges.at(-1);
     // Each step of a scan touches the previous one.
     if (last !== undefined && last.from <= range.to && range.from <= last.to) {
@@ -35,65 +42,105 @@ export class ReadSet {
 
 /**
  * Ranges are filed under the first part of their keys, such as a tenant, so a
- * write costs nothing for the subscribers of other tenants.
+ * write costs nothing for the subscribers of other tenants. Writes are compared in
+ * bulk, or their cost would be the product of writes and subscribers.
  */
 export class Subscriptions {
   readonly #spaces = new Map<string, Map<string, Bucket>>();
-  /** Also has the subscribers that have read nothing. */
-  readonly #subscribers = new Set<Subscriber>();
+  /** Those that have not been woken yet, even if they have read nothing. */
+  readonly #waiting = new Set<Subscriber>();
+  /** The writes since the last {@linkcode flush}. */
+  readonly #written = new Map<Bucket, Bounds[]>();
 
   /** Replaces the subscriber's earlier subscription, if it has one. */
   add(subscriber: Subscriber, { ranges }: ReadSet): void {
     subscriber.unsubscribe?.();
-    const filed: [buckets: Map<string, Bucket>, name: string][] = [];
+    const removals: (() => void)[] = [];
     // This comes first, because the guard may interrupt the loop.
     subscriber.unsubscribe = () => {
-      this.#subscribers.delete(subscriber);
-      for (const [buckets, name] of filed.splice(0)) {
-        buckets.get(name)?.delete(subscriber);
-        if (buckets.get(name)?.size === 0) buckets.delete(name);
-      }
+      this.#waiting.delete(subscriber);
+      for (const remove of removals.splice(0)) remove();
     };
-    this.#subscribers.add(subscriber);
+    this.#waiting.add(subscriber);
     for (const [space, list] of ranges) {
-      const buckets = this.#spaces.get(space) ?? new Map<string, Bucket>();
-      this.#spaces.set(space, buckets);
+      const buckets = getOrAdd(this.#spaces, space, () => new Map());
       for (const range of list) {
+        const { from, to } = range;
         const name = bucketOf(range);
-        const bucket: Bucket = buckets.get(name) ?? new Map();
-        if (!bucket.has(subscriber)) filed.push([buckets, name]);
-        buckets.set(name, bucket);
-        bucket.set(subscriber, [...bucket.get(subscriber) ?? [], range]);
+        const { ranges, rows } = getOrAdd(buckets, name, newBucket);
+        const readers = to === successor(from)
+          ? getOrAdd(rows, from, () => new Map())
+          : ranges;
+        removals.push(() => {
+          if (!readers.delete(subscriber) || readers.size > 0) return;
+          if (readers !== ranges) rows.delete(from);
+          if (ranges.size + rows.size === 0) buckets.delete(name);
+        });
+        getOrAdd(readers, subscriber, () => []).push(range);
       }
     }
   }
 
-  /** Returns `undefined` without subscribers, so that writes cost nothing extra. */
+  /** Is `undefined` without subscribers, so that writes cost nothing extra. */
   get onWrite(): RangeListener | undefined {
-    return this.#subscribers.size > 0 ? this.#wakeOverlapping : undefined;
+    return this.#waiting.size > 0 ? this.#noteWrite : undefined;
+  }
+
+  /** Wakes the subscribers that the writes since the last call affect. */
+  flush(): void {
+    for (const [{ ranges, rows }, writes] of this.#written) {
+      const isWritten = toOverlapTest(writes);
+      const hasRange = writes.some(({ from, to }) => to !== successor(from));
+      const affected = hasRange
+        ? rows.values()
+        : new Set(writes.map(({ from }) => rows.get(from)));
+      for (const readers of [ranges, ...affected]) {
+        readers?.forEach((read, subscriber) => {
+          if (read.some(isWritten)) this.#wake(subscriber);
+        });
+      }
+    }
+    this.#written.clear();
   }
 
   wakeAll(): void {
-    for (const subscriber of [...this.#subscribers]) wake(subscriber);
+    for (const subscriber of [...this.#waiting]) this.#wake(subscriber);
   }
 
-  readonly #wakeOverlapping: RangeListener = (space, written) => {
+  /** Leaves the ranges to the subscriber, whose next run has a time budget. */
+  #wake(subscriber: Subscriber): void {
+    if (this.#waiting.delete(subscriber)) subscriber.wake();
+  }
+
+  readonly #noteWrite: RangeListener = (space, range) => {
     const buckets = this.#spaces.get(space);
     if (buckets === undefined || buckets.size === 0) return;
-    const own = bucketOf(written);
-    const overlaps = ({ from, to }: Bounds) =>
-      from < written.to && written.from < to;
+    const own = bucketOf(range);
     for (const name of own === WIDE ? buckets.keys() : [own, WIDE]) {
-      buckets.get(name)?.forEach((ranges, subscriber) => {
-        if (ranges.some(overlaps)) wake(subscriber);
-      });
+      const bucket = buckets.get(name);
+      if (bucket) getOrAdd(this.#written, bucket, () => []).push(range);
     }
   };
 }
 
-function wake(subscriber: Subscriber): void {
-  subscriber.unsubscribe?.();
-  subscriber.wake();
+function newBucket(): Bucket {
+  return { ranges: new Map(), rows: new Map() };
+}
+
+/** The result tells in O(log n) whether a range overlaps any of `ranges`. */
+function toOverlapTest(ranges: Bounds[]): (range: Bounds) => boolean {
+  ranges.sort((one, other) => one.from < other.from ? -1 : 1);
+  let end = "";
+  const ends = ranges.map(({ to }) => end = to > end ? to : end);
+  return ({ from, to }) => {
+    let [low, high] = [0, ranges.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((ranges[middle]?.from ?? "") < to) low = middle + 1;
+      else high = middle;
+    }
+    return from < (ends[low - 1] ?? "");
+  };
 }
 
 function cover(one: Bounds, other: Bounds): Bounds {

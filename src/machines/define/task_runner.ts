@@ -9,7 +9,6 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
 import type {
   TaskHost,
   TaskWorker,
@@ -18,12 +17,13 @@ import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
 import { MAX_INPUT_VALUES } from "../../codec/value_size.ts";
-import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { addOnAbort } from "../../util/aborts.ts";
+import { copyBytes } from "../../util/bytes.ts";
 import { ATTEMPT, SETTLE } from "./calls.ts";
 import type { Release, Task } from "./release.ts";
 import type { Store } from "./store.ts";
 import {
+  abbreviate,
   isSetAside,
   readAttempts,
   readTimer,
@@ -32,9 +32,9 @@ import {
 } from "./timers.ts";
 import { encodeBriefly } from "./values.ts";
 
-/** A result is the input of a command, and is hashed until it is committed. */
+/** Together, these limit what the host hashes at each call of `dueCommands`. */
+const MAX_SETTLEMENTS = 32;
 const MAX_RESULT_BYTES = 64 << 10;
-const MAX_ERROR_LENGTH = 500;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
 const SUSPECT_ATTEMPTS = 2;
 /**
@@ -77,6 +77,8 @@ export class TaskRunner {
   #endedTerm: Term | undefined;
   /** When this member was first seen without a worker, on the wall clock. */
   #unattendedSince: number | undefined;
+  /** Lets tasks that end together share one call of `plan`. */
+  #isCheckRequested = false;
 
   constructor(release: Release) {
     this.#release = release;
@@ -114,6 +116,7 @@ export class TaskRunner {
   /** Starts the attempts that are committed, and returns the next requests. */
   plan(store: Store, now: number, term: Term): Plan {
     const plan: Plan = { requests: [], waitMs: Infinity, hasSuspect: false };
+    this.#isCheckRequested = false;
     if (this.#host === undefined || term === this.#endedTerm) return plan;
     if (term === this.#term) this.#reviewRuns(store, now, plan);
     for (const [name, task] of this.#release.tasks) {
@@ -195,7 +198,7 @@ export class TaskRunner {
       }
       if (run.outcome === undefined) {
         plan.waitMs = Math.min(plan.waitMs, run.deadline - now);
-      } else {
+      } else if (plan.requests.length < MAX_SETTLEMENTS) {
         const input = { id, attempt: run.attempt, ...run.outcome };
         plan.requests.push({ name: SETTLE, input });
       }
@@ -215,7 +218,8 @@ export class TaskRunner {
     task: Task,
     raw: unknown,
   ): Promise<void> {
-    const { functions, group, requestCheck } = this.#host as TaskHost;
+    const { functions, group, maxEntryBytes, requestCheck } = this
+      .#host as TaskHost;
     const { attempt, controller: { signal }, name } = run;
     // The application's code must not run inside the host's turn.
     await Promise.resolve();
@@ -223,12 +227,16 @@ export class TaskRunner {
     try {
       const context = { attempt, key: `${id}@${group}`, signal };
       const result = await functions[name]?.(task.parse(raw), context);
-      outcome = task.report === undefined ? {} : toOutcome(result);
+      outcome = task.report === undefined
+        ? {}
+        : toOutcome(result, maxEntryBytes);
     } catch (error) {
-      outcome = { error: describeFailure(error) };
+      outcome = { error: describeFailure(error, maxEntryBytes) };
     }
     run.outcome ??= outcome;
-    if (this.#runs.get(id) === run) requestCheck();
+    if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
+    this.#isCheckRequested = true;
+    requestCheck();
   }
 }
 
@@ -237,14 +245,19 @@ function abort({ controller }: Run, reason: unknown): void {
   Promise.resolve().then(() => controller.abort(reason));
 }
 
-function toOutcome(result: unknown): Outcome {
+function toOutcome(result: unknown, maxEntryBytes: number): Outcome {
+  // An entry that does not fit would be proposed forever.
+  const maxBytes = Math.min(MAX_RESULT_BYTES, Math.floor(maxEntryBytes / 4));
   try {
-    // The settlement wraps the result, and counts as an input too.
-    const [name, maxValues] = [() => "the result", MAX_INPUT_VALUES / 2];
-    const bytes = encodeBriefly(result, name, MAX_RESULT_BYTES, maxValues);
-    return { result: decodeOwnCbor(bytes.slice()) };
+    const bytes = encodeBriefly(
+      result,
+      () => "the result",
+      maxBytes,
+      MAX_INPUT_VALUES,
+    );
+    return { result: copyBytes(bytes) };
   } catch (error) {
-    return { error: describeFailure(error), isBug: true };
+    return { error: describeFailure(error, maxEntryBytes), isBug: true };
   }
 }
 
@@ -252,7 +265,7 @@ function toOutcome(result: unknown): Outcome {
  * The text is replicated and logged. Errors of `fetch` contain the URL, whose
  * user, path and query often hold a secret.
  */
-function describeFailure(error: unknown): string {
-  return messageOf(error).slice(0, MAX_ERROR_LENGTH)
+function describeFailure(error: unknown, maxEntryBytes: number): string {
+  return abbreviate(error, maxEntryBytes)
     .replace(/(:\/\/)(?:[^\s/]*@)?([^\s/?#"')]*)[^\s"')]*/g, "$1$2");
 }

@@ -9,7 +9,7 @@
  *
  * @module
  */
-import { decodeCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { decodeCbor, decodeOwnCbor } from "../../codec/cbor.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
@@ -76,7 +76,8 @@ const afterFailure: Backoff = (retries) =>
 /** Unbounded, because each retry costs a failover until the command is fixed. */
 const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
 /** Starts lower, because a rolling restart can also interrupt a task repeatedly. */
-const afterTaskCrash: Backoff = (retries) => 60_000 * 6 ** retries;
+const afterTaskCrash: Backoff = (retries) =>
+  Math.min(60_000 * 6 ** retries, 24 * HOUR_MS);
 /** Starts low, because the server may only have been overloaded. */
 const afterSlowRun: Backoff = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
@@ -98,7 +99,8 @@ export type Timer = readonly [
 export interface Settlement {
   readonly id: string;
   readonly attempt: number;
-  readonly result?: unknown;
+  /** Encoded, because the host hashes each due command until it is applied. */
+  readonly result?: Uint8Array | undefined;
   readonly error?: string | undefined;
   /** True if the function has done its work, but its result cannot be stored. */
   readonly isBug?: boolean | undefined;
@@ -197,7 +199,7 @@ function fail(timer: Timer, count: number, reason?: string): Timer {
 }
 
 /** The effect must fit, and the input may already fill half of it. */
-function abbreviate(error: unknown, maxBytes: number): string {
+export function abbreviate(error: unknown, maxBytes: number): string {
   return messageOf(error).slice(0, Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
 }
 
@@ -296,19 +298,17 @@ export class Timers {
     const attempts = this.#transaction.rows(ATTEMPTS).get(encodeKey(id));
     const [count, attemptTerm] = attempts as Attempts ?? [0, 0];
     if (!timer || attemptTerm !== term || timer[2] + count !== attempt) return;
-    if (encodeCborBriefly(result, Infinity).length > maxBytes / 2) {
-      [error, isBug] = ["Its result exceeds half of maxEntryBytes", true];
-    }
     if (error === undefined) {
       const { report } = tasks.get(timer[0]) ?? {};
       this.#finish(id, timer);
-      if (report) this.add([now, now], [term, callId, 0], report, result);
+      const input = result && decodeOwnCbor(result);
+      if (report) this.add([now, now], [term, callId, 0], report, input);
       return;
     }
     const reason = abbreviate(error, maxBytes);
     const failed = fail(timer, count, reason);
     // Each retry would repeat the outside call in vain.
-    if (isBug) this.#blame(id, failed, now, afterCrash, reason);
+    if (isBug) this.#blame(id, failed, now, afterTaskCrash, reason);
     else this.#move(id, failed, now, now + afterFailure(timer[2]));
   }
 
@@ -395,7 +395,9 @@ export class Timers {
     }
     const [, pausedUntil, reason] = this.#breaker(name);
     if (now >= pausedUntil || this.#strikes(id, name) > 0) return timer;
-    this.#setAside(id, timer, now, pausedUntil, [reason, 0]);
+    // A successful retry of a culprit may end the pause early.
+    const until = Math.min(pausedUntil, now + HOUR_MS);
+    this.#setAside(id, timer, now, until, [reason, 0]);
     return undefined;
   }
 
@@ -420,6 +422,8 @@ export class Timers {
     this.#setAside(id, timer, now, until, [reason, strikes + 1]);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes > 0) return;
+    // Tasks that were running when the pause began say nothing new.
+    if (now < this.#breaker(name)[1]) return;
     const culprits = this.#breaker(name)[0] + 1;
     const excess = culprits - MAX_CULPRITS;
     const pausedUntil = excess < 0 ? 0 : now + backoff(excess);

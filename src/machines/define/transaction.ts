@@ -271,7 +271,7 @@ export class Rows {
     }
     if (this.#options.isReadOnly) return this.#storedIndexes().entriesOf(index);
     const overlay = this.#getOverlay();
-    const entries = overlay.lookUp().entriesOf(index);
+    const entries = overlay.lookUp(index).entriesOf(index);
     if (limit > 1) overlay.freeze();
     return entries;
   }

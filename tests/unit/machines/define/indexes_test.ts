@@ -4,7 +4,10 @@ import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import { REPAIR } from "../../../../src/machines/define/calls.ts";
-import { MAX_REMOVALS } from "../../../../src/machines/define/indexes.ts";
+import {
+  IndexSet,
+  MAX_REMOVALS,
+} from "../../../../src/machines/define/indexes.ts";
 import { encodeKey } from "../../../../src/machines/define/keys.ts";
 import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { readSnapshot } from "../../../../src/machines/define/snapshot.ts";
@@ -252,15 +255,20 @@ describe("An index", () => {
     const countReads = (rowCount: number) => {
       let count = 0;
       run(new Leader(release()), (mails) => {
+        let first: Mail | undefined;
         for (let id = 0; id < rowCount; id++) {
           assertEquals(mails.index("byTo").get("a", `to${id}`), undefined);
           const row = mail(`to${id}`);
-          const get = () => (count++, "new");
-          mails.set(["a", id], Object.defineProperty(row, "status", { get }));
+          let to = "";
+          const get = () => (count++, to);
+          mails.set(["a", id], Object.defineProperty(row, "to", { get }));
+          first ??= row;
           // An edit in place after a lookup does not force a second run.
           mails.index("byTo").count();
-          row.at = new Date(id);
+          to = `to${id}`;
         }
+        // Nor does a late one of a property that no lookup has used.
+        present(first).at = new Date(-1);
       });
       return count;
     };
@@ -495,6 +503,25 @@ describe("A range deletion", () => {
     run(leader, fill(600, 2_000));
     run(leader, (mails) => mails.clear());
     read(leader, assertMatchesScan);
+  });
+
+  it("is not repeated when the leader rebases its unapplied writes", () => {
+    const leader = new Leader(release());
+    run(leader, fill(300));
+    work = (mails) => mails.deleteRange({ to: ["a", 100] });
+    leader.execute({ name: "run" });
+    const { deleteRange } = IndexSet.prototype;
+    IndexSet.prototype.deleteRange = () => assert(false, "it is repeated");
+    try {
+      work = fill(1_100, 1_000);
+      leader.execute({ name: "run" });
+    } finally {
+      IndexSet.prototype.deleteRange = deleteRange;
+    }
+    assertEquals(
+      run(leader, (mails) => mails.index("byStatus").count()),
+      1_300,
+    );
   });
 
   it("is applied over several turns if the leader does not know the index", async () => {

@@ -108,7 +108,11 @@ describe("A subscriber", () => {
         () => new Reader(leader, drawQuery(draw)),
       );
       for (let step = 0; step < 80; step++) {
-        write(leader, drawWrite(draw));
+        const writes = Array.from(
+          { length: 1 + draw(3) },
+          () => drawWrite(draw),
+        );
+        write(leader, (state) => writes.forEach((work) => work(state)));
         for (const reader of readers) {
           assert(reader.wakeCount <= 1);
           if (reader.wakeCount === 1) reader.last = reader.read(reader);

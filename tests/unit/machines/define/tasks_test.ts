@@ -6,6 +6,7 @@ import {
   HandlerError,
   type TaskContext,
 } from "../../../../mod.ts";
+import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import { REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
 import { startTestCluster } from "../../../../src/testing/test_cluster.ts";
@@ -116,6 +117,7 @@ class Worker extends Leader {
     this.#leadership = new AbortController();
     present(internalsOf(this.machine).attachWorker)({
       group: 7,
+      maxEntryBytes: 8_000,
       functions: { send, ping },
       requestCheck() {},
     }).lead(this.#leadership.signal, this.term);
@@ -139,7 +141,7 @@ describe("A task", () => {
       await worker.crash();
       const [id] = worker.start("a");
       await worker.advance();
-      worker.call(SETTLE, { id, attempt: 1, result: "again" });
+      worker.call(SETTLE, { id, attempt: 1, result: encodeCbor("again") });
       await worker.advance(60_000);
       assertEquals([worker.calls, worker.events], [["a1"], ["a"]]);
       assertEquals(worker.contexts[0]?.key, `${id}@7`);
@@ -286,15 +288,28 @@ describe("A task", () => {
       ]
     ) {
       await withWorker(() => result, async (worker) => {
-        worker.maxBytes = 4_000;
+        worker.maxBytes = 8_000;
         worker.start("a");
         await worker.advance();
-        await worker.advance(3_599_999);
+        await worker.advance(59_999);
         assertEquals(worker.calls, ["a1"]);
         assertMentions(worker.problems.join(), "timerSetAside", "result");
       });
     }
   });
+
+  it("resumes soon after any number of running ones were set aside together", () =>
+    withWorker(
+      (name, { attempt }) =>
+        name === "ok" || attempt > 1 ? name : new URL("https://a"),
+      async (worker) => {
+        worker.start("a", "b", "c", "d", "ok");
+        await worker.advance();
+        assertEquals([worker.calls.length, worker.events], [4, []]);
+        await worker.advance(60_000);
+        assertEquals(worker.events.toSorted(), ["a", "b", "c", "d", "ok"]);
+      },
+    ));
 
   it("is listed as a problem if it waits for long, or the member has no worker", () =>
     withWallClock(async (clock) => {
