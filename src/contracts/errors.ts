@@ -225,8 +225,9 @@ export type RaftErrorCode =
   | "compacted"
   /**
    * This member or storage does not support the operation. For example, a
-   * witness cannot answer reads. Ask another member, or use the same options on
-   * all members.
+   * witness cannot answer reads, and a member whose release is refused cannot
+   * answer remote ones. Ask another member, or use the same options on all
+   * members.
    */
   | "unsupported"
   // Transport.

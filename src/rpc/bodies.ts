@@ -59,7 +59,7 @@ const SHARED = {
 };
 
 const LIVE = z.strictObject({
-  calls: listOf({ ...INPUT, seen: z.optional(text(24)) }),
+  calls: listOf({ ...INPUT, seen: z.optional(text(32)) }),
 });
 
 function listOf<Shape extends typeof INPUT>(shape: Shape) {

@@ -58,7 +58,7 @@ export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
   try {
     return await run(member, call);
   } catch (error) {
-    throw member.status().stopped === null ? error : asRetryable(error);
+    throw toRemoteError(member, error);
   }
 }
 
@@ -100,13 +100,23 @@ async function recentCommitIndex(
   return member.status().commitIndex;
 }
 
+/** Makes an error retryable if it is due to the condition of this member. */
+export function toRemoteError<E>(member: AnyGroup, error: E): E | RaftError {
+  const { stopped, versions } = member.status();
+  if (stopped !== null) return asRetryable(error);
+  if (!isRaftError(error, "machineFailed") || !versions?.problem) return error;
+  return new RaftError("unsupported", error.message, {
+    outcome: error.outcome,
+  });
+}
+
 /**
  * Makes one member's failure retryable, so that the client tries the others.
  */
-export function asRetryable(
-  error: unknown,
+export function asRetryable<E>(
+  error: E,
   outcome?: ProposalOutcome,
-): unknown {
+): E | RaftError {
   // Invalid options would fail on every member.
   if (error instanceof TypeError || error instanceof RangeError) return error;
   const known = isRaftError(error) ? error : undefined;

@@ -15,7 +15,7 @@ import { addCount } from "../util/maps.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep, within } from "../util/timers.ts";
 import { describeError, invalid } from "./bodies.ts";
-import { asRetryable } from "./calls.ts";
+import { toRemoteError } from "./calls.ts";
 import { CHUNK_BYTES, EventCache, formatEvent } from "./event_cache.ts";
 import { PING_MS } from "./protocol.ts";
 
@@ -202,7 +202,7 @@ export class RemoteFeeds {
       if (head !== undefined) await unlessAborted(notify(head, null), signal);
       await Promise.race([content.send(write, signal), ping()]);
     } catch (thrown) {
-      const error = group.status().stopped ? asRetryable(thrown) : thrown;
+      const error = toRemoteError(group, thrown);
       if (isRaftError(error)) {
         notify("event: failure", describeError(error)).catch(noop);
       }

@@ -60,7 +60,7 @@ interface Ending {
 }
 
 /** The length of a call's `seen` in the request. */
-const SEEN_LENGTH = 40;
+const SEEN_LENGTH = 50;
 
 /** The live queries of a client. */
 export class LiveClient {

@@ -4,9 +4,11 @@
  *
  * @module
  */
+import { sha256 } from "../codec/checksum.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
-import type { Clock } from "../util/clock.ts";
+import type { HostEngine } from "../host/engine/turns.ts";
+import { toBase64 } from "../util/bytes.ts";
 import { noop } from "../util/tasks.ts";
 import { encodeBody, respond } from "./bodies.ts";
 import { LENGTH_HEADER, type ResponseBody } from "./protocol.ts";
@@ -17,6 +19,8 @@ const SMALL_BYTES = 64 << 10;
 export const MAX_HELD_BYTES: number = 32 << 20;
 /** After this long without progress, a download must make room for another. */
 export const STALLED_MS = 1_000;
+/** A writer who found a collision could hide an update from other users. */
+const DIGEST_BYTES = 24;
 
 interface Download {
   readonly caller: string;
@@ -29,13 +33,13 @@ const utf8 = new TextEncoder();
 
 /** Small bodies are neither counted nor refused. */
 export class LargeBodies {
-  readonly #clock: Clock;
+  readonly #engine: HostEngine;
   readonly #downloads = new Set<Download>();
   #requestBytes = 0;
   #responseBytes = 0;
 
-  constructor(clock: Clock) {
-    this.#clock = clock;
+  constructor(engine: HostEngine) {
+    this.#engine = engine;
   }
 
   /**
@@ -68,16 +72,30 @@ export class LargeBodies {
   }
 
   /** Counts a large part of a response until it has been read or cancelled. */
-  hold(text: string, caller: string): string | ReadableStream<Uint8Array> {
-    if (text.length <= SMALL_BYTES) return text;
-    return this.#stream(utf8.encode(text), caller);
+  hold(
+    bytes: Uint8Array,
+    caller: string,
+  ): Uint8Array[] | ReadableStream<Uint8Array> {
+    return bytes.length <= SMALL_BYTES ? [bytes] : this.#stream(bytes, caller);
+  }
+
+  /** Hashing takes longer than encoding, so it pauses, and counts as a download. */
+  async digest(bytes: Uint8Array, caller: string): Promise<string> {
+    const held = this.hold(bytes, caller);
+    const hash = sha256.create();
+    for (let at = 0; at < bytes.length; at += SMALL_BYTES) {
+      const slice = bytes.subarray(at, at + SMALL_BYTES);
+      await this.#engine.budget.run(() => hash.update(slice), this);
+    }
+    if (!Array.isArray(held)) held.cancel().catch(noop);
+    return toBase64(hash.digest().subarray(0, DIGEST_BYTES));
   }
 
   /** Spares downloads that progress, or under load none would ever finish. */
   #makeRoom(caller: string): boolean {
     if (this.#hasRoom(caller)) return true;
     for (const { abort, readAt } of this.#downloads) {
-      if (this.#clock.now() - readAt < STALLED_MS) continue;
+      if (this.#engine.clock.now() - readAt < STALLED_MS) continue;
       abort();
       if (this.#hasRoom(caller)) return true;
     }
@@ -96,7 +114,12 @@ export class LargeBodies {
   /** Only a stream reveals how much of a response the HTTP server still holds. */
   #stream(rest: Uint8Array, caller: string): ReadableStream<Uint8Array> {
     const bytes = rest.length;
-    const download = { caller, bytes, readAt: this.#clock.now(), abort: noop };
+    const download = {
+      caller,
+      bytes,
+      readAt: this.#engine.clock.now(),
+      abort: noop,
+    };
     const release = () => {
       if (this.#downloads.delete(download)) this.#responseBytes -= bytes;
       rest = new Uint8Array();
@@ -111,7 +134,7 @@ export class LargeBodies {
         };
       },
       pull: (stream) => {
-        download.readAt = this.#clock.now();
+        download.readAt = this.#engine.clock.now();
         // A view would keep the whole response alive in the server's buffer.
         stream.enqueue(rest.slice(0, SMALL_BYTES));
         rest = rest.subarray(SMALL_BYTES);

@@ -3,13 +3,12 @@
  *
  * @module
  */
-import { sha256 } from "../codec/checksum.ts";
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
-import type { LiveQueries } from "../host/calls/live_queries.ts";
-import { toBase64 } from "../util/bytes.ts";
+import { joinBytes } from "../util/bytes.ts";
 import { type Admission, isAdmitted } from "./admitted_calls.ts";
 import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
+import { type AnyLocalGroup, toRemoteError } from "./calls.ts";
 import type { StreamContent } from "./feeds.ts";
 import type { LargeBodies } from "./large_bodies.ts";
 import type { Result, SentCall } from "./protocol.ts";
@@ -17,6 +16,7 @@ import type { Result, SentCall } from "./protocol.ts";
 /** A stream counts as one more reader for so many queries, or characters of input. */
 const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
+const PING = "event: ping\ndata: null\n\n";
 
 interface LiveRequest {
   readonly admissions: readonly Admission[];
@@ -31,32 +31,43 @@ const utf8 = new TextEncoder();
 
 /** Holds one result at a time, and of the earlier ones only their digests. */
 export function streamResults(
-  live: LiveQueries,
+  member: AnyLocalGroup,
   large: LargeBodies,
   { admissions, caller, calls, length }: LiveRequest,
 ): StreamContent {
+  const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
   const admitted = new Map<number, NamedCall>();
   admissions.forEach((it, at) => isAdmitted(it) && admitted.set(at, it));
   const unanswered = new Set(admitted.keys());
-  const encode = (result: Result, at: number) => {
-    const text = large.encode(result, caller);
-    const digest = toBase64(sha256(utf8.encode(text)).subarray(0, 15));
+  const encode = async (result: Result, at: number) => {
+    const json = utf8.encode(large.encode(result, caller));
+    const digest = await large.digest(json, caller);
+    // Until a whole event arrives, the client keeps trying other members, whose
+    // downloads would compete on a slow link.
+    const ping = unanswered.size === admitted.size ? PING : "";
     const isFirst = unanswered.delete(at);
     // The client needs to know that its result still holds.
-    if (digest === seen[at]) return isFirst ? formatResult(at) : undefined;
+    if (digest === seen[at]) return isFirst ? [formatResult(at)] : [];
     seen[at] = digest;
-    return large.hold(
-      formatResult(at, `,"digest":"${digest}","result":${text}`),
-      caller,
-    );
+    const head = `${ping}data: {"at":${at},"digest":"${digest}","result":`;
+    const parts = [utf8.encode(head), json, utf8.encode("}\n\n")];
+    return large.hold(joinBytes(parts), caller);
   };
-  const format = (outcome: Reply | RaftError, at: number) => {
-    if (!isRaftError(outcome)) return encode(describeOutcome(outcome), at);
-    const isOwn = !outcome.retryable || outcome.code === "unknownCommand";
+  const format = (outcome: Reply | RaftError, at: number, end: () => void) => {
+    // Only for a query's own error, such as a result that finds no room.
+    const fail = (error: unknown) => {
+      if (!isRaftError(error) || calls.length === 1) throw error;
+      end();
+      return encode(describeError(error), at);
+    };
+    if (!isRaftError(outcome)) {
+      return encode(describeOutcome(outcome), at).catch(fail);
+    }
+    const { code, retryable } = toRemoteError(member, outcome);
     // A failure of the stream makes the client try the other members.
-    if (!isOwn || calls.length === 1) throw outcome;
-    return encode(describeError(outcome), at);
+    if (retryable && code !== "unknownCommand") throw outcome;
+    return fail(outcome);
   };
   return {
     weight: Math.ceil(
@@ -67,19 +78,16 @@ export function streamResults(
     async send(write, signal) {
       for (const [at, it] of admissions.entries()) {
         if (it === null || isAdmitted(it)) continue;
-        await write([
-          utf8.encode(formatResult(at, `,"result":${encodeBody(it)}`)),
-        ]);
+        await write([formatResult(at, `,"result":${encodeBody(it)}`)]);
       }
       for await (const body of live.follow(admitted, signal, format)) {
-        if (body === undefined) continue;
-        await write(typeof body === "string" ? [utf8.encode(body)] : body);
+        await write(body);
       }
     },
   };
 }
 
 /** See `LiveMessage`. */
-function formatResult(at: number, fields = ""): string {
-  return `data: {"at":${at}${fields}}\n\n`;
+function formatResult(at: number, fields = ""): Uint8Array {
+  return utf8.encode(`data: {"at":${at}${fields}}\n\n`);
 }

@@ -144,7 +144,7 @@ export class RpcServer {
     this.#feed = feed;
     this.#authorize = authorize;
     this.#calls = new AdmittedCalls(member, context);
-    this.#large = new LargeBodies(context.clock);
+    this.#large = new LargeBodies(context.engine);
     // Anyone can cause this work, so it has a lane apart from admitted calls.
     this.#bodies = new BodyReader(
       context.clock,
@@ -234,8 +234,7 @@ export class RpcServer {
         return respond(toStatus(first), encodeBody(first));
       }
       // The constructor has checked the class.
-      const { liveQueries } = group as AnyLocalGroup;
-      const content = streamResults(liveQueries, this.#large, {
+      const content = streamResults(group as AnyLocalGroup, this.#large, {
         admissions,
         caller,
         calls: parse().calls ?? [],

@@ -31,8 +31,15 @@ interface Group {
   status(): GroupStatus;
 }
 
-/** Converts the outcome of the query at a position, within the host's budget. */
-type Format<T> = (outcome: Reply | RaftError, at: number) => T;
+/**
+ * Converts the outcome of the query at a position, within the host's budget. After
+ * `end`, that query does not run again.
+ */
+type Format<T> = (
+  outcome: Reply | RaftError,
+  at: number,
+  end: () => void,
+) => T | Promise<T>;
 
 /** The live queries of one member. */
 export class LiveQueries {
@@ -40,8 +47,8 @@ export class LiveQueries {
   readonly #group: Group;
   /** Each one aborts with the error that ends its follower. */
   readonly #followers = new Set<AbortController>();
-  /** Starts the runs that wait for one of the `MAX_RUNNING`, oldest first. */
-  readonly #waiting: (() => void)[] = [];
+  /** Starts the runs that wait for one of the `MAX_RUNNING`. Callers take turns. */
+  readonly #waiting = new Map<string | undefined, (() => void)[]>();
   #runningCount = 0;
   #isConfirming = false;
 
@@ -102,11 +109,12 @@ export class LiveQueries {
         for (const [at, call] of [...due]) {
           due.delete(at);
           yield await this.#run(subscribe(at, call), signal, (outcome) => {
-            if (isRaftError(outcome) || outcome.error !== undefined) {
+            const end = () => {
               subscribers.get(at)?.unsubscribe?.();
               due.delete(at);
-            }
-            return format(outcome, at);
+            };
+            if (isRaftError(outcome) || outcome.error !== undefined) end();
+            return format(outcome, at, end);
           });
         }
         if (due.size === 0 && !signal.aborted) {
@@ -138,10 +146,14 @@ export class LiveQueries {
   async #run<T>(
     call: NamedCall & { readonly subscriber: Subscriber },
     signal: AbortSignal,
-    format: (outcome: Reply | RaftError) => T,
+    format: (outcome: Reply | RaftError) => T | Promise<T>,
   ): Promise<T> {
     if (this.#runningCount < MAX_RUNNING) this.#runningCount++;
-    else await new Promise<void>((start) => this.#waiting.push(start));
+    else {
+      const queue = this.#waiting.get(call.caller) ?? [];
+      this.#waiting.set(call.caller, queue);
+      await new Promise<void>((start) => queue.push(start));
+    }
     try {
       const outcome = await this.#read(call, signal).catch((error) => {
         signal.throwIfAborted();
@@ -150,10 +162,17 @@ export class LiveQueries {
       });
       return await this.#context.engine.budget.resume(() => format(outcome));
     } finally {
-      const start = this.#waiting.shift();
-      if (start === undefined) this.#runningCount--;
-      else start();
+      this.#startNext();
     }
+  }
+
+  #startNext(): void {
+    for (const [caller, queue] of this.#waiting) {
+      this.#waiting.delete(caller);
+      if (queue.length > 1) this.#waiting.set(caller, queue);
+      return queue.shift()?.();
+    }
+    this.#runningCount--;
   }
 
   async #read(

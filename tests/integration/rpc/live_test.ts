@@ -1,13 +1,16 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { LocalGroup } from "../../../src/host/local_group.ts";
 import { MAX_READERS } from "../../../src/rpc/feeds.ts";
-import { MAX_HELD_BYTES } from "../../../src/rpc/large_bodies.ts";
+import { LargeBodies, MAX_HELD_BYTES } from "../../../src/rpc/large_bodies.ts";
 import { PING_MS } from "../../../src/rpc/protocol.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import { present } from "../../support/present.ts";
 import { Random } from "../../support/random.ts";
-import { Consumer } from "../../support/rpc/inbox.ts";
+import { Consumer, newStrictInbox } from "../../support/rpc/inbox.ts";
 import { type LiveWorld, test } from "../../support/rpc/live_world.ts";
+import { URLS } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
 /** Keeps a minute of virtual time cheap. */
@@ -160,6 +163,72 @@ describe("client.live", () => {
     assertEquals(open().length, 1);
   });
 
+  test("leaves a member whose release is refused, like calls and feeds", async ({ client, leader, members, restart }) => {
+    await leader.commands.put([["a"], 0, "x"]);
+    await restart(0, { machine: newStrictInbox() });
+    await sleep(3_000);
+    assert(members[0]?.status().versions?.problem);
+    const clock = Object.assign(systemClock(), { random: () => 0 });
+    const { live } = client({ clock });
+    const all = [
+      live.inbox("a"),
+      live.inbox("a"),
+      client({ clock }).live.inbox("a"),
+    ]
+      .map((it) => new Consumer(it));
+    const feed = new Consumer(client({ clock }).watch());
+    assertEquals(await client().queries.inbox("a"), ["x"]);
+    await sleep(1_000);
+    await client().commands.put([["a"], 0, "y"]);
+    await sleep(1_000);
+    for (const it of all) assertEquals(it.results, [["x"], ["y"]]);
+    assertEquals(feed.results.map(({ event }) => event), ["y"]);
+  });
+
+  test("downloads a result only once on a slow link", async ({ client, fetch, streams }) => {
+    const throttle = () =>
+      new TransformStream<Uint8Array, Uint8Array>({
+        async transform(chunk, output) {
+          await sleep(chunk.length / 50);
+          output.enqueue(chunk);
+        },
+      });
+    const { live } = client({
+      async fetch(url, init) {
+        const response = await fetch(url, init);
+        return new Response(response.body?.pipeThrough(throttle()), response);
+      },
+    });
+    const { results } = new Consumer(live.padded(400_000));
+    await sleep(10_000);
+    assertEquals([results.length, streams.length], [1, 1]);
+  });
+
+  test("outlives a query whose result finds no room", async ({ apps, client, leader, runs }) => {
+    const { live } = client({ addresses: URLS.slice(0, 1) });
+    const large = new Consumer(live.padded(100_000));
+    const small = new Consumer(live.inbox("a"));
+    await sleep(500);
+    const held = [];
+    for (let n = 0; n < 16; n++) {
+      held.push(
+        await present(apps[0]).request("/queries/padded", {
+          method: "POST",
+          headers: { user: "ada", "content-type": "application/json" },
+          body: JSON.stringify({ input: MAX_HELD_BYTES / 32 }),
+        }),
+      );
+    }
+    await leader.commands.put([["a"], 0, "x"]);
+    await sleep(800);
+    assertEquals([large.end, small.end], ["overloaded", undefined]);
+    for (const { body } of held) await body?.cancel();
+    runs.length = 0;
+    await leader.commands.put([["a"], 0, "y"]);
+    await sleep(500);
+    assertEquals([small.results, runs], [[[], ["x"], ["y"]], ["a"]]);
+  });
+
   test("throws a retryable error without a quorum, and can be iterated again", async ({ client, isolate, network }) => {
     const inbox = client().live.inbox("a");
     const first = new Consumer(inbox);
@@ -256,6 +325,28 @@ describe("POST /live", () => {
     await sleep(100);
     assertEquals(other.results.length, 1);
     for (const { body } of stalled) await body?.cancel();
+  });
+
+  test("hashes a large result in slices, which count against its caller's share", async (world) => {
+    const { budget } =
+      present(LocalGroup.memberOf(present(world.members[0]))).context.engine;
+    const run = budget.run.bind(budget);
+    let sliceCount = 0;
+    budget.run = async (work, lane): Promise<never> => {
+      if (lane instanceof LargeBodies) {
+        sliceCount++;
+        await sleep(10);
+      }
+      return await run(work, lane) as never;
+    };
+    const calls = [{ name: "padded", input: MAX_HELD_BYTES / 16 }];
+    const held = [];
+    for (let n = 0; n < 8; n++) held.push(await post(world, calls));
+    assert((await (await post(world, calls)).text()).includes("overloaded"));
+    assert(sliceCount < 8 * 33);
+    await sleep(500);
+    assertEquals(sliceCount, 8 * 33);
+    for (const { body } of held) await body?.cancel();
   });
 
   test("counts a large request as several readers", async (world) => {

@@ -7,44 +7,49 @@ const Tenant = z.string();
 /** The input of each run. A test clears it first. */
 export const runs: string[] = [];
 
-export const newInbox = defineMachine({
-  state: {
-    mails: new Table({ key: z.tuple([Tenant, z.int()]), row: z.string() }),
-    banned: new Table({ key: z.string(), row: z.boolean() }),
-  },
-  event: z.string(),
-  commands: {
-    put: {
-      input: z.tuple([z.array(Tenant), z.int(), z.string()]),
-      run({ mails }, [tenants, id, text], ctx) {
-        for (const tenant of tenants) mails.set([tenant, id], text);
-        ctx.emit(text);
+const defineInbox = (Mail: z.ZodString) =>
+  defineMachine({
+    state: {
+      mails: new Table({ key: z.tuple([Tenant, z.int()]), row: Mail }),
+      banned: new Table({ key: z.string(), row: z.boolean() }),
+    },
+    event: z.string(),
+    commands: {
+      put: {
+        input: z.tuple([z.array(Tenant), z.int(), z.string()]),
+        run({ mails }, [tenants, id, text], ctx) {
+          for (const tenant of tenants) mails.set([tenant, id], text);
+          ctx.emit(text);
+        },
+      },
+      ban: {
+        input: z.string(),
+        run: ({ banned }, user) => void banned.set(user, true),
       },
     },
-    ban: {
-      input: z.string(),
-      run: ({ banned }, user) => void banned.set(user, true),
-    },
-  },
-  queries: {
-    inbox: {
-      input: Tenant,
-      run({ banned, mails }, tenant, { caller = "" }) {
-        runs.push(tenant);
-        if (banned.has(caller)) throw new HandlerError("banned");
-        return [...mails.values({ prefix: [tenant] })];
+    queries: {
+      inbox: {
+        input: Tenant,
+        run({ banned, mails }, tenant, { caller = "" }) {
+          runs.push(tenant);
+          if (banned.has(caller)) throw new HandlerError("banned");
+          return [...mails.values({ prefix: [tenant] })];
+        },
       },
-    },
-    padded: {
-      input: z.int(),
-      run({ mails }, length) {
-        runs.push("padded");
-        return (mails.get(["a", 0]) ?? "").padEnd(length);
+      padded: {
+        input: z.int(),
+        run({ mails }, length) {
+          runs.push("padded");
+          return (mails.get(["a", 0]) ?? "").padEnd(length);
+        },
       },
+      caller: (_state, _: void, { caller }) => caller,
     },
-    caller: (_state, _: void, { caller }) => caller,
-  },
-});
+  });
+
+export const newInbox = defineInbox(z.string());
+/** A release that is refused if a mail has any text. */
+export const newStrictInbox = defineInbox(z.string().max(0));
 
 /** Consumes an iteration in the background. */
 export class Consumer<T> {

@@ -27,17 +27,19 @@ interface Stream {
 async function start(options: object) {
   runs.length = 0;
   const network = new MemoryNetwork();
-  const members = await Promise.all(HOSTS.map((_, at) =>
+  const storages = HOSTS.map(() => new MemoryStorage());
+  const startAt = (at: number, more?: object) =>
     startCustomMember({
       id: at + 1,
       members: HOSTS,
       machine: newInbox(),
-      storage: new MemoryStorage(),
+      storage: present(storages[at]),
       transport: network.transport(),
       log: false,
       ...options,
-    })
-  ));
+      ...more,
+    });
+  const members = await Promise.all(HOSTS.map((_, at) => startAt(at)));
   await Promise.all(members.map(({ ready }) => ready));
   const rules = {
     authorize: ({ request }: RpcCall) => request.headers.get("user"),
@@ -75,6 +77,7 @@ async function start(options: object) {
         sharing: "task",
         ...context,
       }) as ClientFor<typeof newInbox>,
+    fetch,
     follower: present(members.find((it) => it.status().role !== "leader")),
     isolate: (id: number) =>
       network.partition(
@@ -85,6 +88,12 @@ async function start(options: object) {
     members,
     network,
     open: () => streams.filter(({ signal }) => !signal.aborted),
+    /** @param more Replaces options, such as the machine. */
+    async restart(at: number, more: object) {
+      await members[at]?.stop();
+      members[at] = await startAt(at, more);
+      apps[at] = serve(at, EXPOSE);
+    },
     rules,
     runs,
     serve,

@@ -153,4 +153,16 @@ describe("member.live", () => {
     );
     assert(crowd.every(({ results }) => results.length === 2));
   });
+
+  test("lets callers take turns", async ({ leader, runs }) => {
+    for (let n = 0; n < 100; n++) {
+      new Consumer(leader.live.inbox("a", { caller: "eve" }));
+    }
+    new Consumer(leader.live.inbox("b", { caller: "ada" }));
+    await sleep(500);
+    runs.length = 0;
+    await leader.commands.put([["a", "b"], 0, "x"]);
+    await sleep(500);
+    assertEquals([runs.indexOf("b"), runs.length], [MAX_RUNNING + 1, 101]);
+  });
 });
