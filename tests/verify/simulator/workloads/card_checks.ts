@@ -169,11 +169,15 @@ export class CardAudit {
   }
 
   #watch(subscriber: Subscriber, query: CardQuery, result: unknown): void {
-    const { unsubscribe } = subscriber;
+    const { unsubscribe, wake } = subscriber;
     this.#sleeping.set(subscriber, [query, result]);
-    subscriber.unsubscribe = () => {
+    const ending = (then?: () => void) => () => {
       this.#sleeping.delete(subscriber);
-      unsubscribe?.();
+      then?.();
     };
+    Object.assign(subscriber, {
+      unsubscribe: ending(unsubscribe),
+      wake: ending(wake),
+    });
   }
 }
