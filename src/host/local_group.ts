@@ -113,8 +113,13 @@ export interface LocalGroupOptions<C, R, Q, A> {
  * Validates the options of each call, sets its deadline, and delegates it to a
  * component of the member. Asynchronous methods reject instead of throwing.
  */
-export class LocalGroup<C, R, Q, A, E>
-  implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
+export class LocalGroup<
+  C = unknown,
+  R = unknown,
+  Q = unknown,
+  A = unknown,
+  E = unknown,
+> implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
   readonly [LOG]: Log;
   readonly [PROBLEMS]: ProblemList;
   readonly commands: Methods<C, CommandOptions>;

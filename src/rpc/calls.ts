@@ -45,14 +45,6 @@ export type Operation =
 /** One attempt of an operation. */
 export type Call = Operation & { readonly timeoutMs: number };
 
-export type AnyLocalGroup = LocalGroup<
-  unknown,
-  unknown,
-  unknown,
-  unknown,
-  unknown
->;
-
 /** Runs a call that the member trusts, and returns its value. */
 export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
   try {
@@ -71,11 +63,11 @@ async function run(member: AnyGroup, call: Call): Promise<unknown> {
         timeoutMs,
       });
     case "command":
-      return await (member as AnyLocalGroup).command(call.command, {
+      return await (member as LocalGroup).command(call.command, {
         timeoutMs,
       });
     case "commands":
-      return await (member as AnyLocalGroup).commandsOnce(call.calls, call);
+      return await (member as LocalGroup).commandsOnce(call.calls, call);
     case "read":
       return await member.read(call.query, { ...call.options, timeoutMs });
     case "remove":

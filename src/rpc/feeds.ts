@@ -31,7 +31,7 @@ export interface FeedPipe {
 }
 
 /** A member, as its callers and as its host see it. */
-interface FeedMember {
+export interface FeedMember {
   readonly context: MemberContext;
   readonly feed: Feed;
   readonly group: AnyGroup;

@@ -20,7 +20,7 @@ import type {
   Methods,
 } from "../host/calls/named_calls.ts";
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
-import { interruptible, unlessAborted } from "../util/aborts.ts";
+import { reiterable, unlessAborted } from "../util/aborts.ts";
 import { within } from "../util/timers.ts";
 import { CallQueue } from "./call_queue.ts";
 import {
@@ -106,18 +106,12 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
     live: proxyMethods((call, options: LiveOptions = {}) => {
       checkOptions(`Cannot call ${call.name}`, options, EVENT_OPTIONS);
       const sent = copyInput(() => copyCall(call));
-      const start = (signal: AbortSignal) => live.follow(sent, signal);
-      return {
-        [Symbol.asyncIterator]: () => interruptible(start, options.signal),
-      };
+      return reiterable((signal) => live.follow(sent, signal), options.signal);
     }) as never,
     watch(options = {}) {
       checkOptions("Cannot watch", options, WATCH_OPTIONS);
-      const start = (signal: AbortSignal) =>
-        follow<E>(http, options.after, signal);
-      return {
-        [Symbol.asyncIterator]: () => interruptible(start, options.signal),
-      };
+      const { after, signal } = options;
+      return reiterable((ended) => follow<E>(http, after, ended), signal);
     },
   };
 }

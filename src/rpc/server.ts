@@ -18,7 +18,6 @@ import {
 } from "../contracts/state_machine.ts";
 import { BodyReader } from "../host/body_reader.ts";
 import type { MemberContext } from "../host/context/context.ts";
-import type { Feed } from "../host/feed/feed.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { within } from "../util/timers.ts";
@@ -35,8 +34,7 @@ import {
   reviveInput,
   toStatus,
 } from "./bodies.ts";
-import type { AnyLocalGroup } from "./calls.ts";
-import { type FeedPipe, RemoteFeeds } from "./feeds.ts";
+import { type FeedMember, type FeedPipe, RemoteFeeds } from "./feeds.ts";
 import { LargeBodies } from "./large_bodies.ts";
 import { streamResults } from "./live_results.ts";
 import {
@@ -120,13 +118,12 @@ const NOT_RUN: Result = {
 
 export class RpcServer {
   readonly exposed: ReadonlyMap<string, Exposed>;
-  readonly #member: AnyGroup;
+  readonly #member: FeedMember;
   readonly #context: MemberContext;
   readonly #authorize: RpcOptions["authorize"];
   readonly #bodies: BodyReader;
   readonly #large: LargeBodies;
   readonly #calls: AdmittedCalls;
-  readonly #feed: Feed;
 
   constructor(member: AnyGroup, options: RpcOptions) {
     const { authorize, expose } = parseOptions(ACTION, OPTIONS, options);
@@ -139,9 +136,8 @@ export class RpcServer {
     }
     const { context, feed } = local;
     this.exposed = new Map(expose.map((it) => [it, resolveName(names, it)]));
-    this.#member = member;
+    this.#member = { context, feed, group: member };
     this.#context = context;
-    this.#feed = feed;
     this.#authorize = authorize;
     this.#calls = new AdmittedCalls(member, context);
     this.#large = new LargeBodies(context.engine);
@@ -205,13 +201,12 @@ export class RpcServer {
 
   /** Responds with server-sent events. Rejects like `call`. */
   async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
-    const [group, context, feed] = [this.#member, this.#context, this.#feed];
     try {
       const caller = await this.runBeforeAuthorization(() =>
         this.#admit(request, "watch", WATCH)
       );
-      return RemoteFeeds.of(context.engine)
-        .watch({ context, feed, group }, request, caller, pipe);
+      return RemoteFeeds.of(this.#context.engine)
+        .watch(this.#member, request, caller, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);
@@ -220,7 +215,6 @@ export class RpcServer {
 
   /** Like {@linkcode watch}, for the live queries in the request's body. */
   async live(request: Request, pipe?: FeedPipe): Promise<Response> {
-    const [group, context, feed] = [this.#member, this.#context, this.#feed];
     try {
       const text = await this.#bodies.text(request, SHARED_BODY_LIMITS);
       checkContentType(request);
@@ -234,14 +228,15 @@ export class RpcServer {
         return respond(toStatus(first), encodeBody(first));
       }
       // The constructor has checked the class.
-      const content = streamResults(group as AnyLocalGroup, this.#large, {
+      const group = this.#member.group as LocalGroup;
+      const content = streamResults(group, this.#large, {
         admissions,
         caller,
         calls: parse().calls ?? [],
         length: text.length,
       });
-      return RemoteFeeds.of(context.engine)
-        .open({ context, feed, group }, request, caller, content, pipe);
+      return RemoteFeeds.of(this.#context.engine)
+        .open(this.#member, request, caller, content, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);

@@ -123,3 +123,11 @@ export function interruptible<T>(
   };
   return items;
 }
+
+/** Each iteration of the result is {@linkcode interruptible}. */
+export function reiterable<T>(
+  generate: (signal: AbortSignal) => AsyncIterable<T>,
+  outer: AbortSignal | undefined,
+): AsyncIterable<T> {
+  return { [Symbol.asyncIterator]: () => interruptible(generate, outer) };
+}

@@ -19,6 +19,7 @@ import {
   type Bounds,
   decodeKey,
   encodeKey,
+  only,
   successor,
   type TableKey,
   toBounds,
@@ -124,10 +125,7 @@ async function findBounds(
     const parsed = fromJson(parseKeyText(text));
     const isUnquoted = hasStrings && typeof parsed === "number";
     const start = isUnquoted ? text : parsed as string;
-    if (key !== undefined) {
-      const from = encodeKey(start);
-      return { from, to: successor(from) };
-    }
+    if (key !== undefined) return only(encodeKey(start));
     const isPart = Array.isArray(sample) && !Array.isArray(start);
     return toBounds({ prefix: isPart ? [start] : start });
   });

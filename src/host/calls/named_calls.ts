@@ -15,7 +15,7 @@ import {
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
-import { interruptible } from "../../util/aborts.ts";
+import { reiterable } from "../../util/aborts.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
@@ -157,10 +157,7 @@ export function bindLive<Q>(
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     refuseUndefined(call, options, "caller");
     const own = { ...call, caller: options.caller };
-    const start = (signal: AbortSignal) => results(own, signal);
-    return {
-      [Symbol.asyncIterator]: () => interruptible(start, options.signal),
-    };
+    return reiterable((signal) => results(own, signal), options.signal);
   }) as never;
 }
 

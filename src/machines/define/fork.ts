@@ -9,7 +9,6 @@
  *
  * @module
  */
-import * as z from "zod/mini";
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { parseWith } from "../../codec/parse.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
@@ -59,7 +58,7 @@ import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
 import { TimeBudget } from "./time_budget.ts";
-import { type Settlement, Timers } from "./timers.ts";
+import { SETTLEMENT, Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
 import type { MachineProblems } from "./problems.ts";
@@ -100,14 +99,6 @@ interface Executed<Outcome = Reply> {
 }
 
 const NO_VALUE: Reply = { value: undefined };
-
-const SETTLEMENT: z.ZodMiniType<Settlement> = z.object({
-  id: z.string(),
-  attempt: z.number(),
-  result: z.optional(z.instanceof(Uint8Array)),
-  error: z.optional(z.string()),
-  isBug: z.optional(z.boolean()),
-});
 
 /** A batch is cut after the call that exceeds this time or this size. */
 export const BATCH_MS = 10;

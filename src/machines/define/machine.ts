@@ -1,6 +1,7 @@
 /**
  * The state machine behind `defineMachine`. It applies effects without running
- * user code: only its fork and its queries run handlers.
+ * handlers, which only its fork and its queries do. Indexing an old row runs its
+ * migrations, though.
  *
  * @module
  */
@@ -25,7 +26,6 @@ import type {
   StateMachine,
 } from "../../contracts/state_machine.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
-import { measureRecord } from "../tree/records.ts";
 import {
   LIST_TABLES,
   listTables,
@@ -356,19 +356,9 @@ export class TableMachine
     return { commands, nextAt: now + (wakeAt - wallNow), isPersistent };
   }
 
-  /** The part of the quota that the indexes use, for the simulator. */
-  get indexBytes(): number {
-    return this.#own.store.indexBytes;
-  }
-
-  /** Measures every row again, to check the running count. O(rows). */
-  recountBytes(): number {
-    const { store } = this.#own;
-    return store.names.flatMap((name) => [...store.tree(name)?.from("") ?? []])
-      .reduce(
-        (sum, [key, { value }]) => sum + measureRecord(key, value),
-        store.indexBytes,
-      );
+  /** For the simulator and for tests. */
+  get store(): Store {
+    return this.#own.store;
   }
 
   checksum(): number {

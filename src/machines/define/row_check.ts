@@ -111,7 +111,7 @@ function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
   const refuse = (why: string) => {
     const [, id] = decodeKey(key) as [number, string];
     return new TypeError(
-      `The timer ${id} calls the command ${name}, which ${why}. Keep the old command until its timers have fired or are cancelled`,
+      `The timer ${id} calls ${name}, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
     );
   };
   const handler = commands.get(name) ?? tasks.get(name);

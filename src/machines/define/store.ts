@@ -1,7 +1,6 @@
 /**
- * The replicated state of a defined machine: tables of encoded records. It
- * knows only the indexes of the release that runs, so every release stores the
- * same bytes.
+ * The replicated state of a defined machine: tables of encoded records.
+ * Indexes are derived from these, so every release stores the same bytes.
  *
  * @module
  */

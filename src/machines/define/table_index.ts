@@ -148,9 +148,8 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     let bounds = range;
     for (let count = 0; count < limit;) {
       const rows = this.#rows();
-      const entry = rows.seek(index.id, entries, bounds, end);
-      if (entry === undefined) return;
-      const [position] = entry;
+      const position = rows.seek(index.id, entries, bounds, end);
+      if (position === undefined) return;
       bounds = reverse
         ? { from: bounds.from, to: position }
         : { from: successor(position), to: bounds.to };
@@ -170,7 +169,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
 /** @throws {TypeError | RangeError} If an option is unknown or invalid. */
 export function toIndexBounds(
   { id, on }: Pick<Index, "id" | "on">,
-  scan: IndexScan<unknown[]> | object,
+  scan: object,
 ): Bounds {
   const action = `Cannot use the index ${id}`;
   checkOptions(action, scan, SCAN_OPTIONS);

@@ -9,6 +9,7 @@
  *
  * @module
  */
+import * as z from "zod/mini";
 import { decodeCbor, decodeOwnCbor } from "../../codec/cbor.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
@@ -96,15 +97,16 @@ export type Timer = readonly [
 ];
 
 /** The outcome of an attempt at a task. */
-export interface Settlement {
-  readonly id: string;
-  readonly attempt: number;
+export const SETTLEMENT = z.object({
+  id: z.string(),
+  attempt: z.number(),
   /** Encoded, because the host hashes each due command until it is applied. */
-  readonly result?: Uint8Array | undefined;
-  readonly error?: string | undefined;
+  result: z.optional(z.instanceof(Uint8Array)),
+  error: z.optional(z.string()),
   /** True if the function has done its work, but its result cannot be stored. */
-  readonly isBug?: boolean | undefined;
-}
+  isBug: z.optional(z.boolean()),
+});
+export type Settlement = z.infer<typeof SETTLEMENT>;
 
 export function isRewindDue(store: Tables, now: number): boolean {
   const row = store.get(CLOCK, CLOCK_KEY);
@@ -451,9 +453,8 @@ export class Timers {
     until: number,
     [reason, strikes]: Aside,
   ): void {
-    const [name, input, failures, , ...times] = timer;
-    this.#move(id, [name, input, failures, reason, ...times], now, until);
-    const key: AsideKey = [name, until, id];
+    this.#move(id, fail(timer, 0, reason), now, until);
+    const key: AsideKey = [timer[0], until, id];
     this.#transaction.rows(SET_ASIDE).set(encodeKey(key), strikes);
   }
 

@@ -8,7 +8,7 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { Slab } from "../../codec/slab.ts";
 import { isSameBytes } from "../../util/bytes.ts";
-import { type KeyEntry, RecordTree } from "../tree/record_tree.ts";
+import { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
 import {
   type Copy,
@@ -236,12 +236,12 @@ export class Rows {
 
   /** Returns the lowest key within the bounds. */
   first(bounds: Bounds): string | undefined {
-    return this.seek(this.#name, this.#ordered(), bounds, "first")?.[0];
+    return this.seek(this.#name, this.#ordered(), bounds, "first");
   }
 
   /** Returns the highest key within the bounds. */
   last(bounds: Bounds): string | undefined {
-    return this.seek(this.#name, this.#ordered(), bounds, "last")?.[0];
+    return this.seek(this.#name, this.#ordered(), bounds, "last");
   }
 
   /** What lies beyond the entry that is found does not count as read. */
@@ -250,13 +250,13 @@ export class Rows {
     tree: RecordTree,
     { from, to }: Bounds,
     end: "first" | "last",
-  ): KeyEntry | undefined {
+  ): string | undefined {
     const entry = end === "first" ? tree.first(from) : tree.last(to);
     const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
     if (isFound && end === "first") to = successor(entry[0]);
     else if (isFound) from = entry[0];
     this.#options.onRead?.(space, { from, to });
-    return isFound ? entry : undefined;
+    return isFound ? entry[0] : undefined;
   }
 
   /**

@@ -22,6 +22,7 @@ import {
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import { type Draw, drawFrom } from "../../../support/random.ts";
+import { recountBytes } from "../../../support/machines/define/recount.ts";
 
 type Key = [tenant: string, id: number];
 interface Mail {
@@ -177,7 +178,7 @@ describe("An index", () => {
         if (isIndexed) read(leader, assertMatchesScan);
         assertEquals(
           hooksOf(leader.machine).stateBytes(),
-          leader.machine.recountBytes(),
+          recountBytes(leader.machine),
         );
         if (draw(10) === 0) leader.failOver();
         if (draw(10) === 0) leader.runDue();

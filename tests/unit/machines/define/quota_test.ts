@@ -18,6 +18,7 @@ import {
   withTrio,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
+import { recountBytes } from "../../../support/machines/define/recount.ts";
 
 type Step =
   | readonly ["set", key: number, length: number]
@@ -134,13 +135,13 @@ describe("the quota of a defined machine", () => {
           { length: 1 + random.below(4) },
           () => drawStep(random),
         );
-        const before = model.machine.recountBytes();
+        const before = recountBytes(model.machine);
         const undo = await Array.fromAsync(
           model.machine.snapshot().chunks(),
           (chunk) => chunk.slice(),
         );
         model.call("edit", steps);
-        const grows = model.machine.recountBytes() > before;
+        const grows = recountBytes(model.machine) > before;
         const fits = before < quota || !grows;
         seen.add(`${before < quota} ${grows}`);
         assertEquals(isAccepted(leader, steps), fits, `seed ${seed}`);
@@ -149,11 +150,11 @@ describe("the quota of a defined machine", () => {
           model.failOver();
         }
         leader.apply(random.below(20));
-        assertEquals(bytesOf(leader), leader.machine.recountBytes());
+        assertEquals(bytesOf(leader), recountBytes(leader.machine));
       }
       await leader.restart(release());
       assertEquals(leader.machine.checksum(), model.machine.checksum());
-      assertEquals(bytesOf(leader), model.machine.recountBytes());
+      assertEquals(bytesOf(leader), recountBytes(model.machine));
     }
     assertEquals(seen.size, 4);
   });
@@ -254,7 +255,7 @@ describe("the quota of a defined machine", () => {
       }
       leader.runAllDue();
       assertEquals(versions().oldest, 2);
-      assertEquals(bytesOf(leader), leader.machine.recountBytes());
+      assertEquals(bytesOf(leader), recountBytes(leader.machine));
     }
   });
 

@@ -123,7 +123,7 @@ export class EffectAudit implements HandlerAudit {
     this.#stops.numbers = undefined;
     unverified.set(execution, {
       hasStop: this.#stops.count !== this.#stopCount,
-      indexBytes: this.#own.indexBytes,
+      indexBytes: this.#own.store.indexBytes,
       leader: this.#handlers,
     });
     if (isRecord(request) && request.name === FIRE) onTimer(request.input);
@@ -180,7 +180,7 @@ export class EffectAudit implements HandlerAudit {
     const outcomes = splitReply(execution, parseEffect(effect)[0]);
     checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
     // A leader counts the indexes of its applied state, which may be behind.
-    this.quota = execution.quota - indexBytes + this.#own.indexBytes;
+    this.quota = execution.quota - indexBytes + this.#own.store.indexBytes;
     this.#stops.isSuspended = true;
     let expected = internalsOf(machine).fork?.().execute(
       omitStopped(execution, outcomes).request,

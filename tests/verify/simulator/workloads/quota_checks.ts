@@ -11,6 +11,7 @@ import { describeData } from "../../../../src/util/describe_data.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";
+import { recountBytes } from "../../../support/machines/define/recount.ts";
 
 /**
  * Called before `machine` applies an effect.
@@ -29,7 +30,7 @@ export function checkQuota(
 ): void {
   if (quota >= AMPLE_QUOTA) return;
   const counted = internalsOf(machine).stateBytes?.();
-  const bytes = machine.recountBytes();
+  const bytes = recountBytes(machine);
   if (counted !== bytes) {
     fail(
       "stateMachineSafety",
