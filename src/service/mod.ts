@@ -57,6 +57,7 @@ import {
   type MemberOptions,
   startWithParts,
 } from "./start_member.ts";
+import { isRecord } from "../util/is_object.ts";
 
 export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitCodeOf, exitWithError } from "./exit.ts";
@@ -65,7 +66,6 @@ export type {
   ForceAtStart,
   RestoreAtStart,
 } from "../../storage/tools/recovering_storage.ts";
-import { isRecord } from "../util/is_object.ts";
 
 /**
  * Options of {@linkcode startMember}.
@@ -179,12 +179,12 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
 
 const ACTION = "Cannot start a member";
 
-// The transport and the storage check the options that are passed on to them.
 /** Options that a module checks once it is loaded. They may contain secrets. */
 function anObject<T>(): z.ZodMiniType<T, T> {
   return ofType("an object", isRecord, "is not an object");
 }
 
+// The transport and the storage check the options that are passed on to them.
 const OPTIONS = z.strictObject(
   {
     ...MEMBER_OPTIONS,

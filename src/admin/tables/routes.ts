@@ -8,6 +8,7 @@ import type { OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import * as z from "zod";
 import { fromJson, toExactJson } from "../../codec/json.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import {
   HandlerBugError,
   HandlerError,
@@ -172,7 +173,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     const options = { timeoutMs, ...caller !== undefined && { caller } };
     const run = (): Promise<unknown> =>
       bodies.admit(() => Reflect.get(methods, name)(input, options))
-        .catch(refuseCall);
+        .catch(methods === member.commands ? refuseCall : refuseQuery);
     const action = caller === undefined
       ? `call ${name}`
       : `call ${name} as ${JSON.stringify(caller)}`;
@@ -262,6 +263,12 @@ function refuseCall(error: unknown): never {
   if (!isBug && !(error instanceof HandlerError)) throw error;
   const message = `The handler threw ${error.code}: ${error.message}`;
   throw new Problem(422, isBug ? "handlerBug" : "handlerError", message);
+}
+
+/** A query changes nothing, so its outcome is never unknown. */
+function refuseQuery(error: unknown): never {
+  if (!isRaftError(error)) return refuseCall(error);
+  throw new RaftError(error.code, error.message, { outcome: "notAppended" });
 }
 
 /**

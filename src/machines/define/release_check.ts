@@ -111,9 +111,9 @@ export class ReleaseCheck {
       subject,
       message: `this release rejects ${summary}. ${
         subject === TIMERS
-          ? "Such timers fail when they are due"
-          : "Queries still read this data, but a command that changes it fails unless the result is valid"
-      }. Deploy a release that accepts it, or convert it with a migration`,
+          ? "Such timers fail when they are due. Deploy a release that accepts them, or cancel them"
+          : "Queries still read this data, but a command that changes it fails unless the result is valid. Deploy a release that accepts it, or convert it with a migration"
+      }`,
     }));
   }
 

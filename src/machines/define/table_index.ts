@@ -5,6 +5,7 @@
  */
 import { checkOptions } from "../../codec/options.ts";
 import { messageOf } from "../../contracts/errors.ts";
+import { HandlerError } from "../../contracts/named_calls.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { encodeValue, type Index, rowKeyOf } from "./indexes.ts";
 import {
@@ -74,15 +75,22 @@ export type FirstValues<Values> = Values extends
   readonly [...infer Start, unknown] ? Readonly<Values> | FirstValues<Start>
   : never;
 
-/** Selects rows of an index by their first values. A row must satisfy all bounds. */
+/**
+ * Selects rows of an index by their first values. A row must satisfy all bounds.
+ * A lone `from` or `to` stays within all its values but the last, so
+ * `{ from: [tenant, date] }` selects no other tenant. A `prefix` overrides that.
+ */
 export interface IndexScan<Values> {
   /** The first values, which must match exactly. */
-  readonly prefix?: FirstValues<Values> | undefined;
+  readonly prefix?: FirstValues<Values> | readonly [] | undefined;
   /** The lowest values, inclusive. */
   readonly from?: FirstValues<Values> | undefined;
   /** The highest values, exclusive. */
   readonly to?: FirstValues<Values> | undefined;
-  /** Continues after a position from `entries`, in the direction of the scan. */
+  /**
+   * Continues after a position from `entries`, in the direction of the scan. Other
+   * text fails with the `HandlerError` `invalidPosition`.
+   */
   readonly after?: string | undefined;
   /** Starts at the highest values. @default {false} */
   readonly reverse?: boolean | undefined;
@@ -109,7 +117,8 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   get(...values: Values): Row | undefined {
     const { id, on } = this.#index;
     if (values.length === on.length) {
-      return this.first({ prefix: values as never })?.[1];
+      return this.#scan({ prefix: values as never, limit: 1 }).next().value
+        ?.[1];
     }
     throw new TypeError(
       `Cannot use the index ${id}: get() has ${values.length} values, expected ${on.length}`,
@@ -131,7 +140,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   }
 
   /**
-   * Iterates over the keys and rows of a range. The position is an opaque string:
+   * Iterates over the keys and rows of a range. The position is URL-safe text:
    * pass that of a page's last row as `after` to get the next page.
    *
    * The order is fixed when the iteration begins, so the loop may change indexed
@@ -140,6 +149,19 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   *entries(
     scan: IndexScan<Values> = {},
   ): Generator<[key: Key, row: Row, position: string], void> {
+    for (const [key, row, entry] of this.#scan(scan)) {
+      yield [decodeKey(key) as Key, row, formatPosition(entry)];
+    }
+  }
+
+  /** Like {@linkcode TableIndex.entries}, but yields only the rows. */
+  *values(scan: IndexScan<Values> = {}): Generator<Row, void> {
+    for (const [, row] of this.#scan(scan)) yield row;
+  }
+
+  *#scan(
+    scan: IndexScan<Values>,
+  ): Generator<[sortKey: string, row: Row, entry: string], void> {
     const index = this.#index;
     const range = toIndexBounds(index, scan);
     const { limit = Infinity, reverse = false } = scan;
@@ -148,21 +170,20 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     let bounds = range;
     for (let count = 0; count < limit;) {
       const rows = this.#rows();
-      const position = rows.seek(index.id, entries, bounds, end);
-      if (position === undefined) return;
+      const entry = rows.seek(index.id, entries, bounds, end);
+      if (entry === undefined) return;
       bounds = reverse
-        ? { from: bounds.from, to: position }
-        : { from: successor(position), to: bounds.to };
-      const key = rowKeyOf(index, position);
+        ? { from: bounds.from, to: entry }
+        : { from: successor(entry), to: bounds.to };
+      const key = rowKeyOf(index, entry);
       if (count > 0 && rows.hasLeft(index, key, range)) continue;
       count++;
-      yield [decodeKey(key) as Key, rows.get(key) as Row, position];
+      yield [
+        decodeKey(key) as Key,
+        rows.get(key) as Row,
+        formatPosition(entry),
+      ];
     }
-  }
-
-  /** Like {@linkcode TableIndex.entries}, but yields only the rows. */
-  *values(scan: IndexScan<Values> = {}): Generator<Row, void> {
-    for (const [, row] of this.entries(scan)) yield row;
   }
 }
 
@@ -174,10 +195,10 @@ export function toIndexBounds(
   const action = `Cannot use the index ${id}`;
   checkOptions(action, scan, SCAN_OPTIONS);
   const { after, from, prefix, reverse, to } = scan as Record<string, unknown>;
-  const encode = (values: unknown) => {
+  const encode = (values: unknown, end?: number) => {
     if (values === undefined) return undefined;
     if (Array.isArray(values) && values.length <= on.length) {
-      return `t${Array.from(values, encodeValue).join("")}`;
+      return `t${Array.from(values.slice(0, end), encodeValue).join("")}`;
     }
     throw new TypeError(
       `A bound is ${
@@ -185,21 +206,37 @@ export function toIndexBounds(
       }, expected an array of at most ${on.length} values`,
     );
   };
+  const position = after === undefined ? after : parsePosition(action, after);
+  // An open end must not run on into the next tenant.
+  const open = from === undefined ? to : to === undefined ? from : undefined;
   try {
-    if (after !== undefined && typeof after !== "string") {
-      throw new TypeError(
-        `The option after is ${
-          describeFound(after)
-        }, expected a position from entries()`,
-      );
-    }
-    const bounds = {
+    return narrowBounds({
       from: encode(from),
       to: encode(to),
-      prefix: encode(prefix),
-    };
-    return narrowBounds({ ...bounds, after, reverse: reverse === true });
+      prefix: encode(prefix) ?? encode(open, -1),
+      after: position,
+      reverse: reverse === true,
+    });
   } catch (cause) {
     throw new TypeError(`${action}: ${messageOf(cause)}`, { cause });
   }
+}
+
+/** Escapes an entry, so that it is safe in a URL or a header. */
+function formatPosition(entry: string): string {
+  return entry.replace(
+    /[^\w.-]/g,
+    (it) => `~${it.charCodeAt(0).toString(36)}~`,
+  );
+}
+
+/** @throws {HandlerError} Not a bug, because a position comes from a caller. */
+function parsePosition(action: string, position: unknown): string {
+  if (typeof position !== "string" || !/^t[\w.~-]+$/.test(position)) {
+    const message = `${action}: after is not a position from entries()`;
+    throw new HandlerError("invalidPosition", message);
+  }
+  const unescape = (_: string, code: string) =>
+    String.fromCharCode(Number.parseInt(code, 36));
+  return position.replace(/~(\w{1,4})~/g, unescape);
 }

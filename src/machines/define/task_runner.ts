@@ -18,7 +18,6 @@ import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
 import { MAX_INPUT_VALUES } from "../../codec/value_size.ts";
 import { addOnAbort } from "../../util/aborts.ts";
-import { copyBytes } from "../../util/bytes.ts";
 import { ATTEMPT, SETTLE } from "./calls.ts";
 import type { Release, Task } from "./release.ts";
 import type { Store } from "./store.ts";
@@ -255,7 +254,7 @@ function toOutcome(result: unknown, maxEntryBytes: number): Outcome {
       maxBytes,
       MAX_INPUT_VALUES,
     );
-    return { result: copyBytes(bytes) };
+    return { result: new Uint8Array(bytes) };
   } catch (error) {
     return { error: describeFailure(error, maxEntryBytes), isBug: true };
   }

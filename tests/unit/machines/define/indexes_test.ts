@@ -223,9 +223,17 @@ describe("An index", () => {
         assertEquals(ids, reverse ? [6, 5, 4, 3, 2] : [2, 3, 4, 5, 6]);
       }
       assertEquals(index.count({ prefix: ["ne"] }), 0);
+      const [, , position] = present(index.first());
+      assertEquals(encodeURIComponent(position), position);
+      // An open end stays within the leading values, unless a prefix is given.
+      const byTo = mails.index("byTo");
+      assertEquals(byTo.count({ from: ["", "to5"] }), 0);
+      assertEquals(byTo.count({ to: ["b", "to5"] }), 0);
+      assertEquals(byTo.count({ from: ["a", "to5"] }), 5);
+      assertEquals(byTo.count({ prefix: [], to: ["b", "to5"] }), 10);
       assertEquals(mails.index("byTo").get("a", "x".repeat(9_000)), undefined);
       // A position comes from a caller, who must not reach another tenant with it.
-      for (const after of ["", "t", "\uffff"]) {
+      for (const after of ["t-", "tsa", "t~1ekf~"]) {
         for (const reverse of [false, true]) {
           const scan = { prefix: ["b"] as const, after, reverse };
           assertEquals(mails.index("byTo").first(scan), undefined);
@@ -355,7 +363,8 @@ describe("An index", () => {
       // @ts-expect-error The prefix is not an array
       ["TypeError", (mails) => mails.index("byTo").first({ prefix: "a" })],
       // @ts-expect-error A key is not a position
-      ["TypeError", (mails) => mails.index("byTo").first({ after: ["a", 1] })],
+      ["invalidPosition", (it) => it.index("byTo").first({ after: ["a", 1] })],
+      ["invalidPosition", (mails) => mails.index("byTo").first({ after: "" })],
       // @ts-expect-error The index does not exist
       ["TypeError", (mails) => mails.index("byToo")],
     ];
