@@ -35,7 +35,12 @@ import {
   TIMEOUT_MS,
 } from "./protocol.ts";
 import { isReply, toReply } from "./shared_request.ts";
-import { isInPage, takeTurn, type Turn, untilVisible } from "./stream_turns.ts";
+import {
+  isBrowserPage,
+  takeTurn,
+  type Turn,
+  untilVisible,
+} from "./stream_turns.ts";
 
 /** One iteration. It holds only the newest result, however slow its consumer is. */
 interface Query {
@@ -66,7 +71,7 @@ const SEEN_LENGTH = 50;
 export class LiveClient {
   readonly #http: HttpContext;
   /** The connections that further queries can join, with their headers as JSON. */
-  readonly #shared = new Map<Connection, string>();
+  readonly #shared = new Map<SharedStream, string>();
   #failover: Failover | undefined;
 
   constructor(http: HttpContext) {
@@ -100,7 +105,7 @@ export class LiveClient {
     // A Worker has no entropy while it loads.
     const failover = this.#failover ??= spreadOut(http);
     // A custom `fetch` may act for several users, but not in a page.
-    const mayShare = http.sharing === "task" || isInPage();
+    const mayShare = http.sharing === "task" || isBrowserPage();
     for (let retry = "shared"; !signal.aborted;) {
       if (query.digest !== undefined) await untilVisible(signal);
       signal.throwIfAborted();
@@ -114,7 +119,7 @@ export class LiveClient {
       let [connection] = [...this.#shared]
         .find(([it, its]) => its === key && it.accepts(query)) ?? [];
       if (connection === undefined) {
-        const created = connection = new Connection(http, failover, headers);
+        const created = connection = new SharedStream(http, failover, headers);
         if (key) this.#shared.set(created, key);
         void created.run().then(() => this.#shared.delete(created));
       }
@@ -131,7 +136,7 @@ export class LiveClient {
 }
 
 /** Serves queries with equal headers, until it fails or is due for renewal. */
-class Connection {
+class SharedStream {
   readonly #http: HttpContext;
   readonly #failover: Failover;
   readonly #headers: HeaderRecord;

@@ -6,9 +6,10 @@
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 import { joinBytes } from "../util/bytes.ts";
+import type { LocalGroup } from "../host/local_group.ts";
 import { type Admission, isAdmitted } from "./admitted_calls.ts";
 import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
-import { type AnyLocalGroup, toRemoteError } from "./calls.ts";
+import { toRemoteError } from "./calls.ts";
 import type { StreamContent } from "./feeds.ts";
 import type { LargeBodies } from "./large_bodies.ts";
 import type { Result, SentCall } from "./protocol.ts";
@@ -31,7 +32,7 @@ const utf8 = new TextEncoder();
 
 /** Holds one result at a time, and of the earlier ones only their digests. */
 export function streamResults(
-  member: AnyLocalGroup,
+  member: LocalGroup,
   large: LargeBodies,
   { admissions, caller, calls, length }: LiveRequest,
 ): StreamContent {

@@ -43,7 +43,7 @@ const MAX_BUSY_TURNS = 15;
 
 const page = globalThis as unknown as Page;
 
-export function isInPage(): boolean {
+export function isBrowserPage(): boolean {
   return page.document !== undefined;
 }
 
@@ -62,7 +62,7 @@ export async function takeTurn(
   ended: AbortSignal,
 ): Promise<Turn> {
   const turn = startTurn(ended);
-  if (!isInPage()) return turn;
+  if (!isBrowserPage()) return turn;
   const { signal } = turn;
   const name = `balsa ${new URL(`${addresses[0]}`).origin} `;
   const isWanted = await lock(name, signal).catch(() => count(name, signal));

@@ -1,7 +1,7 @@
 /**
  * Reruns queries when a write has changed what they read.
  *
- * A follower begins with a read barrier, and then reads this member's state,
+ * A reader begins with a read barrier, and then reads this member's state,
  * which only moves forward. So results never go back in time, even if the consumer
  * comes from another member, and a rerun sends no message.
  *
@@ -45,8 +45,8 @@ type Format<T> = (
 export class LiveQueries {
   readonly #context: MemberContext;
   readonly #group: Group;
-  /** Each one aborts with the error that ends its follower. */
-  readonly #followers = new Set<AbortController>();
+  /** Each one aborts with the error that ends its reader. */
+  readonly #readers = new Set<AbortController>();
   /** Starts the runs that wait for one of the `MAX_RUNNING`. Callers take turns. */
   readonly #waiting = new Map<string | undefined, (() => void)[]>();
   #runningCount = 0;
@@ -78,8 +78,8 @@ export class LiveQueries {
     format: Format<T>,
   ): AsyncGenerator<T, void, undefined> {
     const { clock } = this.#context;
-    const follower = new AbortController();
-    const { release, signal } = joinSignals(ended, follower.signal);
+    const reader = new AbortController();
+    const { release, signal } = joinSignals(ended, reader.signal);
     const subscribers = new Map<number, Subscriber>();
     const due = new Map(calls);
     let resume = noop;
@@ -94,13 +94,13 @@ export class LiveQueries {
     const left = new Promise<void>((resolve) =>
       addOnAbort(signal, () => {
         for (const it of subscribers.values()) it.unsubscribe?.();
-        this.#followers.delete(follower);
+        this.#readers.delete(reader);
         release();
         resume();
         resolve();
       })
     );
-    this.#followers.add(follower);
+    this.#readers.add(reader);
     void this.#context.idleLinks.keepOpenDuring(() => left);
     try {
       await this.#group.barrier({ signal });
@@ -125,13 +125,13 @@ export class LiveQueries {
         signal.throwIfAborted();
       }
     } finally {
-      follower.abort(null);
+      reader.abort(null);
     }
   }
 
   /** Without this check, a partitioned member would look like an idle group. */
   tick(): void {
-    if (this.#followers.size === 0 || this.#isConfirming) return;
+    if (this.#readers.size === 0 || this.#isConfirming) return;
     if (this.isCurrent) return;
     this.#isConfirming = true;
     this.#group.barrier()
@@ -140,7 +140,7 @@ export class LiveQueries {
   }
 
   fail(error: unknown): void {
-    for (const follower of this.#followers) follower.abort(error);
+    for (const reader of this.#readers) reader.abort(error);
   }
 
   async #run<T>(

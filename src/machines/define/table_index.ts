@@ -178,11 +178,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
       const key = rowKeyOf(index, entry);
       if (count > 0 && rows.hasLeft(index, key, range)) continue;
       count++;
-      yield [
-        decodeKey(key) as Key,
-        rows.get(key) as Row,
-        formatPosition(entry),
-      ];
+      yield [key, rows.get(key) as Row, entry];
     }
   }
 }

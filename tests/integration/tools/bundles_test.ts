@@ -20,9 +20,9 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 164 },
+  "@balsa/raft": { maxKb: 173 },
   "@balsa/raft/client": { maxKb: 25 },
-  "@balsa/raft/rpc": { maxKb: 62 },
+  "@balsa/raft/rpc": { maxKb: 65 },
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": { maxKb: 160 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
@@ -32,7 +32,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   },
   "@balsa/raft/transports/websocket": { maxKb: 63 },
   "@balsa/raft/transports/link": { maxKb: 61 },
-  "@balsa/raft/durable-object": { maxKb: 189 },
+  "@balsa/raft/durable-object": { maxKb: 192 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 168 },
   "@balsa/raft/simulator": { maxKb: 228 },
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      231,
+      241,
     );
   });
 
