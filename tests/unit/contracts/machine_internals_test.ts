@@ -32,6 +32,7 @@ const HOOKS = Object.keys(
     limitState: true,
     shareBudget: true,
     sqlAccess: true,
+    taskNames: true,
     versions: true,
     watchProblems: true,
   } satisfies Record<keyof MachineInternals, true>,
