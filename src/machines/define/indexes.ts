@@ -180,8 +180,10 @@ export class IndexSet {
         onWrite?.(id, only(old + key));
       }
       if (values === undefined) continue;
-      this.#count(1, tree.put(values + key, NO_BYTES, () => KEY_ONLY).after);
-      onWrite?.(id, only(values + key));
+      // Unlike `+`, this gives a flat string, which is faster to compare.
+      const entry = [values, key].join("");
+      this.#count(1, tree.put(entry, NO_BYTES, () => KEY_ONLY).after);
+      onWrite?.(id, only(entry));
     }
   }
 
