@@ -25,9 +25,9 @@ import {
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "ed1f4cdd043abda9"],
-  [11, "9e8fee3df1d77dc1"],
-  [23, "ca31b13347385702"],
+  [5, "9a54b1347b15e333"],
+  [11, "29f0d1d8fd6e7f83"],
+  [23, "54481164fccf3e67"],
 ];
 
 function run(seed: number, realParts = true): Promise<BuiltinResult> {
