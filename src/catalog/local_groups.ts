@@ -16,6 +16,7 @@ import type { WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
+import { untilAborted } from "../util/aborts.ts";
 import { logOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
@@ -272,10 +273,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
         await Promise.race([
           sleep(nextAt - clock.now(), { clock, signal: limit.signal }),
           this.#listChanged(limit.signal, follow),
-          new Promise((resolve) => {
-            if (waking.signal.aborted) resolve(undefined);
-            waking.signal.addEventListener("abort", resolve);
-          }),
+          untilAborted(waking.signal),
         ]);
         limit.abort();
       }

@@ -117,12 +117,8 @@ export interface MachineInternals {
     | undefined;
   /** The tasks that the machine declares. Absent if there are none. */
   readonly taskNames?: readonly string[] | undefined;
-  /**
-   * Gives a machine with tasks the functions of `member.work`.
-   *
-   * @throws {TypeError} If a function is missing, or a worker is attached already.
-   */
-  readonly attachWorker?: ((host: TaskHost) => TaskWorker) | undefined;
+  /** Performs tasks until `host.whileLeading` ends. See `RaftGroup.work`. */
+  readonly work?: ((host: TaskHost) => Promise<void>) | undefined;
   /** True from the start of a task until its outcome is applied. */
   readonly isWorking?: (() => boolean) | undefined;
   /** Called once per start, for a machine that has readers or long work of its own. */
@@ -147,12 +143,20 @@ export interface TaskHost {
   >;
   /** Makes the host call `dueCommands` soon. */
   readonly requestCheck: () => void;
+  whileLeading(lead: (signal: AbortSignal, term: Term) => void): Promise<void>;
 }
 
-export interface TaskWorker {
-  /** Performs tasks until the signal aborts, when the member no longer leads. */
-  lead(signal: AbortSignal, term: Term): void;
-  detach(): void;
+/** @throws {TypeError} Unless the machine has tasks, and each has a function. */
+export function checkTaskFunctions(
+  action: string,
+  { taskNames }: MachineInternals,
+  functions: unknown,
+): void {
+  if (!taskNames) throw new TypeError(`${action}: the machine has no tasks`);
+  for (const name of taskNames) {
+    if (typeof Object(functions)[name] === "function") continue;
+    throw new TypeError(`${action}: the task ${name} has no function in work`);
+  }
 }
 
 /** The options of `RaftGroup.purge`. */

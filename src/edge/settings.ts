@@ -10,7 +10,10 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
-import { internalsOf } from "../contracts/machine_internals.ts";
+import {
+  checkTaskFunctions,
+  internalsOf,
+} from "../contracts/machine_internals.ts";
 import type { TaskContext } from "../contracts/named_calls.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
@@ -230,23 +233,14 @@ function toWorkStarter(
   work: unknown,
   action: string,
 ): Settings["startWork"] {
-  const { taskNames } = internalsOf(machine);
-  if (taskNames === undefined) {
-    if (work === undefined) return undefined;
-    throw new TypeError(`${action}: work is set, but the machine has no tasks`);
-  }
-  const given = Object(work);
-  const missing = taskNames.find((name) => typeof given[name] !== "function");
-  if (missing !== undefined) {
-    throw new TypeError(
-      `${action}: work.${missing} is missing, expected the function that performs this task`,
-    );
-  }
+  const { taskNames = [] } = internalsOf(machine);
+  if (taskNames.length === 0 && work === undefined) return undefined;
+  checkTaskFunctions(action, internalsOf(machine), work);
   return (member) => {
     const functions = taskNames.map((name) => [
       name,
       (input: unknown, task: TaskContext) =>
-        given[name](input, { ...task, member }),
+        Object(work)[name](input, { ...task, member }),
     ]);
     void member.work(Object.fromEntries(functions) as never);
   };

@@ -12,7 +12,10 @@ import {
 } from "../contracts/problem_list.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import type { TaskHost } from "../contracts/machine_internals.ts";
+import {
+  checkTaskFunctions,
+  type TaskHost,
+} from "../contracts/machine_internals.ts";
 import type {
   NamedCall,
   Reply,
@@ -404,20 +407,16 @@ export class LocalGroup<
   ): Promise<void> {
     checkOptions("Cannot run tasks", options, EVENT_OPTIONS);
     const member = this.#member;
-    const worker = member.runner.internals.attachWorker?.({
+    checkTaskFunctions("Cannot run tasks", member.runner.internals, functions);
+    await member.runner.internals.work?.({
       group: member.group,
       maxEntryBytes: this.#options.settings.core.maxEntryBytes,
       functions: functions as TaskHost["functions"],
       requestCheck: () => member.checkTimeouts(),
+      // Unlike a leader job, a worker lets idle connections close, since a due task
+      // wakes the group.
+      whileLeading: (lead) => whileLeading(this, lead, options.signal),
     });
-    if (worker === undefined) {
-      throw new TypeError("Cannot run tasks: the machine declares none");
-    }
-    // Unlike a leader job, a worker lets idle connections close, since a due task
-    // wakes the group.
-    await whileLeading(this, worker.lead, options.signal).finally(
-      worker.detach,
-    );
   }
 
   /** For {@linkcode whileLeading}, also on another thread. */

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { addOnAbort, joinSignals } from "../util/aborts.ts";
+import { joinSignals, untilAborted } from "../util/aborts.ts";
 import { sleep } from "../util/timers.ts";
 import type { HttpContext } from "./http.ts";
 
@@ -88,12 +88,6 @@ function startTurn(ended: AbortSignal): Turn {
     release();
   });
   return { signal, isBusy: true, end };
-}
-
-function untilAborted(signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) =>
-    signal.aborted ? resolve() : addOnAbort(signal, resolve)
-  );
 }
 
 /**

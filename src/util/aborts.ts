@@ -131,3 +131,9 @@ export function reiterable<T>(
 ): AsyncIterable<T> {
   return { [Symbol.asyncIterator]: () => interruptible(generate, outer) };
 }
+
+export function untilAborted(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) =>
+    signal.aborted ? resolve() : addOnAbort(signal, resolve)
+  );
+}

@@ -20,9 +20,6 @@ import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { setNewest } from "../util/maps.ts";
 
-/** A group of any type. The other thread knows the types. */
-type AnyGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
-
 /** A call of a method of a group, or of one of its sessions. */
 export interface GroupCall {
   /** Identifies the group. */
@@ -94,14 +91,14 @@ export interface ServedGroupOptions {
  * group or a session.
  */
 export class ServedGroup {
-  readonly group: AnyGroup;
+  readonly group: LocalGroup;
   /** See {@linkcode GroupView}. Set when the member has stopped. */
   lastEvents: readonly GroupEvent[] = [];
   readonly #options: ServedGroupOptions;
   /** The open sessions by client, the least recently used one first. */
   readonly #sessions = new Map<string, Session<unknown, unknown>>();
 
-  constructor(group: AnyGroup, options: ServedGroupOptions) {
+  constructor(group: LocalGroup, options: ServedGroupOptions) {
     this.group = group;
     this.#options = options;
   }

@@ -16,6 +16,7 @@ import {
   type FileHandle,
   type WalFileSystem,
   writeFully,
+  writeFullyLater,
 } from "../node/file_system.ts";
 
 const INDEX_NAME = /^\d{16}\.idx(\.tmp)?$/;
@@ -192,14 +193,9 @@ export async function fillWithZeros(
   let unsynced = 0;
   for (let at = from; at < to;) {
     const zeros = ZEROS.subarray(0, Math.min(ZEROS.length, to - at));
-    const count = await fileSystem.writeLater(file, zeros, at);
-    if (count <= 0) {
-      throw new Error(
-        `Cannot fill a segment with zeros: nothing was written at offset ${at} of ${to}`,
-      );
-    }
-    at += count;
-    unsynced += count;
+    await writeFullyLater(fileSystem, file, zeros, at);
+    at += zeros.length;
+    unsynced += zeros.length;
     if (unsynced >= FILL_STEP_BYTES) {
       unsynced = 0;
       await fileSystem.sync(file);

@@ -14,7 +14,7 @@ import type {
   Subscriber,
 } from "../../contracts/named_calls.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
-import { addOnAbort, joinSignals } from "../../util/aborts.ts";
+import { addOnAbort, joinSignals, untilAborted } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -91,17 +91,14 @@ export class LiveQueries {
     };
     signal.throwIfAborted();
     // A consumer that is stuck elsewhere would never reach `finally`.
-    const left = new Promise<void>((resolve) =>
-      addOnAbort(signal, () => {
-        for (const it of subscribers.values()) it.unsubscribe?.();
-        this.#readers.delete(reader);
-        release();
-        resume();
-        resolve();
-      })
-    );
+    addOnAbort(signal, () => {
+      for (const it of subscribers.values()) it.unsubscribe?.();
+      this.#readers.delete(reader);
+      release();
+      resume();
+    });
     this.#readers.add(reader);
-    void this.#context.idleLinks.keepOpenDuring(() => left);
+    void this.#context.idleLinks.keepOpenDuring(() => untilAborted(signal));
     try {
       await this.#group.barrier({ signal });
       for (;;) {

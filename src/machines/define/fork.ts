@@ -194,40 +194,38 @@ export class Fork implements MachineFork {
   }
 
   #executeOne(call: NamedCall, place: Place): Effect {
-    const [store, now] = [this.#staged, Date.now()];
-    const { tasks } = this.#source.release;
-    const change = (work: (timers: Timers) => void) => {
-      const transaction = this.#begin(store);
-      work(new Timers(transaction));
-      return this.#complete(
-        [NO_VALUE, transaction.writes(), []],
-        call.name,
-        place,
-      );
-    };
-    const { events, outcome, writes } = call.name === FIRE
-      ? this.#fire(parseTimerId(call.input), place)
-      : call.name === ATTEMPT
-      ? change((timers) =>
-        timers.recordAttempt(parseTimerId(call.input), now, place.term, tasks)
-      )
-      : call.name === SETTLE
-      ? change((timers) =>
-        timers.settle(parseWith(SETTLEMENT, call.input), now, place, tasks)
-      )
-      : call.name === REWIND
-      ? change((timers) => timers.rewind(store, now, place.maxBytes))
-      : call.name === MIGRATE
-      ? this.#migrate(place)
-      : call.name === EXPIRE
-      ? this.#expire(store, place)
-      : this.#guard(call.name, (store) => {
-        // The handler may change its input, and then run again.
-        const input = deepCopy(call.input, copyBytes);
-        return this.#call(store, { ...call, input }, place);
-      });
+    const { events, outcome, writes } = this.#dispatch(call, place);
     this.#stage(writes);
     return [outcome, writes, events];
+  }
+
+  #dispatch(call: NamedCall, place: Place): Executed {
+    const { input, name } = call;
+    if (name === FIRE) return this.#fire(parseTimerId(input), place);
+    if (name === MIGRATE) return this.#migrate(place);
+    const writes = this.#maintain(call, place);
+    if (writes) return this.#complete([NO_VALUE, writes, []], name, place);
+    return this.#guard(name, (store) => {
+      // The handler may change its input, and then run again.
+      const copy = deepCopy(input, copyBytes);
+      return this.#call(store, { ...call, input: copy }, place);
+    });
+  }
+
+  /** Executes a request that runs no user code. Returns `undefined` for any other. */
+  #maintain({ input, name }: NamedCall, place: Place): Write[] | undefined {
+    const [store, now] = [this.#staged, Date.now()];
+    const { release } = this.#source;
+    if (name === EXPIRE) return expireKeys(store, release, place.maxBytes);
+    const transaction = this.#begin(store);
+    const timers = new Timers(transaction);
+    if (name === ATTEMPT) {
+      timers.recordAttempt(parseTimerId(input), now, place.term, release.tasks);
+    } else if (name === SETTLE) {
+      timers.settle(parseWith(SETTLEMENT, input), now, place, release.tasks);
+    } else if (name === REWIND) timers.rewind(store, now, place.maxBytes);
+    else return undefined;
+    return transaction.writes();
   }
 
   /** Merges the effects of as many calls as time and space allow. */
@@ -428,11 +426,6 @@ export class Fork implements MachineFork {
     const store = this.#staged;
     return store.reaches(this.#source.quota()) &&
       measureGrowth(store, writes) > (handler?.conversionBytes ?? 0);
-  }
-
-  #expire(store: Tables, place: Place): Executed {
-    const writes = expireKeys(store, this.#source.release, place.maxBytes);
-    return this.#complete([NO_VALUE, writes, []], EXPIRE, place);
   }
 
   #fire(id: string, place: Place): Executed {

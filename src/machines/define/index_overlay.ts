@@ -8,11 +8,9 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import type { RecordTree } from "../tree/record_tree.ts";
 import {
-  encodeValues,
   type Index,
   type IndexSet,
   type Listing,
@@ -211,27 +209,4 @@ export class IndexOverlay {
 /** A date can change in place too. */
 function normalize(value: unknown): unknown {
   return value instanceof Date ? value.getTime() : value;
-}
-
-/**
- * Returns the values of a row that is about to be stored.
- *
- * @throws {HandlerError} `tooLong`, because long values usually come from callers.
- * @throws {TypeError} If a value has the wrong type.
- */
-export function encodeNewValues(
-  index: Index,
-  key: string,
-  row: unknown,
-): string {
-  try {
-    return encodeValues(index, key, row);
-  } catch (cause) {
-    const message = `Cannot add a row to the index ${index.id}: ${
-      messageOf(cause)
-    }`;
-    throw cause instanceof RangeError
-      ? new HandlerError("tooLong", message, { index: index.name })
-      : new TypeError(message, { cause });
-  }
 }

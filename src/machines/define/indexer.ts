@@ -29,7 +29,7 @@ export class Indexer {
   /** By the name that the table has in this release. */
   readonly #tables = new Map<string, Indexing>();
   /** The results of {@linkcode prepare}, by the bytes of the row. */
-  readonly #prepared = new Map<Uint8Array, readonly [string, Listing]>();
+  readonly #prepared = new Map<Uint8Array, Listing>();
 
   constructor(release: Release, guard: Guard) {
     this.#release = release;
@@ -64,7 +64,7 @@ export class Indexer {
       const endsAt = performance.now() + SLICE_MS;
       for (let next; (next = old.at(-1)) !== undefined;) {
         const { indexing, key, record } = next;
-        this.#prepared.set(record.value, [key, indexing.derive(key, record)]);
+        this.#prepared.set(record.value, indexing.derive(key, record));
         old.pop();
         if (performance.now() >= endsAt) return;
       }
@@ -72,8 +72,8 @@ export class Indexer {
     while (old.length > 0) {
       if (this.#guard.share(convertSome) === undefined) continue;
       // The release check stops at the same row, and reports it.
-      const { key, record } = old.pop() ?? {};
-      if (record) this.#prepared.set(record.value, [key ?? "", UNLISTED]);
+      const { record } = old.pop() ?? {};
+      if (record) this.#prepared.set(record.value, UNLISTED);
     }
   }
 
@@ -91,8 +91,8 @@ export class Indexer {
       if (steps.length === 0) {
         return listRow(indexes, key, decodeOwnCbor(record.value));
       }
-      const [preparedKey, listing] = this.#prepared.get(record.value) ?? [];
-      if (preparedKey === key && listing !== undefined) return listing;
+      const listing = this.#prepared.get(record.value);
+      if (listing !== undefined) return listing;
       const convert = () =>
         rows.migrate(
           key,

@@ -8,6 +8,7 @@
  * @module
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { HandlerError } from "../../contracts/named_calls.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { KEY_ONLY, measureAt, type StoredValue } from "../tree/records.ts";
@@ -61,34 +62,36 @@ export const MAX_REMOVALS = 1_000;
 const BYTES_PER_REMOVAL = 2 << 10;
 
 /** @throws {TypeError} If the value has no place in an index. */
-export function encodeValue(value: unknown): string {
+export function encodeValue(id: string, value: unknown): string {
   if (value === undefined || value === null) return MISSING;
   const isNumeric = typeof value === "boolean" || value instanceof Date;
   const part = isNumeric ? Number(value) : value;
   const isNumber = typeof part === "number" && !Number.isNaN(part);
   if (isNumber || typeof part === "string") return encodePart(part);
   throw new TypeError(
-    `A value is ${
+    `Cannot use the index ${id}: a value is ${
       describeFound(value)
     }, expected a string, a number, a boolean, a date, null or undefined`,
   );
 }
 
-/** @throws {TypeError | RangeError} If the row cannot be listed. */
-export function encodeValues({ on }: Index, key: string, row: unknown): string {
+/**
+ * @throws {HandlerError} `tooLong`, because long values usually come from callers.
+ * @throws {TypeError} If a value has the wrong type.
+ */
+export function encodeValues(index: Index, key: string, row: unknown): string {
+  const { id, name, on } = index;
   let parts: string[] | undefined;
   let values = "t";
   for (const at of on) {
     values += typeof at === "string"
-      ? encodeValue(Object(row)[at])
+      ? encodeValue(id, Object(row)[at])
       : (parts ??= splitKey(key))[at] ?? MISSING;
   }
   if (values.length <= MAX_KEY_LENGTH + 2) return values;
-  throw new RangeError(
-    `The values have ${
-      values.length - 2
-    } characters, expected at most ${MAX_KEY_LENGTH}`,
-  );
+  const message =
+    `Cannot use the index ${id}: a row's values have more than ${MAX_KEY_LENGTH} characters`;
+  throw new HandlerError("tooLong", message, { index: name });
 }
 
 /** Leaves out the indexes that cannot list the row. Writes and the release check report those. */

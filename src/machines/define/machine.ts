@@ -163,7 +163,7 @@ export class TableMachine
       shareBudget: (budget) => this.#budget = budget,
       ...release.tasks.size > 0 && {
         taskNames: [...release.tasks.keys()],
-        attachWorker: (host) => this.#tasks.attach(host),
+        work: (host) => this.#tasks.work(host),
         isWorking: () => this.#tasks.isBusy,
       },
     });

@@ -6,7 +6,7 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
-import { encodeNewValues } from "./index_overlay.ts";
+import { encodeValues } from "./indexes.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
@@ -72,7 +72,7 @@ export function checkIndexes(
   const set = store.indexes(table);
   for (const index of set?.indexing.indexes ?? []) {
     try {
-      const values = encodeNewValues(index, key, row);
+      const values = encodeValues(index, key, row);
       const other = index.unique
         ? set?.findDuplicate(index, key, values)
         : undefined;

@@ -4,9 +4,7 @@
  * @module
  */
 import { checkOptions } from "../../codec/options.ts";
-import { messageOf } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
-import { describeFound } from "../../util/describe_value.ts";
 import { encodeValue, type Index, rowKeyOf } from "./indexes.ts";
 import {
   type Bounds,
@@ -194,28 +192,22 @@ export function toIndexBounds(
   const encode = (values: unknown, end?: number) => {
     if (values === undefined) return undefined;
     if (Array.isArray(values) && values.length <= on.length) {
-      return `t${Array.from(values.slice(0, end), encodeValue).join("")}`;
+      const parts = Array.from(values, (it) => encodeValue(id, it));
+      return `t${parts.slice(0, end).join("")}`;
     }
     throw new TypeError(
-      `A bound is ${
-        describeFound(values)
-      }, expected an array of at most ${on.length} values`,
+      `${action}: each bound must be an array of at most ${on.length} values`,
     );
   };
-  const position = after === undefined ? after : parsePosition(action, after);
   // An open end must not run on into the next tenant.
   const open = from === undefined ? to : to === undefined ? from : undefined;
-  try {
-    return narrowBounds({
-      from: encode(from),
-      to: encode(to),
-      prefix: encode(prefix) ?? encode(open, -1),
-      after: position,
-      reverse: reverse === true,
-    });
-  } catch (cause) {
-    throw new TypeError(`${action}: ${messageOf(cause)}`, { cause });
-  }
+  return narrowBounds({
+    from: encode(from),
+    to: encode(to),
+    prefix: encode(prefix) ?? encode(open, -1),
+    after: after === undefined ? after : parsePosition(action, after),
+    reverse: reverse === true,
+  });
 }
 
 /** Escapes an entry, so that it is safe in a URL or a header. */

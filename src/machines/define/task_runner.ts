@@ -9,10 +9,7 @@
  *
  * @module
  */
-import type {
-  TaskHost,
-  TaskWorker,
-} from "../../contracts/machine_internals.ts";
+import type { TaskHost } from "../../contracts/machine_internals.ts";
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
@@ -88,28 +85,21 @@ export class TaskRunner {
     return this.#runs.size > 0;
   }
 
-  /** See `MachineInternals.attachWorker`. */
-  attach(host: TaskHost): TaskWorker {
-    const refuse = (why: string) => new TypeError(`Cannot run tasks: ${why}`);
-    const { tasks } = this.#release;
-    if (this.#host) throw refuse("work() is already running on this member");
-    for (const name of tasks.keys()) {
-      if (typeof Object(host.functions)[name] === "function") continue;
-      throw refuse(`the function for the task ${name} is missing`);
+  /** See `MachineInternals.work`. */
+  async work(host: TaskHost): Promise<void> {
+    if (this.#host) {
+      throw new TypeError("Cannot run tasks: work() is already running");
     }
     this.#host = host;
     host.requestCheck();
-    return {
-      lead: (signal, term) => {
-        [this.#term, this.#endedTerm] = [term, undefined];
-        addOnAbort(signal, () => {
-          [this.#term, this.#endedTerm] = [undefined, term];
-          for (const id of this.#runs.keys()) this.#drop(id, signal.reason);
-        });
-        host.requestCheck();
-      },
-      detach: () => this.#host = this.#unattendedSince = undefined,
-    };
+    await host.whileLeading((signal, term) => {
+      [this.#term, this.#endedTerm] = [term, undefined];
+      addOnAbort(signal, () => {
+        [this.#term, this.#endedTerm] = [undefined, term];
+        for (const id of this.#runs.keys()) this.#drop(id, signal.reason);
+      });
+      host.requestCheck();
+    }).finally(() => this.#host = this.#unattendedSince = undefined);
   }
 
   /** Starts the attempts that are committed, and returns the next requests. */
@@ -217,8 +207,8 @@ export class TaskRunner {
     task: Task,
     raw: unknown,
   ): Promise<void> {
-    const { functions, group, maxEntryBytes, requestCheck } = this
-      .#host as TaskHost;
+    const host = this.#host as TaskHost;
+    const { functions, group, maxEntryBytes } = host;
     const { attempt, controller: { signal }, name } = run;
     // The application's code must not run inside the host's turn.
     await Promise.resolve();
@@ -235,7 +225,7 @@ export class TaskRunner {
     run.outcome ??= outcome;
     if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
     this.#isCheckRequested = true;
-    requestCheck();
+    host.requestCheck();
   }
 }
 

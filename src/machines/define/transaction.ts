@@ -10,13 +10,8 @@ import { Slab } from "../../codec/slab.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
-import {
-  type Copy,
-  DELETED,
-  encodeNewValues,
-  IndexOverlay,
-} from "./index_overlay.ts";
-import { type Index, type IndexSet, listRow } from "./indexes.ts";
+import { type Copy, DELETED, IndexOverlay } from "./index_overlay.ts";
+import { encodeValues, type Index, type IndexSet, listRow } from "./indexes.ts";
 import {
   type Bounds,
   decodeKey,
@@ -325,7 +320,7 @@ export class Rows {
       // After encoding, which bounds the size and rules out cycles.
       validate?.(key, copy.value);
       for (const index of indexes) {
-        const values = encodeNewValues(index, key, copy.value);
+        const values = encodeValues(index, key, copy.value);
         const isNew = index.unique && values !== this.#storedValues(index, key);
         if (isNew) changed.push([index, key, values]);
       }

@@ -13,7 +13,6 @@ import { Journal } from "../../support/host/machines.ts";
 const HOOKS = Object.keys(
   {
     applyPurge: true,
-    attachWorker: true,
     checkRelease: true,
     checksCommands: true,
     copiesBytes: true,
@@ -35,6 +34,7 @@ const HOOKS = Object.keys(
     taskNames: true,
     versions: true,
     watchProblems: true,
+    work: true,
   } satisfies Record<keyof MachineInternals, true>,
 );
 

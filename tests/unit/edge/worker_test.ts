@@ -51,11 +51,11 @@ describe("durableGroup", () => {
     ],
     ["a public URL without a secret", { url: "wss://w.example" }, "secret"],
     ["a missing binding", { binding: "COUNTER" }, "env.COUNTER"],
-    ["tasks without functions", { machine: withTasks }, "work.mail"],
+    ["tasks without functions", { machine: withTasks }, "task mail"],
     [
       "a task without a function",
       { machine: withTasks, work: { mail: () => 1 } },
-      "work.ping",
+      "task ping",
     ],
     ["functions without tasks", { work: {} }, "no tasks"],
     ["a misplaced option", { timeoutMs: 5 }, "limits.timeoutMs"],

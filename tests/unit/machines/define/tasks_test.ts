@@ -115,12 +115,15 @@ class Worker extends Leader {
     };
     const ping = () => this.calls.push("ping");
     this.#leadership = new AbortController();
-    present(internalsOf(this.machine).attachWorker)({
+    void present(internalsOf(this.machine).work)({
       group: 7,
       maxEntryBytes: 8_000,
       functions: { send, ping },
       requestCheck() {},
-    }).lead(this.#leadership.signal, this.term);
+      whileLeading: (
+        lead,
+      ) => (lead(this.#leadership.signal, this.term), hang()),
+    });
   }
 }
 

@@ -59,7 +59,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: LIVE_TESTS,
     patches: [{
       file: `${DEFINE}/indexes.ts`,
-      find: `onWrite?.(id, only(values + key));`,
+      find: `onWrite?.(id, only(entry));`,
       replace: ``,
     }],
   },

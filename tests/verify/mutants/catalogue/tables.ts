@@ -102,8 +102,8 @@ export const TABLES: readonly Mutant[] = [
     tests: MODEL_TESTS,
     patches: [{
       file: `${DEFINE}/fork.ts`,
-      find: `index > lastIndex`,
-      replace: `index > lastIndex + 1`,
+      find: `index > lastIndex);`,
+      replace: `index > lastIndex + 1);`,
     }],
   },
   {
