@@ -60,9 +60,10 @@ export class LiveQueries {
   /** False if the group may have committed writes without this member. */
   get isCurrent(): boolean {
     const { quiesced, ready, staleMs } = this.#group.status();
-    // A quiesced member wakes up when it loses a connection (H107).
+    // A quiesced member wakes up when it loses a connection (H107). On a healthy one,
+    // `staleMs` reaches three heartbeats, each up to an election timeout apart.
     return ready &&
-      (quiesced || (staleMs ?? Infinity) < 2 * this.#context.electionMs);
+      (quiesced || (staleMs ?? Infinity) < 4 * this.#context.electionMs);
   }
 
   /**
