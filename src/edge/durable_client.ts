@@ -104,9 +104,18 @@ export function createDurableClient<C, R, Q, A>(
   const { command, query, ...methods } = new DurableCalls(context);
   return {
     ...methods,
+    // The type omits it, so this is for callers without types.
+    ...{ live: bindMethods(names?.queries, refuseLive) },
     commands: bindMethods(names?.commands, command),
     queries: bindMethods(names?.queries, query),
   };
+}
+
+function refuseLive(): never {
+  throw new RaftError(
+    "unsupported",
+    "Cannot follow a query through this client: use member.live or rpcApp in the object",
+  );
 }
 
 class DurableCalls {

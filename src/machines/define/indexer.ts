@@ -94,14 +94,9 @@ export class Indexer {
       const listing = this.#prepared.get(record.value);
       if (listing !== undefined) return listing;
       const convert = () =>
-        rows.migrate(
-          key,
-          decodeOwnCbor(record.value),
-          steps,
-          (row) => listRow(indexes, key, row),
-        );
+        rows.migrate(key, decodeOwnCbor(record.value), steps);
       try {
-        return this.#guard.run(MIGRATION, convert) as Listing;
+        return listRow(indexes, key, this.#guard.run(MIGRATION, convert));
       } catch {
         return UNLISTED; // The release check reports the row.
       }
