@@ -23,8 +23,6 @@ const ETCD_TESTS = "contrib/etcd/tests";
 const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
-    "host/calls/live_queries",
-    "host/calls/values",
     "machines/define/guard",
     "service",
     "smoke",
@@ -40,6 +38,8 @@ const RUNTIME_DEPENDENT = [
     "admin/server",
     "cli/https",
     "golden",
+    "host/calls/live_queries",
+    "host/calls/values",
     "host/engine/clock_sockets",
     "host/engine/failing_disks",
     "host/snapshots/files",

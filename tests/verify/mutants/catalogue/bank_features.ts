@@ -7,10 +7,13 @@ import type { Mutant } from "../mutant.ts";
 
 const DEFINE = "src/machines/define";
 const BANK_TEST = "tests/verify/simulator/bank_features_test.ts";
-const INDEX_TESTS = ["tests/unit/machines/define/indexes_test.ts", BANK_TEST];
+const INDEX_TESTS = [
+  "tests/integration/machines/define/indexes_test.ts",
+  BANK_TEST,
+];
 const LIVE_TESTS = [
   "tests/unit/machines/define/subscriptions_test.ts",
-  "tests/unit/host/calls/live_queries_test.ts",
+  "tests/integration/host/calls/live_queries_test.ts",
   "tests/integration/rpc/live_test.ts",
   BANK_TEST,
 ];

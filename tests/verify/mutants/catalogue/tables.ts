@@ -8,7 +8,7 @@ import type { Mutant } from "../mutant.ts";
 const TREE = "src/machines/tree/record_tree.ts";
 const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
-const MODEL_TESTS = ["tests/unit/machines/define/model_test.ts"];
+const MODEL_TESTS = ["tests/integration/machines/define/model_test.ts"];
 const HARM_TESTS = ["tests/unit/machines/define/harmful_handlers_test.ts"];
 const GUARD_TESTS = ["tests/unit/machines/define/guard_test.ts"];
 const TIMER_TESTS = ["tests/unit/machines/define/timers_test.ts"];

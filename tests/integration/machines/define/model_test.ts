@@ -19,7 +19,10 @@ import type { Scan } from "../../../../src/machines/define/keys.ts";
 import { SEED } from "../../../support/core/properties/property.ts";
 import { scaled } from "../../../support/effort.ts";
 import { present } from "../../../support/present.ts";
-import { compareKeys, isInRange } from "./key_model.ts";
+import {
+  compareKeys,
+  isInRange,
+} from "../../../unit/machines/define/key_model.ts";
 import {
   accepting,
   Leader,
