@@ -67,17 +67,13 @@ describe("an operator's call for a user", () => {
       await post({ name: "whoami", caller: "ada" });
       await post({ name: "sign", caller: 'x": done\nforged' });
       await post({ name: "send", caller: "ada", input: ["secret"] });
-      await post({
-        name: "whoami",
-        caller: "ada",
-        input: Array(20_000).fill(0),
-      });
+      await post({ name: "hasReports", caller: "ada", input: "many" });
       const start = "member 1: the operator with token HASH asked to call";
       assertEquals(log.map((it) => it.replace(/token \w{4}/, "token HASH")), [
         `operatorRead ${start} whoami as "ada": done`,
         `operatorWrite ${start} sign as "x\\": done\\nforged": done`,
         `operatorWrite ${start} send as "ada": refused (invalidCommand)`,
-        `operatorRead ${start} whoami as "ada": refused (tooLarge)`,
+        `operatorRead ${start} hasReports as "ada": refused (invalidCommand)`,
       ]);
     }));
 

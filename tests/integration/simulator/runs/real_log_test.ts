@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "885b4b44150de194",
-      "885b4b44150de194",
-      "4ffb9078b6a90b30",
+      "e39db9e8c48b013e",
+      "e39db9e8c48b013e",
+      "99a35381919e9d8e",
     ]);
   });
 });

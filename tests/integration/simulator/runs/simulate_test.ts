@@ -15,7 +15,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "4197ef296719eeff"],
   [4, "8cc3a739f9bb6fb8"],
   [5, "ca4e4b982c89c877"],
-  [124, "b06edff62e3cd4e0"], // The bank, with a migration.
+  [124, "03f3fd9826de0a84"], // The bank, with a migration.
 ];
 
 async function run(

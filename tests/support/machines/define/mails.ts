@@ -46,6 +46,7 @@ export const newMails = defineMachine({
   },
   queries: {
     reports: ({ reports }) => reports,
+    hasReports: { input: z.int(), run: ({ reports }, min) => reports >= min },
     whoami: (_, __, { caller }) => caller ?? "nobody",
   },
 });
