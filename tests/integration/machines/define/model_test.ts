@@ -22,7 +22,7 @@ import { present } from "../../../support/present.ts";
 import {
   compareKeys,
   isInRange,
-} from "../../../unit/machines/define/key_model.ts";
+} from "../../../support/machines/define/key_model.ts";
 import {
   accepting,
   Leader,

@@ -10,7 +10,10 @@ import {
 } from "../../../../src/machines/define/keys.ts";
 import { property } from "../../../support/core/properties/property.ts";
 import { assertMentions } from "../../../support/messages.ts";
-import { compareKeys, isInRange } from "./key_model.ts";
+import {
+  compareKeys,
+  isInRange,
+} from "../../../support/machines/define/key_model.ts";
 
 /** The escapes, their letters, the tags, and the edges of UTF-16. */
 const UNITS = "\0\x01\x02abnst\x7f\xff\u0100\udfff\ud800\ufeff\uffff".split("");

@@ -5,7 +5,7 @@
  * @module
  */
 import type { KeyRange, TableKey } from "../../../../mod.ts";
-import { present } from "../../../support/present.ts";
+import { present } from "../../present.ts";
 
 function kindOf(key: TableKey): number {
   return typeof key === "number" ? 0 : typeof key === "string" ? 1 : 2;
