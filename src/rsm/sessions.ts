@@ -30,6 +30,7 @@ import type { LogIndex } from "../core/types.ts";
 import { FifoMap } from "./fifo_map.ts";
 import { limitsToArray, type SessionLimits } from "./limits.ts";
 import type { SessionRef } from "./session_ref.ts";
+import { bisect } from "../util/search.ts";
 
 /** A command that the group has applied. */
 export interface AppliedCommand {
@@ -416,13 +417,6 @@ function findPosition(
   commands: readonly AppliedCommand[],
   sequence: number,
 ): number {
-  let low = 0;
-  let high = commands.length;
-  if (sequence > (commands.at(-1)?.sequence ?? -1)) return high;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((commands[middle]?.sequence ?? -1) < sequence) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  if (sequence > (commands.at(-1)?.sequence ?? -1)) return commands.length;
+  return bisect(commands, (it) => it.sequence < sequence);
 }

@@ -4,6 +4,7 @@
  * @module
  */
 import type { LogIndex } from "../../core/types.ts";
+import { bisect } from "../../util/search.ts";
 
 /** All empty rings share this buffer, because a host may have thousands. */
 const NO_BYTES = new Uint8Array(0);
@@ -96,12 +97,7 @@ export class EntryRing {
 
   /** Returns the first entry after `index`, if there is one. */
   after(index: LogIndex): RingEntry | undefined {
-    let [low, high] = [this.#head, this.#indexes.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.#indexes[middle] ?? Infinity) > index) high = middle;
-      else low = middle + 1;
-    }
+    const low = bisect(this.#indexes, (it) => it <= index, this.#head);
     const [found, end] = [this.#indexes[low], this.#ends[low]];
     if (found === undefined || end === undefined) return undefined;
     const start = this.#ends[low - 1] ?? this.#start;

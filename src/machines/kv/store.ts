@@ -17,6 +17,7 @@ import {
   LONG_VALUE_BYTES,
   StoredValue,
 } from "../tree/records.ts";
+import { bisect } from "../../util/search.ts";
 
 /** Approximate memory that a key needs besides its text and its value. */
 const KEY_BYTES = 100;
@@ -407,14 +408,7 @@ export class Store {
 
 /** Returns the changes after a revision. */
 function after(changes: readonly Change[], revision: number): Change[] {
-  let low = 0;
-  let high = changes.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((changes[middle]?.revision ?? 0) <= revision) low = middle + 1;
-    else high = middle;
-  }
-  return changes.slice(low);
+  return changes.slice(bisect(changes, (it) => it.revision <= revision));
 }
 
 function replacedBytes(change: Change): number {

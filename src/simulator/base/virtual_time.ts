@@ -6,6 +6,7 @@
 import { getRealTime } from "../../testing/real_time.ts";
 import { scheduler } from "../../util/scheduler.ts";
 import { fail } from "./violation.ts";
+import { bisect } from "../../util/search.ts";
 
 /**
  * An event, as plain data for the trace.
@@ -188,12 +189,7 @@ export class EventQueue<T> {
         `Cannot schedule an event: its time is ${time} ms, expected an integer of at least ${this.#now}`,
       );
     }
-    let [low, high] = [0, this.#items.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if ((this.#items[middle]?.time ?? 0) > time) low = middle + 1;
-      else high = middle;
-    }
+    const low = bisect(this.#items, (it) => it.time > time);
     this.#items.splice(low, 0, { time, event });
   }
 
