@@ -68,6 +68,8 @@ export interface Scan<Key = TableKey> extends KeyRange<Key> {
 export interface Bounds {
   readonly from: string;
   readonly to: string;
+  /** Spares a comparison with `to`, which is slow for a new string. */
+  readonly isSingle?: true;
 }
 
 /** Contains every sort key. */
@@ -168,7 +170,7 @@ export function endOfPart(sortKey: string, at: number): number {
 
 /** Returns the bounds that contain only this sort key. */
 export function only(sortKey: string): Bounds {
-  return { from: sortKey, to: successor(sortKey) };
+  return { from: sortKey, to: successor(sortKey), isSingle: true };
 }
 
 /** Returns the lowest sort key above `sortKey`. */

@@ -234,14 +234,10 @@ export class TableMachine
         yield;
         slice.removals = 0;
       }
-      const rows = store.tree(table);
-      const [removals, end] = rows &&
-          store.indexes(table)?.measureDeletion(
-            rows,
-            { from, to },
-            MAX_REMOVALS,
-          ) ||
-        [0, to];
+      const [rows, indexes] = [store.tree(table), store.indexes(table)];
+      const [removals, end] = rows && indexes
+        ? indexes.measureDeletion(rows, { from, to }, MAX_REMOVALS)
+        : [0, to];
       store.write([table, from, end], onWrite);
       slice.removals += end === to ? removals : MAX_REMOVALS;
       from = end;

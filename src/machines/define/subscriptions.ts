@@ -5,7 +5,8 @@
  */
 import type { Subscriber } from "../../contracts/named_calls.ts";
 import { getOrAdd } from "../../util/maps.ts";
-import { afterPrefix, type Bounds, firstPart, successor } from "./keys.ts";
+import { afterPrefix, type Bounds, firstPart } from "./keys.ts";
+import { bisect } from "../../util/search.ts";
 
 /** Reports an access. `space` is the name of a table, or the id of an index. */
 export type RangeListener = (space: string, range: Bounds) => void;
@@ -15,13 +16,15 @@ const MAX_RANGES = 256;
 /** The bucket of the ranges that span several first key parts. */
 const WIDE = "";
 
-/** The ranges of one subscriber, by subscriber. */
-type Readers = Map<Subscriber, Bounds[]>;
+/** A range and all who have read it. The users of a tenant tend to read the same. */
+type Readers = readonly [range: Bounds, subscribers: Set<Subscriber>];
 
 interface Bucket {
-  readonly ranges: Readers;
+  readonly ranges: Map<string, Readers>;
   /** Single rows, by key. A page of an index reads one for each entry. */
   readonly rows: Map<string, Readers>;
+  /** Covers all of `ranges`, so that most other writes need no closer look. */
+  hull: Bounds;
 }
 
 /** The ranges that one run of a query has read, by space. */
@@ -65,18 +68,22 @@ export class Subscriptions {
     for (const [space, list] of ranges) {
       const buckets = getOrAdd(this.#spaces, space, () => new Map());
       for (const range of list) {
-        const { from, to } = range;
         const name = bucketOf(range);
-        const { ranges, rows } = getOrAdd(buckets, name, newBucket);
-        const readers = to === successor(from)
-          ? getOrAdd(rows, from, () => new Map())
-          : ranges;
+        const bucket: Bucket = getOrAdd(buckets, name, () => newBucket(range));
+        const [map, key] = range.isSingle
+          ? [bucket.rows, range.from]
+          : [bucket.ranges, JSON.stringify(range)];
+        const [, readers] = getOrAdd(
+          map,
+          key,
+          (): Readers => [range, new Set()],
+        );
         removals.push(() => {
-          if (!readers.delete(subscriber) || readers.size > 0) return;
-          if (readers !== ranges) rows.delete(from);
-          if (ranges.size + rows.size === 0) buckets.delete(name);
+          if (readers.delete(subscriber) && readers.size === 0) map.delete(key);
+          if (bucket.ranges.size + bucket.rows.size === 0) buckets.delete(name);
         });
-        getOrAdd(readers, subscriber, () => []).push(range);
+        readers.add(subscriber);
+        if (map === bucket.ranges) bucket.hull = cover(bucket.hull, range);
       }
     }
   }
@@ -90,27 +97,24 @@ export class Subscriptions {
   flush(): void {
     for (const [{ ranges, rows }, writes] of this.#written) {
       const isWritten = toOverlapTest(writes);
-      const hasRange = writes.some(({ from, to }) => to !== successor(from));
-      const affected = hasRange
-        ? rows.values()
-        : new Set(writes.map(({ from }) => rows.get(from)));
-      for (const readers of [ranges, ...affected]) {
-        readers?.forEach((read, subscriber) => {
-          if (read.some(isWritten)) this.#wake(subscriber);
-        });
+      const candidates = writes.every(({ isSingle }) => isSingle)
+        ? new Set(writes.map(({ from }) => rows.get(from)))
+        : rows.values();
+      for (const readers of [...ranges.values(), ...candidates]) {
+        if (readers && isWritten(readers[0])) readers[1].forEach(this.#wake);
       }
     }
     this.#written.clear();
   }
 
   wakeAll(): void {
-    for (const subscriber of [...this.#waiting]) this.#wake(subscriber);
+    [...this.#waiting].forEach(this.#wake);
   }
 
   /** Leaves the ranges to the subscriber, whose next run has a time budget. */
-  #wake(subscriber: Subscriber): void {
+  readonly #wake = (subscriber: Subscriber): void => {
     if (this.#waiting.delete(subscriber)) subscriber.wake();
-  }
+  };
 
   readonly #noteWrite: RangeListener = (space, range) => {
     const buckets = this.#spaces.get(space);
@@ -118,13 +122,21 @@ export class Subscriptions {
     const own = bucketOf(range);
     for (const name of own === WIDE ? buckets.keys() : [own, WIDE]) {
       const bucket = buckets.get(name);
-      if (bucket) getOrAdd(this.#written, bucket, () => []).push(range);
+      if (bucket === undefined || !mayAffect(range, bucket)) continue;
+      getOrAdd(this.#written, bucket, () => []).push(range);
     }
   };
 }
 
-function newBucket(): Bucket {
-  return { ranges: new Map(), rows: new Map() };
+function newBucket(hull: Bounds): Bucket {
+  return { ranges: new Map(), rows: new Map(), hull };
+}
+
+function mayAffect(
+  { from, isSingle }: Bounds,
+  { hull, rows }: Bucket,
+): boolean {
+  return !isSingle || from >= hull.from && from < hull.to || rows.has(from);
 }
 
 /** The result tells in O(log n) whether a range overlaps any of `ranges`. */
@@ -132,15 +144,8 @@ function toOverlapTest(ranges: Bounds[]): (range: Bounds) => boolean {
   ranges.sort((one, other) => one.from < other.from ? -1 : 1);
   let end = "";
   const ends = ranges.map(({ to }) => end = to > end ? to : end);
-  return ({ from, to }) => {
-    let [low, high] = [0, ranges.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((ranges[middle]?.from ?? "") < to) low = middle + 1;
-      else high = middle;
-    }
-    return from < (ends[low - 1] ?? "");
-  };
+  return ({ from, to }) =>
+    from < (ends[bisect(ranges, (it) => it.from < to) - 1] ?? "");
 }
 
 function cover(one: Bounds, other: Bounds): Bounds {
@@ -150,7 +155,8 @@ function cover(one: Bounds, other: Bounds): Bounds {
   };
 }
 
-function bucketOf({ from, to }: Bounds): string {
+function bucketOf({ from, isSingle, to }: Bounds): string {
   const start = firstPart(from);
+  if (isSingle) return start;
   return to.startsWith(start) || to === afterPrefix(start) ? start : WIDE;
 }
