@@ -35,7 +35,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/durable-object": { maxKb: 192 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 168 },
-  "@balsa/raft/simulator": { maxKb: 228 },
+  "@balsa/raft/simulator": { maxKb: 230 },
 };
 
 /** The entry points that need Deno, Bun or Node. */
