@@ -39,6 +39,12 @@ export interface Job {
 export const CORES: number = Number(process.env["TEST_CORES"]) ||
   navigator.hardwareConcurrency;
 
+/**
+ * In its own process group, a job can be killed with everything it started. On
+ * Windows, the runtimes already end a process's children together with it.
+ */
+const HAS_PROCESS_GROUPS = process.platform !== "win32";
+
 const LOGS = "dist/logs";
 const running = new Set<ChildProcess>();
 
@@ -127,9 +133,8 @@ function countResults({ report }: Job, problem: string | undefined): Counts {
 async function execute(job: Job, logPath: string): Promise<string | undefined> {
   const { command: [program = "", ...args], timeoutMinutes = 20 } = job;
   const log = await open(logPath, "w");
-  // In its own process group, a job can be killed with everything it started.
   const child = spawn(program, args, {
-    detached: true,
+    detached: HAS_PROCESS_GROUPS,
     env: { ...process.env, NO_COLOR: "1", ...job.env },
     stdio: ["ignore", log.fd, log.fd],
   });
@@ -161,9 +166,10 @@ function readReport(path: string): string {
   return existsSync(path) ? readFileSync(path, "utf8") : "";
 }
 
-function killGroup({ pid }: ChildProcess): void {
+function killGroup(child: ChildProcess): void {
   try {
-    if (pid !== undefined) process.kill(-pid, "SIGKILL");
+    if (!HAS_PROCESS_GROUPS) child.kill("SIGKILL");
+    else if (child.pid !== undefined) process.kill(-child.pid, "SIGKILL");
   } catch {
     // Every process of the group has already exited.
   }

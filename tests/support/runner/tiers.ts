@@ -4,7 +4,7 @@
  * @module
  */
 import { existsSync, readdirSync, statSync } from "node:fs";
-import { join, relative } from "node:path";
+import { join, relative, sep } from "node:path";
 
 /** The runtimes that the tests run on. */
 export type Runtime = "deno" | "bun" | "node";
@@ -112,7 +112,10 @@ export function needsNode24(file: string): boolean {
     .test(file);
 }
 
-/** Returns the test files at or below the paths that `runtime` can run. */
+/**
+ * Returns the test files at or below the paths that `runtime` can run. Their
+ * paths have forward slashes on Windows too, like the patterns in this file.
+ */
 export function findTests(
   runtime: Runtime,
   paths: readonly string[] = ["tests", ETCD_TESTS],
@@ -123,7 +126,7 @@ export function findTests(
       : readdirSync(path, { recursive: true, encoding: "utf8" })
         .map((name) => join(path, name))
   );
-  return files.map((file) => relative(".", file)).sort()
+  return files.map((file) => relative(".", file).replaceAll(sep, "/")).sort()
     .filter((file) => file.endsWith("_test.ts"))
     .filter((file) =>
       runtime === "deno" || !DENO_ONLY.some((pattern) => pattern.test(file))

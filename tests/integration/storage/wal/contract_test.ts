@@ -175,7 +175,7 @@ describe("WalStorage with real files and a killed process", () => {
 describe("FakeFileSystem", () => {
   it("loses exactly the unsynced data in a crash", async () => {
     const disk = new FakeFileSystem();
-    const path = `${DIRECTORY}/a`;
+    const path = join(DIRECTORY, "a");
     const file = disk.open(path, "create");
     disk.write(file, new Uint8Array([1, 2, 3]), 0);
     await disk.sync(file);

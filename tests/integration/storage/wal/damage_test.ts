@@ -3,6 +3,7 @@
  * at its end (H47). Damage is reported (H48, H49).
  */
 import { Buffer } from "node:buffer";
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
@@ -251,7 +252,7 @@ describe("WalStorage with one flipped bit", () => {
     it(`reports damage in the file ${name}`, async () => {
       const run = await recordRun(new FakeFileSystem(), shortRun());
       await run.storage.close();
-      const path = `${DIRECTORY}/${name}`;
+      const path = join(DIRECTORY, name);
       const range = { from: 0, to: run.fileSystem.get(path).length };
       const tried = await flip(run, path, range, async (disk, bit) => {
         const error = await assertRejects(() => inspect(disk), RaftError);

@@ -1,6 +1,6 @@
 /** Helpers for the tests of the log: a log in memory and a recorded run. */
 import { Buffer } from "node:buffer";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
@@ -22,8 +22,8 @@ import {
 } from "../../../../src/testing/suites/storage_samples.ts";
 import type { FakeFileSystem } from "./fake_file_system.ts";
 
-/** The directory of every fake log. */
-export const DIRECTORY = "/data";
+/** The directory of every fake log. On Windows, it starts with a drive. */
+export const DIRECTORY: string = resolve("/data");
 /** A small segment size, so that a short run fills several segments. */
 export const SEGMENT_BYTES = 1024;
 export const DEPLOYMENT = "suite";

@@ -3,7 +3,7 @@
  * any operation. For files and directories alike, it tracks the current
  * content, the durable content and the changes since the last sync.
  */
-import { dirname } from "node:path";
+import { dirname, sep } from "node:path";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { DirectoryLock } from "../../../../storage/node/lock.ts";
 import type {
@@ -145,7 +145,7 @@ export class FakeFileSystem implements WalFileSystem {
     // same path.
     this.#change(path, (names) => {
       for (const name of [...names.keys()]) {
-        if (name === path || name.startsWith(`${path}/`)) names.delete(name);
+        if (name === path || name.startsWith(path + sep)) names.delete(name);
       }
       this.#unsyncedNames = this.#unsyncedNames.filter((change) =>
         names !== this.#durableNames || !inside.includes(change)
@@ -155,7 +155,7 @@ export class FakeFileSystem implements WalFileSystem {
 
   list(path: string): readonly string[] {
     if (!this.#isFolder(path)) throw new SystemError("ENOENT", path);
-    const start = `${path}/`;
+    const start = path + sep;
     return [...this.#names.keys()].filter((name) => dirname(name) === path)
       .map((name) => name.slice(start.length));
   }

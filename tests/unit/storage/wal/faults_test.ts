@@ -1,4 +1,5 @@
 /** Tests the log on disks that are slow, full or broken. */
+import { basename } from "node:path";
 import { describe, it } from "node:test";
 import { setImmediate as breathe } from "node:timers/promises";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
@@ -17,6 +18,7 @@ import {
 } from "../../../support/storage/wal/fake_file_system.ts";
 import {
   DEPLOYMENT,
+  DIRECTORY,
   inspect,
   segmentFile,
   walOn,
@@ -287,7 +289,7 @@ describe("WalStorage with several segments", () => {
   function record(disk: FakeFileSystem): string[] {
     const seen: string[] = [];
     disk.onOperation = ({ type, path }) => {
-      seen.push(`${type} ${path.slice(path.lastIndexOf("/") + 1)}`);
+      seen.push(`${type} ${basename(path)}`);
     };
     return seen;
   }
@@ -344,7 +346,7 @@ describe("WalStorage with several segments", () => {
 
 describe("WalStorage options", () => {
   it("are rejected if they are out of range", () => {
-    const directory = "/data";
+    const directory = DIRECTORY;
     for (const segmentBytes of [0, 255, 1.5, NaN, 2 ** 31]) {
       assertThrows(
         () => new WalStorage({ directory, segmentBytes }),

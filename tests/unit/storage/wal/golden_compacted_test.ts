@@ -3,6 +3,7 @@
  * checkpoints and records of snapshots, compactions and relocations. Add new
  * samples, but never change these bytes.
  */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { FRAME } from "../../../../storage/wal/format.ts";
@@ -87,14 +88,14 @@ const SEGMENT_LENGTH = 512;
 
 function goldenDisk(): FakeFileSystem {
   const disk = new FakeFileSystem();
-  disk.makeDirectory(`${DIRECTORY}/snapshots/${2 ** 40}`);
-  disk.put(`${DIRECTORY}/identity`, toBytes(IDENTITY));
+  disk.makeDirectory(join(DIRECTORY, "snapshots", `${2 ** 40}`));
+  disk.put(join(DIRECTORY, "identity"), toBytes(IDENTITY));
   for (const [name, hex] of Object.entries(FILES)) {
     const bytes = toBytes(hex);
     const isSegment = name.endsWith(".wal");
     const file = new Uint8Array(isSegment ? SEGMENT_LENGTH : bytes.length);
     file.set(bytes);
-    disk.put(`${DIRECTORY}/${name}`, file);
+    disk.put(join(DIRECTORY, name), file);
   }
   return disk;
 }

@@ -1,4 +1,5 @@
 /** Tests the format byte for byte. Any change needs a new format version. */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
@@ -118,7 +119,7 @@ const BATCHES: readonly GroupWrite[][] = [
 /** Creates a disk with the files of a log. Zeros fill up the segment. */
 function goldenDisk(): FakeFileSystem {
   const disk = new FakeFileSystem();
-  disk.put(`${DIRECTORY}/identity`, toBytes(IDENTITY));
+  disk.put(join(DIRECTORY, "identity"), toBytes(IDENTITY));
   const segment = new Uint8Array(SEGMENT_BYTES);
   segment.set(toBytes(SEGMENT));
   disk.put(segmentFile(1), segment);
@@ -164,9 +165,9 @@ describe("WAL format version 1", () => {
     const disk = await writeGolden();
     const segment = disk.get(segmentFile(1));
     const end = segment.findLastIndex((byte) => byte !== 0) + 1;
-    assertEquals(toLines(disk.get(`${DIRECTORY}/identity`)), IDENTITY);
+    assertEquals(toLines(disk.get(join(DIRECTORY, "identity"))), IDENTITY);
     assertEquals(toLines(segment.subarray(0, end)), SEGMENT);
-    assertEquals(toLines(disk.get(`${DIRECTORY}/closed`)), SHUTDOWN_MARKER);
+    assertEquals(toLines(disk.get(join(DIRECTORY, "closed"))), SHUTDOWN_MARKER);
   });
 
   it("matches the golden index files, which open() uses", async () => {
@@ -178,7 +179,7 @@ describe("WAL format version 1", () => {
     await storage.write([{ group: 1, hardState, entries }]);
     await storage.write([append(1, [command(2, 2, 200)])]);
     await storage.close();
-    const path = `${DIRECTORY}/0000000000000001.idx`;
+    const path = join(DIRECTORY, "0000000000000001.idx");
     assertEquals(toLines(disk.get(path)), INDEX);
     // Damage a frame. If open still succeeds, it has used the index file.
     const frame = HEADER_BYTES + 20;
@@ -191,7 +192,7 @@ describe("WAL format version 1", () => {
 
   it("is decoded to the expected state", async () => {
     const disk = goldenDisk();
-    disk.put(`${DIRECTORY}/closed`, toBytes(SHUTDOWN_MARKER));
+    disk.put(join(DIRECTORY, "closed"), toBytes(SHUTDOWN_MARKER));
     const { opened, state } = await inspect(disk);
     assertEquals(opened.storageId, "0123456789abcdef".repeat(2));
     assertEquals(opened.repairs, []);
@@ -201,11 +202,11 @@ describe("WAL format version 1", () => {
   for (const file of ["identity", "0000000000000001.wal"]) {
     it(`rejects another version of ${file} with unsupportedFormat`, async () => {
       const disk = goldenDisk();
-      setVersion(disk, `${DIRECTORY}/${file}`, 2);
+      setVersion(disk, join(DIRECTORY, file), 2);
       const before = disk.paths().map((path) => disk.get(path).slice());
       const error = await assertRejects(() => inspect(disk), RaftError);
       assertEquals(error.code, "unsupportedFormat");
-      assertEquals(error.file, `${DIRECTORY}/${file}`);
+      assertEquals(error.file, join(DIRECTORY, file));
       assertEquals(disk.paths().map((path) => disk.get(path)), before);
     });
   }

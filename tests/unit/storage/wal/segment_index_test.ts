@@ -1,4 +1,5 @@
 /** Tests the index files that recovery reads instead of sealed segments. */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -203,7 +204,7 @@ describe("WalStorage index files", () => {
 
   it("are removed if their segment does not exist", async () => {
     const { disk } = await closedLog();
-    const stray = `${DIRECTORY}/0000000000000099.idx`;
+    const stray = join(DIRECTORY, "0000000000000099.idx");
     disk.put(stray, new Uint8Array(9));
     disk.put(`${stray}.tmp`, new Uint8Array(9));
     const { opened } = await look(disk);

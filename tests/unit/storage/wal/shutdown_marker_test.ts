@@ -2,6 +2,7 @@
  * Tests the clean-shutdown marker, which exposes a lost tail even if the
  * remaining frames are valid (H48).
  */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { crc32 } from "node:zlib";
@@ -27,7 +28,7 @@ import {
 } from "../../../support/storage/wal/bench.ts";
 import { newLog, openOn } from "../../../support/storage/wal/steps.ts";
 
-const NOTE = `${DIRECTORY}/closed`;
+const NOTE = join(DIRECTORY, "closed");
 
 /** Creates a closed log with three batches in one segment. */
 async function closedLog(): Promise<FakeFileSystem> {

@@ -1,4 +1,5 @@
 /** Helpers for the tests of the snapshot store. */
+import { join } from "node:path";
 import { assertEquals } from "@std/assert";
 import { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import type {
@@ -117,7 +118,7 @@ export function readContents(
 
 /** Returns the path of a file in a group's directory. */
 export function snapshotPath(group: number, name: string): string {
-  return `${DIRECTORY}/snapshots/${group}/${name}`;
+  return join(DIRECTORY, "snapshots", `${group}`, name);
 }
 
 /** Returns the indexes of the stored snapshots, newest first. */

@@ -4,6 +4,7 @@
  * data. In every case, committed snapshots must exist, incomplete ones must not
  * be visible, and durably removed ones must not return (H51, H54).
  */
+import { basename, dirname } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { SnapshotStore } from "../../../../../storage/wal/snapshots/store.ts";
@@ -115,7 +116,8 @@ async function check(disk: FakeFileSystem, promises: Promises): Promise<void> {
   await writer.commit();
   const data = await readContents(store, wholeAt(store, 1, 11));
   assertEquals(data, makeData(11, BYTES));
-  const isTemporary = (path: string) => /\/1\/.*\.part$/.test(path);
+  const isTemporary = (path: string) =>
+    basename(dirname(path)) === "1" && path.endsWith(".part");
   assertEquals(disk.paths().filter(isTemporary), []);
   assertEquals(disk.openCount, 0);
 }

@@ -3,6 +3,7 @@
  * stored leaves nothing behind and does not affect older ones. A failed flush
  * is never retried (H44, H56).
  */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../../src/contracts/errors.ts";
@@ -21,6 +22,7 @@ import {
   storeSnapshot,
   wholeAt,
 } from "../snapshot_bench.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
 
 const BYTES = 700_000;
 
@@ -75,7 +77,11 @@ async function assertFails(
 ): Promise<RaftError> {
   const error = await assertRejects(() => attempt(store, token), RaftError);
   assertEquals(error.code, "snapshotFailed");
-  assert(error.file?.startsWith("/data/snapshots/1/0000000000000008-2"));
+  assert(
+    error.file?.startsWith(
+      join(DIRECTORY, "snapshots", "1", "0000000000000008-2"),
+    ),
+  );
   return error;
 }
 
@@ -177,7 +183,13 @@ describe("SnapshotStore on a failing disk", () => {
   });
 
   it("syncs a directory later if no file handle was free (H51)", async () => {
-    for (const folder of ["/data", "/data/snapshots", "/data/snapshots/1"]) {
+    for (
+      const folder of [
+        DIRECTORY,
+        join(DIRECTORY, "snapshots"),
+        join(DIRECTORY, "snapshots", "1"),
+      ]
+    ) {
       const disk = new FakeFileSystem();
       const store = storeOn(disk, { retain: 1 });
       let isExhausted = true;
@@ -203,7 +215,9 @@ describe("SnapshotStore on a failing disk", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     disk.onOperation = ({ type, path }) => {
-      if (type === "makeDirectory" && path === "/data/snapshots/1") {
+      if (
+        type === "makeDirectory" && path === join(DIRECTORY, "snapshots", "1")
+      ) {
         throw new SystemError("ENOSPC", path);
       }
     };
@@ -219,7 +233,7 @@ describe("SnapshotStore on a failing disk", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     disk.onOperation = ({ type, path }) => {
-      if (type === "syncDirectory" && path === "/data") {
+      if (type === "syncDirectory" && path === DIRECTORY) {
         throw new SystemError("EIO", path);
       }
     };

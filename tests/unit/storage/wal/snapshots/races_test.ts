@@ -20,6 +20,7 @@ import {
   storeSnapshot,
   wholeAt,
 } from "../snapshot_bench.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
 
 /** Runs all pending microtasks. */
 async function settle(): Promise<void> {
@@ -54,7 +55,7 @@ describe("SnapshotStore with two concurrent first snapshots", () => {
     const store = storeOn(disk);
     const open = gate(
       disk,
-      ({ type, path }) => type === "syncDirectory" && path === "/data",
+      ({ type, path }) => type === "syncDirectory" && path === DIRECTORY,
     );
     const first = store.writer(1, richMeta(3));
     let isStored = false;

@@ -1,6 +1,7 @@
 /**
  * Tests which stored snapshots the log uses and which it rejects (H54, H63).
  */
+import { sep } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
@@ -33,7 +34,7 @@ import {
 
 function snapshots(disk: FakeFileSystem): string[] {
   return disk.paths().filter((path) => path.endsWith(".snap"))
-    .map((path) => path.slice(path.indexOf("snapshots/") + 10));
+    .map((path) => path.split(sep).slice(-2).join("/"));
 }
 
 async function failure(action: () => Promise<unknown>): Promise<RaftError> {
@@ -150,7 +151,7 @@ describe("WalStorage with snapshots", () => {
     const again = await openOn(after);
     await again.close();
     assertEquals(temporaries().length, 1);
-    assert(temporaries()[0]?.includes("/2/"));
+    assert(temporaries()[0]?.includes(`${sep}2${sep}`));
     await storage.close();
   });
 

@@ -1,4 +1,5 @@
 /** Tests the snapshot store without faults: storing, reading and retention. */
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../../src/contracts/errors.ts";
@@ -16,6 +17,7 @@ import {
   wholeAt,
   writeAll,
 } from "../snapshot_bench.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
 
 const BIG_BYTES = 600_001;
 
@@ -228,7 +230,7 @@ describe("SnapshotStore directories", () => {
       disk.put(snapshotPath(1, name), makeData(1, 10));
     }
     disk.put(
-      "/data/snapshots/elsewhere/0000000000000007-1.snap",
+      join(DIRECTORY, "snapshots", "elsewhere", "0000000000000007-1.snap"),
       makeData(1, 9),
     );
     const { found } = await openOn(disk);
