@@ -14,7 +14,7 @@
  * ```ts
  * import { defineMachine, RaftHost } from "@balsa/raft";
  * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
@@ -43,9 +43,9 @@
  * ));
  *
  * // Any member accepts commands and queries. They wait until a leader exists.
- * assertEquals(await first!.commands.add(20), 20);
+ * assert.equal(await first!.commands.add(20), 20);
  * await second!.commands.add(22);
- * assertEquals(await third!.queries.total(), 42);
+ * assert.equal(await third!.queries.total(), 42);
  * await Promise.all(hosts.map((host) => host.stop()));
  * ```
  *

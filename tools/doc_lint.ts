@@ -12,7 +12,9 @@ const TESTED_BLOCK = /^```ts\n.*?^```$/gms;
 
 function* problemsOf(specifier: string, file: string): Iterable<string> {
   const examples: string[] = readModuleDoc(file).match(TESTED_BLOCK) ?? [];
-  if (!examples.some((code) => code.includes(`"${specifier}"`))) {
+  // The command-line tool is run, not imported.
+  const isImported = !specifier.endsWith("/cli");
+  if (isImported && !examples.some((code) => code.includes(`"${specifier}"`))) {
     yield `${file} needs a module doc with a runnable example of "${specifier}"`;
   }
   if (!DOCUMENTED_PATHS.some((path) => `${file}/`.startsWith(`${path}/`))) {

@@ -3,13 +3,19 @@
  *
  * @module
  */
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 
 /** Returns the Markdown of a file's `@module` comment, or "" if it has none. */
 export function readModuleDoc(file: string): string {
   const comment = /^\/\*\*\n(.*?)\*\//s.exec(readFileSync(file, "utf8"));
   const text = comment?.[1]?.replace(/^ \* ?/gm, "") ?? "";
   return /^@module$/m.test(text) ? text : "";
+}
+
+/** Lists the modules of the library, with forward slashes. */
+export function listLibraryFiles(): string[] {
+  return globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])
+    .map((path) => path.replaceAll("\\", "/")).sort();
 }
 
 /** The paths whose code blocks `deno task check` runs. */

@@ -147,8 +147,18 @@ type Settings = z.output<typeof OPTIONS>;
  * last bootstrapped or restored.
  *
  * @example
- * ```ts ignore
- * scheduleBackups(member, { to: "/mnt/backups", everyMs: 3_600_000, keep: 48 });
+ * ```ts
+ * import { scheduleBackups } from "@balsa/raft/admin";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
+ *
+ * await using cluster = await startTestCluster(() => new KvMachine());
+ * const to = mkdtempSync(`${tmpdir()}/balsa-`); // In production, use another disk.
+ * for (const id of [1, 2, 3]) {
+ *   void scheduleBackups(cluster.member(id), { to, everyMs: 600_000, keep: 6 });
+ * }
  * ```
  *
  * @returns A promise that resolves when the member or the host has stopped, or the

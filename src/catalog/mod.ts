@@ -8,7 +8,7 @@
  * import { defineMachine, RaftHost } from "@balsa/raft";
  * import { startCatalog } from "@balsa/raft/catalog";
  * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * const newCounter = defineMachine({
  *   state: { total: 0 },
@@ -25,8 +25,8 @@
  *   newMachine: () => newCounter(),
  * });
  * const orders = await catalog.create("orders");
- * assertEquals(await orders.commands.increment(), 1);
- * assertEquals(catalog.get("orders"), orders);
+ * assert.equal(await orders.commands.increment(), 1);
+ * assert.equal(catalog.get("orders"), orders);
  * await host.stop();
  * ```
  *

@@ -7,16 +7,6 @@
  * balsa status --endpoint http://127.0.0.1:8001/admin
  * ```
  *
- * @example Run a command from a script
- * ```ts
- * import { execFileSync } from "node:child_process";
- * import { assertStringIncludes } from "@std/assert";
- *
- * const args = ["run", "-A", import.meta.resolve("@balsa/raft/cli"), "help", "backup"];
- * const help = execFileSync(Deno.execPath(), args, { encoding: "utf8" });
- * assertStringIncludes(help, "Usage: balsa backup");
- * ```
- *
  * @module
  */
 import process from "node:process";

@@ -1,15 +1,6 @@
 /**
  * Validates options with zod schemas, which also hold their defaults and ranges.
  *
- * ```ts ignore
- * const OPTIONS = z.strictObject({
- *   directory: text(),
- *   segmentBytes: z._default(wholeNumber(4096), 64 << 20),
- * } satisfies OptionShape<LogOptions>);
- *
- * const settings = parseOptions("Cannot open the log", OPTIONS, options);
- * ```
- *
  * The `error` of a schema completes the phrase "expected …" of the message.
  *
  * @module

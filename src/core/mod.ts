@@ -13,7 +13,7 @@
  * @example A group with a single voter
  * ```ts
  * import { EMPTY_CONF, INITIAL_HARD_STATE, RawNode } from "@balsa/raft/core";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * const node = new RawNode({
  *   id: 1,
@@ -36,8 +36,8 @@
  *   node.persisted(ready.number);
  *   for (const entry of ready.committedEntries) node.applied(entry.index);
  * }
- * assertEquals(node.role, "leader");
- * assertEquals(node.appliedIndex, 1);
+ * assert.equal(node.role, "leader");
+ * assert.equal(node.appliedIndex, 1);
  * ```
  *
  * @module

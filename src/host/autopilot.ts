@@ -148,8 +148,13 @@ type Settings = z.output<typeof OPTIONS>;
  * Resolves when the member stops or the signal aborts.
  *
  * @example
- * ```ts ignore
- * void runAutopilot(group, { voters: 3 });
+ * ```ts
+ * import { runAutopilot } from "@balsa/raft";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ *
+ * await using cluster = await startTestCluster(() => new KvMachine());
+ * for (const id of [1, 2, 3]) void runAutopilot(cluster.member(id), { voters: 3 });
  * ```
  *
  * @throws {TypeError | RangeError} If an option is wrong.

@@ -8,7 +8,7 @@
  * import { connect } from "@balsa/raft/client";
  * import { rpcApp } from "@balsa/raft/rpc";
  * import { startTestCluster } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
@@ -24,7 +24,7 @@
  * const counter = connect<typeof newCounter>("http://localhost", {
  *   fetch: app.request,
  * });
- * assertEquals(await counter.commands.add(5), 5);
+ * assert.equal(await counter.commands.add(5), 5);
  * await cluster.stop();
  * ```
  *

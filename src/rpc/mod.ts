@@ -7,7 +7,7 @@
  * import { defineMachine } from "@balsa/raft";
  * import { rpcApp } from "@balsa/raft/rpc";
  * import { startTestCluster } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
@@ -25,7 +25,7 @@
  *   headers: { "content-type": "application/json" },
  *   body: JSON.stringify({ input: 5 }),
  * });
- * assertEquals((await response.json()).value, 5);
+ * assert.equal((await response.json()).value, 5);
  * await cluster.stop();
  * ```
  *

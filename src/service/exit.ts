@@ -46,10 +46,10 @@ const LAST_LINES_MS = 1_000;
  * ```ts
  * import { RaftError } from "@balsa/raft";
  * import { exitCodeOf } from "@balsa/raft/member";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
- * assertEquals(exitCodeOf(new RaftError("storageFailed", "The disk is full")), 1);
- * assertEquals(exitCodeOf(new RaftError("corrupt", "The log is damaged")), 3);
+ * assert.equal(exitCodeOf(new RaftError("storageFailed", "The disk is full")), 1);
+ * assert.equal(exitCodeOf(new RaftError("corrupt", "The log is damaged")), 3);
  * ```
  */
 export function exitCodeOf(error: unknown): ExitCode {
@@ -67,8 +67,18 @@ export function exitCodeOf(error: unknown): ExitCode {
  * {@linkcode exitCodeOf}.
  *
  * @example
- * ```ts ignore
- * const member = await startMember(options).catch(exitWithError);
+ * ```ts
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { exitWithError, startMember } from "@balsa/raft/member";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
+ *
+ * await using member = await startMember({
+ *   address: "127.0.0.1:7185",
+ *   members: ["127.0.0.1:7185"],
+ *   machine: new KvMachine(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
+ * }).catch(exitWithError);
  * ```
  */
 export function exitWithError(error: unknown): Promise<never> {

@@ -10,7 +10,9 @@
  * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { startMember } from "@balsa/raft/member";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
  *
  * const newCounter = defineMachine({
  *   state: { total: 0 },
@@ -19,10 +21,10 @@
  * await using member = await startMember({
  *   address: "127.0.0.1:7181", // different on each server
  *   members: ["127.0.0.1:7181"],
- *   directory: await Deno.makeTempDir(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  *   machine: newCounter(),
  * });
- * assertEquals(await member.commands.increment(), 1);
+ * assert.equal(await member.commands.increment(), 1);
  * ```
  *
  * @module
@@ -253,6 +255,8 @@ type Settings = z.output<typeof OPTIONS>;
  * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { startMember } from "@balsa/raft/member";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
  *
  * const newCounter = defineMachine({
  *   state: { total: 0 },
@@ -262,7 +266,7 @@ type Settings = z.output<typeof OPTIONS>;
  *   address: "127.0.0.1:7184",
  *   members: ["127.0.0.1:7184"], // Three in production
  *   machine: newCounter(),
- *   directory: await Deno.makeTempDir(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  * });
  * console.log(await member.commands.increment()); // 1
  * ```

@@ -139,15 +139,20 @@ type Settings = z.output<typeof OPTIONS>;
  * ```ts
  * import { KvMachine } from "@balsa/raft/machines/kv";
  * import { shutDownOnSignal, startMember } from "@balsa/raft/member";
+ * import { mkdtempSync } from "node:fs";
+ * import { createServer } from "node:http";
+ * import { tmpdir } from "node:os";
  *
  * const member = await startMember({
  *   address: "127.0.0.1:7183",
  *   members: ["127.0.0.1:7183"],
  *   machine: new KvMachine(),
- *   directory: await Deno.makeTempDir(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  * });
- * const server = Deno.serve({ port: 0 }, () => new Response("Hello"));
- * const done = shutDownOnSignal(member, { close: () => server.shutdown() });
+ * const server = createServer((_, response) => response.end("Hello")).listen(0);
+ * const done = shutDownOnSignal(member, {
+ *   close: () => new Promise((resolve) => server.close(resolve)),
+ * });
  *
  * // Only to end this example. A service runs until it gets a signal.
  * await member.stop();

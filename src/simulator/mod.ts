@@ -10,7 +10,7 @@
  * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { simulate } from "@balsa/raft/simulator";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * const newDice = defineMachine({
  *   state: { last: 1 },
@@ -26,8 +26,8 @@
  *   });
  *
  * const { failure, hash } = await run(1);
- * assertEquals(failure?.check, "invariant");
- * assertEquals((await run(1)).hash, hash);
+ * assert.equal(failure?.check, "invariant");
+ * assert.equal((await run(1)).hash, hash);
  * ```
  *
  * @module

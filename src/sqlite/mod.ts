@@ -5,16 +5,18 @@
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
  * import { openDatabase } from "@balsa/raft/sqlite";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
  *
  * await using db = await openDatabase({
  *   address: "127.0.0.1:7141",
  *   members: ["127.0.0.1:7141"],
- *   directory: await Deno.makeTempDir(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  * });
  * await db.migrate(["CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT)"]);
  * await db.run("INSERT INTO users (name) VALUES (?)", ["Ada"]);
- * assertEquals(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
+ * assert.deepEqual(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
  * ```
  *
  * @experimental The API may change in any release.
@@ -78,11 +80,13 @@ const OPTIONS = z.object({
  * @example Create a table and query it
  * ```ts
  * import { openDatabase } from "@balsa/raft/sqlite";
+ * import { mkdtempSync } from "node:fs";
+ * import { tmpdir } from "node:os";
  *
  * await using db = await openDatabase({
  *   address: "127.0.0.1:7143",
  *   members: ["127.0.0.1:7143"], // Three in production
- *   directory: await Deno.makeTempDir(),
+ *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  * });
  * await db.migrate(["CREATE TABLE users (name TEXT)"]);
  * await db.run("INSERT INTO users VALUES (?)", ["Ada"]);

@@ -15,7 +15,7 @@
  * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { startTestCluster } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * const newCounter = defineMachine({
  *   state: { total: 0 },
@@ -26,7 +26,7 @@
  * await first.commands.increment();
  * await cluster.crash(first.id);
  * const second = await cluster.leader();
- * assertEquals(await second.commands.increment(), 2);
+ * assert.equal(await second.commands.increment(), 2);
  * ```
  *
  * @module

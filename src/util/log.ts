@@ -64,9 +64,9 @@ const MAX_STACK_LINES = 60;
  * @example
  * ```ts
  * import { escapeControls } from "@balsa/raft";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
- * assertEquals(escapeControls("\x9b2J\n"), "\\u009b2J\\n");
+ * assert.equal(escapeControls("\x9b2J\n"), "\\u009b2J\\n");
  * ```
  */
 export function escapeControls(text: string): string {

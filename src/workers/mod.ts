@@ -5,37 +5,35 @@
  *
  * @example A key-value store in a worker thread
  * ```ts
- * import type { KvMachine } from "@balsa/raft/machines/kv";
- * import { MemoryNetwork } from "@balsa/raft/testing";
- * import { WorkerHost } from "@balsa/raft/workers";
- * import { assertEquals } from "@std/assert";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ * import { runWorker, WorkerHost } from "@balsa/raft/workers";
+ * import assert from "node:assert/strict";
+ * import { isMainThread, Worker } from "node:worker_threads";
  *
- * // In a real program, the worker is a file of its own.
- * const worker = URL.createObjectURL(new Blob([`
- *   import { KvMachine } from "@balsa/raft/machines/kv";
- *   import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- *   import { runWorker } from "@balsa/raft/workers";
+ * const machines = { kv: () => new KvMachine() };
  *
+ * if (isMainThread) {
+ *   await using host = await WorkerHost.start<typeof machines>({
+ *     deployment: "shop",
+ *     address: "host-1:1",
+ *     workers: 1,
+ *     // In a real program, the worker is a file of its own.
+ *     newWorker: () => new Worker(new URL(import.meta.url)),
+ *     transport: new MemoryNetwork().transport(),
+ *   });
+ *   const members = [{ id: 1, address: host.address }];
+ *   const kv = await host.startGroup({ group: 1, id: 1, members, machine: "kv" });
+ *   const value = new TextEncoder().encode("hello");
+ *   const { result } = await kv.propose({ type: "put", key: "a", value });
+ *   assert.deepEqual(result, { type: "put", revision: 1 });
+ * } else {
  *   runWorker({
- *     machines: { kv: () => new KvMachine() },
+ *     machines,
  *     storage: () => new MemoryStorage(),
  *     transport: () => new MemoryNetwork().transport(),
  *   });
- * `], { type: "text/javascript" }));
- *
- * const host = await WorkerHost.start<{ kv: () => KvMachine }>({
- *   deployment: "shop",
- *   address: "host-1:1",
- *   workers: 1,
- *   newWorker: () => new Worker(worker, { type: "module" }),
- *   transport: new MemoryNetwork().transport(),
- * });
- * const members = [{ id: 1, address: host.address }];
- * const kv = await host.startGroup({ group: 1, id: 1, members, machine: "kv" });
- * const value = new TextEncoder().encode("hello");
- * const { result } = await kv.propose({ type: "put", key: "a", value });
- * assertEquals(result, { type: "put", revision: 1 });
- * await host.stop();
+ * }
  * ```
  *
  * @module

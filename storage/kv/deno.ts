@@ -1,19 +1,6 @@
 /**
  * Uses a local Deno KV database as the engine of a storage.
  *
- * Deno needs the flag `--unstable-kv`.
- *
- * ```ts
- * import { assertEquals } from "@std/assert";
- * import { KvStorage, openDenoKv } from "@balsa/raft/storage/kv";
- *
- * const path = `${await Deno.makeTempDir()}/raft.kv`;
- * const storage = new KvStorage({ open: () => openDenoKv(path) });
- * const { groups } = await storage.open({ deployment: "orders" });
- * assertEquals(groups, []);
- * await storage.close();
- * ```
- *
  * @module
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
@@ -112,7 +99,10 @@ const RETRY_MS = 100;
 
 /**
  * Opens a Deno KV database file and locks it through a separate lock file.
- * Creates the file and its folder if they are missing.
+ * Creates the file and its folder if they are missing. Deno needs the flag
+ * `--unstable-kv`.
+ *
+ * Use it as in `new KvStorage({ open: () => openDenoKv("raft.kv") })`.
  *
  * @throws {RaftError} `unsupported` if the runtime has no Deno KV, `locked` if
  * another process has the file open, or `storageFailed`.

@@ -7,16 +7,6 @@
  * Within the object, a second opening rejects with `locked`. The module imports
  * nothing from `node:` and compiles no code at run time, as Workers require.
  *
- * ```ts ignore
- * import { KvStorage, useDurableObjectKv } from "@balsa/raft/storage/kv";
- *
- * export class Member extends DurableObject {
- *   readonly #storage = new KvStorage({
- *     open: () => useDurableObjectKv(this.ctx.storage),
- *   });
- * }
- * ```
- *
  * @module
  */
 import { closedError, lockedError } from "./errors.ts";
@@ -72,6 +62,8 @@ const inUse = new WeakSet<DurableObjectStorage>();
 /**
  * Uses the storage of a Durable Object. The rows are in the table `balsa_rows`,
  * which is created if it does not exist.
+ *
+ * Use it as in `new KvStorage({ open: () => useDurableObjectKv(ctx.storage) })`.
  *
  * @throws {RaftError} `locked` if the object already uses the table.
  */

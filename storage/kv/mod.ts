@@ -7,17 +7,17 @@
  * file.
  *
  * ```ts
- * import { assertEquals } from "@std/assert";
+ * import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
+ * import assert from "node:assert/strict";
  * import { mkdtempSync, rmSync } from "node:fs";
  * import { tmpdir } from "node:os";
  * import { join } from "node:path";
- * import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
  *
  * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
  * const path = join(directory, "raft.db");
  * const storage = new KvStorage({ open: () => openSqliteKv({ path }) });
  * const { groups } = await storage.open({ deployment: "orders" });
- * assertEquals(groups, []);
+ * assert.deepEqual(groups, []);
  * await storage.close();
  * rmSync(directory, { recursive: true });
  * ```

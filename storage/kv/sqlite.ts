@@ -8,22 +8,6 @@
  * a commit blocks the event loop while the disk works. The storage in
  * `@balsa/raft/storage/wal` does not block it.
  *
- * ```ts
- * import { assertEquals } from "@std/assert";
- * import { mkdtempSync, rmSync } from "node:fs";
- * import { tmpdir } from "node:os";
- * import { join } from "node:path";
- * import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
- *
- * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
- * const path = join(directory, "raft.db");
- * const storage = new KvStorage({ open: () => openSqliteKv({ path }) });
- * const { groups } = await storage.open({ deployment: "orders" });
- * assertEquals(groups, []);
- * await storage.close();
- * rmSync(directory, { recursive: true });
- * ```
- *
  * @module
  */
 import * as z from "zod/mini";

@@ -7,9 +7,11 @@
  * import { defineMachine } from "@balsa/raft";
  * import { startMember } from "@balsa/raft/member";
  * import { verifyBackup } from "@balsa/raft/tools";
+ * import { mkdtempSync } from "node:fs";
  * import { writeFile } from "node:fs/promises";
+ * import { tmpdir } from "node:os";
  *
- * const folder = await Deno.makeTempDir();
+ * const folder = mkdtempSync(`${tmpdir()}/balsa-`);
  * await using member = await startMember({
  *   address: "127.0.0.1:7183",
  *   members: ["127.0.0.1:7183"],

@@ -2,16 +2,16 @@
  * Provides file-based storage: one write-ahead log for all groups of a host.
  *
  * ```ts
- * import { assertEquals } from "@std/assert";
+ * import { WalStorage } from "@balsa/raft/storage/wal";
+ * import assert from "node:assert/strict";
  * import { mkdtempSync, rmSync } from "node:fs";
  * import { tmpdir } from "node:os";
  * import { join } from "node:path";
- * import { WalStorage } from "@balsa/raft/storage/wal";
  *
  * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
  * const storage = new WalStorage({ directory });
  * const { groups } = await storage.open({ deployment: "orders" });
- * assertEquals(groups, []);
+ * assert.deepEqual(groups, []);
  * await storage.close();
  * rmSync(directory, { recursive: true });
  * ```

@@ -5,19 +5,17 @@
  *
  * @example
  * ```ts
- * import { WebSocketTransport } from "@balsa/raft/transports/websocket";
+ * import { honoHandler, WebSocketTransport } from "@balsa/raft/transports/websocket";
+ * import { upgradeWebSocket } from "@hono/node-server"; // or the adapter for Deno or Bun
+ * import { Hono } from "hono";
+ * import assert from "node:assert/strict";
  *
  * const secret = crypto.randomUUID(); // the same on all hosts
  * const transport = new WebSocketTransport({ secret });
- * const server = Deno.serve({ port: 0 }, (request) => {
- *   if (!transport.isAuthorized(request.url)) {
- *     return new Response(null, { status: 403 });
- *   }
- *   const { socket, response } = Deno.upgradeWebSocket(request);
- *   transport.accept(socket);
- *   return response;
- * });
- * await server.shutdown();
+ * const app = new Hono().get("/raft", honoHandler(transport, upgradeWebSocket));
+ *
+ * // Only a peer that knows the secret is admitted.
+ * assert.equal((await app.request("/raft")).status, 403);
  * ```
  *
  * @module

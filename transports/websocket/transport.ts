@@ -72,24 +72,25 @@ const OPTIONS = z.strictObject(
  * authenticates them and encrypts their traffic. On a trusted network, you can
  * set `insecure` instead.
  *
- * See `docs/guides/transports.md`, which also covers Bun, Node and Hono.
+ * See `docs/guides/transports.md`, which also covers Hono, `Deno.serve` and
+ * `Bun.serve`.
  *
- * @example Accept other members on Deno
- * ```ts
- * import { WebSocketTransport } from "@balsa/raft/transports/websocket";
+ * @example Accept other members with the package `ws`
+ * ```js
+ * import { MAX_MESSAGE_BYTES, WebSocketTransport } from "@balsa/raft/transports/websocket";
+ * import { createServer } from "node:http";
+ * import { WebSocketServer } from "ws";
  *
  * // In production, give all members the output of `openssl rand -hex 32`.
  * const secret = crypto.randomUUID();
  * const transport = new WebSocketTransport({ secret }); // For `startMember`
  *
- * function handleRaft(request: Request): Response {
- *   if (!transport.isAuthorized(request.url)) {
- *     return new Response(null, { status: 403 });
- *   }
- *   const { socket, response } = Deno.upgradeWebSocket(request);
- *   transport.accept(socket);
- *   return response;
- * }
+ * new WebSocketServer({
+ *   server: createServer(), // Your HTTP server
+ *   path: "/raft",
+ *   maxPayload: MAX_MESSAGE_BYTES,
+ *   verifyClient: ({ req }, done) => done(transport.isAuthorized(req.url), 403),
+ * }).on("connection", (socket) => transport.accept(socket));
  * ```
  */
 export class WebSocketTransport extends LinkTransport {

@@ -7,7 +7,7 @@
  * import { defineMachine, RaftHost } from "@balsa/raft";
  * import { RaftMetrics } from "@balsa/raft/metrics";
  * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- * import { assertStringIncludes } from "@std/assert";
+ * import assert from "node:assert/strict";
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
@@ -36,10 +36,8 @@
  * const response = new Response(metrics.text(), {
  *   headers: { "content-type": "text/plain; version=0.0.4" },
  * });
- * assertStringIncludes(
- *   await response.text(),
- *   'balsa_raft_role{group="1",role="leader"} 1',
- * );
+ * const lines = (await response.text()).split("\n");
+ * assert.ok(lines.includes('balsa_raft_role{group="1",role="leader"} 1'));
  * await host.stop();
  * ```
  *

@@ -98,9 +98,26 @@ export function createBackup(
  * Streaming or releasing the result releases all backups.
  *
  * @example
- * ```ts ignore
+ * ```ts
+ * import { combineBackups, RaftHost } from "@balsa/raft";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ * import { mkdtempSync } from "node:fs";
+ * import { writeFile } from "node:fs/promises";
+ * import { tmpdir } from "node:os";
+ *
+ * await using host = await RaftHost.start({
+ *   deployment: "shop",
+ *   address: "a:1",
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ * });
+ * const groups = await Promise.all([1, 2].map((group) =>
+ *   host.startGroup({ group, members: ["a:1"], machine: new KvMachine() })
+ * ));
  * const backups = await Promise.all(groups.map((group) => group.backup()));
- * await writeFile("shop.backup", combineBackups(backups).chunks());
+ * const folder = mkdtempSync(`${tmpdir()}/balsa-`);
+ * await writeFile(`${folder}/shop.backup`, combineBackups(backups).chunks());
  * ```
  *
  * @throws {RangeError} If the list is empty, contains a group twice, or mixes

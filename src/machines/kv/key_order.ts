@@ -41,12 +41,12 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  *
  * @example
  * ```ts
- * import { assertEquals } from "@std/assert";
  * import { keyFromBytes, keyToBytes } from "@balsa/raft/machines/kv";
+ * import assert from "node:assert/strict";
  *
  * const bytes = Uint8Array.of(0x65, 0xff);
- * assertEquals(keyFromBytes(bytes), "e\udcff");
- * assertEquals(keyToBytes("e\udcff"), bytes);
+ * assert.equal(keyFromBytes(bytes), "e\udcff");
+ * assert.deepEqual(keyToBytes("e\udcff"), bytes);
  * ```
  */
 export function keyFromBytes(bytes: Uint8Array): string {
@@ -188,15 +188,15 @@ export function withoutMark(key: string): string {
  *
  * @example
  * ```ts
- * import { assertEquals } from "@std/assert";
  * import { KvMachine, lockKey } from "@balsa/raft/machines/kv";
+ * import assert from "node:assert/strict";
  *
  * const machine = new KvMachine();
  * const holders = machine.watch({ key: lockKey("job") });
  * const command = { type: "lock", name: "job", owner: "a", ttlMs: 5_000 } as const;
  * machine.apply([{ index: 1, term: 1, command }]);
  * const { value: event } = await holders.next();
- * assertEquals(event && "revision" in event && event.revision, 1);
+ * assert.equal(event && "revision" in event && event.revision, 1);
  * await holders.return();
  * ```
  */

@@ -4,15 +4,15 @@
  *
  * @example Apply a command without a cluster
  * ```ts
- * import { assertEquals } from "@std/assert";
  * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import assert from "node:assert/strict";
  *
  * const machine = new KvMachine();
  * const value = new TextEncoder().encode("hello");
  * const results = machine.apply([
  *   { index: 1, term: 1, command: { type: "put", key: "a", value } },
  * ]);
- * assertEquals(results, [{ type: "put", revision: 1 }]);
+ * assert.deepEqual(results, [{ type: "put", revision: 1 }]);
  * ```
  *
  * @module

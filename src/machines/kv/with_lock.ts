@@ -102,9 +102,22 @@ export interface LockMachine {
  * another renewal.
  *
  * @example
- * ```ts ignore
- * await withLock(group, machine, { name: "report", owner: "host-1" }, async (signal, token) => {
- *   await sendReport({ signal, token });
+ * ```ts
+ * import { KvMachine, withLock } from "@balsa/raft/machines/kv";
+ * import { startMember } from "@balsa/raft/member";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ *
+ * const machine = new KvMachine();
+ * await using member = await startMember({
+ *   address: "a:1",
+ *   members: ["a:1"],
+ *   machine,
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ * });
+ * const lock = { name: "report", owner: "host-1" };
+ * await withLock(member, machine, lock, (signal, token) => {
+ *   console.log(signal.aborted, token); // false 1
  * });
  * ```
  *

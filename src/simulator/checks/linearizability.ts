@@ -65,7 +65,7 @@ const MEMORY_LIMIT = 50_000_000;
  * @example A register whose second read returns old data
  * ```ts
  * import { checkLinearizable, type SequentialModel, type TimedOperation } from "@balsa/raft/simulator";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * type Input = { write: number } | "read";
  * const register: SequentialModel<number, Input, number> = {
@@ -83,7 +83,7 @@ const MEMORY_LIMIT = 50_000_000;
  *   { input: "read", output: { value: 1 }, invokedAt: 2, returnedAt: 3 },
  *   { input: "read", output: { value: 0 }, invokedAt: 4, returnedAt: 5 },
  * ];
- * assertEquals(checkLinearizable(history, register), "violated");
+ * assert.equal(checkLinearizable(history, register), "violated");
  * ```
  */
 export function checkLinearizable<State, Input, Output>(
