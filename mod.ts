@@ -74,7 +74,7 @@
  *   applies it exactly once.
  * - Reads are linearizable on every member: they see every write that was
  *   acknowledged before they began. Only `stale` reads may miss recent writes.
- * - Every call ends at its deadline (10 s by default) or earlier.
+ * - Every call ends at its deadline (`timeoutMs`) or earlier.
  * - If a member cannot continue, it stops and reports the reason in
  *   {@linkcode GroupStatus} and in its last event.
  *

@@ -59,7 +59,7 @@ export interface MemoryStorageOptions {
   /**
    * Maximum size of the newest entries that `open` returns per group, in bytes.
    *
-   * @default 4 MiB
+   * @default {4 MiB}
    */
   readonly tailBytes?: number | undefined;
 }
@@ -70,7 +70,7 @@ export interface CrashOptions {
    * Number of unflushed operations that survive the crash, starting with the
    * oldest one.
    *
-   * @default 0
+   * @default {0}
    */
   readonly keepUnflushed?: number | undefined;
 }

@@ -43,7 +43,9 @@ export interface MemoryNetworkOptions {
   readonly wire?: boolean | undefined;
   /**
    * Maximum number of bytes queued for one receiver. If a frame would exceed
-   * this limit, `send` returns `false`. Default 32 MiB.
+   * this limit, `send` returns `false`.
+   *
+   * @default {32 MiB}
    */
   readonly maxQueueBytes?: number | undefined;
 }

@@ -255,7 +255,8 @@ export interface MachineHooks<Command, Event = Command> {
    * members except witnesses have declared it, it appears as
    * `status().versions.stored`, and the new commands are safe to propose. From
    * then on, a member with a lower number stops with `unsupportedFormat`.
-   * Default: 1.
+   *
+   * @default {1}
    */
   readonly commandVersion?: number | undefined;
   /**

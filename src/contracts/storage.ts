@@ -48,7 +48,7 @@ export interface OpenedStorage {
    * False if a power failure can lose flushed writes on this platform. The host
    * then reports the problem `flushNotDurable`.
    *
-   * @default true
+   * @default {true}
    */
   readonly isDurable?: boolean | undefined;
   /**

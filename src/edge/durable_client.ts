@@ -48,7 +48,7 @@ export interface DurableWriteOptions extends WaitOptions {
 
 /**
  * A connection from a Worker to a group. If a member fails, calls fail over to
- * another one until their deadline (10 s by default). A command takes effect at
+ * another one until their deadline (`timeoutMs`). A command takes effect at
  * most once, however often it is sent.
  *
  * The calls reject with the same errors as those of a `RaftGroup`, including

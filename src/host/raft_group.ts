@@ -554,7 +554,7 @@ export interface GroupHost {
    * status. It can get lost, and it can be handled twice.
    *
    * @param data Sent as JSON of at most 1 MiB, like the response.
-   * @param options `timeoutMs` is 5,000 by default.
+   * @param options `timeoutMs` is 5 s by default.
    * @throws {TypeError | RangeError} If an argument is wrong.
    * @throws {RaftError} `timeout` if no response arrives in time, `unsupported`
    * if the other host has no such responder or the responder throws, `tooLarge`,

@@ -48,7 +48,7 @@ import { type RequestContext, withKeyOutcome } from "./shared_request.ts";
 
 /**
  * A connection to a service. If a member fails, calls fail over to another one
- * until their deadline (10 s by default). They reject like a member's calls, or
+ * until their deadline (`timeoutMs`). They reject like a member's calls, or
  * with `forbidden` or `unreachable`.
  */
 export interface Client<C, Q, E> {

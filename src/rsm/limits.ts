@@ -54,7 +54,8 @@ export interface SessionLimitOptions {
    * Number of results stored for all clients together, at least
    * `maxResultsPerClient`. Each takes about 350 bytes in addition to the result
    * itself. Beyond this limit, the group retires the least recently active
-   * clients and drops their results, as with `maxClients`.
+   * clients and drops their results, as with `maxClients`. The default is
+   * raised to `maxResultsPerClient` if that is higher.
    *
    * @default {262_144}
    */

@@ -222,7 +222,7 @@ type Settings = z.output<typeof OPTIONS>;
  *
  * Every member accepts commands and queries. A command resolves once a quorum
  * has flushed it to disk, and queries are linearizable by default. Calls time
- * out after 10 seconds (`limits.timeoutMs`).
+ * out after `limits.timeoutMs`.
  *
  * See `docs/getting-started/quick-start.md` and `docs/reference/options.md`.
  *

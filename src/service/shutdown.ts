@@ -113,9 +113,10 @@ type Settings = z.output<typeof OPTIONS>;
  * Shuts a service down gracefully on SIGTERM or SIGINT, or when its member
  * fails, and then exits the process with an {@linkcode ExitCode}.
  *
- * 1. `status().ready` turns false, but calls keep working for `drainMs` (1 s).
- * 2. `close` is called, and running requests get `graceMs` (5 s) to finish.
- * 3. A leader transfers its leadership, and the member stops, within 11 s.
+ * 1. `status().ready` turns false, but calls keep working for `drainMs`.
+ * 2. `close` is called, and running requests get `graceMs` to finish.
+ * 3. A leader transfers its leadership, the member stops, and the process exits,
+ *    all within 12 s.
  *
  * A second signal ends the process immediately. If your program calls `stop()`
  * itself, or `bun --hot` reloads it, only `close` is called and the process

@@ -22,7 +22,11 @@ export interface ShrinkOptions {
   readonly run: (overrides: SimOverrides) => Promise<SimResult>;
   /** Overrides of the failing run. Default: none. */
   readonly overrides?: SimOverrides | undefined;
-  /** Maximum number of runs. Default: 400. */
+  /**
+   * Maximum number of runs.
+   *
+   * @default {400}
+   */
   readonly maxRuns?: number | undefined;
   /** Called for each smaller failing run. */
   readonly onProgress?: ((result: SimResult, runs: number) => void) | undefined;

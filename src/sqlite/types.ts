@@ -163,8 +163,8 @@ export interface Transaction {
   exec(script: string, options?: ExecOptions): Promise<void>;
   /**
    * Runs a serializable transaction, and resolves with the callback's result.
-   * It is rolled back if the callback throws or exceeds the timeout (5 s by
-   * default).
+   * It is rolled back if the callback throws or exceeds the timeout, by default
+   * half of `limits.timeoutMs`.
    *
    * The callback may run more than once, and its reads are confirmed only when
    * the call resolves, so act on them afterwards. Only calls on `tx` belong to

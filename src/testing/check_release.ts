@@ -50,7 +50,11 @@ export async function checkRelease(
      * group 1, pass `(group) => group > 1`. Default: all groups.
      */
     readonly filter?: ((group: number) => boolean) | undefined;
-    /** Your members' `limits.maxEntryBytes`. Default: 8 MiB. */
+    /**
+     * Your members' `limits.maxEntryBytes`.
+     *
+     * @default {8 MiB}
+     */
     readonly maxEntryBytes?: number | undefined;
   } = {},
 ): Promise<void> {

@@ -69,7 +69,7 @@ export interface KvStorageOptions {
    * Maximum size of the newest entries that `open` returns per group, in bytes.
    * With many groups the limit is lower, so that the total is at most 64 MiB.
    *
-   * @default 4 MiB
+   * @default {4 MiB}
    */
   readonly tailBytes?: number | undefined;
   /**

@@ -66,7 +66,7 @@ export interface RowRange {
   /**
    * True to start with the last row.
    *
-   * @default false
+   * @default {false}
    */
   readonly reverse?: boolean | undefined;
 }
@@ -106,13 +106,13 @@ export interface OrderedKv {
    * `close`. Otherwise, the host checks with a `get` that no other process has
    * taken over, before it handles messages and linearizable reads.
    *
-   * @default false
+   * @default {false}
    */
   readonly isExclusive?: boolean | undefined;
   /**
    * False if a power failure can lose commits on this platform.
    *
-   * @default true
+   * @default {true}
    */
   readonly isDurable?: boolean | undefined;
   /** Returns what is wrong now, such as the permissions of the engine's files. */

@@ -28,7 +28,7 @@ export interface WalStorageOptions {
    * and the first few are smaller. Each begins with a checkpoint of about 500
    * bytes per group, so choose larger segments for more than 10,000 groups.
    *
-   * @default 64 MiB
+   * @default {64 MiB}
    */
   readonly segmentBytes?: number | undefined;
   /**
@@ -41,7 +41,7 @@ export interface WalStorageOptions {
    *   may be missing, or the log may be corrupt. Do not use it for data that
    *   matters.
    *
-   * @default "fdatasync"
+   * @default {"fdatasync"}
    */
   readonly flush?: FlushMode | undefined;
   /**
@@ -49,14 +49,14 @@ export interface WalStorageOptions {
    * bytes. Each entry counts as its payload plus 400 bytes. With many groups
    * the limit is lower, so that the total is at most 64 MiB.
    *
-   * @default 4 MiB
+   * @default {4 MiB}
    */
   readonly tailBytes?: number | undefined;
   /**
    * Number of obsolete segments to keep, for example for debugging. The newest
    * ones are kept.
    *
-   * @default 0
+   * @default {0}
    */
   readonly retainSegments?: number | undefined;
   /**
@@ -64,7 +64,7 @@ export interface WalStorageOptions {
    * is damaged, `open` uses an older one, provided that the log still has all
    * entries after it.
    *
-   * @default 2
+   * @default {2}
    */
   readonly retainSnapshots?: number | undefined;
   /**

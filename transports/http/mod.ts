@@ -70,15 +70,18 @@ export type { ExposureOptions } from "../node/exposure.ts";
 export interface HttpTransportOptions
   extends LinkOptions, TlsOptions, ExposureOptions {
   /**
-   * Path of the frame stream. All hosts must use the same path. Default
-   * `/balsa/v1/frames`.
+   * Path of the frame stream. All hosts must use the same path.
+   *
+   * @default {"/balsa/v1/frames"}
    */
   readonly path?: string | undefined;
   /**
    * Whether another server listens on the host's address and passes its
    * requests to `fetch`. Cannot be combined with `tls`, because a request does
    * not contain the certificate of its sender. Needs `secret` or `insecure`,
-   * because the clients of that server can reach the transport. Default `false`.
+   * because the clients of that server can reach the transport.
+   *
+   * @default {false}
    */
   readonly mounted?: boolean | undefined;
 }

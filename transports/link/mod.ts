@@ -62,7 +62,9 @@ export type { LinkOptions } from "./options.ts";
 export interface CustomTransportOptions extends LinkOptions {
   /**
    * Accepts peers without `secret`. Use it only if nobody except the members can
-   * connect to your sockets. Default `false`.
+   * connect to your sockets.
+   *
+   * @default {false}
    */
   readonly insecure?: boolean | undefined;
 }

@@ -30,7 +30,9 @@ export interface LinkOptions {
   /**
    * Maximum size of a frame in bytes. It must be at least 1 KiB larger than
    * `maxEntryBytes` and `maxAppendBytes` of all groups. All hosts of a
-   * deployment must use the same value. Default 16 MiB.
+   * deployment must use the same value.
+   *
+   * @default {16 MiB}
    */
   readonly maxFrameBytes?: number | undefined;
   /**
@@ -39,33 +41,44 @@ export interface LinkOptions {
    * else waits. While the peer is known to be unreachable, the transport
    * instead drops the oldest frames. If a connection is stalled, heartbeats and
    * small frames use a second connection, which has its own limit of 1 MiB.
-   * Must be at least `maxFrameBytes`. Default 32 MiB.
+   * Must be at least `maxFrameBytes`.
+   *
+   * @default {32 MiB}
    */
   readonly maxQueueBytes?: number | undefined;
   /**
    * Memory for incomplete frames of all connections, in bytes. One host may use
-   * a quarter of it, or as much as one frame needs. Default 256 MiB.
+   * a quarter of it, or as much as one frame needs.
+   *
+   * @default {256 MiB}
    */
   readonly maxReceiveBytes?: number | undefined;
   /**
-   * Time limit for connecting and the handshake, in milliseconds. Default 2000.
+   * Time limit for connecting and the handshake, in milliseconds.
+   *
+   * @default {2_000}
    */
   readonly dialTimeoutMs?: number | undefined;
   /**
    * Time limit for the handshake of an incoming connection, in milliseconds.
-   * Default 3000.
+   *
+   * @default {3_000}
    */
   readonly handshakeTimeoutMs?: number | undefined;
   /**
    * Milliseconds between pings on a connection. After three consecutive pings
    * without a response, the peer counts as unreachable. The host then holds back
-   * proposals for it. Default 250.
+   * proposals for it.
+   *
+   * @default {250}
    */
   readonly keepaliveMs?: number | undefined;
   /**
    * Number of consecutive pings without a response after which a connection is
    * closed. If the peer still responds on another connection, the connection is
-   * closed after six such pings. Default 20.
+   * closed after six such pings.
+   *
+   * @default {20}
    */
   readonly maxMissedPings?: number | undefined;
   /**
@@ -77,22 +90,32 @@ export interface LinkOptions {
    * all hosts. Default: connections stay open.
    */
   readonly idleMs?: number | undefined;
-  /** Minimum reconnect backoff in milliseconds. Default 50. */
+  /**
+   * Minimum reconnect backoff in milliseconds.
+   *
+   * @default {50}
+   */
   readonly minBackoffMs?: number | undefined;
   /**
    * Maximum reconnect backoff in milliseconds. A returning peer is reconnected
-   * within this time plus `dialTimeoutMs`. Keep it below half of the election
-   * timeout. Default 250.
+   * within this time plus `dialTimeoutMs`. Keep it at or below half of the
+   * election timeout.
+   *
+   * @default {250}
    */
   readonly maxBackoffMs?: number | undefined;
   /**
    * Maximum number of inbound connections. One host may use a quarter of them,
-   * but at least 16, whatever ports it uses. Default 1024.
+   * but at least 16, whatever ports it uses.
+   *
+   * @default {1_024}
    */
   readonly maxInbound?: number | undefined;
   /**
    * Maximum number of inbound connections without a finished handshake. Beyond
-   * it, each new connection replaces a random one. Default 64.
+   * it, each new connection replaces a random one.
+   *
+   * @default {64}
    */
   readonly maxHalfOpen?: number | undefined;
   /**

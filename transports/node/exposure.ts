@@ -14,7 +14,9 @@ export interface ExposureOptions {
    * Accepts connections from other servers without `secret` and `tls`. Anyone
    * who can connect can then change the data, so use it only in a network that
    * you trust. Without this option, `start` throws a `RangeError` unless the
-   * transport listens on a loopback address. Default `false`.
+   * transport listens on a loopback address.
+   *
+   * @default {false}
    */
   readonly insecure?: boolean | undefined;
 }

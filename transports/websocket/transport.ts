@@ -34,7 +34,9 @@ export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
   readonly connect?: ConnectWebSocket | undefined;
   /**
    * Accepts peers without `secret`. Anyone who can reach the URL can then change
-   * the data, so use it only in a network that you trust. Default `false`.
+   * the data, so use it only in a network that you trust.
+   *
+   * @default {false}
    */
   readonly insecure?: boolean | undefined;
 }
@@ -48,7 +50,11 @@ export interface AcceptOptions {
    * and refuses sockets that have an origin.
    */
   readonly origin?: string | null | undefined;
-  /** Network address of the peer, for log messages. Default `"unknown"`. */
+  /**
+   * Network address of the peer, for log messages.
+   *
+   * @default {"unknown"}
+   */
   readonly remote?: string | undefined;
 }
 

@@ -43,7 +43,7 @@ import {
 } from "./schemas.ts";
 import { readSqlTables } from "./sql_tables.ts";
 
-/** Fits a row of the default `maxEntryBytes`, which grows as JSON. */
+/** Limits a repaired row, and the input of a call, as JSON. */
 const MAX_BODY_BYTES = 4 << 20;
 export const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);

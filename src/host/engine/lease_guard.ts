@@ -6,7 +6,7 @@
 
 /**
  * Tolerated drift between the monotonic and wall clocks per window. It is below
- * a lease's safety margin, which is 40 ms by default.
+ * a lease's safety margin with the default timing.
  */
 const MAX_DRIFT_MS = 20;
 /**

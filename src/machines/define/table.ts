@@ -137,7 +137,7 @@ export class Table<
    *
    * `indexes` declares other orders of the rows, for {@linkcode Table.index}.
    * Each member derives them from the rows when it starts, so a release can add,
-   * change or remove one without a migration. An index takes about 100 bytes a row.
+   * change or remove one without a migration. Indexes count toward the quota.
    *
    * Without schemas, as in `new Table<string, number>()`, nothing is validated.
    */

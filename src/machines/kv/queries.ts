@@ -34,12 +34,18 @@ export interface KvList {
   readonly prefix?: string | undefined;
   /** Only keys after this one. Use `next` of the previous page. */
   readonly after?: string | undefined;
-  /** Maximum number of items, 1 to `KV_LIMITS.maxListLimit`. Default: 100. */
+  /**
+   * Maximum number of items, 1 to `KV_LIMITS.maxListLimit`.
+   *
+   * @default {100}
+   */
   readonly limit?: number | undefined;
   /**
    * Maximum size of all keys and values in bytes, 1 to
-   * `KV_LIMITS.maxListBytes`. Default: 1 MiB. The list contains at least one
-   * item, even if that item is larger.
+   * `KV_LIMITS.maxListBytes`. The list contains at least one item, even if that
+   * item is larger.
+   *
+   * @default {1 MiB}
    */
   readonly maxBytes?: number | undefined;
   /**
@@ -63,7 +69,11 @@ export interface KvRangeQuery extends KvRange {
   readonly revision?: number | undefined;
   /** Maximum number of items. Default: all. */
   readonly limit?: number | undefined;
-  /** Whether the items have empty values. Default: false. */
+  /**
+   * Whether the items have empty values.
+   *
+   * @default {false}
+   */
   readonly keysOnly?: boolean | undefined;
 }
 
@@ -225,9 +235,17 @@ export interface KvWatchFilter {
   readonly prefix?: string | undefined;
   /** Only keys in this range. */
   readonly range?: KvRange | undefined;
-  /** Whether to add the changes of all locks, see `lockKey`. Default: false. */
+  /**
+   * Whether to add the changes of all locks, see `lockKey`.
+   *
+   * @default {false}
+   */
   readonly locks?: boolean | undefined;
-  /** Whether changes contain the replaced or removed data. Default: false. */
+  /**
+   * Whether changes contain the replaced or removed data.
+   *
+   * @default {false}
+   */
   readonly previous?: boolean | undefined;
 }
 

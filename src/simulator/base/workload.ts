@@ -119,7 +119,8 @@ export interface AnyWorkload
   extends Workload<unknown, unknown, unknown, unknown> {
   /**
    * Number of machine releases that restarts switch between; see `Releases`.
-   * Default: 1.
+   *
+   * @default {1}
    */
   readonly releaseCount?: number | undefined;
   /** The limits of all releases, whose schemas must refuse the input `null`. */

@@ -49,7 +49,9 @@ export interface TransportSuiteOptions {
   actRaw(peer: RawPeer): Promise<void>;
   /**
    * Whether the transport can detect a refused connection. It must report
-   * `refused` if and only if this is true. Default: `true`.
+   * `refused` if and only if this is true.
+   *
+   * @default {true}
    */
   readonly detectsRefusal?: boolean | undefined;
 }

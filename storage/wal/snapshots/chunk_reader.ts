@@ -28,7 +28,7 @@ export interface ChunkStart {
    * True to use one buffer for all chunks. The data is then valid only until
    * the next call.
    *
-   * @default false
+   * @default {false}
    */
   readonly isShared?: boolean | undefined;
 }

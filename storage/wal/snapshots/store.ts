@@ -65,7 +65,7 @@ export interface SnapshotStoreOptions {
   /**
    * Number of newest snapshots that `prune` keeps per group, at least 1.
    *
-   * @default 2
+   * @default {2}
    */
   readonly retain?: number | undefined;
 }
