@@ -49,6 +49,16 @@ export function timeoutCampaign(raft: Raft): boolean {
 }
 
 /**
+ * Campaigns without a timeout if this member is the only voter, because no other
+ * member can become the leader.
+ */
+export function campaignIfSoleVoter(raft: Raft): boolean {
+  const { leader, profile, role, tracker } = raft;
+  return profile.fastFailover && role === "follower" && leader === null &&
+    allVoters(tracker.conf).length === 1 && timeoutCampaign(raft);
+}
+
+/**
  * Returns true if the group has several voters and no leader has appended to
  * this member's log. The member cannot tell whether the group is new or its own
  * disk was replaced.

@@ -18,8 +18,8 @@ export interface Profile {
   readonly adaptiveFlow: boolean;
   /**
    * Whether a follower campaigns without waiting for its election timeout when
-   * it learns that the leader's process is gone. Also prevents split votes when
-   * several members campaign at the same time.
+   * it learns that the leader's process is gone, or is the only voter. Also
+   * prevents split votes when several members campaign at the same time.
    */
   readonly fastFailover: boolean;
   /**

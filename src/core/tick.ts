@@ -4,7 +4,11 @@
  * @module
  */
 import { notifyRemoved, tickRemoval } from "./removal.ts";
-import { retryPreVotes, timeoutCampaign } from "./election.ts";
+import {
+  campaignIfSoleVoter,
+  retryPreVotes,
+  timeoutCampaign,
+} from "./election.ts";
 import { tickFailureDetector } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";
 import { maybeQuiesce, ping } from "./quiesce.ts";
@@ -40,6 +44,7 @@ function tickElection(raft: Raft): void {
   if (raft.pendingTransferTicks > 0) raft.pendingTransferTicks--;
   raft.electionElapsed++;
   if (raft.role === "preCandidate") retryPreVotes(raft);
+  if (campaignIfSoleVoter(raft)) return;
   if (raft.electionElapsed < raft.electionTimeout) return;
   if (raft.promotable) {
     raft.electionElapsed = 0;

@@ -14,6 +14,13 @@ describe("elections", () => {
     }
   });
 
+  it("a sole voter leads after its first tick", () => {
+    const cluster = new FakeHostCluster(1);
+    cluster.tick(1, 1);
+    cluster.settle();
+    assertEquals([cluster.node(1).role, cluster.node(1).term], ["leader", 1]);
+  });
+
   it("a pre-vote raises no member's term, not even the candidate's (§9.6)", () => {
     const cluster = new FakeHostCluster(3);
     cluster.drop = (message) => message.type !== "requestPreVote";
