@@ -4,7 +4,9 @@
  *
  * The holder listens on a Unix socket in the directory, and other processes
  * probe it by connecting: a paused holder still listens, a dead one does not. A
- * PID file would not work, because PIDs are not unique across containers.
+ * PID file would not work, because PIDs are not unique across containers. On
+ * Windows, the socket is a named pipe, and the lock file is an empty directory
+ * with the same name.
  *
  * If the lock was created under another kernel, a failed connection proves
  * nothing: the holder may run on another server that uses the same network file
@@ -12,10 +14,10 @@
  * because Linux finds a socket only through the mount that created it. The lock
  * is therefore also a lease, which the holder renews every second by touching
  * its lock file. A process that finds a lock from another kernel or mount waits
- * for a renewal. If none comes, as after a reboot, it deletes the file and
- * waits as long again. A holder that was only paused notices the loss, because
- * it checks its lock file before its next write. Systems without Unix sockets
- * rely on the lease alone.
+ * for a renewal. If none comes, it deletes the file and waits as long again. A
+ * holder that was only paused notices the loss, because it checks its lock file
+ * before its next write. Systems without sockets rely on the lease alone. A
+ * lock on a local disk that predates the last reboot needs no wait.
  *
  * Deno may lack the permission for a socket. Its lock file is then a plain file
  * with an advisory lock (`flock`), which the kernel also releases when the holder
@@ -58,6 +60,7 @@ const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x01021994, // tmpfs
   0x794c7630, // OverlayFS
 ]);
+const PIPES = "\\\\.\\pipe\\balsa-";
 const BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id";
 const MAX_ATTEMPTS = 16;
 const MAX_PAUSE_MS = 100;
@@ -110,7 +113,7 @@ interface LockFile {
 
 /**
  * Locks a directory. Usually immediate, but breaking a stale lock from another
- * kernel takes twice `patienceMs`.
+ * server takes twice `patienceMs`.
  *
  * @throws {RaftError} `locked` if another process, or this one, holds the lock.
  * In this case, the call changes nothing else in the directory.
@@ -144,8 +147,8 @@ export async function lockDirectory(
 /**
  * Returns the PID of the lock holder within its own container, or `undefined`
  * if the lock is free. Read-only, and may be outdated a moment later. For a
- * lock taken on another server or before a reboot, it guesses from the last
- * renewal instead of waiting for the next.
+ * lock taken on another server, it guesses from the last renewal instead of
+ * waiting for the next.
  */
 export async function lockHolder(folder: string): Promise<number | undefined> {
   for (const file of listLocks(folder)) {
@@ -212,8 +215,12 @@ async function removeLocks(
   { times, mayBePaused }: StaleLocks,
   { patienceMs }: LockTiming,
 ): Promise<void> {
-  for (const path of times.keys()) fs.rmSync(path, { force: true });
+  for (const path of times.keys()) removeLockFile(path);
   if (mayBePaused) await sleep(patienceMs);
+}
+
+function removeLockFile(path: string): void {
+  fs.rmSync(path, { recursive: true, force: true });
 }
 
 function listLocks(folder: string): LockFile[] {
@@ -254,13 +261,29 @@ async function probeUntilSettled(
 async function probeLock(file: LockFile): Promise<LockState> {
   try {
     if (await hasHolder(file.path)) return "held";
-    return file.bootId === computeBootId(dirname(file.path))
-      ? "stale"
-      : "unknown";
+    const isSameBoot = file.bootId === computeBootId(dirname(file.path));
+    return isSameBoot || predatesBoot(file) ? "stale" : "unknown";
   } catch (error) {
     if (isShortage(error)) throw error;
     return readRenewalTime(file) === undefined ? "stale" : "unknown";
   }
+}
+
+/**
+ * True if a lock on a local disk was last renewed before this kernel started.
+ * The disk may be exported to a holder with a wrong clock, so this reads the
+ * change time, which the kernel sets from its own.
+ */
+function predatesBoot({ path }: LockFile): boolean {
+  const ageMs = Date.now() - fs.statSync(path).ctimeMs;
+  // A VM can boot between two renewals by a holder in another VM.
+  return ageMs > TIMING.patienceMs && isLocal(dirname(path)) &&
+    ageMs > os.uptime() * 1_000;
+}
+
+function isLocal(folder: string): boolean {
+  return process.platform === "linux" &&
+    LOCAL_FILE_SYSTEMS.has(fs.statfsSync(folder).type >>> 0);
 }
 
 /**
@@ -278,7 +301,8 @@ async function hasHolder(path: string): Promise<boolean> {
     await withSocketPath(path, connect);
     return true;
   } catch (error) {
-    if (errorCode(error) === "ECONNREFUSED") return false;
+    const code = process.platform === "win32" ? "ENOENT" : "ECONNREFUSED";
+    if (errorCode(error) === code) return false;
     throw error;
   }
 }
@@ -352,7 +376,7 @@ class HeldDirectoryLock implements DirectoryLock {
   async release(): Promise<void> {
     clearInterval(this.#timer);
     await this.#renewal;
-    fs.rmSync(this.path, { force: true });
+    removeLockFile(this.path);
     await this.#close?.();
   }
 
@@ -428,9 +452,7 @@ function kernelId(folder: string): string {
     if (linuxBootId !== undefined) return linuxBootId;
     // Only one kernel can use a local file system. Include the host name
     // anyway, because a folder shared between VMs can report itself as local.
-    if (LOCAL_FILE_SYSTEMS.has(fs.statfsSync(folder).type >>> 0)) {
-      return `local ${os.hostname()}`;
-    }
+    if (isLocal(folder)) return `local ${os.hostname()}`;
   } catch (error) {
     if (isShortage(error)) throw error;
   }
@@ -460,7 +482,18 @@ function isGranted(name: "read" | "net"): boolean {
 async function holdSocket(
   path: string,
 ): Promise<(() => Promise<void>) | undefined> {
-  return isGranted("net") ? await withSocketPath(path, listen) : undefined;
+  if (!isGranted("net")) return undefined;
+  const close = await withSocketPath(path, listen);
+  // A pipe has no file. A directory, unlike a plain file, cannot be mistaken for
+  // an advisory lock.
+  if (process.platform !== "win32") return close;
+  try {
+    fs.mkdirSync(path);
+  } catch (error) {
+    await close();
+    throw error;
+  }
+  return close;
 }
 
 /** Returns `undefined` on Node and Bun, which have no advisory locks. */
@@ -474,20 +507,18 @@ async function holdAdvisoryLock(
     await file.lock(true);
   } catch (error) {
     file.close();
-    fs.rmSync(path, { force: true });
+    removeLockFile(path);
     throw error;
   }
   return () => Promise.resolve(file[Symbol.dispose]());
 }
 
-/**
- * Calls `use` with an equivalent path that is short enough for a socket
- * address.
- */
+/** Calls `use` with the socket address of a lock file, which must be short. */
 async function withSocketPath<T>(
   path: string,
   use: (path: string) => Promise<T>,
 ): Promise<T> {
+  if (process.platform === "win32") return await use(PIPES + basename(path));
   if (Buffer.byteLength(path) <= MAX_SOCKET_PATH_BYTES) return await use(path);
   const folder = fs.openSync(dirname(path), "r");
   try {
@@ -512,7 +543,9 @@ function connect(path: string): Promise<void> {
 
 /** Listens on the socket. Returns a function that closes it. */
 function listen(path: string): Promise<() => Promise<void>> {
-  if ("Deno" in globalThis) return listenOnDeno(path);
+  // `Deno.listen` has no named pipes, and child processes do not inherit those.
+  const isPipe = path.startsWith(PIPES);
+  if ("Deno" in globalThis && !isPipe) return listenOnDeno(path);
   return new Promise((resolve, reject) => {
     const server = net.createServer((socket) => {
       socket.on("error", () => {});

@@ -3,6 +3,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { describe, it, mock } from "node:test";
+import os from "node:os";
 import { basename, join } from "node:path";
 import process from "node:process";
 import { setImmediate } from "node:timers/promises";
@@ -21,6 +22,7 @@ import {
 import { createGroup } from "../../../../src/testing/suites/storage_samples.ts";
 import { DEPLOYMENT } from "../../../support/storage/wal/bench.ts";
 import { sendSignal } from "../../../support/processes.ts";
+import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { assertMentions } from "../../../support/messages.ts";
 
@@ -233,6 +235,40 @@ describe("Lock of a data directory", () => {
       fs.writeFileSync(path, "");
       await assertHeldByRenewal(folder, path);
     }));
+
+  it(
+    "is free at once only if it is on a local disk and predates the reboot",
+    requires("linux"),
+    () =>
+      inFolder(async (folder) => {
+        const path = join(folder, "lock-abcdef01-7-01234567");
+        const [ext4, nfs] = [0xef53, 0x6969];
+        const cases = [
+          { type: ext4, ageS: 60, uptimeS: 30, waits: false },
+          { type: ext4, ageS: 60, uptimeS: 90, waits: true },
+          { type: ext4, ageS: 2, uptimeS: 1, waits: true },
+          { type: nfs, ageS: 60, uptimeS: 30, waits: true },
+        ];
+        for (const { type, ageS, uptimeS, waits } of cases) {
+          await listener(path, ({ kill }) => kill());
+          const now = new Date(Date.now() + ageS * 1_000);
+          // The holder's clock, which sets the modification time, is ignored.
+          fs.utimesSync(path, now, now);
+          const mocks = [
+            mock.method(Date, "now", () => now.getTime()),
+            mock.method(os, "uptime", () => uptimeS),
+            mock.method(fs, "statfsSync", () => ({ type })),
+          ];
+          try {
+            assertEquals(await lockHolder(folder), waits ? 7 : undefined);
+            const timing = { ...TIMING, patienceMs: waits ? 0 : Infinity };
+            await (await lockDirectory(folder, timing)).release();
+          } finally {
+            for (const method of mocks) method.mock.restore();
+          }
+        }
+      }),
+  );
 
   it("cannot be acquired while a process on another mount renews it", () =>
     inFolder(async (folder) => {
