@@ -11,6 +11,7 @@
  */
 import * as fs from "node:fs";
 import { join } from "node:path";
+import { removePath } from "../../storage/node/file_system.ts";
 import { crc32 } from "../codec/checksum.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
@@ -61,18 +62,22 @@ export class CacheDirectory {
     return new CacheFile(join(this.path, name), this, mode);
   }
 
-  /** Deletes a closed file, in the background if it is large. */
+  /** Deletes a closed file, in the background if it is large or held. */
   remove(path: string): void {
     const size = fs.statSync(path, { throwIfNoEntry: false })?.size ?? 0;
-    if (size <= SHRINK_BYTES) {
-      return fs.rmSync(path, { recursive: true, force: true });
+    try {
+      if (size <= SHRINK_BYTES) {
+        return fs.rmSync(path, { recursive: true, force: true });
+      }
+    } catch {
+      // Another program holds the file, so retry in the background.
     }
     // On failure, the file is deleted later along with the directory.
-    const unlink = () => fs.promises.unlink(path).catch(() => {});
+    const unlink = () => removePath(path).catch(() => {});
     this.#removals = this.#removals?.then(unlink) ?? unlink();
   }
 
-  /** Returns a promise only if there were large files. */
+  /** Returns a promise only if files were deleted in the background. */
   close(): Promise<void> | undefined {
     this.#isOpen = false;
     for (const file of this.files) file.close();
@@ -81,9 +86,8 @@ export class CacheDirectory {
     ) {
       this.remove(join(this.path, name));
     }
-    const all = { recursive: true, force: true };
-    if (this.#removals === undefined) fs.rmSync(this.path, all);
-    return this.#removals?.then(() => fs.promises.rm(this.path, all));
+    if (this.#removals === undefined) this.remove(this.path);
+    return this.#removals?.then(() => removePath(this.path));
   }
 }
 

@@ -5,13 +5,13 @@
  */
 
 /**
- * Windows cannot flush a directory. On macOS, only `F_FULLFSYNC` empties the
- * disk's cache. Deno and Node use it for files and SQLite, but Bun does not.
+ * On macOS, only `F_FULLFSYNC` empties the disk's cache. Deno and Node use it
+ * for files and SQLite, but Bun does not.
  */
 export function isFlushDurable(
   { usesFullSync = !("Bun" in globalThis) } = {},
 ): boolean {
   // Workers load this module too, and have no `node:process`.
   const platform = Reflect.get(globalThis, "process")?.platform;
-  return platform === "darwin" ? usesFullSync : platform !== "win32";
+  return platform !== "darwin" || usesFullSync;
 }

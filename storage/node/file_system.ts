@@ -2,6 +2,15 @@
  * All file operations of the storages. Tests replace this interface to simulate
  * disks that are full, fail or lose data.
  *
+ * Callers follow the rules of Windows on every platform, and the fake file
+ * system of the tests enforces them:
+ *
+ * - Only a handle that can write can be flushed.
+ * - A rename cannot replace a file that is open.
+ * - A directory with open files cannot be renamed or removed.
+ * - Another program, such as a virus scanner, may hold any file for a moment.
+ *   A rename or removal that must succeed uses {@linkcode retryWhileHeld}.
+ *
  * @module
  */
 import fs from "node:fs";
@@ -9,6 +18,7 @@ import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
+import { sleep } from "../../src/util/timers.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 
 /** An open file. */
@@ -64,7 +74,7 @@ export interface WalFileSystem {
   sync(file: FileHandle): Promise<void>;
   /** Resolves when the file names in a directory are on stable storage. */
   syncDirectory(path: string): Promise<void>;
-  /** Renames a file and replaces an existing file at `to`. */
+  /** Renames a file or directory, and replaces an existing file at `to`. */
   rename(from: string, to: string): void;
   /** Removes a file. */
   unlink(path: string): void;
@@ -83,6 +93,9 @@ const FLAGS: Readonly<Record<OpenMode, string>> = {
   update: "r+",
   create: "wx+",
 };
+
+/** The pauses double up to this length, so they add up to about 10 s. */
+const MAX_PAUSE_MS = 5_120;
 
 /** Returns the file system of the host, based on `node:fs`. */
 export function nodeFileSystem(): WalFileSystem {
@@ -143,11 +156,44 @@ function makeDirectory(path: string): readonly string[] {
 }
 
 async function syncDirectory(path: string): Promise<void> {
-  // Windows cannot flush a directory: `fsync` fails with EPERM.
-  if (process.platform === "win32") return;
-  const file = fs.openSync(path, "r");
+  // POSIX, unlike Windows, refuses to open a directory for writing.
+  const file = fs.openSync(path, process.platform === "win32" ? "r+" : "r");
   await promised((done) => fs.fsync(file, done))
     .finally(() => fs.closeSync(file));
+}
+
+/**
+ * Runs a rename or removal, and retries it for about 10 s while another program
+ * holds the file. The first attempt is synchronous.
+ */
+export async function retryWhileHeld(
+  change: () => void | Promise<void>,
+): Promise<void> {
+  // Windows also reports a held file as a missing permission, and a directory
+  // as not empty until its deleted files are closed.
+  const codes = process.platform === "win32"
+    ? ["EBUSY", "EPERM", "EACCES", "ENOTEMPTY"]
+    : ["EBUSY"];
+  for (let pauseMs = 5;; pauseMs *= 2) {
+    try {
+      return await change();
+    } catch (error) {
+      const isHeld = codes.includes(errorCode(error) ?? "");
+      if (!isHeld || pauseMs > MAX_PAUSE_MS) throw error;
+    }
+    await sleep(pauseMs);
+  }
+}
+
+/** Renames a file or directory of the host, even if it is held for a moment. */
+export function renamePath(from: string, to: string): Promise<void> {
+  return retryWhileHeld(() => fs.renameSync(from, to));
+}
+
+/** Removes a file or a whole directory of the host, if it exists. */
+export function removePath(path: string): Promise<void> {
+  const options = { recursive: true, force: true };
+  return retryWhileHeld(() => fs.promises.rm(path, options));
 }
 
 /** Calls a function of `node:fs` that takes a callback. */

@@ -6,7 +6,7 @@
 import fs from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
-import { nodeFileSystem } from "../node/file_system.ts";
+import { nodeFileSystem, removePath, renamePath } from "../node/file_system.ts";
 
 /** The temporary files of {@linkcode BackupDirectory}. */
 const TEMPORARY = /^\.balsa-[\da-f-]{36}\.part$/;
@@ -71,15 +71,15 @@ export class BackupDirectory {
     const temporary = join(this.#path, `.balsa-${crypto.randomUUID()}.part`);
     try {
       await writeBackup(chunks, temporary);
-      await fs.promises.rename(temporary, join(this.#path, name));
+      await renamePath(temporary, join(this.#path, name));
     } finally {
-      await fs.promises.rm(temporary, { force: true });
+      await removePath(temporary);
     }
     await nodeFileSystem().syncDirectory(this.#path);
   }
 
   async delete(name: string): Promise<void> {
-    await fs.promises.rm(join(this.#path, name), { force: true });
+    await removePath(join(this.#path, name));
   }
 
   async #removeAbandoned(): Promise<void> {

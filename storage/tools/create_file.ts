@@ -6,7 +6,7 @@
 import fs from "node:fs";
 import { dirname } from "node:path";
 import { errorCode } from "../common/errors.ts";
-import { nodeFileSystem } from "../node/file_system.ts";
+import { nodeFileSystem, removePath, renamePath } from "../node/file_system.ts";
 import { ToolError } from "./tool_error.ts";
 
 /**
@@ -27,15 +27,15 @@ export async function createFile<T>(
     // system has them.
     fs.closeSync(fs.openSync(file, "wx", 0o600));
     try {
-      fs.renameSync(part, file);
+      await renamePath(part, file);
     } catch (error) {
-      fs.rmSync(file);
+      await removePath(file);
       throw error;
     }
     await nodeFileSystem().syncDirectory(dirname(file));
     return result;
   } catch (error) {
-    fs.rmSync(part, { force: true });
+    await removePath(part);
     if (errorCode(error) === "EEXIST") throw existsError(file);
     throw error;
   }

@@ -6,7 +6,12 @@
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
-import { nodeFileSystem, resolveLinks } from "../node/file_system.ts";
+import {
+  nodeFileSystem,
+  removePath,
+  renamePath,
+  resolveLinks,
+} from "../node/file_system.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../../src/codec/minor_release.ts";
 import { appendHostRecord } from "./copy_group.ts";
 import { WalStorage } from "../wal/mod.ts";
@@ -29,7 +34,7 @@ export interface NewDirectory {
    * moved into place.
    */
   readonly announce?: ((replacement: Replacement) => Promise<void>) | undefined;
-  /** Releases the source of the data. */
+  /** Closes the source of the data, before anything is moved into place. */
   readonly end?: (() => Promise<void>) | undefined;
 }
 
@@ -83,7 +88,7 @@ export async function replaceDirectory(
   // `release` could not delete the lock file, because the file has moved with
   // the old directory.
   for (const name of fs.readdirSync(kept)) {
-    if (name.startsWith("lock-")) fs.rmSync(join(kept, name));
+    if (name.startsWith("lock-")) await removePath(join(kept, name));
   }
   return { storageId, kept };
 }
@@ -111,30 +116,20 @@ async function createAndSwap(
   },
   next: NewDirectory,
 ): Promise<string> {
+  // The source has open files in the old directory, which block its rename.
+  const made = await makeDirectory(path, stamp, next).finally(next.end);
   try {
-    const made = await makeDirectory(path, stamp, next);
-    const { storageId } = made;
-    try {
-      await next.announce?.({ storageId, kept });
-      fs.renameSync(path, kept);
-      putInPlace(made.path, path, () => fs.renameSync(kept, path));
-    } catch (error) {
-      fs.rmSync(made.path, { recursive: true, force: true });
+    await next.announce?.({ storageId: made.storageId, kept });
+    await renamePath(path, kept);
+    await renamePath(made.path, path).catch(async (error) => {
+      await renamePath(kept, path);
       throw error;
-    }
-    return storageId;
-  } finally {
-    await next.end?.();
-  }
-}
-
-function putInPlace(made: string, path: string, undo: () => void): void {
-  try {
-    fs.renameSync(made, path);
+    });
   } catch (error) {
-    undo();
+    await removePath(made.path);
     throw error;
   }
+  return made.storageId;
 }
 
 /**
@@ -154,18 +149,18 @@ export async function undoReplacement(directory: string): Promise<string> {
       `Cannot use "${path}": process ${heldBy} is replacing it`,
     );
   }
-  renameToFree(swap.kept, path);
+  await renameToFree(swap.kept, path);
   await nodeFileSystem().syncDirectory(dirname(path));
-  fs.rmSync(swap.made, { recursive: true });
+  await removePath(swap.made);
   return path;
 }
 
 /** Renames a directory to a path that is missing or an empty directory. */
-function renameToFree(from: string, to: string): void {
+async function renameToFree(from: string, to: string): Promise<void> {
   // Windows cannot rename over an empty directory. Elsewhere the rename is
   // atomic, so the path never disappears.
   if (process.platform === "win32" && fs.existsSync(to)) fs.rmdirSync(to);
-  fs.renameSync(from, to);
+  await renamePath(from, to);
 }
 
 /**
@@ -184,9 +179,9 @@ export async function placeDirectory(
   try {
     // Another process may have created the directory in the meantime.
     requireEmpty(path);
-    renameToFree(made.path, path);
+    await renameToFree(made.path, path);
   } catch (error) {
-    fs.rmSync(made.path, { recursive: true, force: true });
+    await removePath(made.path);
     throw error;
   }
   await nodeFileSystem().syncDirectory(dirname(path));
@@ -213,7 +208,7 @@ export async function removeParts(path: string): Promise<void> {
     );
     const part = join(folder, name);
     if (isSwapping || await lockHolder(part) !== undefined) continue;
-    fs.rmSync(part, { recursive: true, force: true });
+    await removePath(part);
   }
 }
 
@@ -280,7 +275,7 @@ async function makeDirectory(
     await storage.close();
     await fileSystem.syncDirectory(part);
     giveToOwner(part, target);
-    fs.renameSync(part, path);
+    await renamePath(part, path);
     // Make the new name durable before the directories are swapped. Otherwise,
     // a power failure during the swap could leave no directory at the target,
     // and the new directory under its `.part` name (H51).
@@ -290,9 +285,7 @@ async function makeDirectory(
     return { path, storageId };
   } catch (error) {
     await storage.close();
-    for (const made of [part, path]) {
-      fs.rmSync(made, { recursive: true, force: true });
-    }
+    for (const made of [part, path]) await removePath(made);
     throw error;
   }
 }

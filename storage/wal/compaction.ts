@@ -21,7 +21,7 @@
  */
 import type { GroupId } from "../../src/core/types.ts";
 import type { StorageDamage } from "../../src/contracts/storage.ts";
-import { removeLater } from "./durable_file.ts";
+import { removeIfExists } from "./durable_file.ts";
 import { failed, isOutOfHandles } from "../common/errors.ts";
 import type { GroupTable } from "./groups.ts";
 import type { SealedSegments } from "./sealed_segments.ts";
@@ -173,8 +173,8 @@ export class Compactor implements LogObserver {
     const { fileSystem, directory } = source;
     const path = segmentPath(directory, sequence);
     try {
-      await removeLater(fileSystem, path);
-      await removeLater(fileSystem, indexPath(path));
+      await removeIfExists(fileSystem, path);
+      await removeIfExists(fileSystem, indexPath(path));
     } catch {
       // A leftover file does no harm. The next pass tries again.
       return false;

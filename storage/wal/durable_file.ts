@@ -8,6 +8,7 @@ import { dirname } from "node:path";
 import { errorCode } from "../common/errors.ts";
 import {
   readFully,
+  retryWhileHeld,
   type WalFileSystem,
   writeFullyLater,
 } from "../node/file_system.ts";
@@ -19,7 +20,7 @@ export async function writeDurably(
   ...parts: readonly Uint8Array[]
 ): Promise<void> {
   const temporary = `${path}.tmp`;
-  removeIfExists(fileSystem, temporary);
+  await removeIfExists(fileSystem, temporary);
   const file = fileSystem.open(temporary, "create");
   let isComplete = false;
   try {
@@ -33,9 +34,9 @@ export async function writeDurably(
   } finally {
     fileSystem.close(file);
     // On a full disk, the incomplete file would occupy the last free space.
-    if (!isComplete) await removeLater(fileSystem, temporary).catch(() => {});
+    if (!isComplete) await removeQuietly(fileSystem, temporary);
   }
-  fileSystem.rename(temporary, path);
+  await retryWhileHeld(() => fileSystem.rename(temporary, path));
   await fileSystem.syncDirectory(dirname(path));
 }
 
@@ -44,7 +45,7 @@ export async function removeDurably(
   fileSystem: WalFileSystem,
   path: string,
 ): Promise<void> {
-  removeIfExists(fileSystem, path);
+  await removeIfExists(fileSystem, path);
   await fileSystem.syncDirectory(dirname(path));
 }
 
@@ -73,23 +74,25 @@ export async function readIfExists(
   }
 }
 
-/** Asynchronously removes a file if it exists. */
-export async function removeLater(
+/** Removes a file if it exists. The removal is not durable yet. */
+export async function removeIfExists(
   fileSystem: WalFileSystem,
   path: string,
 ): Promise<void> {
   try {
-    await fileSystem.unlinkLater(path);
+    await retryWhileHeld(() => fileSystem.unlinkLater(path));
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
   }
 }
 
-/** Removes a file if it exists. */
-export function removeIfExists(fileSystem: WalFileSystem, path: string): void {
-  try {
-    fileSystem.unlink(path);
-  } catch (error) {
-    if (errorCode(error) !== "ENOENT") throw error;
-  }
+/**
+ * Removes a temporary file after a failure. Ignores errors, because the caller
+ * reports the first one, and the next attempt removes the file anyway.
+ */
+export function removeQuietly(
+  fileSystem: WalFileSystem,
+  path: string,
+): Promise<void> {
+  return removeIfExists(fileSystem, path).catch(() => {});
 }

@@ -171,7 +171,7 @@ async function recoverFiles(
   // A killed process may have left data that was never flushed (H45, H51).
   await rewrite(place, end.last);
   await place.fileSystem.sync(end.at.file);
-  removeStrayIndexes(place, end.sealed);
+  await removeStrayIndexes(place, end.sealed);
   await place.fileSystem.syncDirectory(place.directory);
   for (const { file } of files) {
     const isKept = file === end.at.file || file === spare?.file;
@@ -259,16 +259,16 @@ function missing(place: LogPlace, sequence: number): RaftError {
 }
 
 /** Removes index files of segments that do not exist or are not full. */
-function removeStrayIndexes(
+async function removeStrayIndexes(
   place: LogPlace,
   sealed: readonly SealedSegment[],
-): void {
+): Promise<void> {
   const { fileSystem, directory } = place;
   const wanted = new Set(
     sealed.map(({ sequence }) => indexPath(segmentPath(directory, sequence))),
   );
   for (const path of listIndexFiles(fileSystem, directory)) {
-    if (!wanted.has(path)) removeIfExists(fileSystem, path);
+    if (!wanted.has(path)) await removeIfExists(fileSystem, path);
   }
 }
 

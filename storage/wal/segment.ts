@@ -11,9 +11,10 @@ import {
   headerSeed,
   type LogIdentity,
 } from "./format.ts";
-import { removeIfExists } from "./durable_file.ts";
+import { removeIfExists, removeQuietly } from "./durable_file.ts";
 import {
   type FileHandle,
+  retryWhileHeld,
   type WalFileSystem,
   writeFully,
   writeFullyLater,
@@ -155,7 +156,7 @@ export async function createSegment(
   const path = segmentPath(directory, sequence);
   const temporary = `${path}.tmp`;
   const header = encodeHeader(place.identity, { sequence, capacity });
-  removeIfExists(fileSystem, temporary);
+  await removeIfExists(fileSystem, temporary);
   const file = fileSystem.open(temporary, "create");
   try {
     writeFully(fileSystem, file, header, 0);
@@ -164,7 +165,7 @@ export async function createSegment(
       : header.length;
     await fillWithZeros(fileSystem, file, from, capacity);
     await fileSystem.sync(file);
-    fileSystem.rename(temporary, path);
+    await retryWhileHeld(() => fileSystem.rename(temporary, path));
     await fileSystem.syncDirectory(directory);
     return {
       sequence,
@@ -178,7 +179,7 @@ export async function createSegment(
     };
   } catch (error) {
     fileSystem.close(file);
-    removeQuietly(fileSystem, temporary);
+    await removeQuietly(fileSystem, temporary);
     throw error;
   }
 }
@@ -212,16 +213,4 @@ export function isZero(bytes: Uint8Array): boolean {
     }
   }
   return true;
-}
-
-/**
- * Removes a file after a failure. Ignores further errors, because the caller
- * reports the first one.
- */
-function removeQuietly(fileSystem: WalFileSystem, path: string): void {
-  try {
-    fileSystem.unlink(path);
-  } catch {
-    // The file can stay: the next attempt to create this segment removes it.
-  }
 }

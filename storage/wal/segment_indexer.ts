@@ -107,7 +107,7 @@ export class SegmentIndexer implements LogObserver {
       await writeDurably(fileSystem, path, ...finish());
       // The segment may have been deleted meanwhile.
       if (!listSegments(fileSystem, directory).includes(sequence)) {
-        removeIfExists(fileSystem, path);
+        await removeIfExists(fileSystem, path);
       }
     } catch (error) {
       // A missing index only slows the next startup, but a failed flush means

@@ -9,7 +9,7 @@ import { toHex } from "../../../src/util/bytes.ts";
 import { addCount } from "../../../src/util/maps.ts";
 import { errorCode } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
-import { removeLater } from "../durable_file.ts";
+import { removeIfExists } from "../durable_file.ts";
 import {
   parseSnapshotName,
   type SnapshotName,
@@ -50,7 +50,7 @@ export class GroupFolder {
   readonly #pendingRemoval = new Set<string>();
   /** Removals in progress. They never reject. */
   readonly #removals = new Set<Promise<void>>();
-  /** Temporary files that were discarded but could not be removed. */
+  /** Files that were discarded but could not be removed. */
   readonly #tainted = new Set<string>();
   #isClosed = false;
 
@@ -77,6 +77,7 @@ export class GroupFolder {
   /** Adds a file and replaces a known file with the same path. */
   add(file: StoredSnapshotFile): void {
     this.#pendingRemoval.delete(file.path);
+    this.#tainted.delete(file.path);
     this.#files = [
       ...this.#files.filter(({ path }) => path !== file.path),
       file,
@@ -148,14 +149,15 @@ export class GroupFolder {
   }
 
   /**
-   * Removes `.gone` files, and temporary files without a token, which cannot be
-   * resumed. Also removes temporary files with a token if `isKept` returns
+   * Removes discarded files, and temporary files without a token, which cannot
+   * be resumed. Also removes temporary files with a token if `isKept` returns
    * false. Never fails: a file that cannot be removed only takes disk space.
    */
   sweep(isKept: (name: string, index: number) => boolean): void {
     for (const name of this.#listQuietly()) {
       const path = join(this.path, name);
       if (GONE_NAME.test(name)) this.#removeLater(path);
+      if (this.#tainted.has(path)) this.discard(path);
       const match = TEMPORARY_NAME.exec(name);
       if (match === null) continue;
       const isResumable = match[2] !== undefined;
@@ -174,7 +176,7 @@ export class GroupFolder {
       if (unusable === undefined && !(Number(digits) < index)) continue;
       const path = join(this.path, name);
       this.forget(path);
-      await removeLater(this.#fileSystem, path);
+      await removeIfExists(this.#fileSystem, path);
     }
   }
 

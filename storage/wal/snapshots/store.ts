@@ -27,7 +27,7 @@ import {
   isOutOfHandles,
   snapshotFailed,
 } from "../../common/errors.ts";
-import type { WalFileSystem } from "../../node/file_system.ts";
+import { retryWhileHeld, type WalFileSystem } from "../../node/file_system.ts";
 import type { LogIdentity } from "../format.ts";
 import { TemporaryFile } from "./temporary_file.ts";
 import { encodeSnapshotHeader } from "./format.ts";
@@ -345,7 +345,9 @@ export class SnapshotStore {
       isResumable: token !== undefined,
       publish: async (footer) => {
         if (this.#failure !== undefined) throw this.#failure;
-        this.#fileSystem.rename(temporaryPath, path);
+        await retryWhileHeld(() =>
+          this.#fileSystem.rename(temporaryPath, path)
+        );
         try {
           await this.#syncFolders(folder.path);
         } finally {
@@ -413,8 +415,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Runs `work`, which renames or removes files in a directory, then syncs the
-   * directory.
+   * Runs `work`, which renames or removes files in a directory and can be
+   * retried. Then syncs the directory.
    */
   #change(path: string, work: () => void | Promise<void>): Promise<void> {
     const changed = this.#changeDurably(path, work);
@@ -430,7 +432,7 @@ export class SnapshotStore {
   ): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure;
     try {
-      await work();
+      await retryWhileHeld(work);
     } catch (error) {
       throw failed(`change "${path}"`, error);
     }

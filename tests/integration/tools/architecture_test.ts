@@ -102,7 +102,15 @@ const walls: Readonly<Record<string, Wall>> = {
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
   sqlite: {
-    code: [...common, "host", "service", "machines", "node:", "npm:zod"],
+    code: [
+      ...common,
+      "host",
+      "service",
+      "machines",
+      "storage/node",
+      "node:",
+      "npm:zod",
+    ],
     types: ["core"],
   },
   catalog: {
@@ -402,6 +410,19 @@ describe("The library", () => {
     const report = `${length} of ${MAX_CODE_LINES} code lines`;
     test.diagnostic(report);
     assert(length > 0 && length <= MAX_CODE_LINES, report);
+  });
+});
+
+describe("Renames and removals", () => {
+  before(load);
+
+  it("go through storage/node, which retries them while a file is held", () => {
+    const direct = sources.filter(({ path, text }) =>
+      isPublic(path) && !path.startsWith("storage/node/") &&
+      /\bfs\.(?:promises\.)?(?:rename|rm|unlink)(?:Sync)?\(/.test(text)
+    );
+    // The cache tries once without waiting, then falls back to `removePath`.
+    assertEquals(direct.map(({ path }) => path), ["src/sqlite/files.ts"]);
   });
 });
 

@@ -5,12 +5,12 @@ import type { Storage } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { KvStorage } from "@balsa/raft/storage/kv";
-import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { isFlushDurable } from "../../../storage/common/durability.ts";
 import { RecordingLogger } from "../../support/logger.ts";
 import { MemoryKv } from "../../support/storage/kv/memory_kv.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { walOn } from "../../support/storage/wal/bench.ts";
+import { FakeFileSystem } from "../../support/storage/wal/fake_file_system.ts";
 
 async function runOnPlatform<T>(
   value: string,
@@ -45,19 +45,15 @@ async function assertWarnings(storage: Storage, count: number): Promise<void> {
 }
 
 describe("a flush that is not durable (H129)", () => {
-  const counts = { win32: 1, darwin: "Bun" in globalThis ? 1 : 0 };
-  for (const [platform, count] of Object.entries(counts)) {
-    it(`is ${count ? "" : "not "}reported at startup on ${platform}`, () => {
-      const storage = new WalStorage({
-        directory: temporaryDirectory(),
-        segmentBytes: 4096,
-      });
-      return runOnPlatform(platform, () => assertWarnings(storage, count));
-    });
-  }
+  it("is reported at startup for a log on macOS only with Bun", () => {
+    const storage = walOn(new FakeFileSystem());
+    const count = "Bun" in globalThis ? 1 : 0;
+    return runOnPlatform("darwin", () => assertWarnings(storage, count));
+  });
 
   it("is reported for an engine without F_FULLFSYNC only on macOS", async () => {
-    for (const [platform, count] of Object.entries({ darwin: 1, linux: 0 })) {
+    const counts = { darwin: 1, linux: 0, win32: 0 };
+    for (const [platform, count] of Object.entries(counts)) {
       const isDurable = await runOnPlatform(
         platform,
         () => isFlushDurable({ usesFullSync: false }),

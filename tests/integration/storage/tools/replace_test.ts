@@ -20,7 +20,7 @@ import fs, {
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
-import { describe, it } from "node:test";
+import { describe, it, mock } from "node:test";
 import { restore, ToolError } from "@balsa/raft/tools";
 import {
   forceNewCluster,
@@ -42,6 +42,7 @@ import {
   type Site,
   withSite,
 } from "../../../support/storage/tools/support.ts";
+import { SystemError } from "../../../support/storage/wal/fake_file_system.ts";
 import { requires } from "../../../support/requires.ts";
 
 /** Options to force a new cluster from the log of {@linkcode madeLog}. */
@@ -139,6 +140,18 @@ async function changesIn(
   return changes;
 }
 
+/** Returns the paths that this process has open. */
+function openFiles(): string[] {
+  return readdirSync("/proc/self/fd").flatMap((handle) => {
+    try {
+      return [fs.readlinkSync(`/proc/self/fd/${handle}`)];
+    } catch {
+      // The listing's own handle is closed by now.
+      return [];
+    }
+  });
+}
+
 describe("Replacing a directory", () => {
   it("flushes the name of the new directory before it renames the old one (H51)", () =>
     withSite(async (site) => {
@@ -155,6 +168,40 @@ describe("Replacing a directory", () => {
         "flush",
       ]);
     }));
+
+  it(
+    "closes its files before each rename, and waits for those of other programs",
+    requires("linux"),
+    async () => {
+      const { renameSync } = fs;
+      const scanned = new Set<string>();
+      const leftOpen: string[] = [];
+      const rename = mock.method(
+        fs,
+        "renameSync",
+        (from: string, to: string) => {
+          leftOpen.push(
+            ...openFiles().filter((it) => it.startsWith(`${from}/`)),
+          );
+          if (scanned.delete(from)) return renameSync(from, to);
+          scanned.add(from);
+          throw new SystemError("EBUSY", from);
+        },
+      );
+      try {
+        for (const tool of [0, 1]) {
+          await withSite(async (site) => {
+            const directory = await madeLog(site);
+            await toolsFor(directory)[tool]?.();
+            assertEquals(leftOpen, []);
+            assert(besides(site).some((name) => name.includes(".before-")));
+          });
+        }
+      } finally {
+        rename.mock.restore();
+      }
+    },
+  );
 
   it("can be retried after a crash between its two renames, which other commands report", () =>
     withSite(async (site) => {

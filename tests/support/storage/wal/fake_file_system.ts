@@ -2,6 +2,8 @@
  * An in-memory file system that can simulate a power loss at any point and fail
  * any operation. For files and directories alike, it tracks the current
  * content, the durable content and the changes since the last sync.
+ *
+ * It is as strict as Windows: see the rules in `storage/node/file_system.ts`.
  */
 import { dirname, sep } from "node:path";
 import { RaftError } from "../../../../src/contracts/errors.ts";
@@ -64,11 +66,14 @@ class FakeFile {
   content: Uint8Array = new Uint8Array(0);
   durable: Uint8Array = new Uint8Array(0);
   unsynced: (Write | Cut)[] = [];
+  /** Number of renames and removals that another program still prevents. */
+  holds = 0;
 }
 
 interface OpenFile {
   readonly file: FakeFile;
   readonly path: string;
+  readonly mode: OpenMode;
 }
 
 /**
@@ -113,6 +118,11 @@ export class FakeFileSystem implements WalFileSystem {
   hasForgottenNames = false;
   /** Total capacity of all files in bytes. */
   capacity: number = Infinity;
+  /**
+   * Simulates a virus scanner: returns how many attempts to rename or remove a
+   * new file fail.
+   */
+  scanNewFile: () => number = () => 0;
   readonly #names = new Map<string, FakeFile>();
   readonly #durableNames = new Map<string, FakeFile>();
   #unsyncedNames: NameChange[] = [];
@@ -138,6 +148,10 @@ export class FakeFileSystem implements WalFileSystem {
 
   removeDirectory(path: string): void {
     this.#announce({ type: "removeDirectory", path });
+    // Windows lists a deleted file until it is closed.
+    const isInUse = [...this.#open.values()]
+      .some((open) => dirname(open.path) === path);
+    if (isInUse) throw new SystemError("EBUSY", path);
     if (this.list(path).length > 0) throw new SystemError("ENOTEMPTY", path);
     const inside = this.#unsyncedNames.filter(({ folder }) => folder === path);
     // When the removal becomes durable, also drop the unsynced changes in this
@@ -166,12 +180,13 @@ export class FakeFileSystem implements WalFileSystem {
     if (mode === "create") {
       if (file !== undefined) throw new SystemError("EEXIST", path);
       const made = new FakeFile();
+      made.holds = this.scanNewFile();
       if (!this.#isFolder(dirname(path))) throw new SystemError("ENOENT", path);
       this.#change(path, (names) => void names.set(path, made));
       file = made;
     }
     if (file === undefined) throw new SystemError("ENOENT", path);
-    this.#open.set(++this.#lastHandle, { file, path });
+    this.#open.set(++this.#lastHandle, { file, path, mode });
     return this.#lastHandle;
   }
 
@@ -201,7 +216,7 @@ export class FakeFileSystem implements WalFileSystem {
   }
 
   #write(handle: number, bytes: Uint8Array, position: number): Write {
-    const { file, path } = this.#get(handle);
+    const { file, path } = this.#getWritable(handle);
     const count = Math.min(bytes.length, this.maxWriteBytes);
     this.#announce({ type: "write", path, bytes: count });
     const write: Write = { position, bytes: bytes.slice(0, count) };
@@ -212,7 +227,7 @@ export class FakeFileSystem implements WalFileSystem {
   }
 
   truncate(handle: number, bytes: number): void {
-    const { file, path } = this.#get(handle);
+    const { file, path } = this.#getWritable(handle);
     this.#announce({ type: "truncate", path });
     file.content = file.content.slice(0, bytes);
     file.unsynced.push({ size: bytes });
@@ -231,7 +246,7 @@ export class FakeFileSystem implements WalFileSystem {
   }
 
   async sync(handle: number): Promise<void> {
-    const { file, path } = this.#get(handle);
+    const { file, path } = this.#getWritable(handle);
     const count = file.unsynced.length;
     try {
       await this.onOperation({ type: "sync", path });
@@ -268,7 +283,14 @@ export class FakeFileSystem implements WalFileSystem {
 
   rename(from: string, to: string): void {
     this.#announce({ type: "rename", path: from });
-    const file = this.#find(from);
+    const file = this.#findUnheld(from);
+    if (this.#names.has(to)) {
+      const replaced = this.#findUnheld(to);
+      if ([...this.#open.values()].some((open) => open.file === replaced)) {
+        throw new SystemError("EPERM", `${to} is open`);
+      }
+    }
+    file.holds = this.scanNewFile();
     this.#change(to, (names) => {
       names.delete(from);
       names.set(to, file);
@@ -277,7 +299,7 @@ export class FakeFileSystem implements WalFileSystem {
 
   unlink(path: string): void {
     this.#announce({ type: "unlink", path });
-    this.#find(path);
+    this.#findUnheld(path);
     this.#change(path, (names) => void names.delete(path));
   }
 
@@ -393,6 +415,19 @@ export class FakeFileSystem implements WalFileSystem {
     const open = this.#open.get(handle);
     if (open === undefined) throw new SystemError("EBADF", `${handle}`);
     return open;
+  }
+
+  #getWritable(handle: number): OpenFile {
+    const open = this.#get(handle);
+    if (open.mode === "read") throw new SystemError("EPERM", open.path);
+    return open;
+  }
+
+  #findUnheld(path: string): FakeFile {
+    const file = this.#find(path);
+    if (file.holds === 0) return file;
+    file.holds--;
+    throw new SystemError("EBUSY", path);
   }
 
   #find(path: string): FakeFile {

@@ -1,8 +1,11 @@
 import fs from "node:fs";
+import { join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
-import { assert, assertEquals } from "@std/assert";
-import { WalStorage } from "../../../../storage/wal/mod.ts";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { RaftError } from "../../../../src/contracts/errors.ts";
+import { seededRandom } from "../../../../src/util/random.ts";
+import { nodeFileSystem } from "../../../../storage/node/file_system.ts";
 import {
   append,
   command,
@@ -11,43 +14,93 @@ import {
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
 import {
-  type FakeFileSystem,
+  FakeFileSystem,
   SystemError,
 } from "../../../support/storage/wal/fake_file_system.ts";
+import { inspect, segmentFile } from "../../../support/storage/wal/bench.ts";
 import {
-  DEPLOYMENT,
-  inspect,
-  segmentFile,
-} from "../../../support/storage/wal/bench.ts";
-import {
+  dropThrough,
   ENTRY_BYTES,
   fill,
   newLog,
+  openOn,
   takeSnapshot,
   waitForIdle,
 } from "../../../support/storage/wal/steps.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 describe("WalStorage on Windows", () => {
-  it("opens a log, although directories cannot be flushed", async () => {
-    const directory = temporaryDirectory();
+  it("flushes a directory through a handle that can write", async () => {
     const { platform } = process;
+    const file = join(temporaryDirectory(), "file");
+    const handle = fs.openSync(file, "w");
+    const open = mock.method(fs, "openSync", () => handle);
     Object.defineProperty(process, "platform", { value: "win32" });
-    const fsync = mock.method(
-      fs,
-      "fsync",
-      (_: number, done: (error: Error) => void) =>
-        done(new SystemError("EPERM", "fsync")),
-    );
-    try {
-      const storage = new WalStorage({ directory, segmentBytes: 4096 });
-      await storage.open({ deployment: DEPLOYMENT });
+    const flush = nodeFileSystem().syncDirectory("data");
+    Object.defineProperty(process, "platform", { value: platform });
+    const opened = open.mock.calls.map((call) => call.arguments);
+    open.mock.restore();
+    await flush;
+    assertEquals(opened, [["data", "r+"]]);
+  });
+
+  it("rotates, compacts, purges and reopens while a scanner holds new files", async () => {
+    await Promise.all([1, 2, 3, 4].map(async (seed) => {
+      const random = seededRandom(seed);
+      const disk = new FakeFileSystem();
+      disk.scanNewFile = () => Math.floor(random() * 3);
+      let storage = await openOn(disk);
       await storage.write([createGroup(1)]);
+      for (let last = 6; last <= 24; last += 6) {
+        await storage.write([createGroup(last)]);
+        await fill(storage, last, 1, 1);
+        await dropThrough(storage, last, 1);
+        await fill(storage, 1, last - 5, last);
+        await dropThrough(storage, 1, last - 1);
+        await storage.destroyGroup(last);
+        if (random() < 0.5) await storage.purge(1);
+        if (random() < 0.5) continue;
+        await storage.close();
+        storage = await openOn(disk);
+      }
       await storage.close();
-    } finally {
-      fsync.mock.restore();
-      Object.defineProperty(process, "platform", { value: platform });
+      const { groups, remaining = [] } = (await inspect(disk.crash())).opened;
+      assertEquals(groups.map((it) => [it.group, it.lastIndex]), [[1, 24]]);
+      assertEquals(remaining, []);
+    }));
+  });
+
+  it("removes an old snapshot that was held when it became obsolete", async () => {
+    const { disk, storage } = await newLog({ entries: 6 });
+    const isFirst = (path: string) => /0{15}1-1\.snap/.test(path);
+    await dropThrough(storage, 1, 1);
+    disk.onOperation = ({ type, path }) => {
+      const isChange = type === "rename" || type === "unlink";
+      if (isChange && isFirst(path)) throw new SystemError("EBUSY", path);
+    };
+    for (const index of [2, 3, 4]) await dropThrough(storage, 1, index);
+    assert(disk.paths().some(isFirst));
+    disk.onOperation = () => {};
+    await dropThrough(storage, 1, 5);
+    await storage.close();
+    assert(!disk.paths().some(isFirst));
+  });
+
+  it("gives up on a file that stays held", async () => {
+    const disk = new FakeFileSystem();
+    disk.scanNewFile = () => Infinity;
+    mock.timers.enable({ apis: ["setTimeout"] });
+    let isOpening = true;
+    const failure = assertRejects(() => openOn(disk), RaftError, "EBUSY")
+      .finally(() => isOpening = false);
+    let waitedS = 0;
+    for (; isOpening && waitedS < 100; waitedS++) {
+      await waitForIdle();
+      mock.timers.tick(1_000);
     }
+    mock.timers.reset();
+    assert(waitedS >= 10 && waitedS < 100, `${waitedS} s`);
+    await failure;
   });
 });
 
