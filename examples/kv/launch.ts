@@ -61,9 +61,10 @@ function startMember(id: number, settings: Settings) {
     "--insecure",
   ];
   const child = spawn(process.execPath, [...args, "--exit-with-stdin"], {
-    stdio: ["pipe", "pipe", "inherit"],
     detached: true, // Ctrl-C reaches only the launcher.
   });
+  // On Windows, a detached process cannot write to the console itself.
+  child.stderr.on("data", (chunk) => process.stderr.write(chunk));
   return {
     id,
     child,
@@ -71,7 +72,7 @@ function startMember(id: number, settings: Settings) {
     command: [process.execPath, ...args].map(quote).join(" "),
     // A member's only output is its `ready` line. It logs to standard error.
     ready: once(child.stdout, "data"),
-    exit: once(child, "exit").then(([code]): number => code ?? 1),
+    exit: once(child, "close").then(([code]): number => code ?? 1),
   };
 }
 
