@@ -14,11 +14,11 @@ import {
   existsSync,
   mkdirSync,
   readFileSync,
-  renameSync,
   statSync,
   writeFileSync,
 } from "node:fs";
 import process from "node:process";
+import { renameWhenFree } from "./rename.ts";
 
 /** The configuration with all packages, relative to the root. */
 export const DEV_CONFIG = "deno.dev.json";
@@ -102,7 +102,7 @@ function writeJson(path: string, value: unknown): void {
   if (existsSync(path) && readFileSync(path, "utf8") === text) return;
   const temporary = `${path}.${process.pid}`;
   writeFileSync(temporary, text);
-  renameSync(temporary, path);
+  renameWhenFree(temporary, path);
 }
 
 if (import.meta.main) console.log(chooseConfig());

@@ -11,7 +11,6 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
-  renameSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -20,6 +19,7 @@ import { homedir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
 import process from "node:process";
 import { DEV_CONFIG, writeConfigs } from "./choose_config.ts";
+import { renameWhenFree } from "./rename.ts";
 
 /** The Bun that tests use, and that the build tasks embed in executables. */
 export const BUN_VERSION = "1.5.0";
@@ -79,7 +79,7 @@ function installNode24(): string {
   try {
     const source = ["--override-channels", "-c", "conda-forge"];
     run("micromamba", ["create", "-yp", temporary, ...source, "nodejs=24"]);
-    renameSync(temporary, prefix);
+    renameWhenFree(temporary, prefix);
   } catch (error) {
     rmSync(temporary, { recursive: true, force: true });
     // The rename fails if another process has installed Node meanwhile.
@@ -123,7 +123,7 @@ export function bundleOf(source: string): string {
     writeFileSync(join(temporary, "package.json"), manifest);
     // With code splitting, a command loads only the parts that it needs.
     bundle("--code-splitting", `--outdir=${temporary}`, source);
-    renameSync(temporary, dirname(file));
+    renameWhenFree(temporary, dirname(file));
   } catch (error) {
     rmSync(temporary, { recursive: true });
     // The rename fails if another process has built the same bundle meanwhile.
@@ -143,7 +143,7 @@ export function executableOf(source: string): string {
   // Other processes must not start a file that is only partly written.
   const temporary = `${executable}-${randomUUID()}`;
   compile(file, temporary);
-  renameSync(temporary, executable);
+  renameWhenFree(temporary, executable);
   return executable;
 }
 

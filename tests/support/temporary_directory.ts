@@ -4,11 +4,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 
+/** Options of `rmSync`. On Windows, a virus scanner may hold a file for a moment. */
+const REMOVE_ALL = { recursive: true, force: true, maxRetries: 10 };
+
 const created: string[] = [];
 
 function removeAll(): void {
   for (const path of created.splice(0)) {
-    rmSync(path, { recursive: true, force: true, maxRetries: 3 });
+    rmSync(path, REMOVE_ALL);
   }
 }
 

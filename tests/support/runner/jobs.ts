@@ -49,7 +49,8 @@ const LOGS = "dist/logs";
 const running = new Set<ChildProcess>();
 
 mkdirSync(LOGS, { recursive: true });
-process.on("exit", () => running.forEach(killGroup));
+// The jobs must end before their temporary directories are removed.
+process.prependListener("exit", () => running.forEach(killGroup));
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(signal, () => process.exit(130));
 }

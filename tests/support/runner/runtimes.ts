@@ -6,14 +6,14 @@
  *
  * @module
  */
-import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { bundle, findBun, findNode24 } from "../../../tools/programs.ts";
 import { setUpBun } from "../../../tools/set_up_bun.ts";
+import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
 import type { Counts } from "./report.ts";
 import { findBatch, needsNode24, type Runtime } from "./tiers.ts";
@@ -102,8 +102,7 @@ export function runTests(
   files: readonly string[],
   { flags = [], env = {} }: TestOptions = {},
 ): Promise<Counts> {
-  const scratch = mkdtempSync(join(tmpdir(), "balsa-"));
-  process.on("exit", () => rmSync(scratch, { recursive: true, force: true }));
+  const scratch = temporaryDirectory();
   const batches = writeBatches(runtime, files, scratch);
   const buildCommand = RUNNERS[runtime](batches, scratch, flags);
   const jobs = batches.map((batch): Job => {
