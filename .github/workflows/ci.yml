@@ -45,6 +45,7 @@ jobs:
           - { task: test, deno: 2.9.5 }
           - { task: test, deno: latest }
           - { task: test, os: macos-15 }
+          - { task: test, os: windows-2025 }
           - { task: "test:integration", deno: 2.9.5 }
           - { task: "test:integration", deno: latest }
           - { task: "verify bun:tests", bun: 1.4.0 }

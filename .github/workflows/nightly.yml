@@ -33,6 +33,7 @@ jobs:
       fail-fast: false
       matrix:
         step: ${{ fromJSON(needs.list.outputs.names) }}
+        exclude: [{ step: windows }]
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
@@ -71,6 +72,26 @@ jobs:
             dist/operator
             dist/soak
             dist/kubernetes
+
+  # Ubuntu 24.04 has only Wine 9.
+  windows:
+    runs-on: ubuntu-24.04
+    container: debian:13
+    timeout-minutes: 40
+    steps:
+      - run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates git unzip wine wine64
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: deno task verify windows
+      - if: failure()
+        uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: logs-windows
+          path: dist/logs
 
   executables:
     uses: ./.github/workflows/executables.yml

@@ -113,6 +113,12 @@ const PREREQUISITES = {
     remedy:
       "mkdir -p /tmp/h2spec && curl -fsSL https://github.com/summerwind/h2spec/releases/download/v2.6.0/h2spec_linux_amd64.tar.gz | tar xz -C /tmp/h2spec && export PATH=$PATH:/tmp/h2spec",
   },
+  wine: {
+    isMet: () =>
+      onPath("wineserver") &&
+      succeeds("sh", "-c", "wine --version | grep -E '^wine-[0-9]{2}'"),
+    remedy: "sudo apt-get install wine wine64 # version 10 or later",
+  },
   kubernetes: {
     isMet: () => onPath("kube-apiserver", "kube-controller-manager", "kubeadm"),
     remedy:

@@ -197,6 +197,13 @@ export const STEPS: readonly Step[] = [
     runs: () => ["--kills 20"],
   }),
   campaign({
+    name: "windows",
+    description: "Run the README's commands and the log under Wine",
+    requires: ["linux", "wine"],
+    program: "tests/verify/windows/main.ts",
+    runs: () => ["kv deno bun node", "test"],
+  }),
+  campaign({
     name: "bench",
     description: "Check that the benchmarks still run",
     program: "bench/main.ts",
