@@ -117,6 +117,7 @@ describe("the documents", () => {
       "docs/guides/multi-raft.md",
       "docs/guides/tenants.md",
       "docs/getting-started/service.md",
+      "docs/getting-started/service.md",
       "examples/kv/README.md",
     ];
     const ignored: string[] = [];

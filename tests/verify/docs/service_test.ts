@@ -1,14 +1,20 @@
 /** Follows the tutorial and the upgrade guide with three processes. */
+import { spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
+import { requires } from "../../support/requires.ts";
 import { askAsForeignHost } from "../../support/e2e/foreign_host.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";
 import {
+  callTutorial,
+  parseAnswer,
+  tutorialClient,
   tutorialFile,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
@@ -17,8 +23,10 @@ const PATIENCE_MS = 60_000;
 const OPERATOR = { authorization: "Bearer local-token" };
 const LINK = { url: "https://raft.github.io" };
 const MIGRATED_LINK = { ...LINK, host: "raft.github.io" };
+const TUTORIAL = "docs/getting-started/service.md";
+const UPGRADES = "docs/guides/upgrades.md";
 const FIRST_RELEASE = tutorialFile("machine.ts");
-const SECOND_RELEASE = tutorialFile("machine.ts", "docs/guides/upgrades.md");
+const SECOND_RELEASE = tutorialFile("machine.ts", UPGRADES);
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 
@@ -30,12 +38,13 @@ async function repeat(
   await until(attempt, { what: goal, limitMs: PATIENCE_MS, everyMs: 50 });
 }
 
-describe("the program in docs/getting-started/service.md", () => {
+describe(`the program in ${TUTORIAL}`, () => {
   let directory = "";
   let ports: readonly number[] = [];
   const running = new Map<number, TestProcess>();
 
   const raftPort = (id: number) => `${ports[3 + id - 1]}`;
+  const origin = (id: number) => `http://127.0.0.1:${ports[id - 1]}`;
   const save = (name: string, text: string) =>
     Deno.writeTextFile(`${directory}/${name}`, text);
 
@@ -58,17 +67,38 @@ describe("the program in docs/getting-started/service.md", () => {
     path: string,
     init?: RequestInit,
   ): Promise<readonly [number, string]> {
-    const url = `http://127.0.0.1:${ports[id - 1]}${path}`;
-    const response = await fetch(url, init);
+    const response = await fetch(origin(id) + path, init);
     return [response.status, await response.text()];
   }
 
-  function create(id: number, slug: string, body: string) {
-    return ask(id, `/links/${slug}`, { method: "POST", body });
-  }
+  const create = (id: number, slug: string, url: string) =>
+    callTutorial(origin(id), "commands/create", { slug, url });
+  const get = (id: number, slug: string) =>
+    callTutorial(origin(id), "queries/get", slug);
 
   async function assertServes(id: number, link: object): Promise<void> {
-    assertEquals(await ask(id, "/links/raft"), [200, JSON.stringify(link)]);
+    assertEquals(await get(id, "raft"), { value: link });
+  }
+
+  /** Runs the page's `curl` commands, and compares their output with it. */
+  function assertCurlOutput(page: string): void {
+    const examples = [
+      ...readFileSync(page, "utf8").matchAll(/^\$ curl (.*)\n(.*)/gm),
+    ];
+    assert(examples.length > 0);
+    for (const [, args = "", expected = ""] of examples) {
+      const script = `curl --noproxy '*' ${args}`
+        .replace(/:800(\d)/, (_, id) => `:${ports[id - 1]}`);
+      const { stdout } = spawnSync("sh", ["-c", script], { encoding: "utf8" });
+      assertEquals(parseAnswer(stdout), parseAnswer(expected), script);
+    }
+  }
+
+  async function assertClientWorks(): Promise<void> {
+    const command = commandFor("deno", "--config", CONFIG, "client.ts");
+    await using client = new TestProcess(command, { cwd: directory });
+    const { err, out } = await client.end();
+    assertStringIncludes(out, "leads to https://hono.dev", err);
   }
 
   async function statusOf(id: number) {
@@ -98,11 +128,13 @@ describe("the program in docs/getting-started/service.md", () => {
     directory = temporaryDirectory();
     await save("service.ts", tutorialFile("service.ts"));
     await save("machine.ts", FIRST_RELEASE);
+    ports = await freePorts(6);
+    await save("client.ts", tutorialClient(ports));
     const check = await new Deno.Command(Deno.execPath(), {
-      args: ["check", "--config", CONFIG, `${directory}/service.ts`],
+      args: ["check", "--config", CONFIG, "service.ts", "client.ts"],
+      cwd: directory,
     }).output();
     assert(check.success, new TextDecoder().decode(check.stderr));
-    ports = await freePorts(6);
     await save(
       ".env",
       tutorialSettings().replace(/700(\d)/g, (_, id) => raftPort(Number(id))),
@@ -115,14 +147,23 @@ describe("the program in docs/getting-started/service.md", () => {
     for (const id of running.keys()) await stop(id, "SIGKILL");
   });
 
-  it("responds through every member and reports errors", async () => {
-    assertEquals(await create(1, "raft", LINK.url), [201, ""]);
-    await assertServes(2, LINK);
-    assertEquals(await create(3, "raft", LINK.url), [409, '{"code":"taken"}']);
-    assertEquals((await ask(1, "/links/missing"))[0], 404);
-    const [status, text] = await create(1, "invalid", "not a URL");
-    assertEquals([status, JSON.parse(text).outcome], [400, "notAppended"]);
-    assertEquals((await create(1, "huge", "x".repeat(5_000)))[0], 413);
+  it("responds as the page shows", requires("curl"), async () => {
+    assertCurlOutput(TUTORIAL);
+    assertEquals(await get(1, "missing"), {});
+    const { error } = await create(1, "invalid", "not a URL");
+    assertEquals([error?.code, error?.outcome], [
+      "invalidCommand",
+      "notAppended",
+    ]);
+  });
+
+  it("serves the typed client, also after the leader has crashed", async () => {
+    await assertClientWorks();
+    const { leader } = await statusOf(1);
+    await stop(leader, "SIGKILL");
+    await assertClientWorks();
+    start(leader);
+    await ready(leader);
   });
 
   it("serves the dashboard, and protects its data with the token", async () => {
@@ -131,12 +172,13 @@ describe("the program in docs/getting-started/service.md", () => {
   });
 
   it("refuses other websites, but not health checks", async () => {
-    const url = `http://127.0.0.1:${ports[0]}`;
-    assertEquals(await askAsForeignHost(`${url}/links/raft`), 403);
-    assertEquals(await askAsForeignHost(`${url}/admin/readyz`), 200);
-    const headers = { origin: "http://evil.example" };
-    const forged = { method: "POST", headers, body: LINK.url };
-    assertEquals((await ask(1, "/links/forged", forged))[0], 403);
+    assertEquals(await askAsForeignHost(`${origin(1)}/rpc/openapi.json`), 403);
+    assertEquals(await askAsForeignHost(`${origin(1)}/admin/readyz`), 200);
+    const forged = {
+      method: "POST",
+      headers: { origin: "http://evil.example" },
+    };
+    assertEquals((await ask(1, "/rpc/commands/create", forged))[0], 403);
   });
 
   it("survives a crash, and replaces a member that has lost its disk", async () => {
@@ -149,9 +191,9 @@ describe("the program in docs/getting-started/service.md", () => {
     await assertServes(3, LINK);
   });
 
-  it("rolls back an upgrade of one member", async () => {
+  it("rolls back an upgrade of one member", requires("curl"), async () => {
     await deploy(2, SECOND_RELEASE);
-    await assertServes(2, MIGRATED_LINK);
+    assertCurlOutput(UPGRADES);
     await deploy(2, FIRST_RELEASE);
     await assertServes(2, LINK);
   });
@@ -159,7 +201,7 @@ describe("the program in docs/getting-started/service.md", () => {
   it("migrates its data in a rolling upgrade", async () => {
     for (const id of [1, 2, 3]) await deploy(id, SECOND_RELEASE);
     for (const id of [1, 2, 3]) await assertServes(id, MIGRATED_LINK);
-    assertEquals(await create(1, "new", LINK.url), [201, ""]);
+    assertEquals(await create(1, "new", LINK.url), {});
     const { own, stored } = (await statusOf(1)).versions;
     assertEquals([own, stored], [2, 2]);
   });
@@ -171,8 +213,8 @@ describe("the program in docs/getting-started/service.md", () => {
     await repeat(
       "see the old release refuse a read",
       () =>
-        ask(2, "/links/raft").then(
-          ([, text]) => text.includes('"outdated"'),
+        get(2, "raft").then(
+          ({ error }) => error?.code === "outdated",
           () => false,
         ),
     );
@@ -180,11 +222,10 @@ describe("the program in docs/getting-started/service.md", () => {
     await assertServes(2, MIGRATED_LINK);
   });
 
-  it("responds with 503 and the write's outcome if there is no quorum", async () => {
+  it("reports the write's outcome if there is no quorum", async () => {
     for (const id of [1, 2]) await stop(id, "SIGKILL");
-    const [status, text] = await create(3, "late", LINK.url);
-    assertEquals(status, 503);
-    assert(["notAppended", "unknown"].includes(JSON.parse(text).outcome));
+    const { error } = await create(3, "late", LINK.url);
+    assert(["notAppended", "unknown"].includes(error?.outcome ?? ""));
     assertEquals(await stop(3, "SIGTERM"), 0);
   });
 

@@ -11,6 +11,8 @@ import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import {
+  callTutorial,
+  tutorialClient,
   tutorialFile,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
@@ -18,6 +20,7 @@ import { TestProcess } from "../../support/e2e/process.ts";
 
 const LINK = "https://raft.github.io";
 const MACHINE = tutorialFile("machine.ts");
+const RUNTIMES = ["deno run -A", "bun", "node"];
 const POLLING = { limitMs: 60_000, everyMs: 200 };
 
 const runtimes = temporaryDirectory();
@@ -88,17 +91,18 @@ describe("the tutorial", () => {
       const cwd = createProject("typescript @types/node");
       run(cwd, setup.replace(" hono ", ` ${hono} `));
       save(cwd, "service.ts", tutorialFile("service.ts"));
+      const ports = await freePorts(6);
+      save(cwd, "client.ts", tutorialClient(ports.slice(3)));
       run(
         cwd,
-        "tsc --noEmit --strict --skipLibCheck --module nodenext --types node --allowImportingTsExtensions service.ts",
+        "tsc --noEmit --strict --skipLibCheck --module nodenext --types node --allowImportingTsExtensions service.ts client.ts",
       );
 
-      const ports = await freePorts(6);
       const settings = tutorialSettings()
         .replace(/700(\d)/g, (_, id) => `${ports[id - 1]}`);
       save(cwd, ".env", settings);
       await using members = new AsyncDisposableStack();
-      const urls = ["deno run -A", "bun", "node"].map((runtime, at) => {
+      const urls = RUNTIMES.map((runtime, at) => {
         const args = `127.0.0.1 ${ports[at]} ${ports[at + 3]}`;
         members.use(
           start(cwd, `${runtime} --env-file=.env service.ts ${args}`),
@@ -109,12 +113,14 @@ describe("the tutorial", () => {
         await waitForResponse(`${url}/admin/readyz`, /^200/);
       }
 
-      const create = { method: "POST", body: LINK };
-      assertEquals(await request(`${urls[0]}/links/raft`, create), "201 ");
+      for (const runtime of RUNTIMES) run(cwd, `${runtime} client.ts`);
+      const create = (url: string) =>
+        callTutorial(url, "commands/create", { slug: "raft", url: LINK });
+      assertEquals(await create(present(urls[0])), {});
       for (const url of urls) {
-        const link = `${url}/links/raft`;
-        assertEquals(await request(link), `200 {"url":"${LINK}"}`);
-        assertEquals(await request(link, create), '409 {"code":"taken"}');
+        const { value } = await callTutorial(url, "queries/get", "raft");
+        assertEquals(value, { url: LINK });
+        assertEquals((await create(url)).error?.code, "taken");
         for (const path of ["/admin", "/admin/", "/admin/openapi.json"]) {
           assertEquals((await request(url + path)).slice(0, 3), "200", path);
         }

@@ -6,6 +6,7 @@ import { freeAddress, freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import {
+  callTutorial,
   tutorialFile,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
@@ -74,10 +75,9 @@ describe("bun --hot", () => {
       `export * from "@balsa/raft";
       export * from "@balsa/raft/admin";
       export * from "@balsa/raft/member";
+      export * from "@balsa/raft/rpc";
       export { serve } from "@hono/node-server";
       export { Hono } from "hono";
-      export { bodyLimit } from "hono/body-limit";
-      export { HTTPException } from "hono/http-exception";
       export * as z from "zod";`,
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
@@ -88,7 +88,10 @@ describe("bun --hot", () => {
     const save = (version: string) =>
       Deno.writeTextFile(
         `${cwd}/service.ts`,
-        sourceOf("service.ts").replace("notFound()", `text("${version}", 404)`),
+        sourceOf("service.ts").replace(
+          "new Hono()",
+          `$&.get("/version", (c) => c.text("${version}"))`,
+        ),
       );
     const [port, raftPort] = await freePorts(2);
     await Deno.writeTextFile(`${cwd}/machine.ts`, sourceOf("machine.ts"));
@@ -96,30 +99,27 @@ describe("bun --hot", () => {
       `${cwd}/.env`,
       tutorialSettings().replace(/:7001.*/, `:${raftPort}`),
     );
-    const ask = async (path: string, init: RequestInit = {}) => {
-      const response = await fetch(
-        `http://127.0.0.1:${port}/links${path}`,
-        init,
-      );
-      return `${response.status} ${await response.text()}`;
-    };
-    const load = async (version: string) => {
-      await until(
-        async () => await ask("/none").catch(() => "") === `404 ${version}`,
-        { what: `load "${version}"`, everyMs: 50 },
-      );
-    };
+    const origin = `http://127.0.0.1:${port}`;
+    const served = () =>
+      fetch(`${origin}/version`).then((response) => response.text(), String);
+    const load = (version: string) =>
+      until(async () => await served() === version, {
+        what: `load "${version}"`,
+        everyMs: 50,
+      });
     await save("first");
     const args = ["service.ts", "127.0.0.1", `${raftPort}`, `${port}`];
     await using bun = new TestProcess([...HOT, ...args], { cwd });
     bun.onLine("err", console.error);
     await load("first");
     const url = "https://example.com";
-    assertEquals(await ask("/a", { method: "POST", body: url }), "201 ");
+    const link = { slug: "a", url };
+    assertEquals(await callTutorial(origin, "commands/create", link), {});
     for (const version of ["second", "third"]) {
       await save(version);
       await load(version);
-      assertEquals(await ask("/a"), `200 {"url":"${url}"}`);
+      const { value } = await callTutorial(origin, "queries/get", "a");
+      assertEquals(value, { url });
     }
   });
 });

@@ -1,4 +1,4 @@
-/** Extracts the files that a reader of the tutorial saves. */
+/** Extracts the files that a reader of the tutorial saves, and calls its service. */
 import { readFileSync } from "node:fs";
 import { assertExists } from "@std/assert";
 
@@ -19,4 +19,38 @@ export function tutorialSettings(): string {
   const credentials =
     `RAFT_SECRET=${crypto.randomUUID()}\nADMIN_TOKEN=local-token\n`;
   return tutorialFile(".env") + credentials;
+}
+
+/** Returns `client.ts` for members with these HTTP ports. */
+export function tutorialClient(ports: readonly number[]): string {
+  return tutorialFile("client.ts")
+    .replace(/:800(\d)/g, (_, id) => `:${ports[id - 1]}`);
+}
+
+/** The body of a response from `rpcApp`, without its hints for `connect`. */
+export interface Answer {
+  readonly value?: unknown;
+  readonly error?: { readonly code: string; readonly outcome?: string };
+}
+
+/** Parses a response, and drops the hints, which differ from run to run. */
+export function parseAnswer(json: string): Answer {
+  const { isLeader: _, index: _index, indexMs: _ms, ...answer } = JSON.parse(
+    json,
+  );
+  return answer;
+}
+
+/** Makes a call such as `queries/get` on the member at `origin`. */
+export async function callTutorial(
+  origin: string,
+  call: string,
+  input: unknown,
+): Promise<Answer> {
+  const response = await fetch(`${origin}/rpc/${call}`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ input }),
+  });
+  return parseAnswer(await response.text());
 }
