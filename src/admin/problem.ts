@@ -135,8 +135,8 @@ export function describeFailure(error: unknown, method: string): Failure {
   const status = known?.httpStatus ?? 500;
   // A write can fail with the error of an internal read, which has no outcome.
   const outcome = known?.outcome ?? (isWrite ? "unknown" : undefined);
-  const headers = status === 503 && text.code !== "unsupported"
-    ? { "retry-after": RETRY_AFTER_SECONDS }
-    : {};
+  const headers: Record<string, string> = {};
+  const isTemporary = status === 503 && text.code !== "unsupported";
+  if (isTemporary) headers["retry-after"] = RETRY_AFTER_SECONDS;
   return { status, headers, body: { error: { ...text, outcome } } };
 }

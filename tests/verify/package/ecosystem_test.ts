@@ -82,6 +82,23 @@ before(() => {
   run(runtimes, "npm install deno@latest bun@latest node@latest");
 });
 
+describe("the quick start on Deno", () => {
+  // Deno checks a linked package with the compiler options of the project.
+  it("links the clone, whose entry points type-check with the default options", () => {
+    const page = readFileSync("docs/getting-started/quick-start.md", "utf8");
+    const setup = present(/```sh \[Deno\]\n(.*?)```/s.exec(page)?.[1]);
+    const { exports } = JSON.parse(readFileSync("deno.json", "utf8"));
+    const imports = Object.keys(exports)
+      .map((path) => `import "${path.replace(".", "@balsa/raft")}";`);
+    const cwd = temporaryDirectory();
+    save(cwd, "all.ts", imports.join("\n"));
+    save(cwd, "counter.ts", readFileSync("examples/counter.ts", "utf8"));
+    run(cwd, setup.replace("PATH", process.cwd()));
+    run(cwd, "deno check all.ts counter.ts");
+    run(cwd, "deno run -A @balsa/raft/cli --version");
+  });
+});
+
 describe("the tutorial", () => {
   const page = readFileSync("docs/getting-started/service.md", "utf8");
   const setup = present(/```sh \[npm\]\n(npm install .*?)```/s.exec(page)?.[1]);
