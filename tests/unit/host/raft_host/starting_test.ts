@@ -258,15 +258,14 @@ describe("RaftHost.startGroup()", () => {
     }));
 
   it("passes only the core's options to the core", () =>
-    withWorld(1, async (world) => {
+    // A sole voter would not wait for its election timeout.
+    withWorld(2, async (world) => {
       world.clock.random = () => 0;
-      const member = await world.member(1, new Journal(), {
-        tuning: { electionTicks: 100 },
-      });
+      const [member] = await world.group({ tuning: { electionTicks: 100 } });
       await world.advance(99 * 50);
-      assertEquals(member.status().term, 0);
+      assertEquals(member?.status().term, 0);
       await world.advance(4 * 50);
-      assertEquals(member.status().term, 1);
+      assertEquals(member?.status().term, 1);
     }));
 });
 
