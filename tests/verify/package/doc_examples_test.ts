@@ -41,6 +41,8 @@ describe("The examples in doc comments", () => {
     writeFileSync(join(project, "package.json"), '{ "type": "module" }');
     for (const { code, name } of examples) {
       writeFileSync(join(project, name), code);
+      // Bun would serve the default export of a Worker if it were the main module.
+      writeFileSync(join(project, `${name}.mjs`), `import "./${name}";`);
     }
     const install = ["npm", "install", "--no-audit", "--prefer-offline"];
     const packages = [buildNpmPackage(project), ...EXAMPLE_PACKAGES];
@@ -51,7 +53,7 @@ describe("The examples in doc comments", () => {
     it(`run to their end on ${runtime}`, () => {
       const command = findCommand();
       const failures = examples
-        .flatMap(({ name }) => failureOf([...command, name]) ?? []);
+        .flatMap(({ name }) => failureOf([...command, `${name}.mjs`]) ?? []);
       assertEquals(failures, []);
     });
   }
