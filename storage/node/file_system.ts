@@ -18,8 +18,10 @@ import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
-import { sleep } from "../../src/util/timers.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
+import { retryWhileHeld } from "./retry.ts";
+
+export { retryWhileHeld };
 
 /** An open file. */
 export type FileHandle = number;
@@ -94,9 +96,6 @@ const FLAGS: Readonly<Record<OpenMode, string>> = {
   create: "wx+",
 };
 
-/** The pauses double up to this length, so they add up to about 10 s. */
-const MAX_PAUSE_MS = 5_120;
-
 /** Returns the file system of the host, based on `node:fs`. */
 export function nodeFileSystem(): WalFileSystem {
   return {
@@ -160,29 +159,6 @@ async function syncDirectory(path: string): Promise<void> {
   const file = fs.openSync(path, process.platform === "win32" ? "r+" : "r");
   await promised((done) => fs.fsync(file, done))
     .finally(() => fs.closeSync(file));
-}
-
-/**
- * Runs a rename or removal, and retries it for about 10 s while another program
- * holds the file. The first attempt is synchronous.
- */
-export async function retryWhileHeld(
-  change: () => void | Promise<void>,
-): Promise<void> {
-  // Windows also reports a held file as a missing permission, and a directory
-  // as not empty until its deleted files are closed.
-  const codes = process.platform === "win32"
-    ? ["EBUSY", "EPERM", "EACCES", "ENOTEMPTY"]
-    : ["EBUSY"];
-  for (let pauseMs = 5;; pauseMs *= 2) {
-    try {
-      return await change();
-    } catch (error) {
-      const isHeld = codes.includes(errorCode(error) ?? "");
-      if (!isHeld || pauseMs > MAX_PAUSE_MS) throw error;
-    }
-    await sleep(pauseMs);
-  }
 }
 
 /** Renames a file or directory of the host, even if it is held for a moment. */

@@ -40,6 +40,7 @@ import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "../common/errors.ts";
 import { sleep } from "../../src/util/timers.ts";
+import { retryWhileHeld } from "./retry.ts";
 
 /** Name of a lock file: the holder's boot id, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
@@ -215,12 +216,13 @@ async function removeLocks(
   { times, mayBePaused }: StaleLocks,
   { patienceMs }: LockTiming,
 ): Promise<void> {
-  for (const path of times.keys()) removeLockFile(path);
+  for (const path of times.keys()) await removeLockFile(path);
   if (mayBePaused) await sleep(patienceMs);
 }
 
-function removeLockFile(path: string): void {
-  fs.rmSync(path, { recursive: true, force: true });
+function removeLockFile(path: string): Promise<void> {
+  const options = { recursive: true, force: true };
+  return retryWhileHeld(() => fs.rmSync(path, options));
 }
 
 function listLocks(folder: string): LockFile[] {
@@ -376,7 +378,7 @@ class HeldDirectoryLock implements DirectoryLock {
   async release(): Promise<void> {
     clearInterval(this.#timer);
     await this.#renewal;
-    removeLockFile(this.path);
+    await removeLockFile(this.path);
     await this.#close?.();
   }
 
@@ -507,7 +509,7 @@ async function holdAdvisoryLock(
     await file.lock(true);
   } catch (error) {
     file.close();
-    removeLockFile(path);
+    await removeLockFile(path);
     throw error;
   }
   return () => Promise.resolve(file[Symbol.dispose]());

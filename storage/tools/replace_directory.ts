@@ -11,6 +11,7 @@ import {
   removePath,
   renamePath,
   resolveLinks,
+  retryWhileHeld,
 } from "../node/file_system.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../../src/codec/minor_release.ts";
 import { appendHostRecord } from "./copy_group.ts";
@@ -159,7 +160,8 @@ export async function undoReplacement(directory: string): Promise<string> {
 async function renameToFree(from: string, to: string): Promise<void> {
   // Windows cannot rename over an empty directory. Elsewhere the rename is
   // atomic, so the path never disappears.
-  if (process.platform === "win32" && fs.existsSync(to)) fs.rmdirSync(to);
+  const isInTheWay = process.platform === "win32" && fs.existsSync(to);
+  if (isInTheWay) await retryWhileHeld(() => fs.rmdirSync(to));
   await renamePath(from, to);
 }
 

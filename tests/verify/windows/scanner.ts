@@ -1,6 +1,6 @@
 /**
- * `scanner.ts DIRECTORY`: holds each new file for 0.3 s as a virus scanner does,
- * so that others can read and write it, but not rename or remove it. Runs on
+ * `scanner.ts DIRECTORY`: holds each new file and folder for 0.3 s, like a virus
+ * scanner. Others can read and write it, but not rename or remove it. Runs on
  * Deno for Windows, because `node:fs` cannot choose that sharing mode.
  *
  * @module
@@ -14,6 +14,8 @@ const HOLD_MS = 300;
 const GENERIC_READ = 0x8000_0000;
 const FILE_SHARE_READ_WRITE = 0b011;
 const OPEN_EXISTING = 3;
+/** `FILE_FLAG_BACKUP_SEMANTICS` */
+const ALSO_FOLDERS = 0x0200_0000;
 const INVALID_HANDLE = -1n;
 
 const { CloseHandle, CreateFileW } = Deno.dlopen("kernel32.dll", {
@@ -27,7 +29,8 @@ const { CloseHandle, CreateFileW } = Deno.dlopen("kernel32.dll", {
 function hold(path: string): void {
   const name = Buffer.from(`${path}\0`, "utf16le");
   const mode = [GENERIC_READ, FILE_SHARE_READ_WRITE] as const;
-  const handle = CreateFileW(name, ...mode, null, OPEN_EXISTING, 0, null);
+  const flags = [OPEN_EXISTING, ALSO_FOLDERS] as const;
+  const handle = CreateFileW(name, ...mode, null, ...flags, null);
   if (handle !== INVALID_HANDLE) setTimeout(CloseHandle, HOLD_MS, handle);
 }
 

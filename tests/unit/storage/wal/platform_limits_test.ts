@@ -86,6 +86,17 @@ describe("WalStorage on Windows", () => {
     assert(!disk.paths().some(isFirst));
   });
 
+  it("releases a lock whose file is held for a moment", async () => {
+    const directory = temporaryDirectory();
+    const lock = await nodeFileSystem().lock(directory);
+    const remove = mock.method(fs, "rmSync", (path: string) => {
+      remove.mock.restore();
+      throw new SystemError("EBUSY", path);
+    });
+    await lock.release();
+    assertEquals([remove.mock.callCount(), fs.readdirSync(directory)], [1, []]);
+  });
+
   it("gives up on a file that stays held", async () => {
     const disk = new FakeFileSystem();
     disk.scanNewFile = () => Infinity;
