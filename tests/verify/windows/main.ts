@@ -125,6 +125,10 @@ startWine();
 for (const [name, check] of Object.entries(CHECKS)) {
   if (names.length > 0 && !names.includes(name)) continue;
   console.log(`Checking ${name}`);
-  await check();
+  await check().catch((error) => {
+    // After an uncaught error, Deno would skip the listeners that stop Wine.
+    console.error(error);
+    process.exit(1);
+  });
 }
 process.exit(0);
