@@ -4,21 +4,29 @@
 # the host names of the members and of the service.
 set -eu
 names=$(printf 'DNS:%s,' "$@")
-key="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
-mkdir -m 700 secrets
-mkdir secrets/member
-cd secrets/member
+umask 077
+mkdir secrets secrets/member
+cd secrets
 for file in secret token admin-token; do
-  openssl rand -hex 32 > "$file"
+  openssl rand -hex 32 > "member/$file"
 done
-openssl req -x509 $key -subj "/CN=kv authority" -days 3650 \
-  -keyout ../ca.key -out ca.pem
-openssl req -new $key -subj "/CN=kv" \
-  -addext "subjectAltName=${names}DNS:localhost,IP:127.0.0.1" \
-  -keyout member.key -out ../member.csr
-openssl x509 -req -in ../member.csr -copy_extensions copy -days 365 \
-  -CA ca.pem -CAkey ../ca.key -CAserial ../ca.srl -CAcreateserial \
-  -out member.pem
+
+# The key identifiers tell two authorities of the same name apart while one
+# replaces the other.
+openssl ecparam -name prime256v1 -genkey -noout -out ca.key
+printf '%s\n' basicConstraints=critical,CA:TRUE subjectKeyIdentifier=hash > ca.ext
+openssl req -new -key ca.key -subj "/CN=kv authority" -out ca.csr
+openssl x509 -req -in ca.csr -extfile ca.ext -sha256 -days 3650 \
+  -signkey ca.key -out member/ca.pem
+
+openssl ecparam -name prime256v1 -genkey -noout -out member/member.key
+printf '%s\n' "subjectAltName=${names}DNS:localhost,IP:127.0.0.1" \
+  authorityKeyIdentifier=keyid > member.ext
+openssl req -new -key member/member.key -subj "/CN=kv" -out member.csr
+openssl x509 -req -in member.csr -extfile member.ext -sha256 -days 365 \
+  -CA member/ca.pem -CAkey ca.key -CAserial ca.srl -CAcreateserial \
+  -out member/member.pem
+
 # Containers read the files as another user. The folder `secrets` protects them.
-chmod 755 .
-chmod 644 ./*
+chmod 755 member
+chmod 644 member/*

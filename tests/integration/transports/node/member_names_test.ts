@@ -36,22 +36,23 @@ const STRANGERS = [
 function createAuthority(): (altName: string) => TlsCredentials {
   const cwd = temporaryDirectory();
   const read = (file: string) => readFileSync(`${cwd}/${file}`, "utf8");
-  function create(extensions: string, flags: string): void {
-    writeFileSync(
-      `${cwd}/config`,
-      `[req]\ndistinguished_name=req\n[own]\n${extensions}\n`,
-    );
-    const command =
-      `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -config config -extensions own ${flags}`;
+  const openssl = (command: string) =>
     execFileSync("openssl", command.split(" "), { cwd, stdio: "pipe" });
+  function create(file: string, name: string, extensions: string, by: string) {
+    writeFileSync(`${cwd}/extensions`, `${extensions}\n`);
+    openssl(`ecparam -name prime256v1 -genkey -noout -out ${file}.key`);
+    openssl(`req -new -key ${file}.key -subj /CN=${name} -out csr`);
+    openssl(`x509 -req -in csr -extfile extensions -sha256 ${by} -out ${file}`);
   }
-  create("basicConstraints=CA:TRUE", "-subj /CN=corp -keyout ca.key -out ca");
+  create("ca", "corp", "basicConstraints=CA:TRUE", "-signkey ca.key");
   return (altName) => {
     create(
+      "cert",
+      "db.corp.test",
       `subjectAltName=@names\n[names]\nIP.0=127.0.0.9\n${altName}`,
-      "-subj /CN=db.corp.test -CA ca -CAkey ca.key -keyout key -out cert",
+      "-CA ca -CAkey ca.key -CAcreateserial",
     );
-    return { cert: read("cert"), key: read("key"), ca: read("ca") };
+    return { cert: read("cert"), key: read("cert.key"), ca: read("ca") };
   };
 }
 
