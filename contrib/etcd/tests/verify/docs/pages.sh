@@ -57,7 +57,10 @@ docker() {
 kubectl() {
   case $1 in
     apply) deploy kubernetes.yaml ;;
-    exec) shift 3; eval "$(echo "$*" | localize 1)" ;;
+    # Pods are numbered from 0, and the members here from 1.
+    exec)
+      pod=$2 id=$((${2#kv-} + 1)); shift 3
+      eval "$(echo "$*" | sed "s/$pod/kv-$id/" | localize "$id")" ;;
   esac
 }
 
