@@ -79,7 +79,8 @@ const MISTAKES = {
   "plain HTTP over a network": /http:\/\/10\./,
   "a token in a command's arguments": /Bearer \$|--user \w+:/,
   "a credential file that others can read": /^ *openssl rand .*>/m,
-  "a fixed credential": /(SECRET|TOKEN)=\w/,
+  // `deno task example` sets this token, and listens only on loopback.
+  "a fixed credential": /(SECRET|TOKEN)=(?!local-token )\w/,
   "an exposed port without authentication":
     /balsa-etcd serve(?=.* --(http|etcd) (?!127\.))(?!.*--(token-file|client-ca))/,
   "an exposed port without TLS":
@@ -90,6 +91,7 @@ it("the deployment pages show no unsafe commands", () => {
   const pages = globSync([
     "docs/{deployment,getting-started,runbooks}/*.md",
     "contrib/etcd/{README,docs/*}.md",
+    "examples/*/README.md",
   ]);
   assert(pages.includes("contrib/etcd/docs/running.md"));
   for (const path of pages) {
