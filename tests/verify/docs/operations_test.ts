@@ -16,6 +16,10 @@ const [, RESTORE = "", START = ""] = Array.from(
 /** For each section with commands, the shell commands that set it up. */
 const SITUATIONS: Readonly<Record<string, string>> = {
   "The balsa command": "cluster",
+  "Deno permissions": `
+    mkdir DIR
+    echo "import { runMember } from '$ROOT/tests/verify/docs/without_all_permissions.ts';
+      await runMember('127.0.0.1:9001');" >main.ts`,
   "Backups": "",
   "Graceful shutdown and rolling restarts": "choose_leader 2",
   "Move a data directory": "mkdir new-disk",
@@ -102,4 +106,6 @@ describePages("the runbooks and deployment pages", {
   pages: PAGES,
   situations: SITUATIONS,
   shared: SHARED,
+  prelude:
+    `deno() { shift; "${Deno.execPath()}" run --config $ROOT/deno.json "$@"; }`,
 });

@@ -1,4 +1,4 @@
-/** Member 1 runs on Deno with the permissions that docs/deployment/edge.md lists. */
+/** Member 1 runs on Deno with the permissions that docs/deployment/production.md lists. */
 import { it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { startCluster } from "../../support/e2e/sqlite/cluster.ts";

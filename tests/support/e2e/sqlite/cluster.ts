@@ -5,6 +5,7 @@
  * @module
  */
 import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { assert, assertEquals } from "@std/assert";
@@ -38,7 +39,7 @@ export type Remote<T> = {
 export interface ClusterOptions extends Partial<DatabaseOptions> {
   /** The source of a program that calls `serve`. */
   readonly program?: string;
-  /** Replaces Deno's `-A`. */
+  /** Replaces Deno's `-A` with the flags of the production page. */
   readonly hasNarrowPermissions?: boolean;
   readonly network?: Network | undefined;
 }
@@ -151,7 +152,7 @@ export async function startCluster<More = Calls>(
   const { hasNarrowPermissions, network, program = PROGRAM, ...rest } = options;
   const [directory, file] = [temporaryDirectory(), bundleOf(program)];
   const permissions = hasNarrowPermissions
-    ? ["-N", `-R=${directory}`, `-W=${directory}`, "-S=hostname,statfs"]
+    ? documentedPermissions(directory)
     : ["-A"];
   const programs = COMMANDS.map((command) =>
     [...command, file].flatMap((word) => word === "-A" ? permissions : word)
@@ -160,4 +161,11 @@ export async function startCluster<More = Calls>(
   const layout = { directory, network, ports, programs };
   const cluster = new SqliteProcessCluster<More>(layout, rest);
   return await cluster.closeOnError(cluster.start(IDS));
+}
+
+function documentedPermissions(directory: string): string[] {
+  const page = readFileSync("docs/deployment/production.md", "utf8");
+  const [command = ""] = /^deno run .*? main\.ts$/ms.exec(page) ?? [];
+  return [...command.matchAll(/--allow-\S+/g)]
+    .map(([flag]) => flag.replace("DIR", directory));
 }
