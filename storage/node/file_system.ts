@@ -233,19 +233,9 @@ export function writeFully(
   bytes: Uint8Array,
   position: number,
 ): void {
-  let done = fileSystem.write(file, bytes, position);
-  while (done < bytes.length) {
-    const more = fileSystem.write(
-      file,
-      bytes.subarray(done),
-      position + done,
-    );
-    if (more <= 0) {
-      throw new Error(
-        `Cannot write to the log: ${done} of ${bytes.length} bytes were written`,
-      );
-    }
-    done += more;
+  for (let done = 0; done < bytes.length;) {
+    const rest = done === 0 ? bytes : bytes.subarray(done);
+    done += requireProgress(fileSystem.write(file, rest, position + done));
   }
 }
 
@@ -259,13 +249,13 @@ export async function writeFullyLater(
   for (let done = 0; done < bytes.length;) {
     const rest = done === 0 ? bytes : bytes.subarray(done);
     const more = await fileSystem.writeLater(file, rest, position + done);
-    if (more <= 0) {
-      throw new Error(
-        `Cannot write to a file: ${done} of ${bytes.length} bytes were written`,
-      );
-    }
-    done += more;
+    done += requireProgress(more);
   }
+}
+
+function requireProgress(writtenBytes: number): number {
+  if (writtenBytes > 0) return writtenBytes;
+  throw new Error("Cannot write to a file: the disk accepted no bytes");
 }
 
 /**

@@ -55,13 +55,10 @@ export class BackupDirectory {
   }
 
   async list(): Promise<string[]> {
-    const mode = 0o700;
-    const top = await fs.promises.mkdir(this.#path, { mode, recursive: true });
+    const fileSystem = nodeFileSystem();
     // A new directory must survive a power loss, like the backups in it.
-    if (top !== undefined) {
-      for (let path = this.#path; path.length >= top.length;) {
-        await nodeFileSystem().syncDirectory(path = dirname(path));
-      }
+    for (const made of fileSystem.makeDirectory(this.#path)) {
+      await fileSystem.syncDirectory(dirname(made));
     }
     return await fs.promises.readdir(this.#path);
   }
