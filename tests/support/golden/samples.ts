@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { assert } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, Table } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
@@ -68,6 +68,76 @@ export const TABLES: Sample = {
         if (round > 2) assert(await group.commands.cancel(null), "lost timer");
       },
       read: () => group.queries.rows(),
+      checksum: () => machine.checksum?.(),
+    };
+  },
+};
+
+const newAccounts = defineMachine({
+  state: {
+    accounts: new Table({
+      key: z.int(),
+      row: z.object({ email: z.string(), isWelcomed: z.boolean() }),
+      indexes: {
+        byEmail: { on: ["email"], unique: true },
+        byIsWelcomed: { on: ["isWelcomed", "email"] },
+      },
+    }),
+  },
+  idempotency: { retentionMs: CENTURY_MS },
+  tasks: { welcome: { input: z.int(), report: "welcomed" } },
+  commands: {
+    open: {
+      input: z.int(),
+      run({ accounts }, id, ctx) {
+        accounts.set(id, { email: `${9 - id}@example.com`, isWelcomed: false });
+        ctx.after(0, "welcome", id);
+        return accounts.size;
+      },
+    },
+    welcomed: {
+      input: z.int(),
+      run({ accounts }, id) {
+        present(accounts.get(id)).isWelcomed = true;
+      },
+    },
+  },
+  queries: {
+    all: ({ accounts }) => [...accounts.index("byEmail").values()],
+    waiting: ({ accounts }) =>
+      accounts.index("byIsWelcomed").count({ prefix: [false] }),
+  },
+});
+
+/** Indexes, idempotency keys, and tasks that have finished or failed. */
+const ACCOUNTS: Sample = {
+  name: "accounts",
+  async start(host) {
+    const machine = newAccounts();
+    const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    const open = (id: number) =>
+      group.commands.open(id, { caller: "ada", idempotencyKey: `key-${id}` });
+    return {
+      async write(round) {
+        const stop = new AbortController();
+        let hasFailed = false;
+        const working = group.work({
+          welcome(id) {
+            if (id % 2 === 0 || round > 2) return id;
+            hasFailed = true;
+            throw new Error("The mail server is down");
+          },
+        }, { signal: stop.signal });
+        if (round > 2) assertEquals([await open(2), await open(5)], [1, 4]);
+        for (const id of [2 * round, 2 * round + 1]) await open(id);
+        const waiting = round > 2 ? 0 : round;
+        await until(async () =>
+          await group.queries.waiting() === waiting && (round > 2 || hasFailed)
+        );
+        stop.abort();
+        await working;
+      },
+      read: () => group.queries.all(),
       checksum: () => machine.checksum?.(),
     };
   },
@@ -220,4 +290,10 @@ const CATALOG: Sample = {
   },
 };
 
-export const SAMPLES: readonly Sample[] = [TABLES, MIGRATION, KV, CATALOG];
+export const SAMPLES: readonly Sample[] = [
+  TABLES,
+  ACCOUNTS,
+  MIGRATION,
+  KV,
+  CATALOG,
+];
