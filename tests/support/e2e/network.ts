@@ -28,7 +28,7 @@ const SANDBOX_VARIABLE = "CHAOS_SANDBOX";
 /** The first three bytes of all addresses. The last byte is the member's id. */
 const SUBNET = "10.87.0";
 /** The address of the test, whose clients connect to all members. */
-const TEST_ADDRESS = `${SUBNET}.254`;
+export const TEST_ADDRESS = `${SUBNET}.254`;
 /**
  * Limits a device to packets of Ethernet's size. With segmentation offload, the
  * kernel would deliver or drop up to 64 KiB as one packet, whatever the MTU.

@@ -27,6 +27,10 @@ export class Ledger {
   unknownClaims = 0;
   readonly acks: { id: number; outcome: "ok" | "late" | Failure }[] = [];
   readonly events: { id: number; type: string }[] = [];
+  /** The bodies of finished jobs that no idempotency key retains. */
+  readonly erasable: string[] = [];
+  /** The text of each alert that the receiver has accepted. */
+  readonly alerts = new Set<string>();
 
   /** Returns the jobs that had this event, in the order of the feed. */
   ids(type: string): number[] {
@@ -75,6 +79,14 @@ export class Ledger {
       const { length } = this.ids(type);
       if (length === stats[type]) continue;
       yield `${stats[type]} jobs are ${type}, but ${length} in the feed`;
+    }
+  }
+
+  /** Tasks run at least once, so only missing and unfounded alerts are wrong. */
+  *checkAlerts({ dead }: Drained): Iterable<string> {
+    const due = new Set(dead.map(({ id }) => `Job ${id} is a dead letter`));
+    for (const text of due.symmetricDifference(this.alerts)) {
+      yield `"${text}" is ${due.has(text) ? "missing" : "unexpected"}`;
     }
   }
 

@@ -1,5 +1,5 @@
 /**
- * Producers, workers and a feed reader, each with its own remote client.
+ * Producers, workers, a feed reader and live queries, each with its own remote client.
  *
  * @module
  */
@@ -15,12 +15,14 @@ import type { Job, newQueue } from "../../../examples/job_queue/machine.ts";
 import { Random } from "../../support/random.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import type { Servers } from "../../support/e2e/examples/job_queue/servers.ts";
+import type { Stats } from "../../support/e2e/examples/job_queue/history.ts";
 import { type Drained, type Failure, Ledger } from "./ledger.ts";
 
 type Queue = ClientFor<typeof newQueue>;
 
 const PRODUCERS = 2;
 const WORKERS = 3;
+const SUBSCRIBERS = 3;
 /** The mean pause of a producer. */
 const PAUSE_MS = 250;
 /** Dead letters stay forever, so they must be too rare to look like a leak. */
@@ -38,6 +40,8 @@ export class Load {
   readonly #random: Random;
   readonly #running: Promise<void>[] = [];
   readonly #reading = new AbortController();
+  /** The latest result of each subscriber's live query. */
+  readonly #liveStats: Stats[] = [];
   #isStopped = false;
   #jobs = 0;
 
@@ -48,6 +52,7 @@ export class Load {
 
   async start(): Promise<void> {
     void this.#follow(await this.#connect().queries.cursor(undefined, PATIENT));
+    for (let i = 0; i < SUBSCRIBERS; i++) void this.#subscribe(i);
     for (let i = 0; i < PRODUCERS + WORKERS; i++) {
       this.#running.push(this.#run(i < PRODUCERS));
     }
@@ -85,7 +90,14 @@ export class Load {
     }
   }
 
-  /** Reads the feed to its end, and stops the reader. */
+  async finishLiveQueries({ stats }: Drained): Promise<void> {
+    await until(
+      () => equal(this.#liveStats, Array(SUBSCRIBERS).fill(stats)),
+      { what: "see the final result of each live query", everyMs: 200 },
+    );
+  }
+
+  /** Reads the feed to its end, and stops all readers. */
   async finishFeed({ stats }: Drained): Promise<void> {
     const { ledger } = this;
     await until(
@@ -115,7 +127,8 @@ export class Load {
 
   async #add({ commands }: Queue): Promise<void> {
     const number = this.#jobs++;
-    const body = `${number % POISON_EVERY === 0 ? "poison" : "job"}-${number}`;
+    // No body is part of another, so that a search of the files is exact.
+    const body = `${number % POISON_EVERY === 0 ? "poison" : "job"}(${number})`;
     const result = await this.#call((it) => commands.add({ body }, it));
     this.ledger.adds.set(body, result);
   }
@@ -123,7 +136,11 @@ export class Load {
   /** Returns true if there was a job. Leaves some jobs to their timers. */
   async #work({ commands }: Queue): Promise<boolean> {
     const input = { visibilityMs: 5_000 };
-    const job = await this.#call((it) => commands.claim(input, it));
+    let hasKey = false;
+    const job = await this.#call((options) => {
+      hasKey = options.idempotencyKey !== undefined;
+      return commands.claim(input, options);
+    });
     if (job === "unknown") this.ledger.unknownClaims++;
     if (job === null || typeof job === "string") return false;
     this.ledger.claims.push(job);
@@ -135,6 +152,9 @@ export class Load {
       })
     );
     this.ledger.acks.push({ id: job.id, outcome });
+    if (outcome === "ok" && !hasKey && job.attempts === 1) {
+      this.ledger.erasable.push(job.body);
+    }
     return true;
   }
 
@@ -165,6 +185,27 @@ export class Load {
     const kind = `${error.code} ${error.outcome}`;
     this.failures[kind] = (this.failures[kind] ?? 0) + 1;
     return error.outcome === "unknown" ? "unknown" : "refused";
+  }
+
+  /** Resubscribes now and then, so that a leaked subscription would show. */
+  async #subscribe(subscriber: number): Promise<void> {
+    const { signal } = this.#reading;
+    const { live } = this.#connect();
+    try {
+      while (!signal.aborted) {
+        for await (const stats of live.stats(undefined, { signal })) {
+          const previous = this.#liveStats[subscriber] ?? stats;
+          if (stats.done < previous.done || stats.dead < previous.dead) {
+            const results = JSON.stringify([previous, stats]);
+            this.violations.push(`a live query went back: ${results}`);
+          }
+          this.#liveStats[subscriber] = stats;
+          if (subscriber > 0 && this.#random.chance(0.05)) break;
+        }
+      }
+    } catch (error) {
+      if (!signal.aborted) this.violations.push(`a live query ended: ${error}`);
+    }
   }
 
   async #follow(after: string): Promise<void> {

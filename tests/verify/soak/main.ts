@@ -1,8 +1,9 @@
 /**
  * `deno task verify soak -- [--minutes N] [--seed N]`: runs the compiled job
- * queue under load, faults and new releases. Then checks every job, the resources
- * of the member that never stopped, and the last backup. A seed repeats the
- * faults, but not their timing. The log and the data stay in `dist/soak`.
+ * queue under load, faults, purges and new releases. Then checks every job, task
+ * and live query, the resources of the member that never stopped, and the last
+ * backup. A seed repeats the faults, but not their timing. The log and the data
+ * stay in `dist/soak`.
  *
  * @module
  */
@@ -23,11 +24,12 @@ import { chooseConfig } from "../../../tools/choose_config.ts";
 import { present } from "../../support/present.ts";
 import { Random } from "../../support/random.ts";
 import { requires } from "../../support/requires.ts";
-import { sleep } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 import {
   isSandboxed,
   Network,
   runInSandbox,
+  TEST_ADDRESS,
 } from "../../support/e2e/network.ts";
 import { Clients } from "../../support/e2e/examples/job_queue/clients.ts";
 import { Operator } from "../../support/e2e/examples/job_queue/operator.ts";
@@ -116,6 +118,19 @@ async function takeSamples(): Promise<void> {
   }
 }
 
+/** Fails the first attempt of each alert, so that every task is retried. */
+function receiveAlerts(): Deno.HttpServer<Deno.NetAddr> {
+  const attempted = new Set<string>();
+  const options = { hostname: TEST_ADDRESS, port: 0, onListen() {} };
+  return Deno.serve(options, async (request) => {
+    const text = await request.text();
+    const isRetry = attempted.has(text);
+    (isRetry ? ledger.alerts : attempted).add(text);
+    return new Response(null, { status: isRetry ? 204 : 503 });
+  });
+}
+
+servers.env.ALERT_URL = `http://${TEST_ADDRESS}:${receiveAlerts().addr.port}`;
 servers.env.BACKUP_DIRECTORY = backups;
 print(`seed ${seed}, ${minutes} minutes, in ${directory}`);
 await operator.grow(servers.all.slice(0, 3));
@@ -143,6 +158,19 @@ const drained = load.drain();
 await check(
   "no job is lost or applied twice",
   async () => ledger.checkJobs(await drained),
+);
+await check("every dead letter raises an alert", async () => {
+  const end = await drained;
+  await until(() => ledger.alerts.size >= end.dead.length, {
+    what: "receive all alerts",
+    limitMs: 120_000,
+    everyMs: 200,
+  });
+  return ledger.checkAlerts(end);
+});
+await check(
+  "live queries end with the final state",
+  async () => load.finishLiveQueries(await drained),
 );
 await check("the feed ends", async () => load.finishFeed(await drained));
 await check(

@@ -3,7 +3,10 @@
  *
  * @module
  */
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import { assert, assertEquals } from "@std/assert";
+import { errorCode } from "../../../storage/common/errors.ts";
 import { present } from "../../support/present.ts";
 import type { Random } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
@@ -29,6 +32,21 @@ type Event = readonly [name: string, leader: number, run: () => Promise<void>];
 const IDS = [1, 2, 3];
 /** Each fault occurs once in a round, so an hour's quarters are comparable. */
 const ROUND_MINUTES = 15;
+
+/** Returns the files of a running member that contain `text`. */
+function findFiles(directory: string, text: string): string[] {
+  return readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map(({ name, parentPath }) => join(parentPath, name))
+    .filter((path) => {
+      try {
+        return readFileSync(path).includes(text);
+      } catch (error) {
+        if (errorCode(error) === "ENOENT") return false;
+        throw error;
+      }
+    });
+}
 
 /** Spreads the events over the minutes. A slow recovery prolongs the run. */
 export async function runSchedule(
@@ -77,6 +95,16 @@ export async function runSchedule(
     await deploy(3, "good");
   }
 
+  async function purge() {
+    const { erasable } = load.ledger;
+    const { length } = erasable;
+    const body = await servers.until("finish a job", () => erasable[length]);
+    const find = () => IDS.flatMap((id) => findFiles(server(id).data, body));
+    assert(find().length > 0, `Cannot find ${body} before the purge`);
+    await operator.purge();
+    assertEquals(find(), [], `The purge has left ${body}`);
+  }
+
   function drawRound(round: number): Event[] {
     const id = 2 + round % 2;
     const faults: Event[] = [
@@ -84,6 +112,7 @@ export async function runSchedule(
       [`server ${id} is killed`, 1, () => kill(id)],
       ["servers 2 and 3 are killed", 1 + round % 3, () => kill(2, 3)],
       [`server ${id} gets a new disk`, 1, () => operator.wipe(server(id))],
+      ["deleted jobs are purged", 1 + round % 3, purge],
       ...NETWORK_FAULTS.map(({ begin, name }, at): Event => {
         const leader = 1 + (round + at) % 3;
         const followers = [1 + leader % 3, 1 + (leader + 1) % 3] as const;

@@ -102,6 +102,10 @@ export class Operator {
     await this.#insist(["snapshot"], [server]);
   }
 
+  async purge(): Promise<void> {
+    await this.#must(["purge"]);
+  }
+
   /**
    * Takes a backup under load, and later replaces all disks with it. Checks the
    * history up to then, in which the backup is a read of the restored numbers.
