@@ -247,6 +247,7 @@ const RESTART_COMMANDS: Commands = {
     examples: ["", "2 --wait 5m && ssh host-2 systemctl restart orders"],
     notes:
       `If you specify MEMBER, the command waits until that member is safe to stop.
+Otherwise it waits only with --wait, until any member is.
 ${MEMBER_NOTE}`,
     run: planRestart,
   },

@@ -36,12 +36,12 @@ interface RestartDecision {
  */
 export async function planRestart(call: Call): Promise<ExitCode> {
   const { args: [name], io } = call;
-  const deadline = performance.now() + (call.time("wait") ?? Infinity);
+  const waitMs = call.time("wait") ?? (name === undefined ? 0 : Infinity);
+  const deadline = performance.now() + waitMs;
   let reported = "";
   for (;;) {
     const { members, permanent, reason } = await fetchDecision(call);
-    const isFinal = name === undefined || permanent;
-    if (reason === null || isFinal || performance.now() >= deadline) {
+    if (reason === null || permanent || performance.now() >= deadline) {
       if (members.length === 0) call.print({ members, reason }, []);
       else call.print({ members }, describePlan(members));
       if (reason === null) return EXIT.ok;

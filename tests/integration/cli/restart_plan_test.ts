@@ -68,6 +68,12 @@ describe("balsa restart-plan", () => {
     assertEquals(err, "waiting: not joined\nwaiting: member 3 is not ready");
   });
 
+  it("waits for any member if --wait is given without one", async () => {
+    const replies = [planWith("no leader"), planWith(null)];
+    const { code, err } = await run("restart-plan --wait 1m", ...replies);
+    assertEquals([code, err], [0, "waiting: no leader"]);
+  });
+
   it("exits with 1 and prints JSON if the member is still unsafe to stop after the wait", async () => {
     const line = "restart-plan 1 --wait 0 --json";
     const { code, err, out } = await run(line, planWith(null));
