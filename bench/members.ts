@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { readFile } from "node:fs/promises";
 import process from "node:process";
+import { readResidentBytes } from "./processes.ts";
 import { KEY_LENGTH } from "./requests.ts";
 import {
   type Context,
@@ -42,7 +42,7 @@ export async function measureMemory(context: Context): Promise<Table[]> {
   const rows: Cell[][] = [];
   for (const { name, start } of comparedServers(context)) {
     await withServer(context, start, async (subject) => {
-      const before = await memoryOf(subject);
+      const before = memoryOf(subject);
       const { term } = await subject.leader();
       const { failures, perSecond } = await sendLoad(subject, {
         work: "write",
@@ -53,10 +53,10 @@ export async function measureMemory(context: Context): Promise<Table[]> {
         requests: writes,
         run: 0,
       });
-      const after = await memoryOf(subject);
+      const after = memoryOf(subject);
       const elections = (await subject.leader()).term - term;
       await sleep(1_000 * idleSeconds);
-      const idle = await memoryOf(subject);
+      const idle = memoryOf(subject);
       const perKey = (after.median - before.median) * MIB / writes;
       const overhead = Math.round(perKey - KEY_LENGTH - VALUE_BYTES);
       rows.push([
@@ -82,13 +82,8 @@ export async function measureMemory(context: Context): Promise<Table[]> {
 }
 
 /** Returns the memory of all members in MiB. */
-async function memoryOf({ pids }: Subject): Promise<Spread> {
-  return spread(
-    await Promise.all(pids.map(async (pid) => {
-      const status = await readFile(`/proc/${pid}/status`, "utf8");
-      return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1]) / 1_024;
-    })),
-  );
+function memoryOf({ pids }: Subject): Spread {
+  return spread(pids.map((pid) => readResidentBytes(pid) / MIB));
 }
 
 /**

@@ -5,6 +5,7 @@
  * @module
  */
 import { type ChildProcess, spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
@@ -183,6 +184,12 @@ const children = new Set<ChildProcess>();
 /** Kills all processes that are still running. */
 export function killAll(): void {
   for (const child of children) signal(child, "SIGKILL");
+}
+
+/** Returns the resident memory of a process on Linux. */
+export function readResidentBytes(pid: number): number {
+  const status = readFileSync(`/proc/${pid}/status`, "utf8");
+  return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1]) * 1_024;
 }
 
 /**

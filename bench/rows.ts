@@ -12,6 +12,7 @@ import {
   STATE_CHECK_MS,
 } from "./large_machine.ts";
 import { IDS, MemberCluster } from "./member_cluster.ts";
+import { readResidentBytes } from "./processes.ts";
 import type { Context } from "./servers.ts";
 import type { Cell, Table } from "./stats.ts";
 import { sleep } from "../tests/support/waiting.ts";
@@ -40,6 +41,7 @@ export async function measureRows(context: Context): Promise<Table[]> {
     head: [
       ...["keys", "rows", "encoded bytes"],
       ...["more on the leader", "more on a follower", "more after a restart"],
+      "resident bytes",
     ],
     rows: lives.map(({ memory }) => memory),
   }, {
@@ -86,6 +88,8 @@ async function measureLife(
   const leader = await cluster.leader();
   const [follower = 0, absent = 0] = IDS.filter((id) => id !== leader);
   const emptyBytes = await bytesOf(follower);
+  const residentBytes = () => readResidentBytes(cluster.pid(leader));
+  const emptyResidentBytes = residentBytes();
   const encoded = encodedBytes(keys, rows);
   const overheadOf = async (id: number) =>
     Math.round((await bytesOf(id) - emptyBytes) / rows - encoded);
@@ -93,6 +97,8 @@ async function measureLife(
   await cluster.stop(absent);
   await step("write the rows", () => askLeader("add", rows));
   await step("take a snapshot", () => askAll("snapshot"));
+  // This comes first, because counting the reachable bytes collects garbage.
+  const resident = Math.round((residentBytes() - emptyResidentBytes) / rows);
   const overheads = [await overheadOf(leader), await overheadOf(follower)];
   await step("send and install it", () => cluster.restart(absent, setup));
   await step("restart", () => cluster.restart(follower, setup));
@@ -116,5 +122,5 @@ async function measureLife(
   await step("restart and catch up", () => cluster.restart(leader, upgraded));
   await step("delete half as a range", () => askLeader("deleteHalf"));
   await step("`clear()`", () => askLeader("clear"));
-  return { memory: [keys, rows, encoded, ...overheads], steps };
+  return { memory: [keys, rows, encoded, ...overheads, resident], steps };
 }
