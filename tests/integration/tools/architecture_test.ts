@@ -594,7 +594,7 @@ describe("Outgoing TLS connections", () => {
   const findSources = (pattern: RegExp) =>
     sources.filter(({ path, text }) =>
       path.endsWith(".ts") && (isPublic(path) || isProgram(path)) &&
-      pattern.test(text)
+      pattern.test(text.replace(/^ *\* .*/gm, ""))
     );
 
   it("of node:tls are opened only by the transports, which need a secret on Deno", () => {
