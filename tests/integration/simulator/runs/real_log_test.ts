@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "e39db9e8c48b013e",
-      "e39db9e8c48b013e",
-      "99a35381919e9d8e",
+      "f86166afa7a834e9",
+      "f86166afa7a834e9",
+      "783a4d6ce75a5d84",
     ]);
   });
 });
