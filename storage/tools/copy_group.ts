@@ -11,6 +11,7 @@ import {
 import { allMembers } from "../../src/core/tracker.ts";
 import {
   type ConfState,
+  EMPTY_CONF,
   type Entry,
   entryBytes,
   type GroupId,
@@ -18,7 +19,6 @@ import {
   type MemberId,
   type SnapshotMeta,
 } from "../../src/core/types.ts";
-import { EMPTY_CONF } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
@@ -73,7 +73,16 @@ export async function copyGroup(
   const conf = snapshot.index === 0 ? snapshot.conf : EMPTY_CONF;
   await createGroup(storage, { group, id, conf });
   if (snapshot.index > 0) {
-    await copySnapshot(source, { storage, group }, progress);
+    const reader = await source.storage.snapshotReader(stored.group);
+    if (reader === undefined || reader.meta.index !== snapshot.index) {
+      throw new RaftError(
+        "corrupt",
+        `Cannot copy group ${stored.group}: its snapshot at index ${snapshot.index} is missing`,
+      );
+    }
+    const copy = { group, meta: snapshot, chunks: reader.chunks() };
+    await installSnapshot(storage, copy, progress);
+    reader.release?.();
   }
   let batch: Entry[] = [];
   let bytes = 0;
@@ -149,25 +158,6 @@ export function skipEntry(
 export function usedMemberIds(conf: ConfState): MemberId[] {
   const ids = new Set([...allMembers(conf), ...conf.removed]);
   return [...ids].sort((a, b) => a - b);
-}
-
-async function copySnapshot(
-  { storage, stored }: GroupSource,
-  target: Pick<GroupTarget, "storage"> & { readonly group: GroupId },
-  progress: ProgressListener | undefined,
-): Promise<void> {
-  const { snapshot } = stored;
-  const reader = await storage.snapshotReader(stored.group);
-  if (reader === undefined || reader.meta.index !== snapshot.index) {
-    throw new RaftError(
-      "corrupt",
-      `Cannot copy group ${stored.group}: its snapshot at index ${snapshot.index} is missing`,
-    );
-  }
-  const { group } = target;
-  const copy = { group, meta: snapshot, chunks: reader.chunks() };
-  await installSnapshot(target.storage, copy, progress);
-  reader.release?.();
 }
 
 /** Stores a snapshot and starts the group's log after it. */

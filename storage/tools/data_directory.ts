@@ -147,7 +147,7 @@ export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
   for (let attempt = 1;; attempt++) {
     const heldBy = await findLockHolder(path);
     try {
-      return await openFrozen(path, await freeze(path, heldBy), { heldBy });
+      return { ...await openFrozen(path, await freeze(path, heldBy)), heldBy };
     } catch (error) {
       // Concurrent writes can make an intact log look damaged, or remove files.
       const mayRetry = heldBy !== null &&
@@ -179,29 +179,18 @@ export async function freeze(
   return frozen;
 }
 
-/** Options for opening a view. */
-export interface ViewOptions {
-  /** Id of the process that uses the directory. @default {null} */
-  readonly heldBy?: number | null | undefined;
-  /**
-   * Opens the log as a host does: reads the newest entries, which reveals
-   * damage in them, and returns damaged groups instead of rejecting.
-   *
-   * @default {false}
-   */
-  readonly asHost?: boolean | undefined;
-}
-
 /**
  * Opens a data directory without changing it. `fileSystem` is a view of the
  * directory.
  *
+ * @param asHost Opens the log as a host does: reads the newest entries, which
+ *   reveals damage in them, and returns damaged groups instead of rejecting.
  * @throws {RaftError} If the directory or one of its groups cannot be opened.
  */
 export async function openFrozen(
   directory: string,
   fileSystem: FrozenFileSystem,
-  { heldBy = null, asHost = false }: ViewOptions = {},
+  { asHost = false }: { readonly asHost?: boolean } = {},
 ): Promise<ReadOnlyLog> {
   const owner = await readOwner(fileSystem, directory);
   const storage = new WalStorage({
@@ -217,7 +206,7 @@ export async function openFrozen(
     await storage.close();
     throw damage;
   }
-  return { directory, owner, heldBy, storage, opened };
+  return { directory, owner, heldBy: null, storage, opened };
 }
 
 /**

@@ -92,15 +92,12 @@ export async function* dump(
     } catch (error) {
       // The member has deleted a segment. If the next entry still exists, it is
       // now in a newer segment.
-      if (!isMissingFile(error) || attempt === MAX_ATTEMPTS) throw error;
+      const isGone = isRaftError(error) && errorCode(error.cause) === "ENOENT";
+      if (!isGone || attempt === MAX_ATTEMPTS) throw error;
     } finally {
       await log.storage.close();
     }
   }
-}
-
-function isMissingFile(error: unknown): boolean {
-  return isRaftError(error) && errorCode(error.cause) === "ENOENT";
 }
 
 /** @throws {RangeError} If the directory does not contain the group. */

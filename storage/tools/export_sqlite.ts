@@ -5,10 +5,7 @@
  * @module
  */
 import fs from "node:fs";
-import type {
-  BackupManifest,
-  BackupReader,
-} from "../../src/codec/backup_format.ts";
+import type { BackupManifest } from "../../src/codec/backup_format.ts";
 import { readBackup } from "../../src/codec/backup_set.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
 import type { GroupId } from "../../src/core/types.ts";
@@ -74,7 +71,9 @@ async function extract(
         for await (const _ of reader.chunks()) signal.throwIfAborted();
         return;
       }
-      for await (const blocks of readBlocks(reader)) {
+      const snapshot = readSnapshot(await readMachineBytes(reader));
+      for await (const [kind, blocks] of snapshot) {
+        if (kind !== "blocks") continue;
         signal.throwIfAborted();
         await output.writeFile(blocks);
         bytes += blocks.length;
@@ -91,12 +90,5 @@ async function extract(
     return { manifest, bytes };
   } finally {
     await output.close();
-  }
-}
-
-async function* readBlocks(reader: BackupReader): AsyncGenerator<Uint8Array> {
-  const bytes = await readMachineBytes(reader);
-  for await (const [kind, content] of readSnapshot(bytes)) {
-    if (kind === "blocks") yield content;
   }
 }

@@ -111,12 +111,9 @@ async function requestBackup(
   if (response.ok && response.body !== null) return response.body;
   const problem =
     `Cannot get a backup from ${shown}: the server responded with ${response.status}`;
-  let text: string;
-  try {
-    text = await within(response.text(), IDLE_TIMEOUT_MS);
-  } catch (cause) {
+  const text = await within(response.text(), IDLE_TIMEOUT_MS).catch((cause) => {
     throw unreachable(`${problem}, but the connection broke`, cause);
-  }
+  });
   throw new RaftError(
     "unreachable",
     `${problem}: ${text.slice(0, 1_000)}`,

@@ -13,7 +13,6 @@ import { resolve } from "node:path";
 import * as z from "zod/mini";
 import type {
   ConfChangeStep,
-  ConfState,
   Entry,
   GroupId,
   LogIndex,
@@ -358,7 +357,7 @@ async function planGroup(
 ): Promise<ForcedGroupPlan> {
   const { conf } = newestConf(stored);
   const seen = new Set([...usedMemberIds(conf), stored.id]);
-  let own = addressOf(conf, stored.id);
+  let own = conf.addresses.find((it) => it.id === stored.id)?.address;
   // The snapshot's configuration already covers all earlier ids.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
   for await (const entry of streamEntries(log.storage, stored, { from })) {
@@ -437,10 +436,6 @@ function closingEntries(
   }));
   const index = lastIndex + entries.length;
   return [...entries, skipEntry({ index, term }, skip)];
-}
-
-function addressOf(conf: ConfState, member: MemberId): string | undefined {
-  return conf.addresses.find(({ id }) => id === member)?.address;
 }
 
 function witnessError(group: GroupId, id: MemberId): ToolError {

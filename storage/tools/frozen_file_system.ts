@@ -50,6 +50,11 @@ interface Opened {
   readonly base: number | undefined;
 }
 
+function createView(base: string | undefined): View {
+  const size = base === undefined ? 0 : fs.statSync(base).size;
+  return { base, baseBytes: size, size, pages: new Map() };
+}
+
 /** Creates an error like those of the file system. */
 function systemError(code: string, path: string): Error {
   const error = new Error(`Cannot use "${path}": ${code}`);
@@ -113,7 +118,7 @@ export class FrozenFileSystem implements WalFileSystem {
     const exists = known !== undefined ? known !== null : isOnDisk(path);
     if (mode === "create" && exists) throw systemError("EEXIST", path);
     if (mode !== "create" && !exists) throw systemError("ENOENT", path);
-    const view = exists && known ? known : this.#createView(path, exists);
+    const view = known ?? createView(exists ? path : undefined);
     if (mode !== "read") this.#views.set(path, view);
     const base = view.base === undefined
       ? undefined
@@ -196,14 +201,11 @@ export class FrozenFileSystem implements WalFileSystem {
   }
 
   rename(from: string, to: string): void {
-    const view = this.#take(from);
-    this.#views.set(from, null);
-    this.#views.set(to, view);
+    this.#views.set(to, this.#take(from));
   }
 
   unlink(path: string): void {
     this.#take(path);
-    this.#views.set(path, null);
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
@@ -215,19 +217,15 @@ export class FrozenFileSystem implements WalFileSystem {
     return Promise.resolve({ confirm() {}, release: () => Promise.resolve() });
   }
 
+  /** Removes a file from the view, and returns its state. */
   #take(path: string): View {
     const known = this.#views.get(path);
     if (known === null || (known === undefined && !isOnDisk(path))) {
       throw systemError("ENOENT", path);
     }
-    const exists = true;
-    return known ?? this.#createView(path, exists);
-  }
-
-  #createView(path: string, exists: boolean): View {
-    const size = exists ? fs.statSync(path).size : 0;
-    const base = exists ? path : undefined;
-    return { base, baseBytes: size, size, pages: new Map() };
+    const view = known ?? createView(path);
+    this.#views.set(path, null);
+    return view;
   }
 
   /**

@@ -223,7 +223,9 @@ export async function repair(
       announce: async (replacement) => {
         const report = `${replacement.kept}.json`;
         outcome = { ...plan, ...replacement, report };
-        await writeReport(report, outcome);
+        const json = `${JSON.stringify(outcome, null, 2)}\n`;
+        fs.writeFileSync(report, json, { flag: "wx", flush: true });
+        await nodeFileSystem().syncDirectory(dirname(report));
       },
       end,
     };
@@ -271,15 +273,4 @@ async function copyAll(
   }
   // Members must not start again without their data (H80).
   for (const member of lost) await appendHostRecord(storage, member);
-}
-
-async function writeReport(
-  path: string,
-  outcome: RepairOutcome,
-): Promise<void> {
-  fs.writeFileSync(path, `${JSON.stringify(outcome, null, 2)}\n`, {
-    flag: "wx",
-    flush: true,
-  });
-  await nodeFileSystem().syncDirectory(dirname(path));
 }

@@ -79,13 +79,18 @@ export async function replaceDirectory(
   const lock = await lockDirectory(path);
   let storageId: string;
   try {
-    storageId = await createAndSwap({ path, stamp, kept }, await prepare());
-  } catch (error) {
+    const next = await prepare();
+    storageId = await createAndMove(path, stamp, next, async (made) => {
+      await next.announce?.({ storageId: made.storageId, kept });
+      await renamePath(path, kept);
+      await renamePath(made.path, path).catch(async (error) => {
+        await renamePath(kept, path);
+        throw error;
+      });
+    });
+  } finally {
     await lock.release();
-    throw error;
   }
-  await nodeFileSystem().syncDirectory(dirname(path));
-  await lock.release();
   // `release` could not delete the lock file, because the file has moved with
   // the old directory.
   for (const name of fs.readdirSync(kept)) {
@@ -106,30 +111,24 @@ export function keptDirectories(path: string, reason: string): string[] {
 }
 
 /**
- * Creates the new directory and swaps it with the old one. If this fails,
- * restores the old state.
+ * Creates the new directory, lets `move` rename it to `path`, and returns its
+ * storage id. If `move` fails, removes the new directory.
  */
-async function createAndSwap(
-  { path, stamp, kept }: {
-    readonly path: string;
-    readonly stamp: string;
-    readonly kept: string;
-  },
+async function createAndMove(
+  path: string,
+  stamp: string,
   next: NewDirectory,
+  move: (made: Made) => Promise<void>,
 ): Promise<string> {
   // The source has open files in the old directory, which block its rename.
   const made = await makeDirectory(path, stamp, next).finally(next.end);
   try {
-    await next.announce?.({ storageId: made.storageId, kept });
-    await renamePath(path, kept);
-    await renamePath(made.path, path).catch(async (error) => {
-      await renamePath(kept, path);
-      throw error;
-    });
+    await move(made);
   } catch (error) {
     await removePath(made.path);
     throw error;
   }
+  await nodeFileSystem().syncDirectory(dirname(path));
   return made.storageId;
 }
 
@@ -177,17 +176,12 @@ export async function placeDirectory(
 ): Promise<string> {
   const path = resolveLinks(directory);
   requireEmpty(path);
-  const made = await makeDirectory(path, formatTimestamp(new Date()), next);
-  try {
+  const stamp = formatTimestamp(new Date());
+  return await createAndMove(path, stamp, next, async (made) => {
     // Another process may have created the directory in the meantime.
     requireEmpty(path);
     await renameToFree(made.path, path);
-  } catch (error) {
-    await removePath(made.path);
-    throw error;
-  }
-  await nodeFileSystem().syncDirectory(dirname(path));
-  return made.storageId;
+  });
 }
 
 /**

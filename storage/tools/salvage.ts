@@ -75,7 +75,11 @@ export async function salvage(directory: string): Promise<Salvage> {
   const unreadable = view.unreadable = new Map();
   const readable = await open(directory, view).catch((error) => {
     if (!isRaftError(error)) throw error;
-    if (error.code !== "corrupt") throw notDamage(directory, error);
+    if (error.code !== "corrupt") {
+      throw new ToolError(
+        `Cannot repair "${directory}": ${error.code}: ${error.message}`,
+      );
+    }
     return rebuild(directory, view, { error, replay, traces });
   });
   const dropped = [...readable.dropped, ...unreadable.values()];
@@ -263,10 +267,4 @@ async function readOneByOne(
     }
   }
   return lastIndex;
-}
-
-function notDamage(directory: string, error: RaftError): ToolError {
-  return new ToolError(
-    `Cannot repair "${directory}": ${error.code}: ${error.message}`,
-  );
 }
