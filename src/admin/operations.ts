@@ -110,15 +110,14 @@ export class Operations {
 
   async changeMembers(group: number, change: ChangeBody): Promise<ChangedBody> {
     const { catalog, first } = this.#view;
-    const member = this.#view.get(group);
-    if (catalog?.list().some((it) => it.group === member.group)) {
+    const own = this.#view.get(group);
+    if (catalog?.list().some((it) => it.group === own.group)) {
       throw new Problem(
         409,
         "notFirstGroup",
         `Cannot change the members of group ${group}: change the members of group ${first}, and the other groups follow`,
       );
     }
-    const own = this.#view.get(group);
     // A witness cannot confirm that it knows the newest configuration.
     const id = isWitness(own) ? await this.#waitForLeader(own) : own.id;
     const timeoutMs = this.#timeoutMs + SLOW_MS + MARGIN_MS;

@@ -183,11 +183,7 @@ export function scheduleBackups(
   }
   const target = isCatalog(owner) ? owner.member : owner;
   parseOptions(ACTION, TARGET, { member: target });
-  return run(
-    target,
-    new Schedule(target, settings),
-    settings.signal,
-  );
+  return run(target, settings);
 }
 
 /** Returns a function that finds the groups to back up, once they run. */
@@ -218,12 +214,11 @@ function createSourceFinder(
 
 async function run(
   owner: AnyGroup | GroupHost,
-  schedule: Schedule,
-  signal: AbortSignal | undefined,
+  settings: Settings,
 ): Promise<void> {
   const stopped = new AbortController();
-  const running = schedule.run(stopped.signal);
-  for await (const _ of owner.events({ signal }));
+  const running = new Schedule(owner, settings).run(stopped.signal);
+  for await (const _ of owner.events({ signal: settings.signal }));
   stopped.abort();
   await running;
 }

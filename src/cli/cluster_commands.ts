@@ -94,22 +94,15 @@ export async function addMembers(call: Call): Promise<ExitCode> {
     throw usage(`Cannot use --${flag} without an ID: expected ID=HOST:PORT`);
   }
   for (const admit of args) {
-    const code = await call.send(
-      "/members",
-      admitted(admit),
-      jsonPost({ admit }),
+    const admitted = formatter(
+      changedSchema,
+      ({ id }) =>
+        `admitted ${admit} as member ${id}; the host there joins by itself`,
     );
+    const code = await call.send("/members", admitted, jsonPost({ admit }));
     if (code !== EXIT.ok) return code;
   }
   return EXIT.ok;
-}
-
-function admitted(address: string): Describe {
-  return formatter(
-    changedSchema,
-    ({ id }) =>
-      `admitted ${address} as member ${id}; the host there joins by itself`,
-  );
 }
 
 /** `move MEMBER=HOST:PORT…` */

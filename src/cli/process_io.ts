@@ -12,7 +12,7 @@ import {
   MAX_WAITING_LENGTH,
   type WriteBytes,
 } from "../util/line_writer.ts";
-import { sleep } from "../util/timers.ts";
+import { within } from "../util/timers.ts";
 
 /** The raw output of a program. Commands get a `Terminal`. Tests replace it. */
 export interface CommandIo {
@@ -73,12 +73,10 @@ export function openProcessIo(
     get outputError() {
       return output.failure;
     },
-    async written(limitMs) {
+    async written(limitMs = Infinity) {
       const all = Promise.all([output.written(), errors.written()]);
-      if (limitMs === undefined) return void await all;
-      const done = new AbortController();
-      await Promise.race([all, sleep(limitMs, { signal: done.signal })]);
-      done.abort();
+      // Only the time limit rejects.
+      await within(all, limitMs).catch(() => {});
     },
   };
 }
