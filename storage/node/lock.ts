@@ -25,7 +25,8 @@
  * kernel and mount.
  *
  * Each process listens before it checks for other locks, so if two start at
- * once, at least one sees the other and backs off.
+ * once, at least one sees the other and backs off. Likewise, a holder whose lease
+ * has lapsed renews it first, and then checks that nobody is taking over.
  *
  * @module
  */
@@ -63,6 +64,7 @@ const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
 ]);
 const PIPES = "\\\\.\\pipe\\balsa-";
 const BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id";
+const BUSY_PIPE_MS = 2_000;
 const MAX_ATTEMPTS = 16;
 const MAX_PAUSE_MS = 100;
 
@@ -366,8 +368,7 @@ class HeldDirectoryLock implements DirectoryLock {
   }
 
   confirm(): void {
-    const ageMs = Math.abs(Date.now() - this.#renewedAtMs);
-    if (ageMs > this.#trustMs) this.#renew();
+    if (this.#hasLapsed()) this.#renew();
     if (this.#loss !== undefined) throw this.#loss;
   }
 
@@ -389,7 +390,7 @@ class HeldDirectoryLock implements DirectoryLock {
     const now = new Date();
     try {
       fs.utimesSync(this.path, now, now);
-      this.#renewedAtMs = now.getTime();
+      this.#extendLease(now);
     } catch (error) {
       this.#checkLoss(error);
     }
@@ -405,19 +406,34 @@ class HeldDirectoryLock implements DirectoryLock {
     const now = new Date();
     try {
       await fs.promises.utimes(this.path, now, now);
-      // Count from the start of the renewal, because the process may have been
-      // paused since the file was touched.
-      this.#renewedAtMs = now.getTime();
+      this.#extendLease(now);
     } catch (error) {
       this.#checkLoss(error);
     }
     this.#renewal = undefined;
   }
 
-  /** The lock is lost only if its file no longer exists. */
+  #hasLapsed(): boolean {
+    return Math.abs(Date.now() - this.#renewedAtMs) > this.#trustMs;
+  }
+
+  /**
+   * Counts from the start of the renewal, because the process may have been
+   * paused since the file was touched.
+   */
+  #extendLease(start: Date): void {
+    const files = this.#hasLapsed() ? listLocks(dirname(this.path)) : [];
+    if (files.some(({ path }) => path !== this.path)) this.#lose();
+    else this.#renewedAtMs = start.getTime();
+  }
+
+  /** A failed renewal proves a loss only if the file no longer exists. */
   #checkLoss(error: unknown): void {
-    const isLost = ["ENOENT", "ESTALE"].includes(errorCode(error) ?? "");
-    if (!isLost || this.#loss !== undefined) return;
+    if (["ENOENT", "ESTALE"].includes(errorCode(error) ?? "")) this.#lose();
+  }
+
+  #lose(): void {
+    if (this.#loss !== undefined) return;
     this.#loss = new RaftError(
       "locked",
       `Cannot write to "${
@@ -449,6 +465,12 @@ let linuxBootId: string | undefined;
 /** Returns an id that differs between kernels that use `folder` at once. */
 function kernelId(folder: string): string {
   try {
+    if (process.platform === "win32") {
+      // Each container has its own pipes, even if it has the same host name.
+      const interfaces = Object.values(os.networkInterfaces()).flat();
+      const addresses = new Set(interfaces.map((it) => it?.mac).sort());
+      return [os.hostname(), ...addresses].join(" ");
+    }
     if (process.platform !== "linux") return os.hostname();
     linuxBootId ??= readBootId();
     if (linuxBootId !== undefined) return linuxBootId;
@@ -535,8 +557,13 @@ function connect(path: string): Promise<void> {
   return new Promise((resolve, reject) => {
     let failure: unknown;
     const socket = net.connect({ path }, () => socket.destroy());
+    // A paused holder's pipe fills up, and then blocks instead of refusing.
+    const timer = path.startsWith(PIPES)
+      ? setTimeout(() => resolve(void socket.destroy()), BUSY_PIPE_MS)
+      : undefined;
     socket.once("error", (error) => void (failure = error));
     socket.once("close", () => {
+      clearTimeout(timer);
       if (failure === undefined) resolve();
       else reject(failure);
     });

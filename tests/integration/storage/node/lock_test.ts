@@ -300,6 +300,26 @@ describe("Lock of a data directory", () => {
       await storage.close();
     }));
 
+  it("is lost by a paused holder that renews it just as another process takes over", () =>
+    inFolder(async (folder) => {
+      for (const pausedMs of [0, 2 * PATIENT.trustMs]) {
+        const lock = await lockDirectory(folder, PATIENT);
+        // The other process has its own lock file, but has not deleted ours yet.
+        const other = join(folder, "lock-abcdef01-7-01234567");
+        fs.writeFileSync(other, "");
+        const nowMs = Date.now() + pausedMs;
+        const clock = mock.method(Date, "now", () => nowMs);
+        try {
+          if (pausedMs === 0) lock.confirm();
+          else assertThrows(() => lock.confirm(), RaftError, "taken its lock");
+        } finally {
+          clock.mock.restore();
+          await lock.release();
+          fs.rmSync(other);
+        }
+      }
+    }));
+
   it("stops even idle members if another process has taken the lock", () =>
     inFolder(async (directory) => {
       const address = "a:1";
