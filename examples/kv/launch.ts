@@ -1,8 +1,9 @@
 /** Runs a local cluster for trying things out: three `serve` processes. */
-import { spawn } from "node:child_process";
+import { type ChildProcessByStdio, spawn } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import process from "node:process";
+import type { Readable, Writable } from "node:stream";
 import type { Settings } from "./settings.ts";
 
 const IDS = [1, 2, 3];
@@ -60,11 +61,13 @@ function startMember(id: number, settings: Settings) {
     "--drain=0",
     "--insecure",
   ];
-  const child = spawn(process.execPath, [...args, "--exit-with-stdin"], {
-    detached: true, // Ctrl-C reaches only the launcher.
-  });
   // On Windows, a detached process cannot write to the console itself.
-  child.stderr.on("data", (chunk) => process.stderr.write(chunk));
+  const logs = process.platform === "win32" ? "pipe" : "inherit";
+  const child = spawn(process.execPath, [...args, "--exit-with-stdin"], {
+    stdio: ["pipe", "pipe", logs],
+    detached: true, // Ctrl-C reaches only the launcher.
+  }) as ChildProcessByStdio<Writable, Readable, Readable | null>;
+  child.stderr?.on("data", (text) => console.error(`${text}`.trimEnd()));
   return {
     id,
     child,
