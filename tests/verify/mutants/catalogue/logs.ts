@@ -115,9 +115,10 @@ const NAME_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/storage/wal/shutdown_marker_test.ts"],
     patches: [{
       file: DURABLE_FILE,
-      find: `fileSystem.rename(temporary, path);
+      find: `await retryWhileHeld(() => fileSystem.rename(temporary, path));
   await fileSystem.syncDirectory(dirname(path));`,
-      replace: `fileSystem.rename(temporary, path);`,
+      replace:
+        `await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
     }],
   },
   {
@@ -127,9 +128,10 @@ const NAME_MUTANTS: readonly Mutant[] = [
     tests: CRASH_TESTS,
     patches: [{
       file: SEGMENT,
-      find: `fileSystem.rename(temporary, path);
+      find: `await retryWhileHeld(() => fileSystem.rename(temporary, path));
     await fileSystem.syncDirectory(directory);`,
-      replace: `fileSystem.rename(temporary, path);`,
+      replace:
+        `await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
     }],
   },
   {
@@ -140,8 +142,9 @@ const NAME_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: SEGMENT,
       find: `await fileSystem.sync(file);
-    fileSystem.rename(temporary, path);`,
-      replace: `fileSystem.rename(temporary, path);`,
+    await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
+      replace:
+        `await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
     }],
   },
   {

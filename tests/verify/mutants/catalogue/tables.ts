@@ -256,8 +256,17 @@ export const TABLES: readonly Mutant[] = [
     tests: TIMER_TESTS,
     patches: [{
       file: `${DEFINE}/fork.ts`,
+      find: `try {
+      let transaction: Transaction | undefined;
+      const [, writes, events]`,
+      replace: `let transaction: Transaction | undefined;
+    try {
+      const [, writes, events]`,
+    }, {
+      file: `${DEFINE}/fork.ts`,
       find: `[NO_VALUE, retry.writes(), []]`,
-      replace: `[NO_VALUE, [...transaction.writes(), ...retry.writes()], []]`,
+      replace:
+        `[NO_VALUE, [...transaction?.writes() ?? [], ...retry.writes()], []]`,
     }],
   },
   {
