@@ -191,8 +191,8 @@ export class Load {
   async #subscribe(subscriber: number): Promise<void> {
     const { signal } = this.#reading;
     const { live } = this.#connect();
-    try {
-      while (!signal.aborted) {
+    while (!signal.aborted) {
+      try {
         for await (const stats of live.stats(undefined, { signal })) {
           const previous = this.#liveStats[subscriber] ?? stats;
           if (stats.done < previous.done || stats.dead < previous.dead) {
@@ -202,9 +202,11 @@ export class Load {
           this.#liveStats[subscriber] = stats;
           if (subscriber > 0 && this.#random.chance(0.05)) break;
         }
+      } catch (error) {
+        // A live query reports an outage, like a call.
+        this.#recordFailure(error);
+        await sleep(4 * PAUSE_MS);
       }
-    } catch (error) {
-      if (!signal.aborted) this.violations.push(`a live query ended: ${error}`);
     }
   }
 
