@@ -29,12 +29,13 @@ const servers = await Promise.all(members.map(async (address, at) => {
 }));
 
 // One host creates the groups, and all hosts run them.
-const totals = await Promise.all(Array.from({ length: 100 }, async (_, at) => {
-  const counter = await servers[0]?.catalog.create(`counter ${at}`, {
-    ifMissing: true,
-    timeoutMs: 60_000,
-  });
-  return await counter?.commands.add(at);
-}));
+const names = Array.from({ length: 100 }, (_, at) => `counter ${at}`);
+const options = { ifMissing: true, timeoutMs: 60_000 };
+const counters = await Promise.all(
+  names.map((name) => servers[0]?.catalog.create(name, options)),
+);
+const totals = await Promise.all(
+  counters.map((counter, at) => counter?.commands.add(at)),
+);
 console.log(`${totals.length} counters, the last one is at ${totals.at(-1)}`);
 await Promise.all(servers.map(({ host }) => host.stop()));
