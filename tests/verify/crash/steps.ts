@@ -83,7 +83,8 @@ export async function runStep(storage: Storage, step: Step): Promise<void> {
     case "suspend": {
       const { data, group, meta, token } = step;
       const writer = await storage.snapshotWriter(group, meta, { token });
-      await writer.write(data.slice(0, data.length >> 1));
+      // If the step is repeated after a crash, the writer may have this half.
+      await writer.write(data.slice(0, data.length >> 1), 0);
       return await writer.suspend();
     }
     case "snapshot":
