@@ -190,7 +190,8 @@ function take(state: State, step: Step): unknown {
         return at;
       });
     case "deleteRange":
-      return "prefix" in range && range.prefix === ""
+      // A table refuses a range whose bounds are all empty.
+      return Object.values(range).every((bound) => bound === "")
         ? table.clear()
         : table.deleteRange(range);
     case "fields":

@@ -56,6 +56,10 @@ const newLedger = defineMachine({
   queries: {
     count: (state) => state.count,
     entries: (state) => [...state.entries],
+    page: {
+      input: z.int(),
+      run: (state, after) => [...state.entries.entries({ after, limit: 1e3 })],
+    },
   },
 });
 
@@ -160,7 +164,14 @@ describe("member.commands", () => {
       await world.value(Promise.all(calls));
       const expected = booked.filter(Boolean);
       assert(expected.length > 0 && expected.length < calls.length);
-      const entries = await world.value(follower.queries.entries());
+      // All entries together would exceed the limit of one answer.
+      const entries: [number, number][] = [];
+      for (;;) {
+        const after = entries.at(-1)?.[0] ?? -1;
+        const page = await world.value(follower.queries.page(after));
+        if (page.length === 0) break;
+        entries.push(...page);
+      }
       assertEquals(entries.join(" "), expected.join(" "));
       assertEquals(await world.value(follower.queries.count()), entries.length);
       await trio.assertEqualStates();
