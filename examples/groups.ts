@@ -30,12 +30,14 @@ const servers = await Promise.all(members.map(async (address, at) => {
 
 // One host creates the groups, and all hosts run them.
 const names = Array.from({ length: 100 }, (_, at) => `counter ${at}`);
-const options = { ifMissing: true, timeoutMs: 60_000 };
+// All 300 members share one thread here, so the calls wait for each other.
+const timeoutMs = 60_000;
+const options = { ifMissing: true, timeoutMs };
 const counters = await Promise.all(
   names.map((name) => servers[0]?.catalog.create(name, options)),
 );
 const totals = await Promise.all(
-  counters.map((counter, at) => counter?.commands.add(at)),
+  counters.map((counter, at) => counter?.commands.add(at, { timeoutMs })),
 );
 console.log(`${totals.length} counters, the last one is at ${totals.at(-1)}`);
 await Promise.all(servers.map(({ host }) => host.stop()));
