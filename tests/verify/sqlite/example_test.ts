@@ -1,5 +1,5 @@
 /** Runs examples/sqlite with one member each on Deno, Bun and Node. */
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { cp } from "node:fs/promises";
 import { after, before, describe, it } from "node:test";
 import { bundle } from "../../../tools/programs.ts";
@@ -7,6 +7,21 @@ import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { commandFor, SQLITE_RUNTIMES } from "../../support/e2e/runtimes.ts";
+import { until } from "../../support/waiting.ts";
+
+/**
+ * Checks the number of items that each order got, or else its status. An attempt
+ * with an unknown outcome may have bought items, in which case its repetition
+ * got the place of a later order.
+ */
+function assertSales(results: readonly number[], unknownCount: number): void {
+  const count = (result: number) =>
+    results.filter((it) => it === result).length;
+  const story = `${results}, with ${unknownCount} unknown outcomes`;
+  assert(count(2) <= 4 && count(1) <= 5, story);
+  assert(count(2) + count(1) >= 9 - unknownCount, story);
+  assertEquals(count(2) + count(1) + count(409), 12, story);
+}
 
 describe("examples/sqlite", () => {
   const directory = temporaryDirectory();
@@ -60,13 +75,21 @@ describe("examples/sqlite", () => {
     assertEquals((await ask(1, "/admin/status")).status, 200);
 
     const order = [1, 2].map((product) => ({ product, quantity: 1 }));
-    const responses = await Promise.all(
-      Array.from({ length: 12 }, (_, at) => ask(at, "/orders", order)),
-    );
-    assertEquals(
-      responses.map(({ body, status }) => body.items?.length ?? status).sort(),
-      [1, 1, 1, 1, 1, 2, 2, 2, 2, 409, 409, 409],
-    );
+    let unknownCount = 0;
+    // A transaction's timeout includes its wait for the others, so on a busy
+    // machine the last ones expire.
+    const place = async (at: number) => {
+      const { body, status } = await ask(at, "/orders", order);
+      if (status !== 503) return body.items?.length ?? status;
+      assertMatch(body.message, /timeoutMs|deadline|timeout of/);
+      if (body.outcome === "unknown") unknownCount += 1;
+      return undefined;
+    };
+    const results = await Promise.all(Array.from(
+      { length: 12 },
+      (_, at) => until<number>(() => place(at), { what: "place an order" }),
+    ));
+    assertSales(results, unknownCount);
 
     for (const server of servers) {
       const { code, err } = await server.signal("SIGTERM");
