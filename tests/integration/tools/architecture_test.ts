@@ -411,6 +411,19 @@ describe("The library", () => {
     test.diagnostic(report);
     assert(length > 0 && length <= MAX_CODE_LINES, report);
   });
+
+  // The compiler accepts these, and the tests on Node do not reach every line.
+  it("uses no static methods that Node 20 lacks, except for SQLite", () => {
+    const newer =
+      /\b(?:Array\.fromAsync|Error\.isError|Iterator\.from|(?:Map|Object)\.groupBy|Promise\.(?:try|withResolvers)|RegExp\.escape)[(<]/;
+    const users = globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])
+      .filter((path) => !/^src.sqlite\b/.test(path))
+      .filter((path) =>
+        readFileSync(path, "utf8").split("\n")
+          .some((line) => !BLANK_OR_COMMENT.test(line) && newer.test(line))
+      );
+    assertEquals(users, []);
+  });
 });
 
 describe("Renames and removals", () => {
