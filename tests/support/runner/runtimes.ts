@@ -6,12 +6,12 @@
  *
  * @module
  */
-import { statSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { chooseConfig } from "../../../tools/choose_config.ts";
-import { bundle, findBun, findNode24 } from "../../../tools/programs.ts";
+import { bundle, findBun, findNode24, run } from "../../../tools/programs.ts";
 import { setUpBun } from "../../../tools/set_up_bun.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
@@ -49,6 +49,9 @@ const CONCURRENCY = Math.min(2 * CORES, 12);
 
 const FILTER_FLAG = /^(?:--filter|--test-name-pattern|-t)=/;
 
+/** The version that `deno bundle` runs. */
+const ESBUILD = "esbuild@0.25.5";
+
 const RUNNERS: Readonly<Record<Runtime, Runner>> = {
   deno: (_batches, _scratch, flags) => ({ module, report }) => ({
     command: [
@@ -84,6 +87,7 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
       ],
       ...[`--outdir=${scratch}`, ...batches.map(({ module }) => module)],
     );
+    lowerUsing(scratch);
     return ({ files, module, report }) => ({
       command: [
         files.some(needsNode24) ? findNode24() : "node",
@@ -116,6 +120,25 @@ export function runTests(
     };
   });
   return runJobs(jobs, CONCURRENCY);
+}
+
+/**
+ * Rewrites the `using` declarations in the folder's bundles, because Node 20
+ * cannot parse them and `deno bundle` has no option for a target. Nothing is
+ * polyfilled, so a test still fails if the library calls an API that Node 20 lacks.
+ */
+function lowerUsing(folder: string): void {
+  const bundles = readdirSync(folder)
+    .filter((name) => name.endsWith(".js"))
+    .map((name) => join(folder, name))
+    .filter((file) =>
+      /\busing [\w$]+ (?:=|of) /.test(readFileSync(file, "utf8"))
+    );
+  if (bundles.length === 0) return;
+  run("npx", [
+    ...["-y", ESBUILD, "--supported:using=false", "--sourcemap=inline"],
+    ...["--allow-overwrite", `--outdir=${folder}`, ...bundles],
+  ]);
 }
 
 function writeBatches(
