@@ -137,13 +137,12 @@ describe("The calls of a turn", () => {
   );
 
   test("are not held back by the rate limit of another name", async (world) => {
-    const res = new Response("", {
-      status: 429,
-      headers: { "retry-after": "30" },
-    });
+    const headers = { "retry-after": "30" };
     const authorize: RpcOptions["authorize"] = ({ name }) => {
-      if (name === "greet") throw new HTTPException(429, { res });
-      return "ada";
+      if (name !== "greet") return "ada";
+      // Each refusal needs its own response, because a body can be read only once.
+      const res = new Response("", { status: 429, headers });
+      throw new HTTPException(429, { res });
     };
     serve(world, () => ({ authorize }));
     const { add, greet } = world.sharing({}, URLS.slice(0, 1)).commands;

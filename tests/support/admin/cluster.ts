@@ -50,7 +50,9 @@ export async function call(
     body: typeof body === "string" ? body : JSON.stringify(body) ?? null,
   });
   const text = await response.text();
-  const isJson = response.headers.get("content-type") === "application/json";
+  // On Bun, `Response.json` adds a charset to the type.
+  const type = response.headers.get("content-type") ?? "";
+  const isJson = /^application\/json(?:;|$)/.test(type);
   const json = isJson && text !== "" ? JSON.parse(text) : undefined;
   return { status: response.status, headers: response.headers, text, json };
 }
