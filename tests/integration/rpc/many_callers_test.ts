@@ -9,6 +9,7 @@ import { TURN_MS } from "../../../src/host/engine/turn_budget.ts";
 import { MAX_HELD_BYTES, STALLED_MS } from "../../../src/rpc/large_bodies.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MAX_PIPELINED } from "../../../src/rpc/node_connections.ts";
+import { withResolvers } from "../../../src/util/tasks.ts";
 import { busiestTurn } from "../../support/host/turns.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";
@@ -107,7 +108,7 @@ describe("large responses", () => {
 
 it("Large requests share a limit until their calls end", () =>
   withWorld(1, async (world) => {
-    const authorized = Promise.withResolvers<void>();
+    const authorized = withResolvers();
     const { post } = await start(world, authorized.promise);
     const send = async (length: number) =>
       (await post("queries/length", "x".repeat(length))).status;

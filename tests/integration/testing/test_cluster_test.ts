@@ -10,6 +10,7 @@ import * as z from "zod";
 import { defineMachine, RaftError } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
+import { withResolvers } from "../../../src/util/tasks.ts";
 
 const MINUTE = 60_000;
 
@@ -186,7 +187,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires a timer that a follower has applied before the leader", async () => {
-    const gate = Promise.withResolvers<void>();
+    const gate = withResolvers();
     class Bell {
       command = z.string();
       isSlow = false;

@@ -9,6 +9,7 @@ import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import { Random } from "../../../support/random.ts";
+import { readAll } from "../../../support/rsm/support.ts";
 import {
   accepting,
   assertCode,
@@ -136,17 +137,14 @@ describe("the quota of a defined machine", () => {
           () => drawStep(random),
         );
         const before = recountBytes(model.machine);
-        const undo = await Array.fromAsync(
-          model.machine.snapshot().chunks(),
-          (chunk) => chunk.slice(),
-        );
+        const undo = await readAll(model.machine.snapshot());
         model.call("edit", steps);
         const grows = recountBytes(model.machine) > before;
         const fits = before < quota || !grows;
         seen.add(`${before < quota} ${grows}`);
         assertEquals(isAccepted(leader, steps), fits, `seed ${seed}`);
         if (!fits) {
-          await model.machine.restore(toStream(...undo));
+          await model.machine.restore(toStream(undo));
           model.failOver();
         }
         leader.apply(random.below(20));

@@ -9,6 +9,7 @@ import {
   createGroup,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
+import { withResolvers } from "../../../../src/util/tasks.ts";
 import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
 import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
@@ -84,7 +85,7 @@ describe("A purge of the write-ahead log", () => {
 
   it("waits for a read of an old segment", async () => {
     const { disk, storage } = await openUsed();
-    const gate = Promise.withResolvers<void>();
+    const gate = withResolvers();
     disk.onOperation = ({ type }) => {
       if (type !== "read") return;
       disk.onOperation = () => {};

@@ -3,6 +3,7 @@
  * `deno task fix` generates from a running server.
  */
 import { assert, assertEquals } from "@std/assert";
+import { readFile } from "node:fs/promises";
 import { describe, it } from "node:test";
 
 const FOLDER = "contrib/etcd/deploy/monitoring";
@@ -10,7 +11,7 @@ const PAGES = ["docs/reference/metrics.md", "contrib/etcd/docs/metrics.md"];
 
 /** Reads the tables of metrics. */
 async function documentedRows(): Promise<{ name: string; type: string }[]> {
-  const texts = await Promise.all(PAGES.map((page) => Deno.readTextFile(page)));
+  const texts = await Promise.all(PAGES.map((page) => readFile(page, "utf8")));
   return [...texts.join("").matchAll(/^\| `(\w+)` +\| (\w+) /gm)]
     .map(([, name = "", type = ""]) => ({ name, type }));
 }
@@ -29,7 +30,7 @@ function metricsIn(expression: string): string[] {
 
 describe(FOLDER, () => {
   it("has a dashboard that does not present stale values as current", async () => {
-    const dashboard = await Deno.readTextFile(`${FOLDER}/dashboard.json`);
+    const dashboard = await readFile(`${FOLDER}/dashboard.json`, "utf8");
     const { panels }: {
       panels: { type: string; title: string; targets: { instant?: true }[] }[];
     } = JSON.parse(dashboard);
@@ -41,11 +42,11 @@ describe(FOLDER, () => {
   });
 
   it("reads only metrics that the server exports", async () => {
-    const rules = await Deno.readTextFile(`${FOLDER}/alerts.yml`);
+    const rules = await readFile(`${FOLDER}/alerts.yml`, "utf8");
     const rule = /^ +expr: (?:\|\n((?: {10}.*\n)+)|(.*)\n)/gm;
     const alerts = [...rules.matchAll(rule)]
       .map(([, block, line]) => block ?? line ?? "");
-    const dashboard = await Deno.readTextFile(`${FOLDER}/dashboard.json`);
+    const dashboard = await readFile(`${FOLDER}/dashboard.json`, "utf8");
     const { panels }: { panels: { targets: { expr: string }[] }[] } = JSON
       .parse(dashboard);
     const panelExpressions = panels.flatMap(({ targets }) =>
