@@ -1,8 +1,8 @@
 /**
  * Runs generated programs on `node:sqlite` and on Balsa. They may differ only as
- * the section "Foreign keys" of the guide says.
+ * the sections "Migrations" and "Foreign keys" of the guide say.
  */
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import fc from "fast-check";
 import { copyFileSync, rmSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
@@ -28,6 +28,7 @@ const CONTENTS = [
 ];
 const CHANGES_ROWS = /^(?:INSERT|UPDATE|DELETE)/;
 const DROP = /^DROP TABLE (\w)$/;
+const NEW_ORPHAN = /^FOREIGN KEY constraint failed: a row of \w has no parent$/;
 
 interface Outcome {
   readonly value?: unknown;
@@ -99,6 +100,15 @@ function dropsParent(db: DatabaseSync, sql: string): boolean {
     );
 }
 
+/**
+ * True if the rows at the end decide, instead of SQLite's count of deferred
+ * violations. The count is wrong if the file has orphans: repairing one cancels
+ * out a new one, and rewriting one counts as new.
+ */
+function isJudgedByResult(call: Call): boolean {
+  return call.kind === "migrate" && call.script.includes(KEYS_ON);
+}
+
 async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   const run = (sql: string) => {
     // In Balsa, DROP TABLE never cascades to another table.
@@ -128,6 +138,8 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   db.exec("SAVEPOINT call");
   try {
     const value = await perform();
+    // This makes SQLite forget the count.
+    if (isJudgedByResult(call)) db.exec("PRAGMA defer_foreign_keys = OFF");
     db.exec("RELEASE call");
     return value;
   } catch (error) {
@@ -191,6 +203,10 @@ async function compare(file: string, calls: Call[]) {
       return undefined;
     });
     const { error = "" } = actual;
+    if (isJudgedByResult(call) && addsOrphans && !outcome.error) {
+      assertMatch(error, NEW_ORPHAN, JSON.stringify(call));
+      continue;
+    }
     const isRefused = isMixed && call.kind !== "migrate" &&
         error.includes("would not cascade") ||
       hasKeysOff && addsOrphans && error.includes("FOREIGN KEY");
@@ -242,6 +258,23 @@ async function compareMigrations(file: string, scripts: string[]) {
       assertEquals(await db.all(sql), selectPlain(kept, sql), script);
     }
   }
+}
+
+for (
+  const [what, sql] of Object.entries({
+    "adds an orphan": "INSERT INTO a VALUES (3, 9)",
+    "adds an orphan and repairs one": "INSERT INTO a VALUES (3, 9), (4, 1)",
+    "rewrites an old orphan": "REPLACE INTO a VALUES (2, 4)",
+  })
+) {
+  it(`judges a migration that ${what} by its result`, () =>
+    compare(
+      `CREATE TABLE log (value); CREATE TABLE b (parent); CREATE TABLE c (parent);
+      CREATE TABLE a (id INTEGER PRIMARY KEY,
+        parent REFERENCES a DEFERRABLE INITIALLY DEFERRED);
+      INSERT INTO a VALUES (1, NULL), (2, 4)`,
+      [{ kind: "migrate", script: [KEYS_ON, sql] }],
+    ));
 }
 
 // Both counts scale, so that the full effort runs far more programs than CI.
