@@ -5,8 +5,10 @@
  * @module
  */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { get, type IncomingMessage } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { withToken } from "../../../transports/websocket/token.ts";
 import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
 import {
@@ -331,7 +333,7 @@ class Watch {
     const { cluster, witness } = this.#scene;
     const text = witness !== undefined && id === WITNESS_ID
       ? await witness.metrics()
-      : await (await fetch(`${cluster.url(id)}/metrics`)).text();
+      : await readOnNewConnection(`${cluster.url(id)}/metrics`);
     /** Returns the sum of all series whose lines begin with `start`. */
     const read = (start: string) =>
       text.split("\n").filter((line) => line.startsWith(start))
@@ -344,6 +346,17 @@ class Watch {
       ignored: read('balsa_raft_refused_total{what="message"'),
     };
   }
+}
+
+/**
+ * The attackers can block this thread for longer than a server keeps an idle
+ * connection. `fetch` would then reuse one without noticing that it has closed.
+ */
+async function readOnNewConnection(url: string): Promise<string> {
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    get(url, { agent: false }, resolve).on("error", reject);
+  });
+  return await readText(response);
 }
 
 function mebibytes(bytes: number): string {
