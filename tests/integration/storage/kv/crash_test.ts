@@ -204,7 +204,9 @@ for (const [where, make] of engines) {
             .flatMap((_, at) => purgedMarkers(steps, models, at + 1));
           const kv = await data.open();
           const all = { start: Uint8Array.of(0), end: Uint8Array.of(255) };
-          requireErased(await Array.fromAsync(kv.list(all)), purged);
+          const rows = [];
+          for await (const row of kv.list(all)) rows.push(row);
+          requireErased(rows, purged);
           await kv.close();
           await checkLeft(data, models, count);
         }
