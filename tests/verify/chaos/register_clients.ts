@@ -42,6 +42,13 @@ const CHANGES_MS = 30_000;
 const PACE_MS = 20;
 /** Pause between two attempts to write through each member. */
 const PROBE_MS = 50;
+/**
+ * After this time, which covers the limits for outages on an idle machine, the
+ * attempts slow down. Members that are short of CPU time would otherwise work on
+ * a growing backlog of them instead of recovering.
+ */
+const STEADY_PROBES_MS = 1_500;
+const MAX_PROBE_MS = 1_000;
 
 /** Two values of this size, as base64, fit into the body of a transaction. */
 const MAX_SWAP_BYTES = 350_000;
@@ -137,7 +144,8 @@ export class RegisterClients {
     };
     while (servedMs === undefined && performance.now() - start < limitMs) {
       for (const id of members) this.#running.push(probe(id));
-      await sleep(PROBE_MS);
+      const lateMs = performance.now() - start - STEADY_PROBES_MS;
+      await sleep(Math.min(Math.max(PROBE_MS, lateMs), MAX_PROBE_MS));
     }
     return servedMs;
   }
