@@ -48,6 +48,16 @@ const TEST_PARTS = [
     /^tests\/(?:e2e|verify)\/(?:chaos|hostile|examples\/kv)\/|^contrib\/etcd\/tests\/(?:e2e|verify)\//,
     "The servers' end-to-end tests",
   ],
+  [
+    "machines",
+    /^tests\/verify\/machines\//,
+    "The end-to-end tests of defined machines",
+  ],
+  [
+    "docs",
+    /^tests\/(?:e2e|verify)\/(?:docs|package)\//,
+    "The end-to-end tests of the guides and the package",
+  ],
   ["e2e", /^tests\/(?:e2e|verify)\//, "The other end-to-end tests"],
   ["tests", /^/, "All unit and integration tests"],
 ] as const;
@@ -57,7 +67,9 @@ function testSteps(runtime: Runtime): Step[] {
     findTests(runtime).filter((file) => file !== ECOSYSTEM),
     (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
   );
-  return TEST_PARTS.toReversed().map(([part, , what]) => ({
+  // Some parts have only tests that need Deno.
+  const runnable = TEST_PARTS.filter(([part]) => parts.has(part));
+  return runnable.toReversed().map(([part, , what]) => ({
     name: `${runtime}:${part}`,
     description: `${what} on ${runtime}, at full effort`,
     run: () =>

@@ -1,10 +1,10 @@
-/** A member with the default quota, for `memory_limit_test.ts`. */
+/** A member with the default quota, for `cases.ts`. */
 import process from "node:process";
 import * as z from "zod";
-import { defineMachine, Table } from "../../../mod.ts";
-import { isRaftError } from "../../../src/contracts/errors.ts";
-import { startMember } from "../../../src/service/mod.ts";
-import { serveCalls } from "../../support/e2e/rpc.ts";
+import { defineMachine, Table } from "../../../../mod.ts";
+import { isRaftError } from "../../../../src/contracts/errors.ts";
+import { startMember } from "../../../../src/service/mod.ts";
+import { serveCalls } from "../../../support/e2e/rpc.ts";
 
 const BATCH = z.object({
   from: z.int(),

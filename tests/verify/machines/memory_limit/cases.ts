@@ -1,29 +1,30 @@
-/** Real members with the default quota, each under a real memory limit. */
+/**
+ * Real members with the default quota, each under a real memory limit. The cases
+ * are spread over several files, because the runner limits the time of each.
+ *
+ * @module
+ */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { bundleOf } from "../../../tools/programs.ts";
-import { ProcessCluster } from "../../support/e2e/cluster.ts";
-import { RpcClient } from "../../support/e2e/rpc.ts";
-import {
-  commandFor,
-  type Runtime,
-  RUNTIMES,
-} from "../../support/e2e/runtimes.ts";
-import { MemoryCgroup } from "../../support/memory_cgroup.ts";
-import { freePorts } from "../../support/ports.ts";
-import { present } from "../../support/present.ts";
-import { requires } from "../../support/requires.ts";
-import type { Api, Batch } from "./memory_member.ts";
+import { bundleOf } from "../../../../tools/programs.ts";
+import { ProcessCluster } from "../../../support/e2e/cluster.ts";
+import { RpcClient } from "../../../support/e2e/rpc.ts";
+import { commandFor, type Runtime } from "../../../support/e2e/runtimes.ts";
+import { MemoryCgroup } from "../../../support/memory_cgroup.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { present } from "../../../support/present.ts";
+import { requires } from "../../../support/requires.ts";
+import type { Api, Batch } from "./member.ts";
 
 const MIB = 1 << 20;
 const LIMIT = 512 * MIB;
 const IDS = [1, 2, 3];
 const CALLERS = 4;
-const ROWS = [
-  { name: "tiny rows", rowBytes: 1, count: 1_000 },
-  { name: "rows of 1 kB", rowBytes: 1_000, count: 200 },
-  { name: "rows of 100 kB", rowBytes: 100_000, count: 4 },
-];
+const ROWS = {
+  "tiny rows": { rowBytes: 1, count: 1_000 },
+  "rows of 1 kB": { rowBytes: 1_000, count: 200 },
+  "rows of 100 kB": { rowBytes: 100_000, count: 4 },
+};
 
 class LimitedCluster extends ProcessCluster {
   /** The highest resident memory of any process so far. */
@@ -70,7 +71,7 @@ async function fillAndRecover(
   runtime: Runtime,
   shape: Pick<Batch, "count" | "rowBytes">,
 ): Promise<number> {
-  const bundle = bundleOf("tests/verify/machines/memory_member.ts");
+  const bundle = bundleOf("tests/verify/machines/memory_limit/member.ts");
   await using cluster = new LimitedCluster({
     programs: [commandFor(runtime, bundle)],
     ports: { raft: await freePorts(IDS.length) },
@@ -124,19 +125,21 @@ async function fillAndRecover(
   return cluster.peakBytes;
 }
 
-describe("members with 512 MiB of memory", () => {
-  for (const runtime of RUNTIMES) {
-    // Tiny rows take the longest by far, and need the most memory on Deno.
-    const shapes = runtime === "deno" ? ROWS : ROWS.slice(1);
-    for (const { name, ...shape } of shapes) {
+/** Registers a test for each of the named kinds of rows. */
+export function testMemoryLimit(
+  runtime: Runtime,
+  names: readonly (keyof typeof ROWS)[],
+): void {
+  describe("members with 512 MiB of memory", () => {
+    for (const name of names) {
       it(
         `fill up with ${name} on ${runtime}, and survive snapshots and restarts`,
         requires("memory limits"),
         async (t) => {
-          const peakBytes = await fillAndRecover(runtime, shape);
+          const peakBytes = await fillAndRecover(runtime, ROWS[name]);
           t.diagnostic(`peak memory: ${Math.round(peakBytes / MIB)} MiB`);
         },
       );
     }
-  }
-});
+  });
+}
