@@ -36,13 +36,20 @@ import { Operator } from "../../support/e2e/examples/job_queue/operator.ts";
 import { Servers } from "../../support/e2e/examples/job_queue/servers.ts";
 import { Load } from "./load.ts";
 import { compileReleases, KEPT_BACKUPS, type Release } from "./releases.ts";
-import { compareQuarters, measure, type Sample } from "./resources.ts";
+import {
+  compareQuarters,
+  measureHeap,
+  measureProcess,
+  type Sample,
+} from "./resources.ts";
 import { runSchedule } from "./schedule.ts";
 
 /** A shorter run ends while caches still fill and the JIT still compiles. */
 const FULL_MINUTES = 60;
 /** Out of step with the backups. */
 const SAMPLE_MS = 13_000;
+/** A heap snapshot pauses the member, and can inflate its next resident size. */
+const HEAP_EVERY = 4;
 
 const { values } = parseArgs({
   options: {
@@ -105,8 +112,12 @@ async function check(
 
 async function takeSamples(): Promise<void> {
   const { pid } = servers.process(1);
+  const server = present(servers.all[0]);
+  let heapKiB = 0;
   while (isSampling) {
-    const sample = await measure(present(servers.all[0]), pid);
+    const usage = await measureProcess(server, pid);
+    if (samples.length % HEAP_EVERY === 0) heapKiB = await measureHeap(server);
+    const sample = { heapKiB, ...usage };
     samples.push(sample);
     const counts = {
       jobs: ledger.adds.size,

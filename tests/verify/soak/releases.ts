@@ -51,7 +51,8 @@ const FIRST: readonly Edit[] = [
     `$& app.get("/memory", (c) => {
        Bun.gc(true);
        return c.json(process.memoryUsage());
-     });`,
+     });
+     app.get("/heap", (c) => c.body(Bun.generateHeapSnapshot("v8")));`,
   ],
 ];
 
