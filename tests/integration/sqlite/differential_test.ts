@@ -1,6 +1,6 @@
 /**
- * Runs generated programs on `node:sqlite` and on Balsa. They may differ only as
- * the sections "Migrations" and "Foreign keys" of the guide say.
+ * Runs generated programs on `node:sqlite` and on Balsa. The only differences
+ * allowed are those documented under "Migrations" and "Foreign keys" in the guide.
  */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import fc from "fast-check";
@@ -101,9 +101,9 @@ function dropsParent(db: DatabaseSync, sql: string): boolean {
 }
 
 /**
- * True if the rows at the end decide, instead of SQLite's count of deferred
- * violations. The count is wrong if the file has orphans: repairing one cancels
- * out a new one, and rewriting one counts as new.
+ * True if Balsa scans for orphans instead of trusting SQLite's counter of deferred
+ * violations. Existing orphans skew that counter: repairing one masks a new
+ * violation, and rewriting one reports a false violation.
  */
 function isJudgedByResult(call: Call): boolean {
   return call.kind === "migrate" && call.script.includes(KEYS_ON);
@@ -138,7 +138,7 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   db.exec("SAVEPOINT call");
   try {
     const value = await perform();
-    // This makes SQLite forget the count.
+    // Resets SQLite's counter of deferred violations.
     if (isJudgedByResult(call)) db.exec("PRAGMA defer_foreign_keys = OFF");
     db.exec("RELEASE call");
     return value;

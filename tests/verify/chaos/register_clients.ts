@@ -43,9 +43,8 @@ const PACE_MS = 20;
 /** Pause between two attempts to write through each member. */
 const PROBE_MS = 50;
 /**
- * After this time, which covers the limits for outages on an idle machine, the
- * attempts slow down. Members that are short of CPU time would otherwise work on
- * a growing backlog of them instead of recovering.
+ * Probes back off after this time, which exceeds the outage limits for an idle
+ * machine. Otherwise, their backlog would keep CPU-starved members from recovering.
  */
 const STEADY_PROBES_MS = 1_500;
 const MAX_PROBE_MS = 1_000;

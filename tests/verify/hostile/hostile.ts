@@ -349,8 +349,8 @@ class Watch {
 }
 
 /**
- * The attackers can block this thread for longer than a server keeps an idle
- * connection. `fetch` would then reuse one without noticing that it has closed.
+ * The attackers can block this thread past the server's keep-alive timeout, and
+ * `fetch` would then reuse a stale connection.
  */
 async function readOnNewConnection(url: string): Promise<string> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {

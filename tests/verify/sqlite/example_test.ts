@@ -10,17 +10,17 @@ import { commandFor, SQLITE_RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { until } from "../../support/waiting.ts";
 
 /**
- * Checks the number of items that each order got, or else its status. An attempt
- * with an unknown outcome may have bought items, in which case its repetition
- * got the place of a later order.
+ * Each result is an order's item count, or its HTTP status if it failed. An
+ * attempt with an unknown outcome may have committed before it was retried, so it
+ * can account for one sale that no client saw.
  */
 function assertSales(results: readonly number[], unknownCount: number): void {
   const count = (result: number) =>
     results.filter((it) => it === result).length;
-  const story = `${results}, with ${unknownCount} unknown outcomes`;
-  assert(count(2) <= 4 && count(1) <= 5, story);
-  assert(count(2) + count(1) >= 9 - unknownCount, story);
-  assertEquals(count(2) + count(1) + count(409), 12, story);
+  const message = `${results}, with ${unknownCount} unknown outcomes`;
+  assert(count(2) <= 4 && count(1) <= 5, message);
+  assert(count(2) + count(1) >= 9 - unknownCount, message);
+  assertEquals(count(2) + count(1) + count(409), 12, message);
 }
 
 describe("examples/sqlite", () => {

@@ -125,7 +125,6 @@ async function fillAndRecover(
   return cluster.peakBytes;
 }
 
-/** Registers a test for each of the named kinds of rows. */
 export function testMemoryLimit(
   runtime: Runtime,
   names: readonly (keyof typeof ROWS)[],
