@@ -176,6 +176,20 @@ describe("a timer whose command fails", () => {
       await assertNoTimerRows(leader);
     }));
 
+  it("waits out its backoff if its request is executed again", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(alarms());
+      start(leader, 0, "bad");
+      const [fire] = present(leader.machine.dueCommands(0)).commands;
+      leader.runAllDue();
+      leader.call("repair");
+      leader.execute(present(fire));
+      leader.apply();
+      assertEquals(leader.events, []);
+      runAfter(1_000, leader, clock);
+      assertEquals(leader.events, ["bad"]);
+    }));
+
   it("blocks no other timer, and can still be cancelled by its id", () =>
     withWallClock(async () => {
       const leader = new Leader(alarms());
