@@ -87,7 +87,10 @@ async function runTests(
   if (problem === undefined) return undefined;
   if (!/^LOADED$/m.test(output)) throw loadError(output);
   const test = /^ *(.*) \.\.\. FAILED/m.exec(output)?.[1];
-  return { check, message: test ?? problem };
+  if (test !== undefined) return { check, message: test };
+  // Deno prints the name of a test when it starts.
+  const running = output.match(/\S.*(?= \.\.\.$)/gm)?.at(-1);
+  return { check, message: running ? `${problem} in: ${running}` : problem };
 }
 
 async function runSimulator(
