@@ -556,7 +556,8 @@ export const LOADS: Readonly<Record<string, Load>> = {
   },
   "runaway:command": {
     isRunaway: true,
-    expects: ["tooSlow"],
+    // The handler blocks the leader for longer than the election timeout.
+    expects: ["tooSlow|leadershipLost"],
     problem: STOPPED,
     run: (it) => it.command("loop", 0, {}, it.pick(it.members)),
   },
