@@ -202,7 +202,7 @@ export const TABLES: readonly Mutant[] = [
     patches: [{
       file: `${DEFINE}/fork.ts`,
       find: `({ calls } = decodeBatch(input));`,
-      replace: ``,
+      replace: `{}`,
     }],
   },
   {
