@@ -138,7 +138,7 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   db.exec("SAVEPOINT call");
   try {
     const value = await perform();
-    // Resets SQLite's counter of deferred violations.
+    // Reset the skewed counter, so that it cannot fail the commit.
     if (isJudgedByResult(call)) db.exec("PRAGMA defer_foreign_keys = OFF");
     db.exec("RELEASE call");
     return value;

@@ -176,7 +176,7 @@ describe("a timer whose command fails", () => {
       await assertNoTimerRows(leader);
     }));
 
-  it("waits out its backoff if its request is executed again", () =>
+  it("ignores a duplicate request during its backoff", () =>
     withWallClock((clock) => {
       const leader = new Leader(alarms());
       start(leader, 0, "bad");
