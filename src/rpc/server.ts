@@ -332,8 +332,10 @@ export class RpcServer {
       type,
       name,
       get input() {
-        return parsed ??= schema &&
-          guardCall?.(name, () => previewInput(schema, readJson?.()));
+        if (schema === undefined) return undefined;
+        // An interruption by the guard could break the schema of all requests.
+        const json = readJson?.();
+        return parsed ??= guardCall?.(name, () => previewInput(schema, json));
       },
     });
     if (typeof caller !== "string" || caller === "") {

@@ -52,7 +52,7 @@ import {
   upgrade,
 } from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
-import { executeRepair, suggestRepair } from "./repair.ts";
+import { prepareRepair, suggestRepair } from "./repair.ts";
 import { RowError } from "./row_schema.ts";
 import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
@@ -179,10 +179,8 @@ export class Fork implements MachineFork {
     const { release, view } = this.#source;
     // Reading a plain store changes nothing, so there is nothing to undo.
     const store = this.#withRecent(this.#source.store.fork());
-    const effect = view.guard.run(
-      "the repair",
-      () => executeRepair(store, release, call, maxBytes),
-    );
+    const repair = prepareRepair(store, release, call, maxBytes);
+    const effect = view.guard.run("the repair", repair);
     const { writes } = this.#complete(effect, "the repair", { maxBytes });
     if (writes.length === 0) return effect;
     for (const write of writes) this.#store?.write(write);

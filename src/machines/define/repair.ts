@@ -13,7 +13,7 @@ import * as z from "zod/mini";
 import { decodeCbor } from "../../codec/cbor.ts";
 import { sha256 } from "../../codec/checksum.ts";
 import { toJson } from "../../codec/json.ts";
-import { parseWith } from "../../codec/parse.ts";
+import { safeParseWith } from "../../codec/parse.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
 import { copyBytes, toHex } from "../../util/bytes.ts";
@@ -66,30 +66,41 @@ export function computeEtag({ revision, value }: Row): string {
   return `${revision}-${toHex(digest.subarray(0, 8))}`;
 }
 
-/** The result names the operator, so that the log entry is an audit record. */
-export function executeRepair(
+/**
+ * Returns the work that executes a repair. Only that may run under the guard,
+ * whose interruption could break the schema of all repairs. The result names the
+ * operator, so that the log entry is an audit record.
+ */
+export function prepareRepair(
   store: Tables,
   release: Release,
   { caller, input }: NamedCall,
   maxBytes: number,
-): Effect {
+): () => Effect {
   assertReadable(store, release);
-  try {
-    const repair = parseWith(ANY_REPAIR, input);
-    const writes = "id" in repair
-      ? repairTimer(store, repair)
-      : "pins" in repair
-      ? pinFields(store, repair)
-      : "release" in repair
-      ? [accept(store, repair.release)]
-      : [repairRow(store, release, repair, maxBytes)];
-    return [{ value: { repair: repair.action, by: caller } }, writes, []];
-  } catch (error) {
-    const refusal = error instanceof HandlerError
-      ? error
-      : new HandlerError("invalidRepair", messageOf(error));
-    return [toErrorReply(refusal, noop), [], []];
-  }
+  const { data: repair, error } = safeParseWith(ANY_REPAIR, input);
+  if (error !== undefined) return () => refuse(error);
+  return () => {
+    try {
+      const writes = "id" in repair
+        ? repairTimer(store, repair)
+        : "pins" in repair
+        ? pinFields(store, repair)
+        : "release" in repair
+        ? [accept(store, repair.release)]
+        : [repairRow(store, release, repair, maxBytes)];
+      return [{ value: { repair: repair.action, by: caller } }, writes, []];
+    } catch (error) {
+      return refuse(error);
+    }
+  };
+}
+
+function refuse(error: unknown): Effect {
+  const refusal = error instanceof HandlerError
+    ? error
+    : new HandlerError("invalidRepair", messageOf(error));
+  return [toErrorReply(refusal, noop), [], []];
 }
 
 /** Returns a sentence with the command to run, for the end of a message. */

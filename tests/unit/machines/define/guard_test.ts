@@ -3,7 +3,7 @@
  * real, but come after a few milliseconds instead of a second.
  */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertThrows, fail } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
 import { type CallOutcome, encodeBatch } from "../../../../src/codec/batch.ts";
@@ -260,6 +260,50 @@ describe("the guard", () => {
     assertEquals(leader.problems, []);
     leader.machine.guard.watchdog = null;
     assertMentions(leader.problems.join(), "handlersUnguarded");
+  });
+});
+
+// zod completes a schema on its first use, and stays broken if that is interrupted.
+describe("the schemas that all callers share run outside the guard", () => {
+  it("for a request whose input `authorize` reads", async () => {
+    const [newMachine, machines] = collect(stepper());
+    const cluster = await startTestCluster(newMachine, { size: 1 });
+    try {
+      for (const { guard } of machines) {
+        guard.budgetMs = 250;
+        guard.watchdog = () => fail("The guard was entered");
+      }
+      const app = rpcApp(cluster.member(1), {
+        expose: ["step", "walk"],
+        authorize: ({ input }) => `caller ${input}`,
+      });
+      for (const path of ["/commands/step", "/queries/walk"]) {
+        const response = await app.request(path, {
+          method: "POST",
+          headers: { "content-type": "application/json" },
+          body: JSON.stringify({ input: 1, timeoutMs: "soon" }),
+        });
+        assertMentions(await response.text(), "invalidCommand", "timeoutMs");
+      }
+    } finally {
+      await cluster.stop();
+    }
+  });
+
+  it("for a repair", () => {
+    const { machine } = new Leader(stepper());
+    hasten(machine);
+    const readUnderGuard = new Set<boolean>();
+    const input = {
+      action: "cancel",
+      get id() {
+        readUnderGuard.add(isGuarded);
+        return "1";
+      },
+    };
+    const place = { index: 1, term: 1, maxBytes: 1_000 };
+    hooksOf(machine).fork().execute({ name: "$repair", input }, place);
+    assertEquals([...readUnderGuard], [false]);
   });
 });
 
