@@ -245,11 +245,9 @@ export class Feed implements FeedObserver {
     const error = this.#findReadError();
     if (error !== undefined) throw error;
     const { from } = reader;
-    if (!this.#sharesHistory(from)) {
-      // An entry without events may settle which history this is.
-      this.#hasNews = true;
-      return false;
-    }
+    // An entry without events may settle the history, or begin a new one.
+    this.#hasNews ||= this.#context.historyId === null;
+    if (!this.#sharesHistory(from)) return false;
     this.#assertRetained(reader);
     const { historyId } = this.#context.runner;
     for (let bytes = 0;;) {

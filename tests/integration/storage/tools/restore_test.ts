@@ -10,7 +10,9 @@ import {
   verifyBackup,
 } from "@balsa/raft/tools";
 import { formatBackupName } from "../../../../src/codec/backup_name.ts";
+import { FeedReader } from "../../../support/host/feeds.ts";
 import { present } from "../../../support/present.ts";
+import { until, withTimeout } from "../../../support/waiting.ts";
 import { forceNewCluster } from "../../../../storage/tools/force_new_cluster.ts";
 import { inspect } from "../../../../storage/tools/inspect.ts";
 import { verify } from "../../../../storage/tools/verify.ts";
@@ -132,13 +134,13 @@ describe("restore", () => {
         const next = (after?: string) =>
           group.watch({ after })[Symbol.asyncIterator]().next();
         const [resumed, own] = [Promise.allSettled(cursors.map(next)), next()];
-        await fill(group, name, 5);
         assertEquals(
-          (await resumed).map((it) =>
+          (await withTimeout(resumed, 20_000, "report the gaps")).map((it) =>
             it.status === "rejected" && it.reason.code
           ),
           cursors.map(() => "compacted"),
         );
+        await fill(group, name, 5);
         cursors.push((await own).value.cursor);
         assert((await next(cursors.at(-1))).value);
         if (name === "old") await backUp(group, site.path("backup"));
@@ -167,6 +169,35 @@ describe("restore", () => {
         groups: [{ group: 1, id: 8, address: addressOf(8) }],
       });
       await run("second", "orders-3", 8);
+    }));
+
+  it("reports the gap to a watch that began before the first election, even if nothing is written", () =>
+    withSite(async (site) => {
+      const old = await site.start("old", "orders", {
+        id: 1,
+        members: initialMembers(1),
+      });
+      const lost = new FeedReader(old.group.watch());
+      await fill(old.group, "old", 2);
+      await backUp(old.group, site.path("backup"));
+      await fill(old.group, "late", 2);
+      await until(() => lost.items.length === 4);
+      const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
+      const readers: FeedReader<unknown>[] = [];
+      for (const { id } of members) {
+        const directory = site.path(`${id}`);
+        await restore(options(site, { directory, id, members }));
+        const { group } = await site.start(`${id}`, "orders-2", {
+          id,
+          members,
+        });
+        for (const { cursor: after } of lost.items) {
+          readers.push(new FeedReader(group.watch({ after })));
+        }
+      }
+      await until(() => readers.every(({ state }) => state === "compacted"), {
+        limitMs: 20_000,
+      });
     }));
 
   it("refuses the latest backup if its cluster has replaced a lost one", () =>

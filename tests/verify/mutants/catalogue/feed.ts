@@ -109,8 +109,19 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: "src/host/feed/feed.ts",
-      find: `if (!this.#sharesHistory(from)) {`,
-      replace: `if (false) {`,
+      find: `if (!this.#sharesHistory(from)) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "feed-misses-new-history",
+    hazard: "§6.3",
+    what: "a watch from before a restore waits until the next event",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: "src/host/feed/feed.ts",
+      find: `this.#hasNews ||= this.#context.historyId === null;`,
+      replace: `this.#hasNews ||= this.#context.runner.historyId === null;`,
     }],
   },
   {
