@@ -21,6 +21,8 @@ export interface Victim {
 export interface Target {
   readonly leader: Victim;
   readonly followers: readonly Victim[];
+  /** True if a member serves HTTP with `node:http`. */
+  readonly hasNodeHttp: boolean;
 }
 
 /** How many requests ended with `ok`, or with each error code. */
@@ -37,6 +39,8 @@ export const ANONYMOUS: Headers = {};
 export const SUSTAIN_MS = 1_500;
 /** Stays below the listen backlog, whose overflow delays a connection by 1 s. */
 const CONNECTS_AT_ONCE = 100;
+/** See {@linkcode Attacker.dropFeeds}. */
+const NODE_DROPS_AT_ONCE = 1_000;
 
 const LAST_CHUNK = "\r\n0\r\n\r\n";
 
@@ -84,8 +88,10 @@ export class Attacker {
   readonly followers: readonly Victim[];
   readonly members: readonly Victim[];
   readonly #draw: Draw;
+  readonly #dropsAtOnce: number;
 
-  constructor({ followers, leader }: Target, seed: number) {
+  constructor({ followers, hasNodeHttp, leader }: Target, seed: number) {
+    this.#dropsAtOnce = hasNodeHttp ? NODE_DROPS_AT_ONCE : Infinity;
     this.leader = leader;
     this.followers = followers;
     this.members = [leader, ...followers];
@@ -201,6 +207,18 @@ export class Attacker {
     const textOf = (at: number) =>
       requestText("/live", { user: `reader${at}` }, body);
     return this.open(this.leader.rpc, count, textOf);
+  }
+
+  /**
+   * Resets the connections, as a crashed proxy does. `node:http` aborts all their
+   * requests in one turn, which takes 0.1 ms each even without Balsa, so it gets
+   * only as many at once as the guide says it can take.
+   */
+  async dropFeeds(sockets: Socket[]): Promise<void> {
+    while (sockets.length > 0) {
+      for (const it of sockets.splice(0, this.#dropsAtOnce)) it.destroy();
+      await sleep(SUSTAIN_MS);
+    }
   }
 
   /** Reads each connection until `text` or an error arrives, then pauses it. */

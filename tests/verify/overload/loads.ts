@@ -312,9 +312,10 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "feeds:unread": {
     expects: ["ok", "received"],
     async run(it) {
-      await startFeeds(it, it.about(2_000));
+      const feeds = await startFeeds(it, it.about(2_000));
       await it.command("publish", { count: 1, bytes: 1e6 });
       await sleep(2 * SUSTAIN_MS);
+      await it.dropFeeds(feeds);
     },
   },
   "feeds:resuming": {

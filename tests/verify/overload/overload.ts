@@ -92,6 +92,7 @@ export async function runLoads(
   const target: Target = {
     leader: victimOf(leader),
     followers: IDS.filter((id) => id !== leader).map(victimOf),
+    hasNodeHttp: programs.members.some(([program]) => program === "node"),
   };
 
   const maxBytes = MAX_BYTES + (loads.length - 1) * FURTHER_LOAD_BYTES;
