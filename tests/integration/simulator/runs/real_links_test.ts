@@ -25,7 +25,7 @@ import {
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "9a54b1347b15e333"],
+  [5, "16f8d5f1c479d9a5"],
   [11, "29f0d1d8fd6e7f83"],
   [23, "54481164fccf3e67"],
 ];

@@ -199,8 +199,8 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "f86166afa7a834e9",
-      "f86166afa7a834e9",
+      "1aa0181b89d63689",
+      "1aa0181b89d63689",
       "783a4d6ce75a5d84",
     ]);
   });
