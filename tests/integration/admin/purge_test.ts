@@ -26,10 +26,15 @@ it("a purge visits a member that is added meanwhile", async () => {
     adminApp(host, { token: TOKEN });
     const options = { group: 1, id: 4, join: true, machine: new Journal() };
     const added = await host.startGroup(options);
+    // Any member can report the new one, which refuses until it knows its peers.
+    const untilJoined = async () => {
+      await until(() => added.status().members.length === 4);
+    };
+    for (const id of [2, 3]) cluster.at(id).storage.purge = untilJoined;
     storage.purge = async () => {
       const add = [{ id: 4, address: host.address, role: "learner" }] as const;
       await member.changeMembership({ add });
-      await until(() => added.status().members.length === 4);
+      await untilJoined();
     };
     const { json } = await call(app, "POST /purge");
     assertEquals(json, { members: [1, 2, 3, 4] });
