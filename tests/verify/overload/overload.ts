@@ -199,6 +199,8 @@ class Observer {
       for (const pattern of expects) {
         const isExpected = (it: string) => pattern.split("|").includes(it);
         if (Object.keys(counts).some(isExpected)) continue;
+        // In a mixture, another load may hold all the room for large bodies.
+        if (loads.length > 1 && "overloaded" in counts) continue;
         violations.push(`no request of the attacker ended with ${pattern}`);
       }
       if (problem !== undefined && !this.#problems.has(problem)) {
