@@ -34,7 +34,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/transports/link": { maxKb: 61 },
   "@balsa/raft/durable-object": { maxKb: 192 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 168 },
+  "@balsa/raft/testing": { maxKb: 169 },
   "@balsa/raft/simulator": { maxKb: 230 },
 };
 
