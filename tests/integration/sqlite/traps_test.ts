@@ -374,13 +374,21 @@ describe("A transaction", () => {
 
   it("runs once if the leader commits it and stops without a response", async () => {
     await using three = await openThree();
-    const { leader, follower, network } = three;
+    const { leader, follower, network, transports } = three;
     await follower.exec(TABLE);
     let runCount = 0;
-    const writing = follower.transaction((tx) => {
-      network.block(`m:${leader.group.id}`, `m:${follower.group.id}`);
-      return tx.run(INSERT, [++runCount]);
-    });
+    const transport = present(transports[follower.group.id - 1]);
+    const send = transport.send.bind(transport);
+    // If it were cut off earlier, a slow follower could lose its leader before it proposes.
+    transport.send = (to, envelopes) => {
+      if (
+        runCount > 0 && envelopes.some((it) => it.message.type === "propose")
+      ) {
+        network.block(`m:${leader.group.id}`, `m:${follower.group.id}`);
+      }
+      return send(to, envelopes);
+    };
+    const writing = follower.transaction((tx) => tx.run(INSERT, [++runCount]));
     await until(() => leader.get("SELECT * FROM t"));
     await leader.close();
     await writing;
