@@ -210,9 +210,9 @@ export class Attacker {
   }
 
   /**
-   * Resets the connections, as a crashed proxy does. `node:http` aborts all their
-   * requests in one turn, which takes 0.1 ms each even without Balsa, so it gets
-   * only as many at once as the guide says it can take.
+   * Resets the connections, like a crashed proxy. Even a bare `node:http` server
+   * blocks for 0.1 ms per reset, so on Node they are sent in batches of the size
+   * that the guide calls safe.
    */
   async dropFeeds(sockets: Socket[]): Promise<void> {
     while (sockets.length > 0) {
