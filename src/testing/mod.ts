@@ -61,7 +61,7 @@ export {
   storageCases,
   type StorageSuiteOptions,
 } from "./suites/storage_suite.ts";
-export type { StorageUnderTest } from "./suites/storage_bench.ts";
+export type { StorageUnderTest } from "./suites/storage_fixture.ts";
 export { transportCases } from "./suites/transport_suite.ts";
 export type {
   RawPeer,

@@ -80,210 +80,211 @@ export function machineCases<Command, Result, Query, Answer>(
   }
   return Object.entries(CASES).map(([name, test]) => ({
     name,
-    run: () => new MachineBench(options).run(test),
+    run: () => new MachineFixture(options).run(test),
   }));
 }
 
 /** Test cases, keyed by the rule that they check. */
-const CASES: Readonly<Record<string, (bench: MachineBench) => Promise<void>>> =
-  {
-    async "queries show the effects of commands (otherwise no case could fail)"(
-      bench,
-    ) {
-      const initial = await bench.stateAfter(0);
-      const half = await bench.stateAfter(bench.half);
-      const all = await bench.stateAfter(bench.options.commands.length);
-      assertHolds(
-        !isSame(initial, half) && !isSame(half, all) && !isSame(initial, all),
-        "the queries do not show every change: at least one answer must change after each half of `commands`. Add commands or queries",
-      );
-    },
+const CASES: Readonly<
+  Record<string, (fixture: MachineFixture) => Promise<void>>
+> = {
+  async "queries show the effects of commands (otherwise no case could fail)"(
+    fixture,
+  ) {
+    const initial = await fixture.stateAfter(0);
+    const half = await fixture.stateAfter(fixture.half);
+    const all = await fixture.stateAfter(fixture.options.commands.length);
+    assertHolds(
+      !isSame(initial, half) && !isSame(half, all) && !isSame(initial, all),
+      "the queries do not show every change: at least one answer must change after each half of `commands`. Add commands or queries",
+    );
+  },
 
-    "a command stays equal after its schema and the log"(bench) {
-      const machine = bench.options.create();
-      const parse = toParser(machine.command);
-      const codec = new CommandCodec(machine);
-      for (const command of bench.options.commands) {
-        const checked = parse(command);
-        assertSame(
-          roundTrip(checked),
-          checked,
-          "a command decoded from the log",
-        );
-        // Throws if the schema refuses its own output.
-        codec.encode(command);
-      }
-      return Promise.resolve();
-    },
-
-    async "a result stays equal after the session table"(bench) {
-      const machine = await bench.open();
-      for (const result of await bench.applyRange(machine, 0)) {
-        assertSame(
-          roundTrip(result),
-          result,
-          "a result decoded from the session table",
-        );
-      }
-    },
-
-    async "results depend neither on the batch nor on later commands"(bench) {
-      const { length: count } = bench.options.commands;
-      let wanted: { results: unknown[]; state: unknown } | undefined;
-      // In a batch of one command, no later command can change the result.
-      for (const size of [1, 3, count]) {
-        const machine = await bench.open();
-        const results: unknown[] = [];
-        for (let from = 0; from < count; from += size) {
-          const some = await bench.applyRange(machine, from, from + size);
-          results.push(...some.map(roundTrip));
-        }
-        const state = await bench.state(machine);
-        wanted ??= { results, state };
-        assertSame(
-          results,
-          wanted.results,
-          `the results in batches of ${size}`,
-        );
-        assertSame(state, wanted.state, `the state after batches of ${size}`);
-      }
-    },
-
-    async "a query does not change the state"(bench) {
-      const machine = await bench.machineAfter(bench.half);
-      const checksum = machine.checksum?.();
-      const first = await bench.state(machine);
+  "a command stays equal after its schema and the log"(fixture) {
+    const machine = fixture.options.create();
+    const parse = toParser(machine.command);
+    const codec = new CommandCodec(machine);
+    for (const command of fixture.options.commands) {
+      const checked = parse(command);
       assertSame(
-        await bench.state(machine),
-        first,
-        "the state after the same queries",
+        roundTrip(checked),
+        checked,
+        "a command decoded from the log",
       );
-      assertSame(machine.checksum?.(), checksum, "the checksum after queries");
-      const untouched = await bench.machineAfter(bench.half);
-      // Queries may miss hidden state that affects later commands, such as a
-      // cache's eviction order.
-      assertSame(
-        await readSnapshot(machine),
-        await readSnapshot(untouched),
-        "the snapshot after queries",
-      );
-      assertSame(
-        await bench.applyRange(machine, bench.half),
-        await bench.applyRange(untouched, bench.half),
-        "the results after queries",
-      );
-    },
+      // Throws if the schema refuses its own output.
+      codec.encode(command);
+    }
+    return Promise.resolve();
+  },
 
-    async "a snapshot does not contain commands that are applied after it"(
-      bench,
-    ) {
-      const machine = await bench.machineAfter(bench.half);
-      const captured = machine.snapshot();
-      let next = bench.half;
-      const chunks: Uint8Array[] = [];
-      await bench.applyRange(machine, next, next + 1);
+  async "a result stays equal after the session table"(fixture) {
+    const machine = await fixture.open();
+    for (const result of await fixture.applyRange(machine, 0)) {
+      assertSame(
+        roundTrip(result),
+        result,
+        "a result decoded from the session table",
+      );
+    }
+  },
+
+  async "results depend neither on the batch nor on later commands"(fixture) {
+    const { length: count } = fixture.options.commands;
+    let wanted: { results: unknown[]; state: unknown } | undefined;
+    // In a batch of one command, no later command can change the result.
+    for (const size of [1, 3, count]) {
+      const machine = await fixture.open();
+      const results: unknown[] = [];
+      for (let from = 0; from < count; from += size) {
+        const some = await fixture.applyRange(machine, from, from + size);
+        results.push(...some.map(roundTrip));
+      }
+      const state = await fixture.state(machine);
+      wanted ??= { results, state };
+      assertSame(
+        results,
+        wanted.results,
+        `the results in batches of ${size}`,
+      );
+      assertSame(state, wanted.state, `the state after batches of ${size}`);
+    }
+  },
+
+  async "a query does not change the state"(fixture) {
+    const machine = await fixture.machineAfter(fixture.half);
+    const checksum = machine.checksum?.();
+    const first = await fixture.state(machine);
+    assertSame(
+      await fixture.state(machine),
+      first,
+      "the state after the same queries",
+    );
+    assertSame(machine.checksum?.(), checksum, "the checksum after queries");
+    const untouched = await fixture.machineAfter(fixture.half);
+    // Queries may miss hidden state that affects later commands, such as a
+    // cache's eviction order.
+    assertSame(
+      await readSnapshot(machine),
+      await readSnapshot(untouched),
+      "the snapshot after queries",
+    );
+    assertSame(
+      await fixture.applyRange(machine, fixture.half),
+      await fixture.applyRange(untouched, fixture.half),
+      "the results after queries",
+    );
+  },
+
+  async "a snapshot does not contain commands that are applied after it"(
+    fixture,
+  ) {
+    const machine = await fixture.machineAfter(fixture.half);
+    const captured = machine.snapshot();
+    let next = fixture.half;
+    const chunks: Uint8Array[] = [];
+    await fixture.applyRange(machine, next, next + 1);
+    next += 1;
+    const later = machine.snapshot();
+    for await (const chunk of captured.chunks()) {
+      chunks.push(copyBytes(chunk));
+      await fixture.applyRange(machine, next, next + 1);
       next += 1;
-      const later = machine.snapshot();
-      for await (const chunk of captured.chunks()) {
-        chunks.push(copyBytes(chunk));
-        await bench.applyRange(machine, next, next + 1);
-        next += 1;
-      }
-      captured.release?.();
-      await bench.applyRange(machine, next);
-      await bench.assertRestores(chunks, bench.half);
-      await bench.assertRestores(await drain(later), bench.half + 1);
-    },
+    }
+    captured.release?.();
+    await fixture.applyRange(machine, next);
+    await fixture.assertRestores(chunks, fixture.half);
+    await fixture.assertRestores(await drain(later), fixture.half + 1);
+  },
 
-    async "restore replaces the whole state"(bench) {
-      const count = bench.options.commands.length;
-      for (
-        const [from, to] of [[count, bench.half], [bench.half, 0]] as const
-      ) {
-        const chunks = await drain((await bench.machineAfter(to)).snapshot());
-        const machine = await bench.machineAfter(from);
-        await machine.restore(stream(chunks));
-        assertSame(
-          await bench.state(machine),
-          await bench.stateAfter(to),
-          `the state after ${to} commands, restored over that after ${from},`,
-        );
-      }
-    },
-
-    async "a restored machine gives the same results as the original"(bench) {
-      await bench.assertResumes(
-        await bench.machineAfter(bench.half),
-        bench.half,
-      );
-    },
-
-    async "a snapshot contains the effect of `skipRevisions`, if the machine has this method"(
-      bench,
+  async "restore replaces the whole state"(fixture) {
+    const count = fixture.options.commands.length;
+    for (
+      const [from, to] of [[count, fixture.half], [fixture.half, 0]] as const
     ) {
-      const machine = await bench.machineAfter(bench.half);
-      if (machine.skipRevisions === undefined) return;
-      const before = await readSnapshot(machine);
-      // The index of the next command, which this case leaves out.
-      const index = bench.half + 1;
-      await machine.skipRevisions(SKIP_COUNT, index);
+      const chunks = await drain((await fixture.machineAfter(to)).snapshot());
+      const machine = await fixture.machineAfter(from);
+      await machine.restore(stream(chunks));
+      assertSame(
+        await fixture.state(machine),
+        await fixture.stateAfter(to),
+        `the state after ${to} commands, restored over that after ${from},`,
+      );
+    }
+  },
+
+  async "a restored machine gives the same results as the original"(fixture) {
+    await fixture.assertResumes(
+      await fixture.machineAfter(fixture.half),
+      fixture.half,
+    );
+  },
+
+  async "a snapshot contains the effect of `skipRevisions`, if the machine has this method"(
+    fixture,
+  ) {
+    const machine = await fixture.machineAfter(fixture.half);
+    if (machine.skipRevisions === undefined) return;
+    const before = await readSnapshot(machine);
+    // The index of the next command, which this case leaves out.
+    const index = fixture.half + 1;
+    await machine.skipRevisions(SKIP_COUNT, index);
+    assertHolds(
+      !isSame(await readSnapshot(machine), before),
+      "`skipRevisions` does not change the snapshot",
+    );
+    if (machine.appliedIndex !== undefined) {
+      assertSame(
+        machine.appliedIndex,
+        index,
+        "`appliedIndex` after `skipRevisions`",
+      );
+    }
+    await fixture.assertResumes(machine, index);
+  },
+
+  async "equal states give snapshots with equal bytes"(fixture) {
+    const count = fixture.options.commands.length;
+    const half = await fixture.machineAfter(fixture.half);
+    const restored = await fixture.open();
+    await restored.restore(stream(await drain(half.snapshot())));
+    await fixture.applyRange(restored, fixture.half);
+    const wanted = await readSnapshot(await fixture.machineAfter(count));
+    assertSame(
+      await readSnapshot(await fixture.machineAfter(count)),
+      wanted,
+      "the snapshot of a second machine with the same commands",
+    );
+    assertSame(
+      await readSnapshot(restored),
+      wanted,
+      "the snapshot of a restored machine with the same commands",
+      "Possible cause: `restore` loses data or its order",
+    );
+  },
+
+  async "restore accepts chunks of any size"(fixture) {
+    const whole = await readSnapshot(await fixture.machineAfter(fixture.half));
+    await fixture.assertRestores([whole], fixture.half);
+    for (const longest of [1, 2, 7, 1_000]) {
+      if (whole.length / longest <= 100_000) {
+        await fixture.assertRestores(cut(whole, longest), fixture.half);
+      }
+    }
+  },
+
+  async "the chunks of a snapshot have a limited size"(fixture) {
+    const machine = await fixture.machineAfter(fixture.options.commands.length);
+    for (const { length } of await drain(machine.snapshot())) {
       assertHolds(
-        !isSame(await readSnapshot(machine), before),
-        "`skipRevisions` does not change the snapshot",
+        length <= MAX_CHUNK_BYTES,
+        `a chunk has ${length} bytes, expected at most ${MAX_CHUNK_BYTES}`,
       );
-      if (machine.appliedIndex !== undefined) {
-        assertSame(
-          machine.appliedIndex,
-          index,
-          "`appliedIndex` after `skipRevisions`",
-        );
-      }
-      await bench.assertResumes(machine, index);
-    },
-
-    async "equal states give snapshots with equal bytes"(bench) {
-      const count = bench.options.commands.length;
-      const half = await bench.machineAfter(bench.half);
-      const restored = await bench.open();
-      await restored.restore(stream(await drain(half.snapshot())));
-      await bench.applyRange(restored, bench.half);
-      const wanted = await readSnapshot(await bench.machineAfter(count));
-      assertSame(
-        await readSnapshot(await bench.machineAfter(count)),
-        wanted,
-        "the snapshot of a second machine with the same commands",
-      );
-      assertSame(
-        await readSnapshot(restored),
-        wanted,
-        "the snapshot of a restored machine with the same commands",
-        "Possible cause: `restore` loses data or its order",
-      );
-    },
-
-    async "restore accepts chunks of any size"(bench) {
-      const whole = await readSnapshot(await bench.machineAfter(bench.half));
-      await bench.assertRestores([whole], bench.half);
-      for (const longest of [1, 2, 7, 1_000]) {
-        if (whole.length / longest <= 100_000) {
-          await bench.assertRestores(cut(whole, longest), bench.half);
-        }
-      }
-    },
-
-    async "the chunks of a snapshot have a limited size"(bench) {
-      const machine = await bench.machineAfter(bench.options.commands.length);
-      for (const { length } of await drain(machine.snapshot())) {
-        assertHolds(
-          length <= MAX_CHUNK_BYTES,
-          `a chunk has ${length} bytes, expected at most ${MAX_CHUNK_BYTES}`,
-        );
-      }
-    },
-  };
+    }
+  },
+};
 
 /** Creates, feeds and closes the machines of one case. */
-class MachineBench {
+class MachineFixture {
   readonly options: AnyOptions;
   /** Number of commands before the snapshot. */
   readonly half: number;
@@ -302,7 +303,7 @@ class MachineBench {
   }
 
   /** Runs one case, and then closes all machines that it has opened. */
-  async run(test: (bench: this) => Promise<void>): Promise<void> {
+  async run(test: (fixture: this) => Promise<void>): Promise<void> {
     const errors: unknown[] = [];
     const attempt = async (work: () => void | Promise<void>) => {
       try {

@@ -4,7 +4,7 @@
  * @module
  */
 import type { GroupWrite } from "../../contracts/storage.ts";
-import type { StorageCases } from "./storage_bench.ts";
+import type { StorageCases } from "./storage_fixture.ts";
 import {
   append,
   check,
@@ -20,74 +20,74 @@ import {
 
 export const ACCESS_CASES: StorageCases = {
   async "a second opening of the same data rejects with locked and does not change the data"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(3);
-    const before = await bench.data.fingerprint();
+    const storage = await fixture.openGroup(3);
+    const before = await fixture.data.fingerprint();
     await checkRejects(
-      () => bench.open(),
+      () => fixture.open(),
       "locked",
       "a second opening",
     );
-    const after = await bench.data.fingerprint();
+    const after = await fixture.data.fingerprint();
     checkSame(after, before, "the rejected opening changed the data");
     await storage.write([append(1, [command(1, 4)])]);
     await storage.close();
-    const [, opened] = await bench.open();
+    const [, opened] = await fixture.open();
     checkSame(opened.groups[0]?.lastIndex, 4, "the first storage lost a write");
   },
 
   async "an opening for another deployment rejects with identityMismatch and does not change the data"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     await storage.write([createGroup(1)]);
     await storage.close();
-    const before = await bench.data.fingerprint();
+    const before = await fixture.data.fingerprint();
     await checkRejects(
-      () => bench.open("another"),
+      () => fixture.open("another"),
       "identityMismatch",
       "an opening for another deployment",
     );
-    const after = await bench.data.fingerprint();
+    const after = await fixture.data.fingerprint();
     checkSame(after, before, "the rejected opening changed the data");
-    await bench.open();
+    await fixture.open();
   },
 
-  async "data without groups can be opened for every deployment"(bench) {
-    const [unused] = await bench.open("first");
+  async "data without groups can be opened for every deployment"(fixture) {
+    const [unused] = await fixture.open("first");
     await unused.close();
-    await bench.open("second");
-    const [storage, opened] = await bench.reopen("third");
+    await fixture.open("second");
+    const [storage, opened] = await fixture.reopen("third");
     checkSame(opened.groups, [], "an empty storage has groups");
     await storage.write([createGroup(1), append(1, commands(1, 1, 3))]);
     await storage.close();
     for (const deployment of ["first", "second"]) {
       await checkRejects(
-        () => bench.open(deployment),
+        () => fixture.open(deployment),
         "identityMismatch",
         "an opening for a former deployment",
       );
     }
-    const [, again] = await bench.open("third");
+    const [, again] = await fixture.open("third");
     checkSame(again.groups[0]?.lastIndex, 3, "the new owner lost a write");
   },
 
-  async "the storage id is created once and never changes"(bench) {
-    const [storage, first] = await bench.open();
+  async "the storage id is created once and never changes"(fixture) {
+    const [storage, first] = await fixture.open();
     check(
       /^[0-9a-f]{32}$/.test(first.storageId),
       "the storage id is not 32 hexadecimal digits",
     );
     await storage.close();
-    const [, second] = await bench.open();
+    const [, second] = await fixture.open();
     checkSame(second.storageId, first.storageId, "the storage id changed");
   },
 
   async "read returns the entries of a range in order, at least one, and otherwise at most maxBytes"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     const size = 1000;
     const log = [...commands(1, 1, 150, size), ...commands(3, 151, 300, size)];
     await storage.write([createGroup(1), append(1, log.slice(0, 100))]);
@@ -122,8 +122,8 @@ export const ACCESS_CASES: StorageCases = {
     );
   },
 
-  async "read returns entries that are not flushed yet"(bench) {
-    const storage = await bench.openGroup(9);
+  async "read returns entries that are not flushed yet"(fixture) {
+    const storage = await fixture.openGroup(9);
     const writing = storage.write([append(1, commands(2, 5, 12))]);
     checkSame(
       await storage.read({ group: 1, from: 4, through: 12, maxBytes: 1e6 }),
@@ -133,8 +133,8 @@ export const ACCESS_CASES: StorageCases = {
     await writing;
   },
 
-  async "a batch with an invalid write is rejected as a whole"(bench) {
-    const [storage] = await bench.open();
+  async "a batch with an invalid write is rejected as a whole"(fixture) {
+    const [storage] = await fixture.open();
     await storage.write([createGroup(1), append(1, commands(4, 1, 5))]);
     const fine = append(1, commands(5, 6, 6));
     const misfits: [string, GroupWrite][] = [
@@ -163,7 +163,7 @@ export const ACCESS_CASES: StorageCases = {
         await rejection(() => storage.write([write]), `a write after ${what}`);
       }
     }
-    const state = await bench.readBack(storage);
+    const state = await fixture.readBack(storage);
     const wanted = commands(4, 1, 5);
     checkSame(
       state,
@@ -178,9 +178,9 @@ export const ACCESS_CASES: StorageCases = {
   },
 
   async "readGroup returns the same data of a group as open, without the tail"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     checkSame(
       await storage.readGroup(1),
       undefined,
@@ -200,15 +200,15 @@ export const ACCESS_CASES: StorageCases = {
     const read = [await storage.readGroup(1), await storage.readGroup(2)];
     await writing;
     await storage.close();
-    const [, opened] = await bench.open();
+    const [, opened] = await fixture.open();
     const wanted = opened.groups.map((stored) => ({ ...stored, tail: [] }));
     checkSame(read, wanted, "readGroup and open return different data");
   },
 
   async "a destroyed group never comes back, and its id can be used again"(
-    bench,
+    fixture,
   ) {
-    let [storage, opened] = await bench.open();
+    let [storage, opened] = await fixture.open();
     await storage.write([createGroup(1), append(1, commands(1, 1, 5))]);
     await storage.write([createGroup(2), append(2, commands(1, 1, 5))]);
     await storage.destroyGroup(1);
@@ -221,14 +221,14 @@ export const ACCESS_CASES: StorageCases = {
       "a read of a destroyed group",
     );
     checkSame(await storage.readGroup(1), undefined, "the group still exists");
-    [storage, opened] = await bench.reopen();
+    [storage, opened] = await fixture.reopen();
     checkSame(
       opened.groups.map(({ group }) => group),
       [2],
       "the destroyed group came back",
     );
     await storage.write([createGroup(1, 8), append(1, commands(2, 1, 1))]);
-    [storage, opened] = await bench.reopen();
+    [storage, opened] = await fixture.reopen();
     checkSame(opened.groups[0]?.id, 8, "wrong member id of the new group");
     checkSame(
       opened.groups[0]?.tail,
@@ -237,8 +237,8 @@ export const ACCESS_CASES: StorageCases = {
     );
   },
 
-  async "writes to one group do not change other groups"(bench) {
-    const [storage] = await bench.open();
+  async "writes to one group do not change other groups"(fixture) {
+    const [storage] = await fixture.open();
     const groups = Array.from({ length: 30 }, (_, i) => 1 + i * 1000);
     await storage.write(groups.map((group) => createGroup(group)));
     for (let index = 1; index <= 10; index++) {
@@ -258,8 +258,8 @@ export const ACCESS_CASES: StorageCases = {
     }
   },
 
-  async "close waits for a pending write and can be called twice"(bench) {
-    const storage = await bench.openGroup(1);
+  async "close waits for a pending write and can be called twice"(fixture) {
+    const storage = await fixture.openGroup(1);
     const hardState = { term: 1, vote: 1, commit: 1 };
     await storage.write([{ group: 1, hardState, entries: [] }], {
       sync: false,
@@ -272,19 +272,19 @@ export const ACCESS_CASES: StorageCases = {
       "a write after close",
     );
     await storage.close();
-    const [, opened] = await bench.open();
+    const [, opened] = await fixture.open();
     checkSame(opened.groups[0]?.lastIndex, 3, "close lost a write");
     checkSame(opened.groups[0]?.hardState, hardState, "close lost a write");
   },
 
-  async "close makes a batch without sync durable"(bench) {
-    const storage = await bench.openGroup(3);
+  async "close makes a batch without sync durable"(fixture) {
+    const storage = await fixture.openGroup(3);
     const hardState = { term: 1, vote: 1, commit: 3 };
     await storage.write([{ group: 1, hardState, entries: [] }], {
       sync: false,
     });
     await storage.close();
-    const [, opened] = await bench.open();
+    const [, opened] = await fixture.open();
     checkSame(opened.groups[0]?.hardState, hardState, "close lost a write");
   },
 };

@@ -7,7 +7,7 @@ import type { GroupWrite } from "../../contracts/storage.ts";
 import type { Entry } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import { isSame } from "../../util/is_same.ts";
-import type { StorageCases } from "./storage_bench.ts";
+import type { StorageCases } from "./storage_fixture.ts";
 import {
   append,
   check,
@@ -24,15 +24,15 @@ import {
 } from "./storage_samples.ts";
 
 export const DURABILITY_CASES: StorageCases = {
-  async "a batch whose write resolved survives every crash"(bench) {
-    let [storage, opened] = await bench.open();
+  async "a batch whose write resolved survives every crash"(fixture) {
+    let [storage, opened] = await fixture.open();
     checkSame(opened.groups, [], "an empty storage has groups");
     await storage.write([createGroup(1)]);
     for (let round = 1; round <= 5; round++) {
       const hardState = { term: round, vote: 2, commit: round - 1 };
       const entries = [command(round, round)];
       await storage.write([{ group: 1, hardState, entries }]);
-      [storage, opened] = await bench.reopen();
+      [storage, opened] = await fixture.reopen();
       const [stored] = opened.groups;
       checkSame(stored?.lastIndex, round, "an acknowledged entry is missing");
       checkSame(stored?.hardState, hardState, "wrong hard state");
@@ -40,9 +40,9 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "after a crash, an unresolved batch is complete, missing, or cut off after a group write, and never present without the batches before it"(
-    bench,
+    fixture,
   ) {
-    let [storage, opened] = await bench.open();
+    let [storage, opened] = await fixture.open();
     const states = [await contents(storage, opened)];
     const batches = mixedBatches();
     // Write all batches without a crash first, to learn the expected content
@@ -50,7 +50,7 @@ export const DURABILITY_CASES: StorageCases = {
     for (const write of batches.flat()) {
       await storage.write([write]);
       await storage.close();
-      [storage, opened] = await bench.open();
+      [storage, opened] = await fixture.open();
       states.push(await contents(storage, opened));
     }
     let resolved = 0;
@@ -58,7 +58,7 @@ export const DURABILITY_CASES: StorageCases = {
       for (const { group } of opened.groups) await storage.destroyGroup(group);
       for (const earlier of batches.slice(0, at)) await storage.write(earlier);
       ignore(storage.write(batch));
-      [storage, opened] = await bench.reopen();
+      [storage, opened] = await fixture.reopen();
       const left = await contents(storage, opened);
       check(
         states.slice(resolved, resolved + batch.length + 1)
@@ -70,9 +70,9 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "the entries of a write replace all stored entries from their first index on"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(9);
+    const storage = await fixture.openGroup(9);
     await storage.write([append(1, commands(2, 4, 5))]);
     const range = { group: 1, from: 1, through: 5, maxBytes: 1 << 20 };
     const wanted = [...commands(1, 1, 3), ...commands(2, 4, 5)];
@@ -81,7 +81,7 @@ export const DURABILITY_CASES: StorageCases = {
       wanted,
       "wrong entries after a replacement",
     );
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.lastIndex, 5, "wrong last index after a replacement");
     checkSame(
@@ -92,8 +92,8 @@ export const DURABILITY_CASES: StorageCases = {
     checkSame(stored?.tail, wanted, "wrong tail after a replacement");
   },
 
-  async "hard state and entries become durable together"(bench) {
-    let [storage, opened] = await bench.open();
+  async "hard state and entries become durable together"(fixture) {
+    let [storage, opened] = await fixture.open();
     await storage.write([createGroup(1)]);
     for (let round = 0; round < 5; round++) {
       const index = (opened.groups[0]?.lastIndex ?? 0) + 1;
@@ -102,7 +102,7 @@ export const DURABILITY_CASES: StorageCases = {
       ignore(storage.write([{ group: 1, hardState, entries }]));
       // Crash at another moment of the write in each round.
       for (let step = 0; step < round; step++) await Promise.resolve();
-      [storage, opened] = await bench.reopen();
+      [storage, opened] = await fixture.reopen();
       const [stored] = opened.groups;
       checkSame(
         stored?.hardState.term,
@@ -113,9 +113,9 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "overlapping writes are rejected or stored in the order of the calls"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(1);
+    const storage = await fixture.openGroup(1);
     const terms = [2, 3, 4];
     const outcomes = await Promise.allSettled(
       terms.map((term) => storage.write([append(1, [command(term, 2)])])),
@@ -124,7 +124,7 @@ export const DURABILITY_CASES: StorageCases = {
     const last = terms.findLast((_, at) =>
       outcomes[at]?.status === "fulfilled"
     );
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     checkSame(
       opened.groups[0]?.tail.map(({ term }) => term),
       [1, last],
@@ -133,15 +133,15 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "a batch without sync resolves and becomes durable with the next synced batch"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(3);
+    const storage = await fixture.openGroup(3);
     const hardState = { term: 1, vote: null, commit: 3 };
     await storage.write([{ group: 1, hardState, entries: [] }], {
       sync: false,
     });
     await storage.write([append(1, [command(1, 4)])]);
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.lastIndex, 4, "the synced batch is missing");
     checkSame(
@@ -151,8 +151,8 @@ export const DURABILITY_CASES: StorageCases = {
     );
   },
 
-  async "a replaced suffix never comes back, even after crashes"(bench) {
-    let [storage, opened] = await bench.open();
+  async "a replaced suffix never comes back, even after crashes"(fixture) {
+    let [storage, opened] = await fixture.open();
     await storage.write([createGroup(1), append(1, commands(1, 1, 40, 100))]);
     const log = commands(1, 1, 40, 100);
     let index = 40;
@@ -160,7 +160,7 @@ export const DURABILITY_CASES: StorageCases = {
       index -= 7;
       log.splice(index - 1, Infinity, command(term, index));
       await storage.write([append(1, [command(term, index)])]);
-      [storage, opened] = await bench.reopen();
+      [storage, opened] = await fixture.reopen();
       checkSame(
         opened.groups[0]?.lastIndex,
         index,
@@ -171,9 +171,9 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "open returns all resolved batches with the same terms, types and payload bytes"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     const entries: Entry[] = [
       { type: "noop", term: 1, index: 1, historyId: "0123456789abcdef" },
       command(1, 2, 0),
@@ -199,7 +199,7 @@ export const DURABILITY_CASES: StorageCases = {
     await storage.write([createGroup(3, 2 ** 45)]);
     await storage.write([{ group: 3, hardState, entries, conf }]);
     await storage.write([createGroup(2 ** 50)]);
-    const state = await bench.readBack(storage);
+    const state = await fixture.readBack(storage);
     const wanted = [
       { ...emptyGroup(3, 2 ** 45), lastIndex: 400, hardState, conf, entries },
       emptyGroup(2 ** 50, 1),
@@ -216,7 +216,7 @@ export const DURABILITY_CASES: StorageCases = {
       }, wanted[1]],
       "open did not return the data that was written",
     );
-    const [again, opened] = await bench.open();
+    const [again, opened] = await fixture.open();
     checkSame(
       await contents(again, opened),
       state,
@@ -224,8 +224,8 @@ export const DURABILITY_CASES: StorageCases = {
     );
   },
 
-  async "a group can start from a snapshot (thesis §5.3)"(bench) {
-    const [storage] = await bench.open();
+  async "a group can start from a snapshot (thesis §5.3)"(fixture) {
+    const [storage] = await fixture.open();
     const conf = { ...RICH_CONF, clusterId: 1 };
     const snapshot = { ...metaAt(100, 7), conf };
     await storage.write([{
@@ -233,7 +233,7 @@ export const DURABILITY_CASES: StorageCases = {
       create: { id: 4, snapshot },
       entries: [command(8, 101)],
     }]);
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.snapshot, snapshot, "wrong snapshot");
     checkSame(stored?.firstIndex, 101, "wrong first index");
@@ -242,9 +242,9 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "the storage copies or writes its arguments before write returns"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     const entry = command(1, 1);
     const entries: Entry[] = [entry];
     const batch: GroupWrite[] = [createGroup(1), append(1, entries)];
@@ -253,7 +253,7 @@ export const DURABILITY_CASES: StorageCases = {
     entries.length = 0;
     batch.length = 0;
     await writing;
-    const [again] = await bench.reopen();
+    const [again] = await fixture.reopen();
     checkSame(
       await again.read({ group: 1, from: 1, through: 1, maxBytes: 1 }),
       [command(1, 1)],
@@ -261,8 +261,8 @@ export const DURABILITY_CASES: StorageCases = {
     );
   },
 
-  async "the caller may change the entries that the storage returns"(bench) {
-    const storage = await bench.openGroup(3);
+  async "the caller may change the entries that the storage returns"(fixture) {
+    const storage = await fixture.openGroup(3);
     const range = { group: 1, from: 1, through: 3, maxBytes: 1 << 20 };
     overwrite(await storage.read(range));
     checkSame(
@@ -270,7 +270,7 @@ export const DURABILITY_CASES: StorageCases = {
       commands(1, 1, 3),
       "read returned shared bytes",
     );
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     overwrite(opened.groups[0]?.tail ?? []);
     checkSame(
       await again.read(range),
@@ -280,10 +280,10 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "after a failed flush, every later call rejects with storageFailed"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(3);
-    bench.data.failNextFlush();
+    const storage = await fixture.openGroup(3);
+    fixture.data.failNextFlush();
     const failed = "storageFailed";
     const late = (index: number) =>
       storage.write([append(1, [command(1, index)])]);
@@ -300,7 +300,7 @@ export const DURABILITY_CASES: StorageCases = {
       "a later call",
     );
     await storage.close();
-    const [, opened] = await bench.open();
+    const [, opened] = await fixture.open();
     const last = opened.groups[0]?.lastIndex ?? 0;
     check(
       last >= 3,
@@ -309,17 +309,17 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "damaged data causes a corrupt error that names the file and the offset"(
-    bench,
+    fixture,
   ) {
-    const [storage] = await bench.open();
+    const [storage] = await fixture.open();
     await storage.write([createGroup(1)]);
     for (let index = 1; index <= 5; index++) {
       await storage.write([append(1, [command(1, index)])]);
     }
     await storage.close();
-    await bench.data.damage(1, 3);
+    await fixture.data.damage(1, 3);
     const error = await rejection(async () => {
-      const [, { groups }] = await bench.open();
+      const [, { groups }] = await fixture.open();
       for (const { damage } of groups) if (damage !== undefined) throw damage;
     }, "an opening of damaged data");
     check(

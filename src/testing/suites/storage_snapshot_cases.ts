@@ -7,7 +7,7 @@ import { joinBytes } from "../../util/bytes.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { SnapshotReader, Storage } from "../../contracts/storage.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
-import type { StorageCases } from "./storage_bench.ts";
+import type { StorageCases } from "./storage_fixture.ts";
 import {
   append,
   check,
@@ -37,9 +37,9 @@ const OVERLAPPING = [
 
 export const SNAPSHOT_CASES: StorageCases = {
   async "a snapshot becomes visible as a whole when it is committed, and survives a crash"(
-    bench,
+    fixture,
   ) {
-    let storage = await bench.openGroup(10);
+    let storage = await fixture.openGroup(10);
     await checkNone(storage, "an empty group has a snapshot");
     const writer = await storage.snapshotWriter(1, metaAt(6, 1));
     for (const chunk of chunks(6)) {
@@ -49,7 +49,7 @@ export const SNAPSHOT_CASES: StorageCases = {
     }
     await writer.commit();
     await checkData(storage, metaAt(6, 1));
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     storage = again;
     await checkData(storage, metaAt(6, 1));
     const [stored] = opened.groups;
@@ -62,23 +62,23 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "a purge keeps the snapshot and the entries after it, or is refused"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(4, 1));
     await store(storage, metaAt(6, 1));
     await storage.compact(1, 6);
     await storage.purge?.(1).catch((error) => {
       if (!isRaftError(error, "unsupported")) throw error;
     });
-    const [again] = await bench.reopen();
+    const [again] = await fixture.reopen();
     await checkData(again, metaAt(6, 1));
     const range = { group: 1, from: 7, through: 10, maxBytes: Infinity };
     checkSame(await again.read(range), commands(1, 7, 10), "wrong entries");
   },
 
-  async "an aborted snapshot never becomes visible"(bench) {
-    const storage = await bench.openGroup(10);
+  async "an aborted snapshot never becomes visible"(fixture) {
+    const storage = await fixture.openGroup(10);
     const writer = await storage.snapshotWriter(1, metaAt(6, 1));
     await writer.write(new Uint8Array(100));
     await writer.abort();
@@ -89,12 +89,12 @@ export const SNAPSHOT_CASES: StorageCases = {
     await checkData(storage, metaAt(7, 1));
   },
 
-  async "an older snapshot never replaces a newer one"(bench) {
-    const storage = await bench.openGroup(10);
+  async "an older snapshot never replaces a newer one"(fixture) {
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(8, 1));
     await store(storage, metaAt(5, 1));
     await checkData(storage, metaAt(8, 1));
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     checkSame(
       opened.groups[0]?.snapshot.index,
       8,
@@ -102,20 +102,20 @@ export const SNAPSHOT_CASES: StorageCases = {
     );
   },
 
-  async "a snapshot replaces a newer one that was never installed"(bench) {
-    const storage = await bench.openGroup(10);
+  async "a snapshot replaces a newer one that was never installed"(fixture) {
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(200, 2));
     await store(storage, metaAt(180, 3));
     const snapshot = metaAt(180, 3);
     await storage.write([{ group: 1, snapshot, entries: [] }]);
     await checkData(storage, snapshot);
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     checkSame(opened.groups[0]?.snapshot, snapshot, "wrong snapshot");
     await checkData(again, snapshot);
   },
 
-  async "readGroup deletes a snapshot that was never installed"(bench) {
-    const storage = await bench.openGroup(10);
+  async "readGroup deletes a snapshot that was never installed"(fixture) {
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(8, 1));
     await store(storage, metaAt(200, 2));
     const stored = await storage.readGroup(1);
@@ -124,34 +124,34 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "readGroup keeps a snapshot whose installation is not durable yet"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(200, 2));
     const installed = storage.write([install(metaAt(200, 2))]);
     await storage.readGroup(1);
     await installed;
-    const [again] = await bench.reopen();
+    const [again] = await fixture.reopen();
     await checkData(again, metaAt(200, 2));
   },
 
   async "a snapshot replaces one of the same index, which may be damaged"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     const damaged = await storage.snapshotWriter(1, metaAt(8, 1));
     await damaged.write(new Uint8Array(CHUNK_BYTES));
     await damaged.commit();
     await store(storage, metaAt(8, 1));
     await checkData(storage, metaAt(8, 1));
-    const [again] = await bench.reopen();
+    const [again] = await fixture.reopen();
     await checkData(again, metaAt(8, 1));
   },
 
   async "compact drops the entries up to an index, which must not be after the snapshot"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await rejection(
       () => storage.compact(1, 3),
       "a compaction without a snapshot",
@@ -168,7 +168,7 @@ export const SNAPSHOT_CASES: StorageCases = {
       "compacted",
       "a read of a compacted entry",
     );
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.firstIndex, 7, "wrong first index");
     checkSame(stored?.prevTerm, 1, "wrong term before the log");
@@ -181,16 +181,16 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "installing a snapshot that contradicts the log replaces the whole log"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await rejection(
       () => storage.write([install(metaAt(7, 2))]),
       "an installation without stored data",
     );
     await store(storage, metaAt(7, 2));
     await storage.write([install(metaAt(7, 2))]);
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.snapshot, metaAt(7, 2), "wrong snapshot");
     checkSame(stored?.lastIndex, 7, "wrong last index after the installation");
@@ -200,12 +200,12 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "installing a snapshot whose last entry is in the log keeps the later entries"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(7, 1));
     await storage.write([install(metaAt(7, 1))]);
-    const [, opened] = await bench.reopen();
+    const [, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.firstIndex, 8, "wrong first index");
     checkSame(
@@ -216,13 +216,13 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "a snapshot beyond the end of the log is ignored on opening until it is installed"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(5, 1));
     await store(storage, metaAt(50, 3));
     await checkData(storage, metaAt(50, 3));
-    const [again, opened] = await bench.reopen();
+    const [again, opened] = await fixture.reopen();
     const [stored] = opened.groups;
     checkSame(stored?.snapshot, metaAt(5, 1), "wrong snapshot");
     const range = { group: 1, from: 1, through: 10, maxBytes: 1e6 };
@@ -231,9 +231,9 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "chunks of a snapshot may be duplicated and overlap, and a chunk after a gap is rejected"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     const data = joined(6);
     const writer = await storage.snapshotWriter(1, metaAt(6, 1));
     checkSame(writer.offset, 0, "a new snapshot has an offset");
@@ -254,9 +254,9 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "a suspended snapshot resumes at its last byte, even after a crash"(
-    bench,
+    fixture,
   ) {
-    let storage = await bench.openGroup(10);
+    let storage = await fixture.openGroup(10);
     const data = joined(6);
     const options = { token: "the sender's very bytes" };
     for (const end of [0, 90_000, 90_001, 200_000]) {
@@ -274,7 +274,7 @@ export const SNAPSHOT_CASES: StorageCases = {
       );
       await after.suspend();
     }
-    [storage] = await bench.reopen();
+    [storage] = await fixture.reopen();
     const last = await storage.snapshotWriter(1, metaAt(6, 1), options);
     check(last.offset <= 200_000, "more bytes are stored than were written");
     await last.write(data.subarray(last.offset));
@@ -282,8 +282,8 @@ export const SNAPSHOT_CASES: StorageCases = {
     await checkData(storage, metaAt(6, 1));
   },
 
-  async "the data of different snapshots is never mixed"(bench) {
-    const storage = await bench.openGroup(10);
+  async "the data of different snapshots is never mixed"(fixture) {
+    const storage = await fixture.openGroup(10);
     const others = [
       { meta: metaAt(6, 1), token: "others" },
       { meta: metaAt(7, 1), token: "ours" },
@@ -314,9 +314,9 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "an open snapshot can be read until it is released, even if a newer one exists"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(5, 1));
     const reader = await storage.snapshotReader(1);
     await store(storage, metaAt(7, 1));
@@ -326,9 +326,9 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "two snapshots have the same token only if their bytes are equal"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     await store(storage, metaAt(5, 1));
     const first = await storage.snapshotReader(1);
     const again = await storage.snapshotReader(1);
@@ -352,9 +352,9 @@ export const SNAPSHOT_CASES: StorageCases = {
   },
 
   async "a snapshot of a destroyed group never appears in a new group with the same id"(
-    bench,
+    fixture,
   ) {
-    const storage = await bench.openGroup(10);
+    const storage = await fixture.openGroup(10);
     const begin = () => storage.snapshotWriter(1, metaAt(6, 1), { token: "t" });
     const committed = await begin();
     for (const chunk of chunks(6)) await committed.write(chunk);

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { StorageBench, type StorageUnderTest } from "./storage_bench.ts";
+import { StorageFixture, type StorageUnderTest } from "./storage_fixture.ts";
 import { ACCESS_CASES } from "./storage_access_cases.ts";
 import { DURABILITY_CASES } from "./storage_cases.ts";
 import { SNAPSHOT_CASES } from "./storage_snapshot_cases.ts";
@@ -64,11 +64,11 @@ export function storageCases(options: StorageSuiteOptions): TestCase[] {
   return Object.entries(cases).map(([name, body]) => ({
     name,
     async run() {
-      const bench = new StorageBench(await options.create());
+      const fixture = new StorageFixture(await options.create());
       try {
-        await body(bench);
+        await body(fixture);
       } finally {
-        await bench.dispose();
+        await fixture.dispose();
       }
     },
   }));

@@ -58,7 +58,7 @@ export interface TransportSuiteOptions {
 
 /** Test cases, keyed by the rule that they check. */
 export type TransportCases = Readonly<
-  Record<string, (bench: TransportBench) => Promise<void>>
+  Record<string, (fixture: TransportFixture) => Promise<void>>
 >;
 
 export const DEPLOYMENT = "suite";
@@ -240,7 +240,7 @@ export class Host implements TransportHandler {
 }
 
 /** The hosts of a test case. */
-export class TransportBench {
+export class TransportFixture {
   readonly options: TransportSuiteOptions;
   readonly #hosts: Host[] = [];
 

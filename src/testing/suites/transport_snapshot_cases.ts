@@ -14,8 +14,10 @@ import {
 import { sampleSnapshot } from "./transport_samples.ts";
 
 export const SNAPSHOT_CASES: TransportCases = {
-  async "a snapshot arrives completely, in order and with its metadata"(bench) {
-    const [a, b] = await bench.pair();
+  async "a snapshot arrives completely, in order and with its metadata"(
+    fixture,
+  ) {
+    const [a, b] = await fixture.pair();
     const { transfer, bytes } = sampleSnapshot();
     await a.sendSnapshot(b, transfer);
     const [arrived] = b.snapshots;
@@ -30,9 +32,9 @@ export const SNAPSHOT_CASES: TransportCases = {
   },
 
   async "sendSnapshot rejects if the receiver does not accept the snapshot"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
+    const [a, b] = await fixture.pair();
     b.snapshotFailure = new Error(
       "Cannot store the snapshot: the disk is full",
     );
@@ -61,8 +63,10 @@ export const SNAPSHOT_CASES: TransportCases = {
     check(b.snapshots.length === 1, "the next snapshot did not arrive");
   },
 
-  async "an aborted snapshot rejects and is never accepted as complete"(bench) {
-    const [a, b] = await bench.pair();
+  async "an aborted snapshot rejects and is never accepted as complete"(
+    fixture,
+  ) {
+    const [a, b] = await fixture.pair();
     const controller = new AbortController();
     const { transfer } = sampleSnapshot();
     const chunks = () => abortAfterFirst(transfer, controller);
@@ -77,9 +81,9 @@ export const SNAPSHOT_CASES: TransportCases = {
   },
 
   async "a snapshot starts at the offset that its receiver requests, even after its connection broke"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
+    const [a, b] = await fixture.pair();
     b.keepsParts = true;
     const { transfer, bytes } = sampleSnapshot();
     let sent = 0;

@@ -11,8 +11,8 @@ import {
   eventually,
   HELLO,
   rejects,
-  TransportBench,
   type TransportCases,
+  TransportFixture,
   type TransportSetup,
   type TransportSuiteOptions,
 } from "./transport_host.ts";
@@ -54,11 +54,11 @@ export function transportCases(
   return Object.entries(cases).map(([name, body]) => ({
     name,
     async run() {
-      const bench = new TransportBench(options);
+      const fixture = new TransportFixture(options);
       try {
-        await body(bench);
+        await body(fixture);
       } finally {
-        await bench.close();
+        await fixture.close();
       }
     },
   }));
@@ -66,10 +66,10 @@ export function transportCases(
 
 const MESSAGE_CASES: TransportCases = {
   async "messages arrive unchanged and only at the host that they were sent to"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
-    const c = await bench.host();
+    const [a, b] = await fixture.pair();
+    const c = await fixture.host();
     const frames = sampleFrames();
     await a.connect(b);
     await a.connect(c);
@@ -88,9 +88,9 @@ const MESSAGE_CASES: TransportCases = {
   },
 
   async "send never throws, and returns false for a frame that does not fit into the peer's queue"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
+    const [a, b] = await fixture.pair();
     await a.connect(b);
     const frame = [sampleAppend(1, new Uint8Array(BURST_ENTRY_BYTES))];
     let taken = 0;
@@ -108,11 +108,11 @@ const MESSAGE_CASES: TransportCases = {
   },
 
   async "send never throws for an absent peer, and the transport reports the peer as unreachable"(
-    bench,
+    fixture,
   ) {
-    const a = await bench.host();
-    const nobody = await bench.options.freeAddress();
-    const { detectsRefusal = true } = bench.options;
+    const a = await fixture.host();
+    const nobody = await fixture.options.freeAddress();
+    const { detectsRefusal = true } = fixture.options;
     // On a busy host, the first attempts to connect can time out.
     await eventually(`an unused address has refused: ${detectsRefusal}`, () => {
       a.transport.send(nobody, HELLO);
@@ -123,9 +123,9 @@ const MESSAGE_CASES: TransportCases = {
   },
 
   async "receive gets the address and the storage id from the sender's handshake"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = [await bench.host(), await bench.host("clients:1")];
+    const [a, b] = [await fixture.host(), await fixture.host("clients:1")];
     await a.connect(b);
     await b.connect(a);
     for (const [host, other] of [[a, b], [b, a]] as const) {
@@ -153,21 +153,21 @@ const MESSAGE_CASES: TransportCases = {
   },
 
   "a peer of another deployment is refused and reported without effects on other peers":
-    (bench) => refuses(bench, { deployment: "elsewhere" }),
+    (fixture) => refuses(fixture, { deployment: "elsewhere" }),
 
   "a peer without a common protocol version is refused and reported without effects on other peers":
-    (bench) => refuses(bench, { protocol: { min: 900, max: 901 } }),
+    (fixture) => refuses(fixture, { protocol: { min: 900, max: 901 } }),
 
-  "a malformed frame only closes its own connection": (bench) =>
-    closesOn(bench, MALFORMED),
+  "a malformed frame only closes its own connection": (fixture) =>
+    closesOn(fixture, MALFORMED),
 
-  "an oversized frame only closes its own connection": (bench) =>
-    closesOn(bench, OVERSIZED),
+  "an oversized frame only closes its own connection": (fixture) =>
+    closesOn(fixture, OVERSIZED),
 
   async "a peer that restarts is connected again, and no earlier message arrives twice"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
+    const [a, b] = await fixture.pair();
     await a.connect(b);
     const earlier = () =>
       b.received.filter(({ envelopes }) => !isSame(envelopes, HELLO));
@@ -181,7 +181,7 @@ const MESSAGE_CASES: TransportCases = {
       a.transport.send(b.address, HELLO);
       return a.states(b.address).at(-1)?.type === "unreachable";
     });
-    const again = await bench.host(undefined, { address: b.address });
+    const again = await fixture.host(undefined, { address: b.address });
     await a.connect(again);
     await eventually(
       "the restarted peer is reported as connected",
@@ -196,8 +196,8 @@ const MESSAGE_CASES: TransportCases = {
     );
   },
 
-  async "the receiver owns the messages that it receives"(bench) {
-    const [a, b] = await bench.pair();
+  async "the receiver owns the messages that it receives"(fixture) {
+    const [a, b] = await fixture.pair();
     await a.connect(b);
     const copies: Envelope[][] = [];
     const kept: unknown[] = [];
@@ -214,9 +214,9 @@ const MESSAGE_CASES: TransportCases = {
   },
 
   async "after close has resolved, nothing is delivered and the address is free"(
-    bench,
+    fixture,
   ) {
-    const [a, b] = await bench.pair();
+    const [a, b] = await fixture.pair();
     await a.connect(b);
     for (let i = 0; i < 100; i++) a.transport.send(b.address, HELLO);
     await Promise.all([b.transport.close(), b.transport.close()]);
@@ -225,7 +225,7 @@ const MESSAGE_CASES: TransportCases = {
       !b.transport.send(a.address, HELLO),
       "a closed transport accepted a frame",
     );
-    const again = await bench.host(undefined, { address: b.address });
+    const again = await fixture.host(undefined, { address: b.address });
     await a.connect(again);
     check(
       b.received.length + b.states(a.address).length === count,
@@ -239,13 +239,13 @@ const MESSAGE_CASES: TransportCases = {
 };
 
 async function refuses(
-  bench: TransportBench,
+  fixture: TransportFixture,
   unknownPeer: { readonly deployment?: string } & TransportSetup,
 ): Promise<void> {
-  const [a, b] = await bench.pair();
+  const [a, b] = await fixture.pair();
   await a.connect(b);
   const { deployment = DEPLOYMENT, ...setup } = unknownPeer;
-  const foreign = await bench.host(undefined, { deployment, setup });
+  const foreign = await fixture.host(undefined, { deployment, setup });
   await eventually("the foreign peer is refused and notified", () => {
     foreign.transport.send(b.address, HELLO);
     return b.refusals.length > 0 &&
@@ -259,15 +259,15 @@ async function refuses(
 }
 
 async function closesOn(
-  bench: TransportBench,
+  fixture: TransportFixture,
   bytes: Uint8Array,
 ): Promise<void> {
-  const [a, b] = await bench.pair();
+  const [a, b] = await fixture.pair();
   await a.connect(b);
-  const from = await bench.options.freeAddress();
+  const from = await fixture.options.freeAddress();
   const deployment = DEPLOYMENT;
   const peer = { target: b.address, from, deployment, bytes };
-  await bench.options.actRaw(peer);
+  await fixture.options.actRaw(peer);
   await eventually(
     "the invalid frame is reported",
     () => b.refusals.length > 0,

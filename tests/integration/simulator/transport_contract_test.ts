@@ -22,7 +22,7 @@ import {
   newNetwork,
   newProcess,
   newTime,
-} from "../../verify/simulator/bench.ts";
+} from "../../verify/simulator/fixtures.ts";
 import { newRealLinks } from "../../verify/simulator/real_links.ts";
 import { sleep } from "../../support/waiting.ts";
 

@@ -9,7 +9,7 @@ import { MemoryNetwork } from "@balsa/raft/testing";
 import { isFlushDurable } from "../../../storage/common/durability.ts";
 import { RecordingLogger } from "../../support/logger.ts";
 import { MemoryKv } from "../../support/storage/kv/memory_kv.ts";
-import { walOn } from "../../support/storage/wal/bench.ts";
+import { walOn } from "../../support/storage/wal/fixtures.ts";
 import { FakeFileSystem } from "../../support/storage/wal/fake_file_system.ts";
 
 async function runOnPlatform<T>(

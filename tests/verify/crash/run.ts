@@ -4,7 +4,7 @@
  * @module
  */
 import type { Storage } from "../../../src/contracts/storage.ts";
-import { DEPLOYMENT } from "../../support/storage/wal/bench.ts";
+import { DEPLOYMENT } from "../../support/storage/wal/fixtures.ts";
 import { purgedMarkers } from "./erasure.ts";
 import { type DiskEvent, Recorder } from "./recorder.ts";
 import {

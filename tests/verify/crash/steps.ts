@@ -19,7 +19,7 @@ import {
   RICH_CONF,
 } from "../../../src/testing/suites/storage_samples.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
-import { DEPLOYMENT } from "../../support/storage/wal/bench.ts";
+import { DEPLOYMENT } from "../../support/storage/wal/fixtures.ts";
 import type { Random } from "../../support/random.ts";
 
 /** A step of a run. */

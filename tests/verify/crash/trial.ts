@@ -12,7 +12,7 @@ import {
   DEPLOYMENT,
   DIRECTORY,
   STORAGE_ID,
-} from "../../support/storage/wal/bench.ts";
+} from "../../support/storage/wal/fixtures.ts";
 import { requireErased } from "./erasure.ts";
 import { PossibleDisks } from "./possible_disks.ts";
 import { type Image, Recorder } from "./recorder.ts";

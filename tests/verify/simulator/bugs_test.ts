@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import type { SimOverrides } from "../../../src/simulator/mod.ts";
-import { findFailure } from "./bench.ts";
+import { findFailure } from "./fixtures.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 
 /** Maximum number of seeds to try for each bug. */

@@ -6,7 +6,7 @@ import type { Committed } from "../../../src/host/options.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
 import { adding } from "./adder.ts";
-import { findFailure } from "./bench.ts";
+import { findFailure } from "./fixtures.ts";
 import { replace } from "./bugs.ts";
 import { runBuiltin } from "./run_builtin.ts";
 

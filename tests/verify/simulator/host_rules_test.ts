@@ -4,7 +4,7 @@ import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import type { SimOverrides } from "../../../src/simulator/mod.ts";
-import { findFailure } from "./bench.ts";
+import { findFailure } from "./fixtures.ts";
 import { replace } from "./bugs.ts";
 import { runBuiltin } from "./run_builtin.ts";
 

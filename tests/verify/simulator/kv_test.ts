@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
-import { findFailure } from "./bench.ts";
+import { findFailure } from "./fixtures.ts";
 import { replace as replaceMethod } from "./bugs.ts";
 import { simulateKv } from "./kv/run.ts";
 import { REAL_PARTS } from "./real_links.ts";

@@ -1,7 +1,7 @@
 /** Searches seeds for coverage marks. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { reachMarks } from "./bench.ts";
+import { reachMarks } from "./fixtures.ts";
 import { addMarks, ALL_MARKS, noMarks, SCENARIO_MARKS } from "./marks.ts";
 import { runBuiltin } from "./run_builtin.ts";
 

@@ -20,7 +20,7 @@ import {
   type RegisterQuery,
   registerWorkload,
 } from "./workloads/registers.ts";
-import { findFailure } from "./bench.ts";
+import { findFailure } from "./fixtures.ts";
 import { startBug } from "./bugs.ts";
 import { type BuiltinRun, runBuiltin } from "./run_builtin.ts";
 import { changeMessages } from "../../support/simulator/hooks.ts";

@@ -4,7 +4,7 @@ import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { Mark } from "./marks.ts";
 import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
-import { reachMarks } from "./bench.ts";
+import { reachMarks } from "./fixtures.ts";
 import { runBuiltin } from "./run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */

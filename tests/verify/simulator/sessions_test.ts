@@ -11,7 +11,7 @@ import { type Coverage, type Mark, MARKS } from "./marks.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { SessionOptions } from "../../../src/simulator/options/options.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
-import { reachMarks } from "./bench.ts";
+import { reachMarks } from "./fixtures.ts";
 import { runBuiltin } from "./run_builtin.ts";
 
 const OPTIONS: SessionOptions = {

@@ -20,7 +20,7 @@ import {
   damageEntry,
   Fault,
   faulty,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 
 /** The state that the platform passes to a Durable Object. */
 interface ObjectState {

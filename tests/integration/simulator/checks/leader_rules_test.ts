@@ -26,7 +26,7 @@ import {
   drawJointPlan,
 } from "../../../verify/simulator/attacks/schedules.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import { assertViolation } from "../../../verify/simulator/bench.ts";
+import { assertViolation } from "../../../verify/simulator/fixtures.ts";
 
 /** Members 1 and 2 are data voters. Member 3 is a witness. */
 const CONF: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3], witnesses: [3] };

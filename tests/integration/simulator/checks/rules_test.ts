@@ -18,7 +18,7 @@ import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
 import { checkAcceptedChange } from "../../../verify/simulator/attacks/accepted_change.ts";
 import { drawStranded } from "../../../verify/simulator/attacks/schedules.ts";
-import { assertViolation } from "../../../verify/simulator/bench.ts";
+import { assertViolation } from "../../../verify/simulator/fixtures.ts";
 
 const CONF: ConfState = {
   ...EMPTY_CONF,

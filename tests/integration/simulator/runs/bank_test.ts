@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { scaled } from "../../../support/effort.ts";
-import { reachMarks } from "../../../verify/simulator/bench.ts";
+import { reachMarks } from "../../../verify/simulator/fixtures.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,

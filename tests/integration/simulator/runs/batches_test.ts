@@ -1,7 +1,7 @@
 /** The mutants of batches rely on these runs to find them. */
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
-import { reachMarks } from "../../../verify/simulator/bench.ts";
+import { reachMarks } from "../../../verify/simulator/fixtures.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,

@@ -14,7 +14,7 @@ import {
   simulate,
 } from "../../../../src/simulator/mod.ts";
 import { Adder, adding } from "../../../verify/simulator/adder.ts";
-import { findFailure, reachMarks } from "../../../verify/simulator/bench.ts";
+import { findFailure, reachMarks } from "../../../verify/simulator/fixtures.ts";
 import { createReplacer } from "../../../verify/simulator/trace.ts";
 
 const overrides: SimOverrides = {

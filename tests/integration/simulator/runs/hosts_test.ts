@@ -8,7 +8,7 @@ import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import type { FaultKind } from "../../../../src/simulator/options/options.ts";
 import type { SimHooks } from "../../../../src/simulator/world/context.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
-import { reachMarks } from "../../../verify/simulator/bench.ts";
+import { reachMarks } from "../../../verify/simulator/fixtures.ts";
 import {
   type BuiltinResult,
   runBuiltin,

@@ -21,7 +21,7 @@ import {
   assertViolation,
   newView,
   reachMarks,
-} from "../../../verify/simulator/bench.ts";
+} from "../../../verify/simulator/fixtures.ts";
 import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
 
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3] };

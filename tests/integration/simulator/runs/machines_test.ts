@@ -29,7 +29,7 @@ import {
   adding,
 } from "../../../verify/simulator/adder.ts";
 import { scaled } from "../../../support/effort.ts";
-import { findFailure } from "../../../verify/simulator/bench.ts";
+import { findFailure } from "../../../verify/simulator/fixtures.ts";
 
 /** Options for runs with restarts, restored snapshots and sent snapshots. */
 const BUSY: SimOverrides = {

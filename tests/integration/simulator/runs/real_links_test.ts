@@ -10,7 +10,7 @@ import {
   newNetwork,
   newProcess,
   newTime,
-} from "../../../verify/simulator/bench.ts";
+} from "../../../verify/simulator/fixtures.ts";
 import { newRealLinks } from "../../../verify/simulator/real_links.ts";
 import { REAL_PARTS } from "../../../verify/simulator/real_links.ts";
 import { addMarks, noMarks } from "../../../verify/simulator/marks.ts";

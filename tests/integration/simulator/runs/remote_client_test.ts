@@ -1,7 +1,7 @@
 /** The mutants of remote calls rely on these runs to find them. */
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
-import { reachMarks } from "../../../verify/simulator/bench.ts";
+import { reachMarks } from "../../../verify/simulator/fixtures.ts";
 import { REMOTE_MARKS } from "../../../verify/simulator/marks.ts";
 import {
   type BuiltinOverrides,

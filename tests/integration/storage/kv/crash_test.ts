@@ -20,12 +20,12 @@ import {
   StepDrawer,
 } from "../../../verify/crash/steps.ts";
 import { purgedMarkers, requireErased } from "../../../verify/crash/erasure.ts";
-import { recordedBatches } from "../../../support/storage/wal/bench.ts";
+import { recordedBatches } from "../../../support/storage/wal/fixtures.ts";
 import { scaled } from "../../../support/effort.ts";
 import {
   SMALL_LIMITS,
   storageOn,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 import { Random } from "../../../support/random.ts";
 
 /**

@@ -15,7 +15,7 @@ import {
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { KvStorage } from "../../../../storage/kv/mod.ts";
-import { recordedBatches } from "../../../support/storage/wal/bench.ts";
+import { recordedBatches } from "../../../support/storage/wal/fixtures.ts";
 import { openAndDescribe } from "../../../verify/crash/steps.ts";
 import {
   openSqliteKv,

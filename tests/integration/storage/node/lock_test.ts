@@ -20,7 +20,7 @@ import {
   lockHolder,
 } from "../../../../storage/node/lock.ts";
 import { createGroup } from "../../../../src/testing/suites/storage_samples.ts";
-import { DEPLOYMENT } from "../../../support/storage/wal/bench.ts";
+import { DEPLOYMENT } from "../../../support/storage/wal/fixtures.ts";
 import { sendSignal } from "../../../support/processes.ts";
 import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

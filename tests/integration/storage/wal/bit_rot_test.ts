@@ -37,7 +37,7 @@ import {
   frameBounds,
   HEADER_BYTES,
   walOn,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { openOn } from "../../../support/storage/wal/steps.ts";
 
 /** The segments are small, because the tests damage every byte. */

@@ -23,7 +23,7 @@ import {
   FakeFileSystem,
   SystemError,
 } from "../../../support/storage/wal/fake_file_system.ts";
-import { DIRECTORY, walOn } from "../../../support/storage/wal/bench.ts";
+import { DIRECTORY, walOn } from "../../../support/storage/wal/fixtures.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 /** Flips a bit in the payload that the contract suite wrote at `index`. */

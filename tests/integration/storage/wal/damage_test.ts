@@ -29,7 +29,7 @@ import {
   SEGMENT_BYTES,
   segmentFile,
   walOn,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { openOn } from "../../../support/storage/wal/steps.ts";
 
 /** Returns a copy of the disk with other content in one file. */

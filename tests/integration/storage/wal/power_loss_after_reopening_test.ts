@@ -23,7 +23,7 @@ import {
   FakeFileSystem,
   SystemError,
 } from "../../../support/storage/wal/fake_file_system.ts";
-import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
+import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 import { Random } from "../../../support/random.ts";
 
 /** Number of entries in a run. They fill several segments. */

@@ -7,7 +7,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RECORD } from "../../../../storage/wal/format.ts";
-import { typesIn } from "../../../support/storage/wal/bench.ts";
+import { typesIn } from "../../../support/storage/wal/fixtures.ts";
 import { runCampaign } from "../../../verify/crash/campaign.ts";
 import { PossibleDisks } from "../../../verify/crash/possible_disks.ts";
 import { type Image, Recorder } from "../../../verify/crash/recorder.ts";

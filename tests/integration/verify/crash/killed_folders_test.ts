@@ -12,7 +12,10 @@ import {
   createGroup,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { DEPLOYMENT, DIRECTORY } from "../../../support/storage/wal/bench.ts";
+import {
+  DEPLOYMENT,
+  DIRECTORY,
+} from "../../../support/storage/wal/fixtures.ts";
 import { PossibleDisks } from "../../../verify/crash/possible_disks.ts";
 import { type Image, Recorder } from "../../../verify/crash/recorder.ts";
 import { runStep } from "../../../verify/crash/steps.ts";

@@ -13,7 +13,7 @@ import { assertEquals } from "@std/assert";
 import type { StorageUnderTest } from "../../../../src/testing/mod.ts";
 import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../../storage/kv/sqlite.ts";
-import { damageEntry, Fault, faulty } from "./kv_bench.ts";
+import { damageEntry, Fault, faulty } from "./kv_fixtures.ts";
 import { temporaryDirectory } from "../../temporary_directory.ts";
 
 /** Opens an engine with its data in `directory`. */

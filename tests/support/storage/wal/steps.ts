@@ -13,7 +13,7 @@ import type {
   WalStorageOptions,
 } from "../../../../storage/wal/mod.ts";
 import { FakeFileSystem } from "./fake_file_system.ts";
-import { DEPLOYMENT, walOn } from "./bench.ts";
+import { DEPLOYMENT, walOn } from "./fixtures.ts";
 
 /** Size of an entry's data. */
 export const ENTRY_BYTES = 200;

@@ -4,7 +4,7 @@ import { storageCases } from "../../../../src/testing/mod.ts";
 import {
   memoryUnderTest,
   SMALL_LIMITS,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 describe("KvStorage in memory", () => {

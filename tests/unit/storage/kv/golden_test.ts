@@ -26,7 +26,7 @@ import {
   SMALL_LIMITS,
   STORAGE_ID,
   storageOn,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 /** Key and value of every row, in hexadecimal. */

@@ -23,7 +23,7 @@ import {
   inspect,
   SMALL_LIMITS,
   storageOn,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 import { sleep } from "../../../support/waiting.ts";
 
 async function opened(data: MemoryKv): Promise<KvStorage> {

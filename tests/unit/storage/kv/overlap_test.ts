@@ -12,7 +12,7 @@ import {
   RICH_CONF,
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { PART } from "../../../../storage/kv/keys.ts";
-import { storageOn } from "../../../support/storage/kv/kv_bench.ts";
+import { storageOn } from "../../../support/storage/kv/kv_fixtures.ts";
 import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
 
 /** Blocks a commit until the test releases it. */

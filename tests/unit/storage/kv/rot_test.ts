@@ -24,12 +24,12 @@ import {
 import { RowCodec } from "../../../../storage/kv/rows.ts";
 import { crc32 } from "../../../../src/codec/checksum.ts";
 import { MemoryKv } from "../../../support/storage/kv/memory_kv.ts";
-import { recordedBatches } from "../../../support/storage/wal/bench.ts";
+import { recordedBatches } from "../../../support/storage/wal/fixtures.ts";
 import {
   SMALL_LIMITS,
   STORAGE_ID,
   storageOn,
-} from "../../../support/storage/kv/kv_bench.ts";
+} from "../../../support/storage/kv/kv_fixtures.ts";
 import { openAndDescribe } from "../../../verify/crash/steps.ts";
 import { STRIDE } from "../../../support/effort.ts";
 

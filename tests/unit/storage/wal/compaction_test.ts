@@ -21,7 +21,7 @@ import {
   recordTypes,
   SEGMENT_BYTES,
   segmentFile,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import {
   dropThrough,
   ENTRY_BYTES,

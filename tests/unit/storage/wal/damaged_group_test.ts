@@ -23,7 +23,7 @@ import {
   FakeFileSystem,
   SystemError,
 } from "../../../support/storage/wal/fake_file_system.ts";
-import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
+import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 import {
   dropThrough,
   newLog,

@@ -22,7 +22,7 @@ import {
   inspect,
   segmentFile,
   walOn,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { newLog, openOn } from "../../../support/storage/wal/steps.ts";
 
 /** Counts operations of a type from now on. */

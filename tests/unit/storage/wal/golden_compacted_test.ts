@@ -19,7 +19,7 @@ import {
   inspect,
   toBytes,
   toLines,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 
 const IDENTITY = `
 42414c534157414c010000001cadec9d0123456789abcdef0123456789abcdef

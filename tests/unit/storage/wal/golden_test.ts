@@ -18,7 +18,7 @@ import {
   segmentFile,
   toBytes,
   toLines,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { openOn } from "../../../support/storage/wal/steps.ts";
 
 const IDENTITY = `

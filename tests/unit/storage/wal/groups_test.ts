@@ -20,7 +20,7 @@ import {
   recordTypes,
   segmentFile,
   walOn,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import {
   fill,
   newLog,

@@ -6,7 +6,7 @@ import { assertEquals, assertFalse, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { WalStorage } from "../../../../storage/wal/mod.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
-import { DEPLOYMENT } from "../../../support/storage/wal/bench.ts";
+import { DEPLOYMENT } from "../../../support/storage/wal/fixtures.ts";
 
 async function openAndClose(directory: string): Promise<void> {
   const storage = new WalStorage({ directory });

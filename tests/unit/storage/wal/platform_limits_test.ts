@@ -17,7 +17,7 @@ import {
   FakeFileSystem,
   SystemError,
 } from "../../../support/storage/wal/fake_file_system.ts";
-import { inspect, segmentFile } from "../../../support/storage/wal/bench.ts";
+import { inspect, segmentFile } from "../../../support/storage/wal/fixtures.ts";
 import {
   dropThrough,
   ENTRY_BYTES,

@@ -11,7 +11,7 @@ import {
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { withResolvers } from "../../../../src/util/tasks.ts";
 import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
-import { DEPLOYMENT, walOn } from "../../../support/storage/wal/bench.ts";
+import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
 import { until } from "../../../support/waiting.ts";
 

@@ -22,7 +22,7 @@ import {
   recordedBatches,
   STORAGE_ID,
   walOn,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { newLog, openOn } from "../../../support/storage/wal/steps.ts";
 import { STRIDE } from "../../../support/effort.ts";
 

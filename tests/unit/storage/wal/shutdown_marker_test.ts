@@ -25,7 +25,7 @@ import {
   recordedBatches,
   recordRun,
   segmentFile,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 import { newLog, openOn } from "../../../support/storage/wal/steps.ts";
 
 const NOTE = join(DIRECTORY, "closed");

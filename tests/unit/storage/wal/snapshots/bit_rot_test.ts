@@ -10,8 +10,8 @@ import {
   metaAt,
 } from "../../../../../src/testing/suites/storage_samples.ts";
 import { FakeFileSystem } from "../../../../support/storage/wal/fake_file_system.ts";
-import { makeData, readAll } from "../snapshot_bench.ts";
-import { DEPLOYMENT, walOn } from "../../../../support/storage/wal/bench.ts";
+import { makeData, readAll } from "../snapshot_fixtures.ts";
+import { DEPLOYMENT, walOn } from "../../../../support/storage/wal/fixtures.ts";
 import { openOn } from "../../../../support/storage/wal/steps.ts";
 
 async function store(

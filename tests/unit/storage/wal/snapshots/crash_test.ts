@@ -22,7 +22,7 @@ import {
   storeOn,
   storeSnapshot,
   wholeAt,
-} from "../snapshot_bench.ts";
+} from "../snapshot_fixtures.ts";
 
 const BYTES = 1500;
 const TOKEN = "the leader's very bytes";

@@ -23,7 +23,7 @@ import {
   storeOn,
   storeSnapshot,
   wholeAt,
-} from "../snapshot_bench.ts";
+} from "../snapshot_fixtures.ts";
 
 const PATH = snapshotPath(1, "0000000000000007-2.snap");
 const DATA = makeData(1, 900);

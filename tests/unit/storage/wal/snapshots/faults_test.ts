@@ -21,8 +21,8 @@ import {
   storeOn,
   storeSnapshot,
   wholeAt,
-} from "../snapshot_bench.ts";
-import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
+} from "../snapshot_fixtures.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/fixtures.ts";
 
 const BYTES = 700_000;
 

@@ -12,8 +12,8 @@ import {
   snapshotPath,
   storeOn,
   wholeAt,
-} from "../snapshot_bench.ts";
-import { toBytes } from "../../../../support/storage/wal/bench.ts";
+} from "../snapshot_fixtures.ts";
+import { toBytes } from "../../../../support/storage/wal/fixtures.ts";
 
 const PATH = snapshotPath(3, "0000000000000007-2.snap");
 

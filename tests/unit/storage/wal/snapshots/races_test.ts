@@ -19,8 +19,8 @@ import {
   storeOn,
   storeSnapshot,
   wholeAt,
-} from "../snapshot_bench.ts";
-import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
+} from "../snapshot_fixtures.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/fixtures.ts";
 
 /** Runs all pending microtasks. */
 async function settle(): Promise<void> {

@@ -14,7 +14,7 @@ import {
   storeOn,
   storeSnapshot,
   wholeAt,
-} from "../snapshot_bench.ts";
+} from "../snapshot_fixtures.ts";
 
 const BYTES = 1_000_000;
 const DATA = makeData(8, BYTES);

@@ -26,13 +26,13 @@ import {
   type Operation,
   SystemError,
 } from "../../../../support/storage/wal/fake_file_system.ts";
-import { makeData, readAll } from "../snapshot_bench.ts";
+import { makeData, readAll } from "../snapshot_fixtures.ts";
 import {
   DEPLOYMENT,
   DIRECTORY,
   segmentFile,
   walOn,
-} from "../../../../support/storage/wal/bench.ts";
+} from "../../../../support/storage/wal/fixtures.ts";
 import { openOn, waitForIdle } from "../../../../support/storage/wal/steps.ts";
 
 /** Distinguishes group 1 from the new group that later gets the same id. */

@@ -22,7 +22,7 @@ import {
   inspect,
   segmentFile,
   walOn,
-} from "../../../../support/storage/wal/bench.ts";
+} from "../../../../support/storage/wal/fixtures.ts";
 import {
   dropThrough,
   fill,

@@ -16,8 +16,8 @@ import {
   storeSnapshot,
   wholeAt,
   writeAll,
-} from "../snapshot_bench.ts";
-import { DIRECTORY } from "../../../../support/storage/wal/bench.ts";
+} from "../snapshot_fixtures.ts";
+import { DIRECTORY } from "../../../../support/storage/wal/fixtures.ts";
 
 const BIG_BYTES = 600_001;
 

@@ -38,11 +38,11 @@ export interface StorageUnderTest {
 
 /** Test cases, keyed by the rule that they check. */
 export type StorageCases = Readonly<
-  Record<string, (bench: StorageBench) => Promise<void>>
+  Record<string, (fixture: StorageFixture) => Promise<void>>
 >;
 
 /** Opens, crashes and closes the storages of one case. */
-export class StorageBench {
+export class StorageFixture {
   readonly data: StorageUnderTest;
   readonly #open: Set<Storage> = new Set();
 

@@ -17,7 +17,7 @@ import {
   DEPLOYMENT,
   DIRECTORY,
   STORAGE_ID,
-} from "../../../support/storage/wal/bench.ts";
+} from "../../../support/storage/wal/fixtures.ts";
 
 /** Creates a snapshot store on a fake disk without opening it. */
 export function storeOn(
