@@ -2,9 +2,9 @@
  * Generates the configurations for development, and prints the one to use.
  *
  * `deno task` downloads every package in `deno.lock` before it runs anything.
- * So that a first start stays light, the packages that only tests and some
- * examples need are listed and locked in `tools/dev`. `deno.dev.json` adds them
- * to `deno.json`. `deno.offline.json` also replaces `@std/assert` with
+ * So that a first start stays light, the packages that only the slower tests and
+ * some examples need are listed and locked in `tools/dev`. `deno.dev.json` adds
+ * them to `deno.json`. `deno.offline.json` also replaces `@std/assert` with
  * `tools/std_assert`, for hosts that cannot reach JSR. Neither file is in git.
  *
  * @module

@@ -1,13 +1,11 @@
 /**
- * Writes the licence notices of an executable: `notices.ts EXECUTABLE MAP...`
- * creates `EXECUTABLE.NOTICES.txt`. Each `MAP` is the source map of a bundle in
- * the executable, so the notices cover exactly the packages whose code it has.
+ * The licence notices of an executable. They come from the source maps of its
+ * bundles, so they cover exactly the packages whose code it has.
  *
  * @module
  */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import process from "node:process";
 import { fileURLToPath } from "node:url";
 import { BUN_VERSION } from "./programs.ts";
 
@@ -44,7 +42,7 @@ export function describeLicenses(sourceMaps: readonly string[]): string {
     section(
       `Bun ${BUN_VERSION}, the embedded runtime`,
       `Source: https://github.com/oven-sh/bun/tree/bun-v${BUN_VERSION}`,
-      "To use a modified Bun, run Balsa's build task with it.",
+      "To use a modified Bun, set TEST_BUN to its path and run Balsa's build task.",
       readText("bun"),
     ),
     ...["MIT", "Apache-2.0", "LGPL-2.1"].map((name) =>
@@ -97,9 +95,4 @@ function read(...path: readonly string[]): string {
 
 function section(title: string, ...paragraphs: readonly string[]): string {
   return `${"=".repeat(80)}\n${[title, ...paragraphs].join("\n\n")}\n`;
-}
-
-if (import.meta.main) {
-  const [executable, ...sourceMaps] = process.argv.slice(2);
-  writeFileSync(`${executable}.NOTICES.txt`, describeLicenses(sourceMaps));
 }

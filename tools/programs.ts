@@ -160,7 +160,7 @@ function lastChangeMs(paths: readonly string[]): number {
   return Math.max(0, ...times);
 }
 
-/** Compiles a bundle into an executable, like `deno task build:bun`. */
+/** Compiles a bundle into an executable that embeds Bun. */
 export function compile(bundle: string, executable: string): void {
   // With bytecode, a start needs little more than half of the CPU time.
   const flags = ["--compile", "--minify", "--bytecode", "--format=esm"];

@@ -1,11 +1,13 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { connect } from "@balsa/raft/client";
 import { assertEquals } from "@std/assert";
 import type { newQueue } from "../../../examples/job_queue/machine.ts";
 import { run } from "../../../tools/programs.ts";
+import { assertMentions } from "../../support/messages.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
@@ -14,6 +16,7 @@ import { assertSurvivesCrash } from "../../support/e2e/smoke.ts";
 describe("deno task build:bun", () => {
   it("builds a server that replicates a write and keeps it across kill -9", () => {
     run(process.execPath, ["task", "build:bun"]);
+    assertMentions(readFileSync("dist/kv.NOTICES.txt", "utf8"), "hono", "Bun");
     return assertSurvivesCrash("dist/kv", []);
   });
 });

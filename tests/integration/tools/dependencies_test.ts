@@ -9,22 +9,23 @@ describe("deno.lock, which every task downloads in full", () => {
   const { imports } = readJson("deno.json");
   const lock = readJson("deno.lock");
 
-  it("has only packages that the library or its two servers import", () => {
+  it("has only packages that the library, its example server or the unit tests import", () => {
     const code = globSync(
-      "{src,storage,transports,examples/kv,contrib}/**/*.ts",
-      { exclude: ["**/tests", "**/node_modules"] },
+      "{src,storage,transports,examples/kv,tests/unit}/**/*.ts",
+      { exclude: ["**/node_modules"] },
     ).map((path) => readFileSync(path, "utf8")).join("\n");
     // The examples in doc comments do not count.
     const isImported = (name: string) =>
       new RegExp(`^(?! *\\*).*(?:from |types=)"${name}[/"]`, "m").test(code);
     const unused = Object.keys(imports).filter((name) => !isImported(name));
-    // This one is on JSR, from which Deno loads only what a program imports.
-    assertEquals(unused, ["@std/assert"]);
+    assertEquals(unused, []);
   });
 
-  it("has no packages that deno.json does not ask for", () => {
+  it("has no packages that the workspace does not ask for", () => {
     const wanted = new Set(lock.workspace.dependencies);
     assertEquals(wanted.size, Object.keys(imports).length);
+    const { dependencies } = lock.workspace.members["contrib/etcd"];
+    for (const specifier of dependencies) wanted.add(specifier);
     const locked = Object.keys(lock.specifiers);
     assertEquals(locked.filter((specifier) => !wanted.has(specifier)), []);
   });

@@ -102,16 +102,6 @@ describe("The licence notices", () => {
     assertThrows(() => noticesOf("c/x.js"), Error, "c 1.2.3");
     assertThrows(() => noticesOf("stray.js"), Error, "stray.js");
   });
-
-  it("are written by each task that compiles, for the Bun that it embeds", () => {
-    const tasks = globSync(["deno.json", "contrib/*/deno.json"])
-      .flatMap((file) => read(file).match(/.*--compile.*/g) ?? []);
-    assert(tasks.length > 0);
-    for (const task of tasks) {
-      const executable = /--outfile (\S+)/.exec(task)?.[1];
-      assertMentions(task, `bun@${BUN_VERSION} `, `notices.ts ${executable} `);
-    }
-  });
 });
 
 it("The compatibility page names the oldest Hono of the npm package", () => {
