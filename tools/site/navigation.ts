@@ -68,7 +68,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,
   order:
-    "architecture protocol storage simulator hazards security-tests decisions RESULTS",
+    "architecture extending protocol storage simulator hazards security-tests decisions RESULTS",
 }, {
   text: "Project",
   folder: /^(?=[^/]+$)|^\.github\//,
