@@ -1,7 +1,7 @@
 /**
  * Scales the long loops of tests by `TEST_EFFORT`. The default of 0.1
- * keeps the tests and CI short. `deno task verify` runs with 1, and a larger
- * value tries more seeds.
+ * keeps `deno task test` short. CI runs with 0.2 and `deno task verify` with 1.
+ * A larger value tries more seeds.
  *
  * @module
  */

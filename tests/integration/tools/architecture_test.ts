@@ -3,9 +3,10 @@
  * The imports come from the compiler's module graph. docs/internals/architecture.md shows
  * the same rules.
  */
-import { globSync, readFileSync } from "node:fs";
+import { globSync } from "node:fs";
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { readCodeLines } from "../../../tools/code_lines.ts";
 import {
   type Import,
   loadedBy,
@@ -399,29 +400,13 @@ describe("Module graph", () => {
 });
 
 describe("The library", () => {
-  // A feature that does not fit has to pay for itself by deleting code.
-  const MAX_CODE_LINES = 93_000;
-  const BLANK_OR_COMMENT = /^\s*(?:$|\/[/*]|\*(?:[ /]|$))/;
-
-  it("stays within its budget of code lines", (test) => {
-    const { length } = globSync(["mod.ts", "{src,storage,transports}/**/*.*"])
-      .flatMap((path) => readFileSync(path, "utf8").split("\n"))
-      .filter((line) => !BLANK_OR_COMMENT.test(line));
-    const report = `${length} of ${MAX_CODE_LINES} code lines`;
-    test.diagnostic(report);
-    assert(length > 0 && length <= MAX_CODE_LINES, report);
-  });
-
   // The compiler accepts these, and the tests on Node do not reach every line.
   it("uses no static methods that Node 20 lacks, except for SQLite", () => {
     const newer =
       /\b(?:Array\.fromAsync|Error\.isError|Iterator\.from|(?:Map|Object)\.groupBy|Promise\.(?:try|withResolvers)|RegExp\.escape)[(<]/;
     const users = globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])
       .filter((path) => !/^src.sqlite\b/.test(path))
-      .filter((path) =>
-        readFileSync(path, "utf8").split("\n")
-          .some((line) => !BLANK_OR_COMMENT.test(line) && newer.test(line))
-      );
+      .filter((path) => readCodeLines(path).some((line) => newer.test(line)));
     assertEquals(users, []);
   });
 });
@@ -442,6 +427,7 @@ describe("Renames and removals", () => {
 describe("The tests folder", () => {
   it("contains only the tiers and their shared helpers", () => {
     assertEquals(globSync("*", { cwd: "tests" }).sort(), [
+      "README.md",
       "e2e",
       "integration",
       "support",

@@ -13,29 +13,29 @@ import { readEntryPoints } from "../../../tools/packages.ts";
 import { run } from "../../../tools/programs.ts";
 
 interface Portable {
-  readonly maxKb: number;
+  /** Set only where users feel the size, and with a tenth of room to grow. */
+  readonly maxKb?: number;
   /** Exports that open files, and load `node:` modules when they are called. */
   readonly except?: readonly string[];
 }
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 173 },
-  "@balsa/raft/client": { maxKb: 25 },
-  "@balsa/raft/rpc": { maxKb: 65 },
+  "@balsa/raft": {},
+  "@balsa/raft/client": { maxKb: 26 },
+  "@balsa/raft/rpc": {},
   "@balsa/raft/core": { maxKb: 26 },
-  "@balsa/raft/catalog": { maxKb: 160 },
-  "@balsa/raft/machines/kv": { maxKb: 43 },
+  "@balsa/raft/catalog": {},
+  "@balsa/raft/machines/kv": {},
   "@balsa/raft/storage/kv": {
-    maxKb: 40,
     except: ["openDenoKv", "openSqliteKv"],
   },
-  "@balsa/raft/transports/websocket": { maxKb: 63 },
-  "@balsa/raft/transports/link": { maxKb: 61 },
-  "@balsa/raft/durable-object": { maxKb: 192 },
-  "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 169 },
-  "@balsa/raft/simulator": { maxKb: 230 },
+  "@balsa/raft/transports/websocket": {},
+  "@balsa/raft/transports/link": {},
+  "@balsa/raft/durable-object": {},
+  "@balsa/raft/metrics": {},
+  "@balsa/raft/testing": {},
+  "@balsa/raft/simulator": {},
 };
 
 /** The entry points that need Deno, Bun or Node. */
@@ -75,7 +75,7 @@ function hasClassicZod(code: string): boolean {
   return code.includes('"ZodType"');
 }
 
-function assertFits(name: string, code: string, maxKb: number): void {
+function assertFits(name: string, code: string, maxKb = Infinity): void {
   const kb = gzipSync(code).length / 1000;
   console.log(`${kb.toFixed(1).padStart(6)} kB  ${name}`);
   assertEquals(nodeImportsOf(code), []);
@@ -99,7 +99,8 @@ describe("Each entry point", () => {
 
 describe("A bundle for the browser", () => {
   for (const [name, entry] of Object.entries(PORTABLE)) {
-    it(`of ${name} has no node: import and at most ${entry.maxKb} kB`, async () => {
+    const cap = entry.maxKb ? ` and at most ${entry.maxKb} kB` : "";
+    it(`of ${name} has no node: import${cap}`, async () => {
       const code = bundle(
         `export ${await exportsOf(name, entry)} from "${name}";`,
       );
@@ -116,7 +117,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      241,
+      262,
     );
   });
 

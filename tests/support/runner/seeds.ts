@@ -9,9 +9,9 @@ import { CI_SEEDS } from "./tiers.ts";
 
 const SEARCHES = [
   ["simulator", `--workers ${CORES} --seeds 1..${CI_SEEDS}`],
-  ["simulator", "--workers 1 --seeds 1..2 --machine kv --ticks 400"],
-  ["simulator", "--workers 1 --seeds 1..2 --scenario sqlite"],
-  ["crash", "--seed 1 --states 500"],
+  ["simulator", "--workers 1 --seeds 1..6 --machine kv --ticks 400"],
+  ["simulator", "--workers 1 --seeds 1..3 --scenario sqlite"],
+  ["crash", "--seed 1 --states 2000"],
 ] as const;
 
 const jobs = SEARCHES.map(([search, args]) =>

@@ -15,7 +15,7 @@ const TIERS = ["unit", "integration", "e2e", "verify"] as const;
 export type Tier = typeof TIERS[number];
 
 /** `.ci/run` simulates the seeds from 1 to this number. */
-export const CI_SEEDS = 10;
+export const CI_SEEDS = 60;
 
 const ETCD_TESTS = "contrib/etcd/tests";
 
