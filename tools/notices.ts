@@ -42,7 +42,7 @@ export function describeLicenses(sourceMaps: readonly string[]): string {
     section(
       `Bun ${BUN_VERSION}, the embedded runtime`,
       `Source: https://github.com/oven-sh/bun/tree/bun-v${BUN_VERSION}`,
-      "To use a modified Bun, set TEST_BUN to its path and run Balsa's build task.",
+      "To use a modified Bun, run Balsa's build task with it.",
       readText("bun"),
     ),
     ...["MIT", "Apache-2.0", "LGPL-2.1"].map((name) =>

@@ -88,6 +88,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/tools\/(?!std_assert)/,
   /^tests\/integration\/storage\/file_modes_test/,
   /^tests\/integration\/verify\/conformance\/main_test/,
+  /^tests\/e2e\/simulator\//,
   /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|explore\/|hostile\/|machines\/threads_test|simulator\/)/,
   /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example))_test/,
   /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|http\/|server\/))/,

@@ -111,15 +111,15 @@ describe("planChecks()", () => {
 
   it("excludes full-effort tests and higher seeds from the CI tier", () => {
     assertEquals(plan("src/core/a.ts"), [
-      ["conformance", "tests tests/unit/core default", "simulator main 1 10 1"],
-      ["tests tests/unit/core full", "simulator main 11 500 1"],
+      ["conformance", "tests tests/unit/core default", "simulator main 1 60 1"],
+      ["tests tests/unit/core full", "simulator main 61 500 1"],
     ]);
   });
 
   it("credits the CI tier only with the tests and scenarios that it runs", () => {
     const tests = ["tests/verify/a_test.ts"];
     assertEquals(plan("src/catalog/a.ts", { tests })[0], [
-      "simulator catalog 1 10 10",
+      "simulator catalog 1 60 10",
     ]);
     assertEquals(plan("src/rsm/a.ts", { tests, scenario: "sqlite" })[0], []);
   });

@@ -3,8 +3,8 @@ import { type TestCase, transportCases } from "../../../../src/testing/mod.ts";
 import {
   check,
   eventually,
-  TransportBench,
   type TransportCases,
+  TransportFixture,
   type TransportSuiteOptions,
 } from "../../../../src/testing/suites/transport_host.ts";
 import { sampleAppend } from "../../../../src/testing/suites/transport_samples.ts";
@@ -56,8 +56,8 @@ export function webSocketCases(
   const own = Object.entries(ownCases(platform)).map(([name, body]) => ({
     name,
     run() {
-      const bench = new TransportBench(suite);
-      return body(bench).finally(() => bench.close());
+      const fixture = new TransportFixture(suite);
+      return body(fixture).finally(() => fixture.close());
     },
   }));
   return [
@@ -92,9 +92,9 @@ function tapCase(
       isEncrypted ? "nothing with" : "everything without"
     } a secret`,
     async run() {
-      const bench = new TransportBench({ ...suite, create });
-      await checkTap(await bench.pair(), tapped, { isEncrypted }).finally(() =>
-        bench.close()
+      const fixture = new TransportFixture({ ...suite, create });
+      await checkTap(await fixture.pair(), tapped, { isEncrypted }).finally(
+        () => fixture.close(),
       );
     },
   };
@@ -103,7 +103,7 @@ function tapCase(
 function ownCases({ connect }: Platform): TransportCases {
   return {
     async "an idle socket closes completely, and no frame is lost or reordered"(
-      bench,
+      fixture,
     ) {
       const sockets: WebSocketLike[] = [];
       const setup: object = {
@@ -115,8 +115,8 @@ function ownCases({ connect }: Platform): TransportCases {
         },
       };
       const [a, b] = [
-        await bench.host(undefined, { setup }),
-        await bench.host(),
+        await fixture.host(undefined, { setup }),
+        await fixture.host(),
       ];
       // The second frame is larger than the window.
       const frames = [1, 3 << 20, 2].map((
@@ -141,9 +141,9 @@ function ownCases({ connect }: Platform): TransportCases {
     },
 
     async "an unknown peer's text or large message only closes its own socket"(
-      bench,
+      fixture,
     ) {
-      const [a, b] = await bench.pair();
+      const [a, b] = await fixture.pair();
       for (const message of ["hello", new Uint8Array(20_000)]) {
         const socket = await connect(
           withToken(b.address, COMMON.secret),
