@@ -5,7 +5,7 @@
  * @module
  */
 import { viewOf } from "../util/bytes.ts";
-import { LONG_BIGINT_TAG } from "./cbor_writer.ts";
+import { LONG_BIGINT_TAG, RAW_TEXT_TAG } from "./cbor_writer.ts";
 import { MAX_VALUES } from "./value_size.ts";
 
 /** Limits for an untrusted CBOR item. */
@@ -106,6 +106,31 @@ export function hasTooManyItems(bytes: Uint8Array): boolean {
     tag = major === 6 ? value || 1 : 0;
   }
   return left < 0;
+}
+
+/** By major type: two of integers, bytes, text, array, map, tag and simple value. */
+const WEIGHTS = [0.25, 0.25, 4, 0.5, 1, 1, 2, 0.25];
+
+/**
+ * Estimates the work of decoding or encoding CBOR that Balsa has written, in the
+ * steps of a `WorkBudget`.
+ */
+export function weighCbor(bytes: Uint8Array): number {
+  let weight = bytes.length / 128;
+  for (let at = 0, tag = 0; at < bytes.length;) {
+    const head = bytes[at] ?? 0;
+    const major = head >> 5;
+    const width = headBytes(head) || 1;
+    const value = width === 1 ? head & 31 : argument(bytes, at, width);
+    at += major === 2 || major === 3 ? width + value : width;
+    weight += WEIGHTS[major] ?? 0;
+    // Bigints and malformed text are converted byte by byte.
+    if (major === 2 && tag > 0) {
+      weight += value / (tag === RAW_TEXT_TAG ? 32 : 2);
+    }
+    tag = major === 6 ? value : 0;
+  }
+  return weight;
 }
 
 /** cbor-x writes integers of 2^32 and above as floats, without loss. */

@@ -15,8 +15,8 @@ import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 /** The limit where `maxEntryBytes` does not apply. */
 export const MAX_VALUE_BYTES: number = 64 << 20;
 /**
- * The most values in a command, a row, a query's answer, or all that one call
- * produces. Encoding, decoding and validating them takes about 100 ms.
+ * The most values in a command, a row, a result or an event. Encoding, decoding
+ * and validating them takes about 100 ms.
  */
 export const MAX_VALUES = 50_000;
 /**
@@ -51,35 +51,35 @@ export class TooLargeError extends RangeError {
 export class SizeMeter {
   /** A lower bound of the encoded size. */
   bytes = 0;
-  #values = 0;
-  readonly #maxBytes: number;
-  readonly #maxValues: number;
+  values = 0;
+  readonly maxBytes: number;
+  readonly maxValues: number;
   #sizes: Map<object, number> | undefined;
 
   constructor(maxBytes: number, maxValues: number) {
-    this.#maxBytes = maxBytes;
-    this.#maxValues = maxValues;
+    this.maxBytes = maxBytes;
+    this.maxValues = maxValues;
   }
 
   /** @throws See {@linkcode checkSize}. */
   add(value: unknown, depth = 0): void {
     this.bytes += 1;
-    this.#values += 1;
+    this.values += 1;
     if (typeof value === "string") this.bytes += value.length;
     else if (typeof value === "bigint") {
       const bytes = value.toString(16).length >> 1;
       this.bytes += bytes;
-      this.#values += bytes >> 1;
+      this.values += bytes >> 1;
     } else if (typeof value === "object" && value !== null) {
       const known = this.#sizes?.get(value);
       if (known === undefined) this.#addContent(value, depth + 1);
       else this.bytes += known;
     }
-    if (this.bytes > this.#maxBytes) {
-      throw new TooLargeError(this.bytes, this.#maxBytes);
+    if (this.bytes > this.maxBytes) {
+      throw new TooLargeError(this.bytes, this.maxBytes);
     }
-    if (this.#values > this.#maxValues) {
-      throw new TooLargeError(this.#values, this.#maxValues, "values");
+    if (this.values > this.maxValues) {
+      throw new TooLargeError(this.values, this.maxValues, "values");
     }
   }
 
@@ -105,7 +105,7 @@ export class SizeMeter {
     }
     const bytes = this.bytes - start;
     // A limit on the values ends the walk early enough, and needs them counted.
-    if (bytes >= MIN_REMEMBERED_BYTES && this.#maxValues === Infinity) {
+    if (bytes >= MIN_REMEMBERED_BYTES && this.maxValues === Infinity) {
       (this.#sizes ??= new Map()).set(value, bytes);
     }
   }

@@ -34,12 +34,12 @@ export type RaftErrorCode =
    */
   | "rechecking"
   /**
-   * A command, a change or a write exceeds its size limit. Send less data, or
-   * raise the limit on all members.
+   * A command, a change or a write exceeds its size limit, or a handler its limit
+   * of work. Split it into smaller calls.
    */
   | "tooLarge"
   /**
-   * A handler or query ran for more than half the election timeout or never
+   * A handler blocked its member for most of an election timeout or never
    * returned, and had no effect. Split the work into smaller calls.
    */
   | "tooSlow"

@@ -78,12 +78,8 @@ export interface MachineInternals {
   readonly problems?: (() => readonly Problem[]) | undefined;
   /** Called once per start. The machine calls `review` to be polled at once. */
   readonly watchProblems?: ((review: () => void) => void) | undefined;
-  /**
-   * Called once per start with the time for which a request or query may block
-   * the member without causing an election. The machine can fail a longer call
-   * with the code `tooSlow`.
-   */
-  readonly limitCallTime?: ((ms: number) => void) | undefined;
+  /** Called once per start. The machine can fail a long call with `tooSlow`. */
+  readonly limitCallTime?: ((limits: CallLimits) => void) | undefined;
   /**
    * Runs `work`, which calls `query` any number of times, and stops it if a query
    * does not return. Returns the error for that query, or `undefined` if the work
@@ -132,6 +128,18 @@ export interface MachineInternals {
   readonly applyPurge?: (() => void) | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
+}
+
+/** What a machine needs to decide how long a call may block its member. */
+export interface CallLimits {
+  /** The shortest election timeout. */
+  readonly electionMs: number;
+  /** The option `tuning.alwaysGuard`. */
+  readonly alwaysGuard: boolean;
+  /** True while another voter is silent, possibly because a call has frozen it. */
+  lacksVoter(): boolean;
+  /** Logs that an inspector has turned the time limits off. */
+  logInspector(): void;
 }
 
 /** What a machine needs to perform its tasks. */

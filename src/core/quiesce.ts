@@ -88,7 +88,10 @@ export function isSettled(raft: Raft): boolean {
 }
 
 /** Returns true if another member has not responded for an election timeout. */
-function isSilent({ config, id: self, tracker }: Raft, id: MemberId): boolean {
+export function isSilent(
+  { config, id: self, tracker }: Raft,
+  id: MemberId,
+): boolean {
   const silentTicks = tracker.progress.get(id)?.catchUp.silentTicks ?? Infinity;
   return id !== self && silentTicks >= config.electionTicks;
 }

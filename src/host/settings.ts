@@ -183,6 +183,7 @@ export const GROUP_TUNING: OptionShape<GroupTuning, Checked<GroupTuning>> = {
   maxTailBytes: z._default(wholeNumber(0), DEFAULT_CONFIG.maxTailBytes),
   leaseReads: z._default(z.boolean(), false),
   stateCheckMs: z._default(wholeNumber(0), DEFAULT_STATE_CHECK_MS),
+  alwaysGuard: z._default(z.boolean(), false),
 };
 
 export const GROUP_RECOVERY: OptionShape<
@@ -383,6 +384,7 @@ export function groupSettings(
     maxMessageBytes: maxCommandBytes,
     snapshots,
     stateCheckMs: tuning.stateCheckMs,
+    alwaysGuard: tuning.alwaysGuard,
     recheck: options.recovery.recheck,
     sessions,
     core: resolveConfig({

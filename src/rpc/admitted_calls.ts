@@ -66,8 +66,9 @@ export class AdmittedCalls {
   async run(
     type: "command" | "query",
     admissions: readonly Admission[],
-    { consistency, once, timeoutMs: asked = Infinity }: Fields,
+    { consistency, once, timeoutMs: asked = Infinity, isFailover }: Fields,
   ): Promise<ResponseBody & { readonly results: Results }> {
+    if (isFailover) this.#context.suspectVoter();
     const timeoutMs = Math.min(asked, TIMEOUT_MS);
     const run = <T>(operation: Operation) =>
       runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;

@@ -33,6 +33,8 @@ export interface Fields
   /** Replaces `input` and `idempotencyKey` in a shared request. */
   readonly calls?: readonly (SentCall | null)[];
   readonly once?: Once | undefined;
+  /** See `Attempt.isFailover`. */
+  readonly isFailover?: boolean | undefined;
 }
 
 type Explanation = Pick<RaftError, "code" | "issues" | "message">;
@@ -40,7 +42,10 @@ type Explanation = Pick<RaftError, "code" | "issues" | "message">;
 const ACTION = "Cannot read the request";
 const INPUT = { input: z.optional(z.unknown()) };
 const KEYED_INPUT = { ...INPUT, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
-const WAIT = { timeoutMs: z.optional(z.number().check(z.positive())) };
+const WAIT = {
+  timeoutMs: z.optional(z.number().check(z.positive())),
+  isFailover: z.optional(z.boolean()),
+};
 const READ = {
   ...WAIT,
   consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),

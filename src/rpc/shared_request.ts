@@ -150,7 +150,7 @@ export class SharedRequest {
       address + this.#path,
       this.#first.headers,
       signal,
-      this.#encode(attempt.timeoutMs, isBrief),
+      this.#encode(attempt, isBrief),
     );
     const body = await readBody(response, attempt);
     // A late response to `prepare` must not be taken for a result.
@@ -200,13 +200,19 @@ export class SharedRequest {
     void branch.run();
   }
 
-  #encode(timeoutMs: number, isBrief: boolean): string {
+  #encode({ isFailover, timeoutMs }: Attempt, isBrief: boolean): string {
     const { consistency } = this.#first;
     const calls = this.#calls.map((call) =>
       call && (isBrief ? { name: call.sent.name } : call.sent)
     );
     const own = calls.length > 1 ? { calls } : { ...calls[0], name: undefined };
-    return JSON.stringify({ ...own, timeoutMs, consistency, once: this.#once });
+    return JSON.stringify({
+      ...own,
+      timeoutMs,
+      consistency,
+      once: this.#once,
+      ...isFailover && { isFailover },
+    });
   }
 
   /** Returns why each remaining call needs another attempt, by position. */

@@ -175,10 +175,13 @@ export class Reads<Q, A> {
         this.#addLeased(read);
       } else this.#enqueue(read);
     });
-    const { engine: { budget }, runner: { internals } } = this.#context;
+    const { engine: { budget }, runner, settings } = this.#context;
     // A guard costs more than a small query, so guarded ones share one in a turn.
-    const canServeNow = consistency !== "linearizable" &&
-      internals.guardQueries === undefined && this.canServe;
+    const isGuarded = () =>
+      runner.internals.guardQueries !== undefined &&
+      (settings.alwaysGuard || this.#context.lacksVoter());
+    const canServeNow = consistency !== "linearizable" && !isGuarded() &&
+      this.canServe;
     if (canServeNow && budget.admit(this)) this.serve();
     // A quiesced member enforces no deadlines, so wake it if reads remain
     // pending, for example behind a slow query.

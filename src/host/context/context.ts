@@ -63,6 +63,8 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly #member: Participant;
   /** Functions to run in the host's next turn. */
   #work: (() => void)[] = [];
+  /** When a client last reported that another member does not respond. */
+  #suspectedAt = -Infinity;
 
   constructor(
     member: Participant,
@@ -83,8 +85,6 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.pace = new HeartbeatPace(core, settings.core, engine.tickMs);
     this.idleLinks = new IdleLinks(core, engine, peers);
     this.runner = runner;
-    // The other half is for encoding the effect, and for the next heartbeat.
-    runner.internals.limitCallTime?.(this.electionMs / 2);
     runner.internals.shareBudget?.(engine.budget);
     engine.budget.allowForHeartbeats(settings.core.heartbeatTicks);
     this.applier = new Applier(runner, engine.clock);
@@ -185,6 +185,24 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   /** Returns true if this member has recently heard from another one. */
   isAlive(id: MemberId): boolean {
     return this.peers.isAlive(id, this.clock.now(), this.electionMs);
+  }
+
+  /** See `CallLimits.lacksVoter`. */
+  lacksVoter(): boolean {
+    const { clock, core, engine: { connections }, peers } = this;
+    const isSuspected = clock.now() < this.#suspectedAt + this.electionMs;
+    // Followers exchange no messages, so they rely on the pings of the transport.
+    const isSilent = (id: MemberId) =>
+      id !== this.id &&
+      (isSuspected || core.leader === null || core.isSilent(id) ||
+        connections.checkLost(peers.addressOf(id) ?? ""));
+    const { voters, votersOutgoing } = core.conf;
+    return voters.some(isSilent) || votersOutgoing.some(isSilent);
+  }
+
+  /** A client with a short timeout fails over before this member misses a voter. */
+  suspectVoter(): void {
+    this.#suspectedAt = this.clock.now();
   }
 
   /** Stops the member because of an error that it cannot recover from. */

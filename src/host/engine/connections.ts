@@ -62,6 +62,15 @@ export class Connections {
       !this.#lost.has(address);
   }
 
+  /**
+   * Returns true if a host is unreachable or responds late. Also redials it, or
+   * two followers would take each other for lost long after a partition.
+   */
+  checkLost(address: string): boolean {
+    this.heard(address);
+    return this.#lost.has(address);
+  }
+
   /** Returns the client address of another host, or `null` if unknown. */
   clientAddressAt(address: string): string | null {
     const state = this.states.get(address);

@@ -10,8 +10,8 @@ import { describeFound } from "../../util/describe_value.ts";
 import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
-import { copyValue, encodeBriefly } from "./values.ts";
-import type { TimeBudget } from "./time_budget.ts";
+import { encodeBriefly } from "./values.ts";
+import { PRICE, type WorkBudget } from "./work_budget.ts";
 import {
   checkSize,
   MAX_INPUT_VALUES,
@@ -30,14 +30,14 @@ export interface Place {
 /** Collects the events and timers of one call of a handler. */
 export class CallContext {
   readonly events: unknown[] = [];
-  /** Limits the events and writes together, which every member has to apply. */
+  /** Limits the events and writes together, which must fit in an entry. */
   readonly effect: SizeMeter;
   readonly maxBytes: number;
   /** Its methods are bound, so that a handler can destructure it. */
   readonly ctx: CommandContext<unknown, unknown>;
   readonly #release: Release;
   readonly #timers: Timers;
-  readonly #budget: TimeBudget;
+  readonly #budget: WorkBudget;
   readonly #maxInputBytes: number;
   #timerCount = 0;
   #isOver = false;
@@ -47,9 +47,9 @@ export class CallContext {
     timers: Timers,
     { id, maxBytes, term }: Place,
     caller: string | undefined,
-    budget: TimeBudget,
+    budget: WorkBudget,
   ) {
-    this.effect = new SizeMeter(maxBytes, MAX_VALUES);
+    this.effect = new SizeMeter(maxBytes, Infinity);
     this.#budget = budget;
     this.maxBytes = maxBytes;
     // Leave headroom: rescheduling a failed timer rewrites its input, and that
@@ -78,7 +78,8 @@ export class CallContext {
 
   #emit(event: unknown): void {
     this.#assertRunning("emit an event");
-    this.#budget.countAccess(checkSize(event, this.maxBytes, MAX_VALUES));
+    this.#budget.spend(PRICE.write + PRICE.output);
+    checkSize(event, this.maxBytes, MAX_VALUES);
     let checked: unknown;
     try {
       checked = this.#release.parseEvent(event);
@@ -87,8 +88,14 @@ export class CallContext {
         cause,
       });
     }
-    this.effect.add(checked);
-    this.events.push(copyValue(checked, "the event", this.maxBytes));
+    const copy = this.#budget.copyOutput(
+      checked,
+      "the event",
+      this.maxBytes,
+      MAX_VALUES,
+    );
+    this.effect.add(copy);
+    this.events.push(copy);
   }
 
   #after(
@@ -116,13 +123,11 @@ export class CallContext {
         }, expected the name of a command or task`,
       );
     }
-    const bytes = encodeBriefly(
-      input,
-      () => "the input of the timer",
-      this.maxBytes,
-      MAX_INPUT_VALUES,
+    const meter = new SizeMeter(this.maxBytes, MAX_INPUT_VALUES);
+    const bytes = encodeBriefly(input, () => "the input of the timer", meter);
+    this.#budget.spend(
+      PRICE.output * meter.values + PRICE.character * bytes.length,
     );
-    this.#budget.countAccess(bytes.length);
     if (bytes.length > this.#maxInputBytes) {
       throw new RangeError(
         `Cannot start a timer: its input has ${bytes.length} bytes, expected at most ${this.#maxInputBytes} (half of maxEntryBytes). Keep the data in a table, and pass its key`,
@@ -146,6 +151,7 @@ export class CallContext {
 
   #cancel(id: string): boolean {
     this.#assertRunning("cancel a timer");
+    this.#budget.spend(3 * PRICE.access);
     if (typeof id === "string") return this.#timers.remove(id);
     throw new TypeError(
       `Cannot cancel a timer: the id is ${

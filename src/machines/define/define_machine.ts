@@ -22,9 +22,8 @@ import type {
  * takes effect exactly once, but **its handler may run again after a failover,
  * so it must not do I/O**.
  *
- * Handlers are synchronous and have a time budget of half the election timeout,
- * 250 ms by default. One that never returns is stopped, except on workerd. Every
- * member keeps the whole state in memory.
+ * Handlers are synchronous, and a call may do the work of reading 50,000 rows.
+ * Every member keeps the whole state in memory.
  *
  * See `docs/guides/machines.md`. Before you change the shape of stored data,
  * read `docs/guides/upgrades.md`.

@@ -57,20 +57,21 @@ import { RowError } from "./row_schema.ts";
 import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
-import { TimeBudget } from "./time_budget.ts";
-import { SETTLEMENT, Timers } from "./timers.ts";
+import { isOverLimit, WorkBudget } from "./work_budget.ts";
+import { readAttempts, SETTLEMENT, Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
-import { copyValue } from "./values.ts";
 import type { MachineProblems } from "./problems.ts";
-import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
+import {
+  MAX_VALUE_BYTES,
+  MAX_VALUES,
+  TooLargeError,
+} from "../../codec/value_size.ts";
 
 /** What a fork needs of its machine. */
 export interface ForkSource {
   readonly release: Release;
   readonly view: StateView;
   readonly problems: MachineProblems;
-  /** See `MachineInternals.limitCallTime`. */
-  readonly budgetMs: number;
   /** See `MachineInternals.limitState`. */
   readonly quota: () => number;
   /** The applied state. */
@@ -265,7 +266,7 @@ export class Fork implements MachineFork {
           one = guard.run(
             Object(call).name,
             () => this.#exactly(runNext, reload),
-            undo,
+            { undo },
           );
         } catch (error) {
           one = decline(error, maxBytes);
@@ -278,7 +279,7 @@ export class Fork implements MachineFork {
         used = Math.max(bytes / fullBytes, elapsedMs / BATCH_MS);
         if (used >= 1) break;
       }
-    }, undo);
+    }, { undo });
     if (stop !== undefined) finished.push(decline(stop, maxBytes));
     const outcomes: CallOutcome[] = [];
     const writes: Write[] = [];
@@ -299,7 +300,10 @@ export class Fork implements MachineFork {
   #guard<T>(name: string, work: (store: Tables) => T): T {
     const { guard } = this.#source.view;
     const attempt = () => this.#exactly(() => work(this.#staged));
-    return guard.run(name, attempt, this.#rebuild);
+    return guard.run(name, attempt, {
+      undo: this.#rebuild,
+      isRequired: name === MIGRATION,
+    });
   }
 
   /** Repeats `work` with exact lookups if one may have missed an edit. */
@@ -317,7 +321,6 @@ export class Fork implements MachineFork {
 
   /** Even reading changes the staged store, so an interruption can corrupt it. */
   readonly #rebuild = (): void => {
-    this.#store = undefined;
     this.#rebase();
     const writes = this.#finished.flatMap((one) => one.writes);
     // The first call that has writes carries the upgrade.
@@ -349,13 +352,10 @@ export class Fork implements MachineFork {
   }
 
   #upgraded(maxBytes: number): StagedStore {
-    const { budgetMs, release, store: applied, view } = this.#source;
+    const { release, store: applied, view } = this.#source;
     try {
       const repaired = this.#withRecent(applied.fork());
-      const { writes } = upgrade(repaired, release, view, {
-        budgetMs,
-        maxBytes,
-      });
+      const { writes } = upgrade(repaired, release, view, maxBytes);
       this.#upgrade = writes;
       const staged = this.#withRecent(new StagedStore(applied));
       for (const write of writes) staged.write(write);
@@ -371,10 +371,15 @@ export class Fork implements MachineFork {
   #call(store: Tables, call: NamedCall, place: Place): Executed {
     // The sender may run a release with other limits.
     checkInput(call, Infinity);
-    const effect = call.idempotencyKey === undefined
-      ? this.#handle(store, call, place)
-      : this.#handleOnce(store, call, place);
-    return this.#complete(effect, call.name, place);
+    try {
+      const effect = call.idempotencyKey === undefined
+        ? this.#handle(store, call, place)
+        : this.#handleOnce(store, call, place);
+      return this.#complete(effect, call.name, place);
+    } catch (error) {
+      if (!isOverLimit(error)) throw error;
+      throw this.#source.problems.exceededLimit(call.name, error);
+    }
   }
 
   #handleOnce(store: Tables, call: NamedCall, place: Place): Effect {
@@ -401,9 +406,7 @@ export class Fork implements MachineFork {
     try {
       effect = this.#run(transaction, call, input, place);
     } catch (error) {
-      if (error instanceof TooLargeError) throw tooLarge(call.name, error);
-      if (isRaftError(error, "tooSlow")) throw error;
-      if (error instanceof MissedEditError) throw error;
+      if (isOverLimit(error) || error instanceof MissedEditError) throw error;
       const reply = toErrorReply(
         error,
         (bug) => this.#source.problems.handlerThrew(call.name, bug),
@@ -433,6 +436,8 @@ export class Fork implements MachineFork {
     if (name === undefined) {
       return this.#complete([NO_VALUE, first.writes(), []], FIRE, place);
     }
+    // Only a timer that was due at an election has attempts.
+    this.#source.view.guard.isInherited = readAttempts(this.#staged, id)[0] > 0;
     // Each postponed timer stores its reason, so this one is short.
     let failure: unknown = "storeFull";
     try {
@@ -507,17 +512,27 @@ export class Fork implements MachineFork {
     place: Place,
     maxResultBytes = place.maxBytes,
   ): Effect {
-    const { budgetMs, release, view } = this.#source;
+    const { problems, release, view } = this.#source;
     const { run } = this.#handler(name);
     const timers = new Timers(transaction);
-    const budget = new TimeBudget(name, budgetMs);
+    const budget = new WorkBudget(name, view.guard);
     const context = new CallContext(release, timers, place, caller, budget);
     try {
-      return view.run(transaction, (): Effect => {
+      const effect = view.run(transaction, (): Effect => {
         const result = withoutPromise(run(view.state, input, context.ctx));
-        const value = copyValue(result, "the result", maxResultBytes);
+        const value = budget.copyOutput(
+          result,
+          "the result",
+          maxResultBytes,
+          MAX_VALUES,
+        );
         return [{ value }, transaction.writes(context), context.events];
       }, budget);
+      budget.noteSize(() => "its effect", context.effect);
+      problems.handlerReturned(name, budget);
+      return effect;
+    } catch (error) {
+      throw error instanceof TooLargeError ? tooLarge(name, error) : error;
     } finally {
       context.end();
       // Even an error may be the result of an outdated lookup.
@@ -546,38 +561,19 @@ export class Fork implements MachineFork {
   }
 
   /** Adds the effects that are not applied yet to a view of the applied state. */
-  #withRecent<View extends Pick<Store, "write">>(
-    store: View,
-    skipped: ReadonlySet<string> = new Set(),
-  ): View {
+  #withRecent<View extends Pick<Store, "write">>(store: View): View {
     const { lastIndex } = this.#source;
     this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
     this.#recentCount = 0;
     for (const { writes } of this.#recent) {
-      for (const write of writes) {
-        if (!skipped.has(write[0])) store.write(write);
-      }
+      for (const write of writes) store.write(write);
       this.#recentCount += 1 + writes.length;
     }
     return store;
   }
 
   readonly #rebase = (): void => {
-    const { lastIndex, release, store } = this.#source;
-    const [old, staged] = [this.#store, new StagedStore(store)];
-    const bulk = this.#recent.flatMap(({ index, writes }) =>
-      index > lastIndex ? writes.filter(({ length }) => length === 3) : []
-    );
-    // Each range deletion may take milliseconds with indexes, too long to repeat all.
-    const canKeep = old !== undefined &&
-      bulk.every((write) => write[2] !== true);
-    const kept = new Set(
-      bulk.map(([table]) => table).filter((it) =>
-        canKeep && release.indexes.has(it)
-      ),
-    );
-    for (const table of kept) staged.adopt(table, old as StagedStore);
-    this.#store = this.#withRecent(staged, kept);
+    this.#store = this.#withRecent(new StagedStore(this.#source.store));
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };

@@ -15,11 +15,11 @@ import {
   type IndexSet,
   type Listing,
   listRow,
-  MAX_REMOVALS,
   UNLISTED,
 } from "./indexes.ts";
 import type { Bounds } from "./keys.ts";
 import type { Row } from "./records.ts";
+import { PRICE, type WorkBudget } from "./work_budget.ts";
 
 /** A lookup compares this many rows, plus those accessed since the previous one. */
 const RECENT_ROWS = 32;
@@ -32,6 +32,7 @@ export interface OverlaySource {
   /** The rows that the handler holds. Deleted ones are `DELETED`. */
   readonly copies: ReadonlyMap<string, Copy>;
   readonly isExact: boolean;
+  readonly budget: WorkBudget | undefined;
   /** Returns the stored row, unless a range deletion has removed it. */
   find(key: string): Row | undefined;
 }
@@ -73,7 +74,6 @@ export class IndexOverlay {
   #isShared = true;
   #lookupCount = 0;
   #hasMissedEdit = false;
-  #removals = 0;
 
   constructor(stored: IndexSet, source: OverlaySource) {
     this.#set = this.#stored = stored;
@@ -106,6 +106,7 @@ export class IndexOverlay {
     });
     const recent = this.#recent;
     this.#lookupCount++;
+    this.#source.budget?.spend(PRICE.access + PRICE.pass * recent.size);
     recent.forEach((listed, key) => {
       if (!listed || this.#isEdited(listed)) recent.set(key, this.#relist(key));
     });
@@ -122,23 +123,8 @@ export class IndexOverlay {
     this.#isShared = true;
   }
 
-  /**
-   * @param rows The table as the handler sees it, before the deletion.
-   * @throws {RangeError} If staging the deletion would block the leader.
-   */
+  /** @param rows The table as the handler sees it, before the deletion. */
   deleteRange(rows: RecordTree, range: Bounds): void {
-    const limit = MAX_REMOVALS - this.#removals;
-    const [removals, end] = this.#stored.measureDeletion(rows, range, limit);
-    if (end !== range.to || removals > 0 && limit <= 0) {
-      const slow = this.#stored.unaligned(range);
-      const most = Math.floor(MAX_REMOVALS / slow.length);
-      throw new RangeError(
-        `Cannot delete the range: each row must be removed from ${
-          slow.map(({ id }) => id).join(" and ")
-        }, so one command can delete at most ${most} rows this way, and fewer large ones. Delete the keys of keys({ ...range, limit: ${most} }) one by one, and continue in a timer. A prefix of any size can be deleted if every index starts with those parts of the key, as in on: [0, …]`,
-      );
-    }
-    this.#removals += removals;
     for (const key of this.#source.copies.keys()) {
       if (key < range.from || key >= range.to) continue;
       this.noteAccess(key);
@@ -176,9 +162,15 @@ export class IndexOverlay {
     const { indexes } = this.#stored.indexing;
     const [row, from] = [copy.value, this.#listingOf(key)];
     const listing = copy === DELETED ? UNLISTED : listRow(indexes, key, row);
-    if (indexes.some((_, at) => from[at] !== listing[at])) {
-      this.#own().move(key, from, listing);
+    const { budget } = this.#source;
+    budget?.spend(PRICE.access);
+    let hasMoved = false;
+    for (const at of indexes.keys()) {
+      if (from[at] === listing[at]) continue;
+      hasMoved = true;
+      budget?.spendEntry(key, listing[at] ?? from[at]);
     }
+    if (hasMoved) this.#own().move(key, from, listing);
     const properties = this.#names.map((name) => normalize(Object(row)[name]));
     const listed = { row: Object(row), properties, listing };
     this.#listed.set(key, listed);
@@ -200,9 +192,10 @@ export class IndexOverlay {
   }
 
   #own(): IndexSet {
-    if (this.#isShared) this.#set = this.#set.fork();
+    if (!this.#isShared) return this.#set;
+    this.#source.budget?.spend(PRICE.fork);
     this.#isShared = false;
-    return this.#set;
+    return this.#set = this.#set.fork();
   }
 }
 

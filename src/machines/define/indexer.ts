@@ -4,7 +4,7 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
-import type { Guard } from "./guard.ts";
+import { type Guard, REQUIRED } from "./guard.ts";
 import {
   type Index,
   type Indexing,
@@ -70,7 +70,7 @@ export class Indexer {
       }
     };
     while (old.length > 0) {
-      if (this.#guard.share(convertSome) === undefined) continue;
+      if (this.#guard.share(convertSome, REQUIRED) === undefined) continue;
       // The release check stops at the same row, and reports it.
       const { record } = old.pop() ?? {};
       if (record) this.#prepared.set(record.value, UNLISTED);
@@ -96,7 +96,11 @@ export class Indexer {
       const convert = () =>
         rows.migrate(key, decodeOwnCbor(record.value), steps);
       try {
-        return listRow(indexes, key, this.#guard.run(MIGRATION, convert));
+        return listRow(
+          indexes,
+          key,
+          this.#guard.run(MIGRATION, convert, REQUIRED),
+        );
       } catch {
         return UNLISTED; // The release check reports the row.
       }

@@ -215,11 +215,6 @@ export class IndexSet {
     deleteAll(this.#remembered);
   }
 
-  /** Returns the indexes that need one removal for each row of a range. */
-  unaligned(range: Bounds): Index[] {
-    return this.indexing.indexes.filter((index) => !isAligned(index, range));
-  }
-
   /**
    * Measures the work of {@linkcode deleteRange} in removals, up to the row that
    * exceeds `limit`. A single row always fits.
@@ -231,7 +226,9 @@ export class IndexSet {
     range: Bounds,
     limit: number,
   ): [removals: number, end: string] {
-    const { length } = this.unaligned(range);
+    const { length } = this.indexing.indexes.filter((it) =>
+      !isAligned(it, range)
+    );
     let removals = 0;
     for (const [key, record] of length > 0 ? rows.from(range.from) : []) {
       if (key >= range.to) break;
@@ -261,7 +258,7 @@ export class IndexSet {
 }
 
 /** Returns true if the entries of a range of rows have the same bounds. */
-function isAligned({ on }: Index, { from, to }: Bounds): boolean {
+export function isAligned({ on }: Index, { from, to }: Bounds): boolean {
   if (from === ALL.from) return to === ALL.to;
   const parts = splitKey(from);
   return parts.length > 0 && parts.every((_, at) => on[at] === at) &&

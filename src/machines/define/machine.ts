@@ -6,7 +6,7 @@
  * @module
  */
 import { formatCursor } from "../../codec/cursor.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import {
   type ReaderBudget,
   setInternals,
@@ -58,10 +58,10 @@ import { StateView, withoutPromise } from "./state_view.ts";
 import { FIELDS, Store, type Write } from "./store.ts";
 import { type RangeListener, ReadSet, Subscriptions } from "./subscriptions.ts";
 import { TaskRunner } from "./task_runner.ts";
-import { TimeBudget } from "./time_budget.ts";
+import { isOverLimit, WorkBudget } from "./work_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
-import { containsBytes, copyValue } from "./values.ts";
+import { containsBytes } from "./values.ts";
 import { MachineProblems } from "./problems.ts";
 import { TooLargeError } from "../../codec/value_size.ts";
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
@@ -114,7 +114,7 @@ export class TableMachine
     const problems = new MachineProblems(release);
     const view = new StateView(release);
     const guard = this.guard = view.guard;
-    guard.onStop = () => problems.requestReview();
+    guard.onInterrupted = () => problems.requestReview();
     this.#indexer = new Indexer(release, guard);
     this.#tasks = new TaskRunner(release);
     this.#own = {
@@ -123,7 +123,6 @@ export class TableMachine
       problems,
       store: new Store(this.#indexer.find),
       lastIndex: 0,
-      budgetMs: Infinity,
       quota: () => Infinity,
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
@@ -142,7 +141,7 @@ export class TableMachine
       versions: () => this.#versions(),
       checkRelease: (maxEntryBytes, isForced = false) => {
         if (isForced) this.#check.force();
-        this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
+        this.#check.runSlice(maxEntryBytes);
       },
       isScanning: () => this.#check.hasWork,
       prerequisiteOf: (reply) => this.#provisional.get(reply as Reply),
@@ -154,7 +153,7 @@ export class TableMachine
         ...problems.list(this.#own.store, this.#own.quota()),
       ],
       watchProblems: (review) => problems.onChange = review,
-      limitCallTime: (ms) => this.#own.budgetMs = guard.budgetMs = ms,
+      limitCallTime: (limits) => guard.limits = limits,
       guardQueries: (work) => guard.share(work),
       guardCall: (name, work) => guard.run(name, work),
       stateBytes: () => this.#own.store.bytes + this.#own.store.indexBytes,
@@ -182,8 +181,8 @@ export class TableMachine
   }
 
   /**
-   * A leader refuses long deletions, but one that runs an earlier release may not
-   * know the index, and short ones add up when a member catches up.
+   * A leader deletes rows one by one if an index needs that, but it may run an
+   * earlier release that does not know the index.
    */
   *#applyInSlices(
     entries: readonly CommittedCommand<unknown>[],
@@ -197,12 +196,12 @@ export class TableMachine
       const [version] = own.store.versions;
       const { onWrite } = this.#subscriptions;
       this.#indexer.prepare(own.store, writes);
+      // A fork may replay the effect during a pause, which a rename does not survive.
+      const canPause = !writes.some((it) => it[2] === true);
       for (const write of writes) {
-        // A fork may replay the effect during a pause, which a rename does not survive.
-        const canPause = write.length === 3 &&
-          !writes.some((it) => it[2] === true);
-        if (canPause) yield* this.#deleteRange(write, slice, onWrite);
-        else own.store.write(write, onWrite);
+        if (canPause && write.length === 3) {
+          yield* this.#deleteRange(write, slice, onWrite);
+        } else own.store.write(write, onWrite);
       }
       if (onWrite && this.#isRearranged(version)) this.#subscriptions.wakeAll();
       this.#check.record(writes);
@@ -289,19 +288,22 @@ export class TableMachine
     const input = parseInput(handler, call, problems);
     const transaction = this.#beginRead(onRead);
     const ctx = { cursor: at.cursor, caller: call.caller };
+    const budget = new WorkBudget(call.name, view.guard);
     try {
-      return view.run(transaction, () => {
+      const value = view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, ctx));
-        return { value: copyValue(answer, "the answer", MAX_ANSWER_BYTES) };
-      }, new TimeBudget(call.name, this.#own.budgetMs));
-    } catch (error) {
-      if (isRaftError(error, "tooSlow")) throw error;
-      if (error instanceof TooLargeError) {
-        throw new RaftError(
+        return budget.copyOutput(answer, "the answer", MAX_ANSWER_BYTES);
+      }, budget);
+      problems.handlerReturned(call.name, budget);
+      return { value };
+    } catch (thrown) {
+      const error = thrown instanceof TooLargeError
+        ? new RaftError(
           "tooLarge",
-          `Cannot call ${call.name}: its answer has ${error.excess}`,
-        );
-      }
+          `Cannot call ${call.name}: its answer has ${thrown.excess}`,
+        )
+        : thrown;
+      if (isOverLimit(error)) throw problems.exceededLimit(call.name, error);
       return toErrorReply(
         error,
         (bug) => problems.handlerThrew(call.name, bug),

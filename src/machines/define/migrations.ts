@@ -12,6 +12,7 @@ import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { pinRange } from "./field.ts";
+import { REQUIRED } from "./guard.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { checkIndexes } from "./row_check.ts";
@@ -25,7 +26,7 @@ import {
   VERSIONS_KEY,
   type Write,
 } from "./store.ts";
-import { TimeBudget } from "./time_budget.ts";
+import { WorkBudget } from "./work_budget.ts";
 import { Transaction } from "./transaction.ts";
 
 /** Names the user code of an upgrade or a rewrite in errors and problems. */
@@ -62,22 +63,22 @@ export function upgrade(
   original: Store,
   release: Release,
   view: StateView,
-  { budgetMs = Infinity, maxBytes = Infinity } = {},
+  maxBytes = Infinity,
 ): Upgraded {
   const { migrations, version } = release;
   const [stored] = original.versions;
   assertReadable(original, release);
   const store = original.fork();
   const writes = renameTables(store, release);
-  const budget = new TimeBudget(FIELDS, budgetMs);
   const commit = (version: number, work: (changes: Transaction) => void) => {
     const change = () => {
       const transaction = new Transaction(store, { migrations, version });
+      const budget = new WorkBudget(FIELDS, view.guard);
       view.run(transaction, () => work(transaction), budget);
       return transaction.writes();
     };
     try {
-      for (const write of view.guard.run(MIGRATION, change)) {
+      for (const write of view.guard.run(MIGRATION, change, REQUIRED)) {
         store.write(write);
         writes.push(write);
       }

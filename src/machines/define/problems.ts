@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
+import { messageOf, type RaftError } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { checkKeyCapacity } from "./idempotency.ts";
@@ -12,25 +12,27 @@ import type { Release } from "./release.ts";
 import { isStamped } from "./stamp.ts";
 import { FIELDS, type Store } from "./store.ts";
 import { findFailedTimers, listSetAside } from "./timers.ts";
+import { isOverLimit, type WorkBudget } from "./work_budget.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
-/** A bug leaves no trace in the state, so it is listed until it stops recurring. */
-const BUG_MS = 10 * 60_000;
+/** An incident leaves no trace in the state, so it is listed until it stops recurring. */
+const INCIDENT_MS = 10 * 60_000;
 /** Caps distinct bugs per handler, because messages may vary with the input. */
 const MAX_BUGS = 5;
 const MAX_REASON_LENGTH = 500;
 
-interface Bug {
+/** A bug in a handler, or a call that was near or over a limit. */
+interface Incident {
   readonly name: string;
-  readonly problem: Problem;
+  problem: Problem;
   seenAt: number;
 }
 
 export class MachineProblems {
-  /** Called soon after each new bug or stop of a handler. */
+  /** Called soon after each new incident or interruption of a handler. */
   onChange: (() => void) | undefined;
   readonly #release: Release;
-  #bugs: Bug[] = [];
+  #incidents: Incident[] = [];
   #migrationError: Error | undefined;
 
   constructor(release: Release) {
@@ -39,13 +41,13 @@ export class MachineProblems {
 
   /** Polled on every member, so each entry must be cheap to derive. */
   list(store: Store, quota: number): Problem[] {
-    this.#bugs = this.#bugs.filter(({ seenAt }) =>
-      Math.abs(Date.now() - seenAt) < BUG_MS
+    this.#incidents = this.#incidents.filter(({ seenAt }) =>
+      Math.abs(Date.now() - seenAt) < INCIDENT_MS
     );
     return [
       ...this.#checkMigration(store),
       ...this.#checkTimers(store),
-      ...this.#bugs.map(({ problem }) => problem),
+      ...this.#incidents.map(({ problem }) => problem),
       ...checkKeyCapacity(store, this.#release, quota),
       ...findUndeclared(store, this.#release),
       ...findLargeFields(store),
@@ -55,21 +57,26 @@ export class MachineProblems {
   handlerThrew(name: string, cause: unknown): void {
     if (cause instanceof HandlerError) return;
     const subject = `${name}: ${summarize(cause)}`;
-    const seenAt = Date.now();
-    const own = this.#bugs.filter((bug) => bug.name === name);
-    const known = own.find(({ problem }) => problem.subject === subject) ??
-      own[MAX_BUGS - 1];
-    if (known !== undefined) {
-      known.seenAt = seenAt;
-      return;
-    }
     const message = `the handler of ${name} failed: ${
       summarize(cause)
     }. Fix it, or throw a HandlerError to refuse a call on purpose`;
-    const problem = { code: "handlerBug", subject, message, cause };
-    this.#bugs.push({ name, problem, seenAt });
-    // A query does not wake a quiesced member, which would log the bug.
-    this.requestReview();
+    this.#record(name, { code: "handlerBug", subject, message, cause });
+  }
+
+  handlerReturned(name: string, budget: WorkBudget): void {
+    const warning = budget.findWarning();
+    if (warning === undefined) return;
+    const message = `a call of ${name} was near a limit: ${warning}`;
+    this.#record(name, { code: "callNearLimit", subject: name, message });
+  }
+
+  /** Returns the error, so that the caller can throw it. */
+  exceededLimit(name: string, error: RaftError): RaftError {
+    const message = `a call of ${name} failed with ${error.code}: ${
+      summarize(error)
+    }`;
+    this.#record(name, { code: "callOverLimit", subject: name, message });
+    return error;
   }
 
   /** Defers the review, because the guard must not interrupt the host's code. */
@@ -78,11 +85,26 @@ export class MachineProblems {
   }
 
   timerFailed(name: string, cause: unknown): void {
-    if (this.#release.commands.has(name)) this.handlerThrew(name, cause);
+    if (isOverLimit(cause)) this.exceededLimit(name, cause);
+    else if (this.#release.commands.has(name)) this.handlerThrew(name, cause);
   }
 
   migrationFailed(error: Error): void {
     this.#migrationError = error;
+  }
+
+  #record(name: string, problem: Problem): void {
+    const seenAt = Date.now();
+    const own = this.#incidents.filter((it) =>
+      it.name === name && it.problem.code === problem.code
+    );
+    const same = own.find((it) => it.problem.subject === problem.subject);
+    if (same !== undefined) same.problem = problem;
+    const known = same ?? own[MAX_BUGS - 1];
+    if (known !== undefined) return void (known.seenAt = seenAt);
+    this.#incidents.push({ name, problem, seenAt });
+    // A query does not wake a quiesced member, which would log the problem.
+    this.requestReview();
   }
 
   *#checkMigration(store: Store): Generator<Problem, void> {

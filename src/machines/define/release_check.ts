@@ -15,6 +15,7 @@ import type { MachineVersions } from "../../contracts/state_machine.ts";
 import { copyBytes, isSameBytes } from "../../util/bytes.ts";
 import { Findings, type Judge, type RowId } from "./findings.ts";
 import { idOfRelease } from "./fingerprint.ts";
+import { REQUIRED } from "./guard.ts";
 import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { suggestRepair } from "./repair.ts";
@@ -146,11 +147,11 @@ export class ReleaseCheck {
     this.#startOver();
   }
 
-  runSlice(maxEntryBytes: number, budgetMs: number): void {
+  runSlice(maxEntryBytes: number): void {
     this.#hasRun = true;
     if (this.#mode === "off") return;
     const maxBytes = maxEntryBytes - ENTRY_OVERHEAD;
-    if (!this.isStamped) this.#runTrial(maxBytes, budgetMs);
+    if (!this.isStamped) this.#runTrial(maxBytes);
     if (this.#stopped && !this.#holds(this.#stopped[0], this.#stopped[1])) {
       this.#stopped = undefined;
     }
@@ -179,7 +180,10 @@ export class ReleaseCheck {
   #guard(work: () => void): void {
     let stop: unknown;
     try {
-      stop = this.#view.guard.share(work, this.#startOver);
+      stop = this.#view.guard.share(work, {
+        ...REQUIRED,
+        undo: this.#startOver,
+      });
     } catch (error) {
       if (!isRaftError(error, "tooSlow")) throw error;
       stop = error;
@@ -231,7 +235,11 @@ export class ReleaseCheck {
     if (check === undefined) return undefined;
     this.#current = [id, row];
     try {
-      this.#view.guard.run("the release check", () => check(id[1], row));
+      this.#view.guard.run(
+        "the release check",
+        () => check(id[1], row),
+        REQUIRED,
+      );
       return undefined;
     } catch (error) {
       if (isRaftError(error, "tooSlow")) throw error;
@@ -279,12 +287,12 @@ export class ReleaseCheck {
   }
 
   /** A stale result is safe, because a leader's upgrade makes the same checks. */
-  #runTrial(maxBytes: number, budgetMs: number): void {
+  #runTrial(maxBytes: number): void {
     const startedAt = performance.now();
     if (!this.#isTrialStale || startedAt < this.#trialAt) return;
     this.#isTrialStale = false;
     try {
-      upgrade(this.#store, this.#release, this.#view, { budgetMs, maxBytes });
+      upgrade(this.#store, this.#release, this.#view, maxBytes);
       this.#trialError = undefined;
     } catch (error) {
       this.#trialError = error as Error;

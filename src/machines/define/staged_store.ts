@@ -91,14 +91,6 @@ export class StagedStore implements Tables {
     rows.set(key, write);
   }
 
-  /** Takes a table as another view has it, instead of repeating its writes. */
-  adopt(name: string, from: StagedStore): void {
-    from.#merge(name);
-    this.#forked.forkTable(name, from.#forked);
-    this.#forkedNames.add(name);
-    this.#bytes += this.#forked.bytesOf(name) - this.#applied.bytesOf(name);
-  }
-
   #measure(): number {
     let bytes = this.#applied.bytes + this.#forked.bytes;
     for (const name of this.#forkedNames) bytes -= this.#applied.bytesOf(name);

@@ -9,7 +9,7 @@ import { Guard } from "./guard.ts";
 import type { Index } from "./indexes.ts";
 import { FIELDS, META } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
-import type { TimeBudget } from "./time_budget.ts";
+import { PRICE, type WorkBudget } from "./work_budget.ts";
 import type { Transaction } from "./transaction.ts";
 
 /**
@@ -21,8 +21,11 @@ export class StateView {
   /** Sealed, so that a write to a field that is not declared throws. */
   readonly state: object;
   readonly tables: Readonly<Record<string, Table>>;
-  /** All user code runs under it. */
-  readonly guard: Guard = new Guard(() => this.#transaction = undefined);
+  /** All user code goes through it. */
+  readonly guard: Guard = new Guard(() => {
+    const outer = this.#transaction;
+    return () => this.#transaction = outer;
+  });
   /** Collects the fields that were read from this process's own initial value. */
   readonly unpinned = new Map<string, Field>();
   #transaction: Transaction | undefined;
@@ -47,7 +50,7 @@ export class StateView {
    *
    * @throws {TypeError} If the function returns a promise.
    */
-  run<T>(transaction: Transaction, work: () => T, budget?: TimeBudget): T {
+  run<T>(transaction: Transaction, work: () => T, budget?: WorkBudget): T {
     const outer = this.#transaction;
     this.#transaction = transaction;
     transaction.budget = budget;
@@ -113,7 +116,7 @@ export class StateView {
         `Cannot write state.${name} in a query: use a command`,
       );
     }
-    transaction.budget?.countAccess();
+    transaction.budget?.spend(PRICE.access);
     return transaction;
   }
 }

@@ -235,10 +235,9 @@ export class Table<
    * write, however many rows there are.
    *
    * With `indexes`, that holds only for a `prefix` whose parts every index starts
-   * with, as in `on: [0, …]`. Otherwise, each row is removed from each index, and a
-   * command may make 1,000 such removals.
+   * with, as in `on: [0, …]`. Otherwise, the rows are deleted one by one, and each
+   * counts toward the limit of the call.
    *
-   * @throws {RangeError} If the command would need more removals.
    * @throws {TypeError} If the range has no bound, which usually comes from a
    * missing value. An empty or infinite bound, such as `{ prefix: "" }`, counts
    * as none. Use `clear` to delete all rows.

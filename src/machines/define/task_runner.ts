@@ -13,7 +13,7 @@ import type { TaskHost } from "../../contracts/machine_internals.ts";
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
-import { MAX_INPUT_VALUES } from "../../codec/value_size.ts";
+import { MAX_INPUT_VALUES, SizeMeter } from "../../codec/value_size.ts";
 import { addOnAbort } from "../../util/aborts.ts";
 import { ATTEMPT, SETTLE } from "./calls.ts";
 import type { Release, Task } from "./release.ts";
@@ -241,8 +241,7 @@ function toOutcome(result: unknown, maxEntryBytes: number): Outcome {
     const bytes = encodeBriefly(
       result,
       () => "the result",
-      maxBytes,
-      MAX_INPUT_VALUES,
+      new SizeMeter(maxBytes, MAX_INPUT_VALUES),
     );
     return { result: new Uint8Array(bytes) };
   } catch (error) {

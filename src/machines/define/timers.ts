@@ -378,9 +378,14 @@ export class Timers {
   postpone(id: string, now: number, error: unknown, maxBytes: number): void {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return;
-    const failed = fail(timer, 1, abbreviate(error, maxBytes));
+    const reason = abbreviate(error, maxBytes);
+    const failed = fail(timer, 1, reason);
+    // The size is that of one timer's data, and says nothing about the others.
+    if (isRaftError(error, "tooLarge")) {
+      return void this.#strike(id, failed, now, afterSlowRun, reason);
+    }
     if (isRaftError(error, "tooSlow")) {
-      return this.#blame(id, failed, now, afterSlowRun, error.message);
+      return this.#blame(id, failed, now, afterSlowRun, reason);
     }
     this.#move(id, failed, now, now + afterFailure(timer[2]));
   }
@@ -411,6 +416,21 @@ export class Timers {
     this.remove(id);
   }
 
+  /** Sets a timer aside for its own fault. Returns its earlier strikes. */
+  #strike(
+    id: string,
+    timer: Timer,
+    now: number,
+    backoff: Backoff,
+    reason: string,
+  ): number {
+    const strikes = this.#strikes(id, timer[0]);
+    const until = now + backoff(strikes);
+    this.#setAside(id, timer, now, until, [reason, strikes + 1]);
+    return strikes;
+  }
+
+  /** Like `#strike`, for a fault that can also pause the timer's command. */
   #blame(
     id: string,
     timer: Timer,
@@ -419,9 +439,7 @@ export class Timers {
     reason: string,
   ): void {
     const [name] = timer;
-    const strikes = this.#strikes(id, name);
-    const until = now + backoff(strikes);
-    this.#setAside(id, timer, now, until, [reason, strikes + 1]);
+    const strikes = this.#strike(id, timer, now, backoff, reason);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes > 0) return;
     // Tasks that were running when the pause began say nothing new.

@@ -6,12 +6,19 @@
  * @module
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { weighCbor } from "../../codec/cbor_scan.ts";
 import { Slab } from "../../codec/slab.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
 import { type Copy, DELETED, IndexOverlay } from "./index_overlay.ts";
-import { encodeValues, type Index, type IndexSet, listRow } from "./indexes.ts";
+import {
+  encodeValues,
+  type Index,
+  type IndexSet,
+  isAligned,
+  listRow,
+} from "./indexes.ts";
 import {
   type Bounds,
   decodeKey,
@@ -28,9 +35,9 @@ import {
   checkSize,
   MAX_VALUE_BYTES,
   MAX_VALUES,
-  type SizeMeter,
+  SizeMeter,
 } from "../../codec/value_size.ts";
-import type { TimeBudget } from "./time_budget.ts";
+import { PRICE, type WorkBudget } from "./work_budget.ts";
 
 /** Converts the rows of a table to `version`. */
 export interface RowMigration {
@@ -67,8 +74,8 @@ export interface TransactionOptions {
 /** One call's view of all tables. */
 export class Transaction {
   readonly isReadOnly: boolean;
-  /** Counts accesses to the state, and the decoding and encoding of rows. */
-  budget: TimeBudget | undefined;
+  /** Absent if no user code runs. */
+  budget: WorkBudget | undefined;
   readonly #store: Tables;
   readonly #options: TransactionOptions;
   readonly #tables = new Map<string, Rows>();
@@ -175,7 +182,7 @@ export class Rows {
     const record = this.#find(key);
     if (record === undefined) return undefined;
     const bytes = record.value;
-    this.#call?.budget?.countAccess(bytes.length);
+    this.#call?.budget?.spendRead(bytes);
     const steps = this.pendingMigrations(record);
     let value = decodeOwnCbor(bytes);
     if (steps.length > 0) value = this.migrate(key, value, steps);
@@ -192,6 +199,7 @@ export class Rows {
   }
 
   set(key: string, value: unknown): void {
+    this.#spend(0, key.length);
     this.#hold(key, { value });
     this.#unordered.push(key);
   }
@@ -199,6 +207,7 @@ export class Rows {
   /** Returns true if the row existed. */
   delete(key: string): boolean {
     if (!this.has(key)) return false;
+    this.#spendWrite(key);
     this.#hold(key, DELETED);
     this.#unordered.push(key);
     return true;
@@ -208,6 +217,16 @@ export class Rows {
   deleteRange({ from, to }: Bounds): number {
     const count = this.count({ from, to });
     if (count === 0) return 0;
+    if (!this.#indexes.every((index) => isAligned(index, { from, to }))) {
+      // The tree does not change before its next use.
+      for (const [key] of this.#ordered().from(from)) {
+        if (key >= to) break;
+        this.delete(key);
+      }
+      return count;
+    }
+    const price = PRICE.range * (1 + this.#indexes.length);
+    this.#spend(price + PRICE.pass * this.#copies.size, 8 * from.length);
     if (this.#indexes.length > 0) {
       this.#getOverlay().deleteRange(this.#fork(), { from, to });
     }
@@ -226,6 +245,7 @@ export class Rows {
   /** @param space The name of the table, or the id of the index, that `tree` is. */
   countIn(space: string, tree: RecordTree, bounds: Bounds): number {
     this.#options.onRead?.(space, bounds);
+    this.#spend(PRICE.access, 2 * bounds.from.length);
     return tree.rank(bounds.to) - tree.rank(bounds.from);
   }
 
@@ -248,6 +268,9 @@ export class Rows {
   ): string | undefined {
     const entry = end === "first" ? tree.first(from) : tree.last(to);
     const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
+    const { length } = isFound ? entry[0] : from;
+    // An index entry still has to be traced to its row.
+    this.#spend(space === this.#name ? 0 : PRICE.access, 2 * length);
     if (isFound && end === "first") to = successor(entry[0]);
     else if (isFound) from = entry[0];
     this.#options.onRead?.(space, { from, to });
@@ -292,6 +315,7 @@ export class Rows {
   /** See {@linkcode Transaction.writes}. */
   addWrites(add: (write: Write) => void, maxRowBytes: number): void {
     const name = this.#name;
+    const budget = this.#call?.budget;
     const validate = this.#options.validators?.get(name);
     const indexes = this.#indexes;
     const changed: [Index, key: string, values: string][] = [];
@@ -305,22 +329,30 @@ export class Rows {
       }
       // A row that was stored under a higher limit must remain readable.
       const storedBytes = copy.bytes?.length ?? 0;
+      const describe = () => describeRecord(name, key);
+      const meter = new SizeMeter(
+        Math.max(maxRowBytes, storedBytes),
+        Math.max(MAX_VALUES, storedBytes),
+      );
       const bytes = isInternal(name)
         ? encodeCborBriefly(copy.value, Infinity)
-        : encodeBriefly(
-          copy.value,
-          () => describeRecord(name, key),
-          Math.max(maxRowBytes, storedBytes),
-          Math.max(MAX_VALUES, storedBytes),
-        );
-      this.#call?.budget?.countAccess(bytes.length);
+        : encodeBriefly(copy.value, describe, meter);
+      const weight = weighCbor(bytes);
+      this.#spend(PRICE.access + weight);
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       add([name, key, this.#options.version, WRITTEN.copy(bytes)]);
+      budget?.noteSize(describe, meter, {
+        maxBytes: maxRowBytes,
+        maxValues: MAX_VALUES,
+      });
+      this.#spendWrite(key);
+      this.#spend(2 * weight);
       if (storedBytes > MAX_VALUES) checkSize(copy.value, Infinity, MAX_VALUES);
       // After encoding, which bounds the size and rules out cycles.
       validate?.(key, copy.value);
       for (const index of indexes) {
         const values = encodeValues(index, key, copy.value);
+        budget?.spendEntry(key, values);
         const isNew = index.unique && values !== this.#storedValues(index, key);
         if (isNew) changed.push([index, key, values]);
       }
@@ -358,6 +390,21 @@ export class Rows {
     return indexes === undefined || isInternal(this.#name) ? [] : indexes;
   }
 
+  #spend(steps: number, characters = 0): void {
+    this.#call?.budget?.spend(steps + PRICE.character * characters);
+  }
+
+  /** Includes decoding the stored row to remove it from the indexes. */
+  #spendWrite(key: string): void {
+    const budget = this.#call?.budget;
+    budget?.spendWrite(key);
+    if (budget === undefined || this.#indexes.length === 0) return;
+    const stored = this.#store.get(this.#name, key);
+    if (stored === undefined) return;
+    budget.spend(weighCbor(stored.value));
+    for (const _ of this.#indexes) budget.spendEntry(key);
+  }
+
   #hold(key: string, copy: Copy): void {
     this.#copies.set(key, copy);
     this.overlay?.noteAccess(key);
@@ -367,6 +414,7 @@ export class Rows {
     return this.overlay ??= new IndexOverlay(this.#storedIndexes(), {
       copies: this.#copies,
       isExact: this.#options.isExact ?? false,
+      budget: this.#call?.budget,
       find: (key) => this.#findStored(key),
     });
   }
@@ -387,6 +435,7 @@ export class Rows {
   }
 
   #findStored(key: string): Row | undefined {
+    this.#spend(PRICE.pass * this.#deletedRanges.length);
     return this.#deletedRanges.some(({ from, to }) => key >= from && key < to)
       ? undefined
       : this.#store.get(this.#name, key);
@@ -397,6 +446,7 @@ export class Rows {
     for (const key of this.#unordered.splice(0)) {
       if (this.#copies.get(key) === DELETED) this.#fork().delete(key);
       else if (this.#find(key) === undefined) {
+        this.#spend(PRICE.entry);
         putRecord(this.#fork(), key, 0, PLACEHOLDER);
       }
     }
@@ -405,6 +455,7 @@ export class Rows {
 
   #find(key: string): Row | undefined {
     this.#options.onRead?.(this.#name, only(key));
+    this.#spend(0, key.length);
     return this.#forked === undefined
       ? this.#store.get(this.#name, key)
       : this.#forked.get(key);

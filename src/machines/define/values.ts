@@ -6,8 +6,8 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { NotPlainError, type ValueRules } from "../../codec/cbor_writer.ts";
 import {
-  checkSize,
   MAX_VALUES,
+  SizeMeter,
   TooLargeError,
 } from "../../codec/value_size.ts";
 
@@ -70,6 +70,13 @@ function hasExtraProperties(value: object): boolean {
   return Object.values(value).length > itemCount;
 }
 
+/** A meter, or the most bytes of a value that has at most `MAX_VALUES`. */
+type SizeLimit = SizeMeter | number;
+
+function toMeter(limit: SizeLimit): SizeMeter {
+  return typeof limit === "number" ? new SizeMeter(limit, MAX_VALUES) : limit;
+}
+
 /**
  * Encodes plain data, which decodes to a strictly equal value. The result is valid
  * only until the next encoding.
@@ -81,11 +88,10 @@ function hasExtraProperties(value: object): boolean {
 export function encodeBriefly(
   value: unknown,
   describe: () => string,
-  maxBytes: number,
-  maxValues: number = MAX_VALUES,
+  limit: SizeLimit,
 ): Uint8Array {
   try {
-    checkSize(value, maxBytes, maxValues);
+    toMeter(limit).add(value);
     return encodeCborBriefly(value, Infinity, RULES);
   } catch (cause) {
     if (cause instanceof TooLargeError) {
@@ -105,22 +111,20 @@ export function encodeBriefly(
 /**
  * Returns a deep copy of plain data.
  *
- * @throws {TooLargeError} If the value exceeds `maxBytes` or `MAX_VALUES`.
+ * @throws {TooLargeError} If the value exceeds a limit.
  * @throws {TypeError} If the value is not plain data.
  */
 export function copyValue(
   value: unknown,
   name: string,
-  maxBytes: number,
+  limit: SizeLimit,
 ): unknown {
   const type = typeof value;
   if (type !== "object" && type !== "function" && type !== "symbol") {
-    if (type === "string" || type === "bigint") {
-      checkSize(value, maxBytes, MAX_VALUES);
-    }
+    if (type === "string" || type === "bigint") toMeter(limit).add(value);
     return value;
   }
-  return decodeOwnCbor(encodeBriefly(value, () => name, maxBytes));
+  return decodeOwnCbor(encodeBriefly(value, () => name, limit));
 }
 
 /** Returns true if decoded data has byte fields, which may be views of its source. */

@@ -112,8 +112,27 @@ function awaitInterruption(startedAt: number, limitMs: number): void {
   while (now() < endedAt + marginMs + MAX_OVERDUE_MS);
 }
 
+let recent = { at: -Infinity, cpuMs: 0 };
+
+/**
+ * Returns the CPU time of the process as of a few milliseconds ago, or `at` itself
+ * if the runtime does not measure it.
+ *
+ * @param at The current `performance.now()`.
+ */
+export function readRecentCpuMs(at: number): number {
+  if (!EXPECTS_WATCHDOG) return at;
+  if (Math.abs(at - recent.at) > READING_MS) {
+    recent = { at, cpuMs: toMs(process?.cpuUsage()) };
+  }
+  return recent.cpuMs;
+}
+
+function toMs({ system = 0, user = 0 } = {}): number {
+  return (system + user) / 1_000;
+}
+
 function readCpu(): { processMs: number; threadMs: number } {
-  const toMs = ({ system = 0, user = 0 } = {}) => (system + user) / 1_000;
   const usage = process?.cpuUsage();
   const threadMs = toMs(process?.threadCpuUsage?.() ?? usage);
   return { processMs: toMs(usage), threadMs };

@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
-import { internalsOf } from "../../../src/contracts/machine_internals.ts";
+import { limitTime } from "../../support/machines/define/support.ts";
 import { MAX_RESUMED_PER_TURN } from "../../../src/host/engine/turn_budget.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import { CHUNK_BYTES, MAX_CACHE_BYTES } from "../../../src/rpc/event_cache.ts";
@@ -78,7 +78,7 @@ async function start(
   );
   await world.value(member.ready);
   // Handlers are timed by the real clock, even in a world.
-  internalsOf(machine).limitCallTime?.(600_000);
+  limitTime(machine, { electionMs: Infinity });
   let callerCount = 0;
   // Two apps of one member share their work too.
   const apps = [1, 2].map(() =>

@@ -1,7 +1,7 @@
 import { it } from "node:test";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
-import { hooksOf, Leader } from "../../../support/machines/define/support.ts";
+import { Leader, limitTime } from "../../../support/machines/define/support.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 
@@ -34,7 +34,7 @@ it("A migration that never returns is stopped while an index is built, and repor
     version: 2,
     migrations,
   })();
-  hooksOf(machine).limitCallTime(250);
+  limitTime(machine);
   await leader.restart(() => machine);
   assertMentions(present(leader.check()), "was stopped", "--key=2");
 });

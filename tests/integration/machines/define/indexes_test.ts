@@ -4,10 +4,7 @@ import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import { REPAIR } from "../../../../src/machines/define/calls.ts";
-import {
-  IndexSet,
-  MAX_REMOVALS,
-} from "../../../../src/machines/define/indexes.ts";
+import { MAX_REMOVALS } from "../../../../src/machines/define/indexes.ts";
 import { encodeKey } from "../../../../src/machines/define/keys.ts";
 import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { readSnapshot } from "../../../../src/machines/define/snapshot.ts";
@@ -495,43 +492,17 @@ describe("A unique index", () => {
 });
 
 describe("A range deletion", () => {
-  it("is refused beyond the removals of one command, unless the indexes follow the range", () => {
+  it("removes thousands of rows from indexes that do not follow the range", () => {
     const leader = new Leader(release());
-    run(leader, fill(MAX_REMOVALS + 1));
-    const tooLong: Work[] = [
-      (mails) => mails.deleteRange({ prefix: ["a"] }),
-      (mails) => [300, 600].map((id) => mails.deleteRange({ to: ["a", id] })),
-    ];
-    for (const deletion of tooLong) {
-      const error = assertThrows(() => run(leader, deletion));
-      assertCode(error, "RangeError", "mails.byStatus", "limit:");
-    }
-    assertEquals(
-      run(leader, (mails) => mails.deleteRange({ to: ["a", 500] })),
-      500,
-    );
-    run(leader, fill(600, 2_000));
+    run(leader, fill(3_000));
+    const counts = run(leader, (mails) => {
+      mails.set(["a", -1], mail("new"));
+      return [300, 2_500].map((id) => mails.deleteRange({ to: ["a", id] }));
+    });
+    assertEquals(counts, [301, 2_200]);
+    read(leader, assertMatchesScan);
     run(leader, (mails) => mails.clear());
     read(leader, assertMatchesScan);
-  });
-
-  it("is not repeated when the leader rebases its unapplied writes", () => {
-    const leader = new Leader(release());
-    run(leader, fill(300));
-    work = (mails) => mails.deleteRange({ to: ["a", 100] });
-    leader.execute({ name: "run" });
-    const { deleteRange } = IndexSet.prototype;
-    IndexSet.prototype.deleteRange = () => assert(false, "it is repeated");
-    try {
-      work = fill(1_100, 1_000);
-      leader.execute({ name: "run" });
-    } finally {
-      IndexSet.prototype.deleteRange = deleteRange;
-    }
-    assertEquals(
-      run(leader, (mails) => mails.index("byStatus").count()),
-      1_300,
-    );
   });
 
   it("is applied over several turns if the leader does not know the index", async () => {

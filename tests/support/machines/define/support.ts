@@ -3,10 +3,12 @@
  *
  * @module
  */
+import process from "node:process";
 import { assertEquals, assertInstanceOf } from "@std/assert";
 import type { GroupOf } from "../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import {
+  type CallLimits,
   internalsOf,
   type MachineFork,
   type MachineInternals,
@@ -60,6 +62,17 @@ export function hooksOf(
 ): { [Name in DefinedHook]: NonNullable<MachineInternals[Name]> } {
   assertInstanceOf(machine, TableMachine);
   return internalsOf(machine) as ReturnType<typeof hooksOf>;
+}
+
+/** Sets the time limits of a member of a complete group, with default timing. */
+export function limitTime(machine: object, limits?: Partial<CallLimits>): void {
+  hooksOf(machine).limitCallTime({
+    electionMs: 1_000,
+    alwaysGuard: false,
+    lacksVoter: () => false,
+    logInspector() {},
+    ...limits,
+  });
 }
 
 export async function snapshotBytes(
@@ -196,17 +209,18 @@ export function assertCode(
   assertMentions(error.message, ...facts);
 }
 
-/** Runs a test during which `Date.now` and `performance.now` call `now`. */
+/** Runs a test during which both clocks and the CPU time follow `now`. */
 async function withNow(
   now: () => number,
   test: () => void | Promise<void>,
 ): Promise<void> {
-  const originals = [Date.now, performance.now] as const;
+  const originals = [Date.now, performance.now, process.cpuUsage] as const;
   Date.now = performance.now = now;
+  process.cpuUsage = () => ({ system: 0, user: 1_000 * now() });
   try {
     await test();
   } finally {
-    [Date.now, performance.now] = originals;
+    [Date.now, performance.now, process.cpuUsage] = originals;
   }
 }
 
@@ -220,7 +234,7 @@ export function withWallClock(
 
 type Options = Pick<
   GroupOptions<unknown, unknown, unknown, unknown>,
-  "limits" | "sessions" | "snapshots"
+  "limits" | "sessions" | "snapshots" | "tuning"
 >;
 
 /** Three members of a defined machine. */

@@ -5,7 +5,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows, fail } from "@std/assert";
 import * as z from "zod";
-import { defineMachine, Table } from "../../../../mod.ts";
+import { defineMachine, type GroupOf, Table } from "../../../../mod.ts";
 import { type CallOutcome, encodeBatch } from "../../../../src/codec/batch.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import type { NamedCall } from "../../../../src/contracts/named_calls.ts";
@@ -19,11 +19,13 @@ import { rpcApp } from "../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../src/testing/test_cluster.ts";
 import { seededRandom } from "../../../../src/util/random.ts";
 import { scaled } from "../../../support/effort.ts";
+import { addressOf } from "../../../support/host/world.ts";
 import {
   accepting,
   assertCode,
   hooksOf,
   Leader,
+  limitTime,
   untyped,
   withTrio,
   withWallClock,
@@ -49,7 +51,7 @@ function loop(body = () => {}): never {
 function hasten(machine: TableMachine, isGuilty = () => true): number[] {
   const limits: number[] = [];
   let firstMs: number | undefined;
-  hooksOf(machine).limitCallTime(250);
+  limitTime(machine, { alwaysGuard: true });
   machine.guard.watchdog = (work, limitMs) => {
     const ms = firstMs ??= limitMs;
     isLooping = false;
@@ -136,7 +138,7 @@ describe("the guard", () => {
   it("does not cut a batch by being slow to enter", () =>
     withWallClock((clock) => {
       const leader = new Leader(stepper());
-      hooksOf(leader.machine).limitCallTime(250);
+      limitTime(leader.machine, { alwaysGuard: true });
       leader.machine.guard.watchdog = (work) => {
         clock.now += BATCH_MS;
         return void work();
@@ -263,15 +265,119 @@ describe("the guard", () => {
   });
 });
 
+describe("a call is guarded", () => {
+  /** Returns the limit of each guarded run, and interrupts none. */
+  function observe(machines: readonly TableMachine[]): number[] {
+    const limits: number[] = [];
+    for (const { guard } of machines) {
+      guard.watchdog = (work, limitMs) => (limits.push(limitMs), work());
+    }
+    return limits;
+  }
+
+  const callAll = (
+    { commands, queries }: GroupOf<ReturnType<typeof stepper>>,
+  ) =>
+    Promise.all([
+      commands.later(1),
+      queries.walk(1),
+      queries.walk(1, { consistency: "stale" }),
+    ]);
+
+  for (const alwaysGuard of [false, true]) {
+    it(
+      alwaysGuard
+        ? "always with alwaysGuard"
+        : "never in a complete group, even one that wakes",
+      () => {
+        const [newMachine, machines] = collect(stepper());
+        return withTrio(newMachine, async ({ leader, trio, world }) => {
+          await world.value(callAll(leader));
+          await world.advance(3_000);
+          assert(leader.status().quiesced);
+          const limits = observe(machines);
+          await world.value(Promise.all(trio.members.map(callAll)));
+          await world.advance(100);
+          assertEquals([...new Set(limits)], alwaysGuard ? [2_000] : []);
+        }, { tuning: { alwaysGuard, quiesceTicks: 20 } });
+      },
+    );
+  }
+
+  it("while a voter is silent, and no longer once it is back", () => {
+    const [newMachine, machines] = collect(stepper());
+    return withTrio(newMachine, async ({ follower, leader, world }) => {
+      await world.value(callAll(leader));
+      for (const isSilent of [true, false]) {
+        world.network.drop = ({ from }) =>
+          isSilent && from === addressOf(follower.id);
+        await world.advance(1_100);
+        const limits = observe(machines);
+        await world.value(callAll(leader));
+        assertEquals([...new Set(limits)], isSilent ? [750] : []);
+      }
+    });
+  });
+
+  it("if its client has found another member silent", () => {
+    const [newMachine, machines] = collect(stepper());
+    return withTrio(newMachine, async ({ follower, world }) => {
+      await world.value(callAll(follower));
+      const app = rpcApp(follower, {
+        expose: ["walk"],
+        authorize: () => "ada",
+      });
+      const limits = observe(machines);
+      for (const isFailover of [false, true]) {
+        await world.value(Promise.resolve(app.request("/queries/walk", {
+          method: "POST",
+          headers: { "content-type": "application/json" },
+          body: JSON.stringify({ input: 1, isFailover }),
+        })));
+        assertEquals(limits, isFailover ? [750] : []);
+      }
+    });
+  });
+
+  it("if it is a timer that was due at an election", () =>
+    withWallClock(() => {
+      const leader = new Leader(stepper());
+      leader.call("later", 1);
+      leader.failOver();
+      leader.call("later", 1);
+      limitTime(leader.machine);
+      const limits = observe([leader.machine]);
+      leader.runAllDue();
+      assertEquals([leader.ask("count"), limits], [2, [750]]);
+    }));
+
+  it("after a stop, but not after an interruption, which is only listed", () => {
+    for (const isGuilty of [false, true]) {
+      let runCount = 0;
+      const leader = new Leader(
+        stepper(() => void (runCount++ === 0 && loop())),
+      );
+      hasten(leader.machine, () => isGuilty);
+      runBatch(leader, [{ name: "step", input: 1 }]);
+      const code = isGuilty ? "handlerStopped" : "handlerInterrupted";
+      assertMentions(leader.problems.join(), `${code}: step`);
+      limitTime(leader.machine);
+      const limits = observe([leader.machine]);
+      leader.call("put", 1);
+      assertEquals(limits, isGuilty ? [750] : []);
+    }
+  });
+});
+
 // zod completes a schema on its first use, and stays broken if that is interrupted.
 describe("the schemas that all callers share run outside the guard", () => {
   it("for a request whose input `authorize` reads", async () => {
     const [newMachine, machines] = collect(stepper());
     const cluster = await startTestCluster(newMachine, { size: 1 });
     try {
-      for (const { guard } of machines) {
-        guard.budgetMs = 250;
-        guard.watchdog = () => fail("The guard was entered");
+      for (const machine of machines) {
+        limitTime(machine, { alwaysGuard: true });
+        machine.guard.watchdog = () => fail("The guard was entered");
       }
       const app = rpcApp(cluster.member(1), {
         expose: ["step", "walk"],
@@ -321,7 +427,7 @@ describe("the limit of the guard", () => {
       ask(leader);
       clock.now += 1;
       ask(leader);
-      assertEquals(limits, [1_000, 20, 20, 375, 20, 20, 20, 375]);
+      assertEquals(limits, [2_000, 20, 20, 750, 20, 20, 20, 750]);
     }));
 
   it("is below the election timeout for a request that has outlived a leader", () => {
@@ -332,7 +438,7 @@ describe("the limit of the guard", () => {
       const limits = machines.map((machine) => hasten(machine));
       await trio.crash(leader.id);
       assertCode(await world.error(follower.commands.step(0)), "tooSlow");
-      assertEquals(limits.flat(), [375]);
+      assertEquals(limits.flat(), [750]);
     });
   });
 
@@ -341,10 +447,10 @@ describe("the limit of the guard", () => {
     const leader = new Leader(stepper());
     const { guard } = leader.machine;
     const limits: number[] = [];
-    guard.budgetMs = 250;
+    limitTime(leader.machine, { alwaysGuard: true });
     guard.watchdog = (_, limitMs) => {
       guard.running = "walk";
-      limits.push(limitMs / 1_000);
+      limits.push(limitMs / 2_000);
       return share * limitMs;
     };
     assertCode(ask(leader), "tooSlow");
@@ -390,10 +496,11 @@ describe("a release whose code loops", () => {
         for (const key of [1, 2, 3]) leader.call("put", [key, key % 2 || -1]);
         await leader.restart(newMachine);
         const limits = hasten(leader.machine, () => (clock.now += 1_000) > 0);
+        limitTime(leader.machine);
         for (let count = 0; count < 3; count++) {
           assertMentions(present(leader.check()), "stopped", fact);
         }
-        assertEquals(limits, [1_000]);
+        assertEquals(limits, [2_000]);
       }));
   }
 
@@ -402,6 +509,7 @@ describe("a release whose code loops", () => {
     leader.call("put", [1, -1]);
     await leader.restart(migrating({ rows: convert }));
     hasten(leader.machine);
+    limitTime(leader.machine);
     leader.call("put", [2, 2]);
     const error = assertThrows(() => leader.call("$migrate"));
     assertCode(error, "machineFailed", "stopped");

@@ -10,6 +10,7 @@ import {
   assertCode,
   hooksOf,
   Leader,
+  limitTime,
   withTrio,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
@@ -202,7 +203,7 @@ describe("healthy timers", () => {
     }));
 });
 
-describe("the time budget", () => {
+describe("the backstop on the wall clock", () => {
   it("fails only the slow command or query, even if it catches the error", () => {
     let spend = () => {};
     const newMachine = jobs((label) => label === "slow" && spend());
@@ -222,7 +223,7 @@ describe("the time budget", () => {
       const leader = new Leader(
         jobs((_, step) => clock.now += step === 50 ? 60_000 : 1),
       );
-      hooksOf(leader.machine).limitCallTime(500);
+      limitTime(leader.machine);
       leader.call("work", "a");
       assertEquals(leader.events, ["a"]);
     }));
@@ -234,11 +235,11 @@ describe("the time budget", () => {
         if (step === 0) runCount++;
         clock.now += 15;
       }));
-      hooksOf(leader.machine).limitCallTime(500);
+      limitTime(leader.machine);
       leader.call("start", new Array(20).fill("a"));
       leader.runAllDue();
       assertEquals(runCount, 3);
-      assertEachMentions(listSetAside(leader), ["work", "500 ms"]);
+      assertEachMentions(listSetAside(leader), ["work", "700 ms"]);
     }));
 });
 

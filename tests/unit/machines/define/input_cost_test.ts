@@ -18,8 +18,8 @@ import { codeAndOutcome } from "../../../support/host/outcomes.ts";
 import {
   accepting,
   assertCode,
-  hooksOf,
   Leader,
+  limitTime,
   withTrio,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
@@ -104,7 +104,8 @@ for (const [shape, create] of Object.entries(SHAPES)) {
       for (const name of ["result", "row", "event"]) {
         assertTooLarge(() => leader.call(name), MAX_VALUES);
       }
-      assertTooLarge(() => leader.ask("answer"), MAX_VALUES);
+      probe.value = times(4, () => wide);
+      assertCode(assertThrows(() => leader.ask("answer")), "tooLarge", "rows");
       const command = { parse: () => probe.parsed++ };
       const codec = new CommandCodec<unknown>({ command });
       assertTooLarge(() => codec.encode(wide), MAX_VALUES);
@@ -139,13 +140,6 @@ describe("the cost of a call", () => {
     });
   });
 
-  it("limits the events and writes that followers must apply", () => {
-    const leader = new Leader(createProbe().newMachine);
-    assertTooLarge(() => leader.call("event", MAX_VALUES + 1), MAX_VALUES);
-    assertTooLarge(() => leader.call("row", MAX_VALUES / 5 + 1), MAX_VALUES);
-    leader.call("row", MAX_VALUES / 5);
-  });
-
   it("stops encoding rows and events once they exceed an entry together", () => {
     for (const name of ["row", "event"]) {
       const probe = createProbe();
@@ -163,14 +157,14 @@ describe("the cost of a call", () => {
         const leader = new Leader(probe.newMachine);
         probe.value = times(2_100, () => 0);
         leader.call("row", 20);
-        hooksOf(leader.machine).limitCallTime(250);
+        limitTime(leader.machine);
         const start = clock.now;
         probe.onParse = () => void (clock.now += 100);
         probe.value = times(2_100, () => 1);
         const call = () =>
           name === "scan" ? leader.ask(name) : leader.call(name, 20);
         assertCode(assertThrows(call), "tooSlow");
-        assertEquals(clock.now - start, 400);
+        assertEquals(clock.now - start, 900);
       }));
   }
 

@@ -11,6 +11,7 @@ import {
   assertCode,
   hooksOf,
   Leader,
+  limitTime,
   snapshotBytes,
   toStream,
   untyped,
@@ -245,8 +246,8 @@ describe("the check of a release", () => {
       };
       const leader = filled(100);
       await leader.restart(release({ migration: { $fields } }));
-      hooksOf(leader.machine).limitCallTime(500);
-      assertMentions(leader.check() ?? "", "$fields", "500 ms");
+      limitTime(leader.machine);
+      assertMentions(leader.check() ?? "", "$fields", "700 ms");
       rowMs = 1;
       clock.now += 100_000;
       assertEquals(leader.check(), undefined);

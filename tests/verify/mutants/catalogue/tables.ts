@@ -233,9 +233,20 @@ export const TABLES: readonly Mutant[] = [
     what: "a pause of the process fails a small handler",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/time_budget.ts`,
-      find: `Math.min(gapMs, this.#longestGapMs)`,
-      replace: `gapMs`,
+      file: `${DEFINE}/work_budget.ts`,
+      find: `this.#elapsedMs - this.#longestGapMs`,
+      replace: `this.#elapsedMs`,
+    }],
+  },
+  {
+    id: "silent-voter-leaves-calls-unguarded",
+    hazard: "–",
+    what: "a call that has frozen one member can freeze the next",
+    tests: GUARD_TESTS,
+    patches: [{
+      file: "src/host/context/context.ts",
+      find: `core.isSilent(id)`,
+      replace: `false`,
     }],
   },
   {

@@ -79,17 +79,23 @@ export class HandlerStops {
     this.#handlerNames = handlerNames;
     this.#world = world;
     this.#random = random;
-    guard.budgetMs = world.electionMs / 2;
+    guard.limits = {
+      // Handlers are made slow on purpose, which must not fail their calls.
+      electionMs: Infinity,
+      alwaysGuard: true,
+      lacksVoter: () => false,
+      logInspector() {},
+    };
     guard.watchdog = (work, limitMs) => this.#watch(work, limitMs);
     const run = guard.run.bind(guard);
-    guard.run = (name, work, undo) =>
+    guard.run = (name, work, options) =>
       run(name, () => {
         // An index converts old rows in the middle of other calls.
         if (name !== MIGRATION) this.#callStart = this.numbers?.position ?? 0;
         const result = work();
         // The handler may have swallowed the interruption.
         return this.#interrupted === undefined ? result : interrupt();
-      }, undo);
+      }, options);
   }
 
   #watch(work: () => void, limitMs: number): number | void {
