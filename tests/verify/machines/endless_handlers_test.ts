@@ -1,4 +1,4 @@
-/** Remote calls that never return, against three real processes. */
+/** Remote calls that never return, and long pauses, against real processes. */
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { assert, assertEquals } from "@std/assert";
@@ -11,49 +11,64 @@ import {
   type Runtime,
   RUNTIMES,
 } from "../../support/e2e/runtimes.ts";
+import { scaled } from "../../support/effort.ts";
 import { freePorts } from "../../support/ports.ts";
 import type { newWalker } from "./endless_member.ts";
 
-const IDS = [1, 2, 3];
 /** On a busy computer, a loop needs longer to use up its CPU time. */
 const PATIENT = { timeoutMs: 120_000 };
 
-class Walkers extends ProcessCluster {
-  readonly client = connect<typeof newWalker>(IDS.map((id) => this.url(id)));
+/** A member that is silent for this long is frozen. */
+const FROZEN_MS = 5_000;
 
-  static async start(runtime: Runtime): Promise<Walkers> {
+class Walkers extends ProcessCluster {
+  static async start(
+    runtime: Runtime,
+    { alwaysGuard = false, size = 3 } = {},
+  ): Promise<Walkers> {
     const program = bundleOf("tests/verify/machines/endless_member.ts");
     const ports = await freePorts(6);
     const cluster = new Walkers({
       programs: [commandFor(runtime, program)],
       ports: { raft: ports.slice(0, 3), http: ports.slice(3) },
     });
-    return await cluster.closeOnError(cluster.#launchAll());
+    const ids = [1, 2, 3].slice(0, size);
+    return await cluster.closeOnError(cluster.#launchAll(ids, alwaysGuard));
   }
 
-  async listStopped(): Promise<unknown[]> {
-    const lists = await Promise.all(IDS.map(async (id): Promise<Problem[]> => {
-      const response = await fetch(`${this.url(id)}/problems`);
-      return await response.json();
+  connect() {
+    return connect<typeof newWalker>(this.live.map((id) => this.url(id)));
+  }
+
+  /** Lists the problems of handlers, and `frozen` for each silent member. */
+  async listProblems(): Promise<string[]> {
+    const lists = await Promise.all(this.live.map(async (id) => {
+      const signal = AbortSignal.timeout(FROZEN_MS);
+      const response = await fetch(`${this.url(id)}/problems`, { signal })
+        .catch(() => {});
+      if (!response) return ["frozen"];
+      const problems: Problem[] = await response.json();
+      return problems.map(({ code, subject }) => `${code} ${subject}`)
+        .filter((it) => /^(?:handler|call)/.test(it));
     }));
-    const stopped = lists.flat().filter(({ code }) => /^handler/.test(code));
-    return [...new Set(stopped.map(({ subject }) => subject))].sort();
+    return lists.flat();
   }
 
-  async #launchAll(): Promise<void> {
-    for (const id of IDS) {
+  async #launchAll(ids: number[], alwaysGuard: boolean): Promise<void> {
+    for (const id of ids) {
       this.launch(id, [JSON.stringify({
         id,
-        members: IDS.map((it) => this.address(it)),
+        alwaysGuard,
+        members: ids.map((it) => this.address(it)),
         directory: this.memberDirectory(id),
         port: this.port(id, "http"),
       })]);
     }
     await this.until(
       "all members",
-      () => this.listStopped().catch(() => false),
+      async () => (await this.listProblems()).length === 0,
     );
-    await this.client.queries.total(undefined, PATIENT);
+    await this.connect().queries.total(undefined, PATIENT);
   }
 }
 
@@ -61,9 +76,44 @@ const codeOf = (call: Promise<unknown>) => call.catch(({ code }) => code);
 
 for (const runtime of RUNTIMES) {
   describe(`a group on ${runtime}`, () => {
-    it("fails a query and a command that never return, even 100 at once", async (t) => {
-      await using cluster = await Walkers.start(runtime);
-      const { commands, queries } = cluster.client;
+    for (
+      const [name, timeoutMs] of [["add", 10_000], ["walk", 10_000], [
+        "walk",
+        400,
+      ]] as const
+    ) {
+      it(`loses at most one member to an endless ${name} that is sent twice with a timeout of ${timeoutMs} ms`, async (t) => {
+        await using cluster = await Walkers.start(runtime);
+        const { commands, queries } = cluster.connect();
+        // The client learns which member leads.
+        for (let count = 0; count < 3; count++) await commands.add({ step: 1 });
+        const call = name === "add" ? commands.add : queries.walk;
+        const send = () => codeOf(call({ step: 0 }, { timeoutMs }));
+        let isSending = true;
+        const sent = send().then(send).finally(() => isSending = false);
+        const writer = cluster.connect();
+        let longestMs = 0;
+        for (let total = 40; isSending; total += 10, await sleep(50)) {
+          const startedAt = performance.now();
+          assertEquals(await writer.commands.add({ step: 1 }, PATIENT), total);
+          longestMs = Math.max(longestMs, performance.now() - startedAt);
+        }
+        t.diagnostic(
+          `${await sent}; the longest write took ${Math.round(longestMs)} ms`,
+        );
+        const problems = await cluster.listProblems();
+        assert(
+          problems.filter((it) => it === "frozen").length <= 1,
+          `${problems}`,
+        );
+        assert(problems.includes(`handlerStopped ${name}`), `${problems}`);
+        await writer.commands.add({ step: 1 }, PATIENT);
+      });
+    }
+
+    it("loses no member with alwaysGuard, even to 100 endless calls at once", async (t) => {
+      await using cluster = await Walkers.start(runtime, { alwaysGuard: true });
+      const { commands, queries } = cluster.connect();
       let total = 0;
       for (const count of [1, 100]) {
         for (const call of [queries.walk, commands.add]) {
@@ -80,29 +130,62 @@ for (const runtime of RUNTIMES) {
         }
       }
       assertEquals(await queries.total(undefined, PATIENT), total);
-      assertEquals(await cluster.listStopped(), ["add", "walk"]);
-    });
-
-    it("fails no call while its processes are paused beyond the limit", async () => {
-      await using cluster = await Walkers.start(runtime);
-      const input = { step: 1, end: 1e7 };
-      let isPausing = true;
-      const load = Promise.all(IDS.map(async () => {
-        while (isPausing) {
-          assert(
-            await cluster.client.queries.walk(input, PATIENT) === input.end,
-          );
-        }
-      }));
-      for (let round = 0; round < 3; round++) {
-        await Promise.race([load, sleep(500)]);
-        for (const id of IDS) cluster.process(id).send("SIGSTOP");
-        await sleep(1_200);
-        for (const id of IDS) cluster.process(id).send("SIGCONT");
-      }
-      isPausing = false;
-      await load;
-      assertEquals(await cluster.listStopped(), []);
+      // On a busy computer, a loop is interrupted before it is found guilty.
+      const problems = (await cluster.listProblems()).filter((it) =>
+        !it.startsWith("handlerInterrupted")
+      );
+      assertEquals(
+        new Set(problems),
+        new Set(["handlerStopped add", "handlerStopped walk"]),
+      );
     });
   });
 }
+
+/** Returns the problems that the pauses have caused. No call may fail. */
+async function pauseUnderLoad(
+  runtime: Runtime,
+  size: number,
+): Promise<string[]> {
+  await using cluster = await Walkers.start(runtime, { size });
+  const { commands, queries } = cluster.connect();
+  const input = { step: 1, end: 1e6 };
+  let isPausing = true;
+  let total = 0;
+  const load = Promise.all(Array.from({ length: 8 }, async () => {
+    for (; isPausing; total += input.end) {
+      assertEquals(await queries.walk(input, PATIENT), input.end);
+      await commands.add(input, PATIENT);
+    }
+  }));
+  for (let round = 0; round < scaled(200); round++) {
+    // Pauses that follow each other closely are the most dangerous ones on Deno.
+    await Promise.race([load, sleep([200, 5, 30, 80][round % 4])]);
+    for (const id of cluster.live) cluster.process(id).send("SIGSTOP");
+    await sleep(1_300);
+    for (const id of cluster.live) cluster.process(id).send("SIGCONT");
+  }
+  isPausing = false;
+  await load;
+  assertEquals(await queries.total(undefined, PATIENT), total);
+  return await cluster.listProblems();
+}
+
+describe("long pauses under load", () => {
+  it("fail no call, and interrupt no handler of a sole member", async (t) => {
+    await Promise.all(RUNTIMES.map(async (runtime) => {
+      const [sole, trio] = await Promise.all(
+        [1, 3].map((size) => pauseUnderLoad(runtime, size)),
+      );
+      t.diagnostic(
+        `three members on ${runtime} list: ${trio?.join() || "nothing"}`,
+      );
+      assertEquals(sole, [], runtime);
+      // After a pause, a member may briefly take a peer for silent.
+      assertEquals(
+        trio?.filter((it) => !it.startsWith("handlerInterrupted")),
+        [],
+      );
+    }));
+  });
+});

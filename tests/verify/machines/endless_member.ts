@@ -29,12 +29,15 @@ export const newWalker = defineMachine({
   },
 });
 
-const { directory, id, members, port } = JSON.parse(process.argv[2] ?? "");
+const { alwaysGuard, directory, id, members, port } = JSON.parse(
+  process.argv[2] ?? "",
+);
 const member = await startMember({
   directory,
   id,
   members,
   machine: newWalker(),
+  tuning: { alwaysGuard },
 });
 const rpc = rpcApp(member, {
   expose: ["add", "walk", "total"],

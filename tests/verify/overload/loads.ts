@@ -110,7 +110,7 @@ async function startFeeds(it: Attacker, count: number) {
   return feeds;
 }
 
-/** Writes `count` rows, in commands that stay within the time budget. */
+/** Writes `count` rows, in commands that stay well below the limit. */
 async function fill(it: Attacker, count: number, bytes?: number) {
   const step = bytes === undefined ? 2_000 : Math.ceil(1e6 / bytes);
   for (let from = 0; from < count; from += step) {
@@ -134,6 +134,19 @@ async function fireTimers(it: Attacker, timers: object, commands = 1) {
   });
   await it.receive(feeds, "fired");
 }
+
+/** Shrinks a call until it is within a tenth of the limit. Returns that size. */
+async function approachLimit(
+  tooMany: number,
+  call: (count: number) => Promise<string>,
+): Promise<number> {
+  for (let count = tooMany;; count = Math.floor(0.9 * count)) {
+    const outcome = await call(count);
+    if (outcome !== "tooLarge") return count;
+  }
+}
+
+const NEAR_LIMIT = { expects: ["ok", "tooLarge"], problem: "callNearLimit" };
 
 /** `group:part` also runs when only the group is named. */
 export const LOADS: Readonly<Record<string, Load>> = {
@@ -182,6 +195,46 @@ export const LOADS: Readonly<Record<string, Load>> = {
         const to = it.pick(it.members);
         return it.command("produce", shape, {}, to);
       }),
+  },
+  "limit:indexes": {
+    ...NEAR_LIMIT,
+    async run(it) {
+      const count = await approachLimit(
+        8_000,
+        (count) => it.command("post", { from: 0, count }),
+      );
+      await atOnce(
+        2,
+        (at) => it.command("post", { from: (at + 1) * count, count }),
+      );
+      await approachLimit(9_000, (count) => it.command("upvote", count));
+      await approachLimit(20_000, (count) => it.command("unpost", count));
+    },
+  },
+  "limit:rows": {
+    ...NEAR_LIMIT,
+    async run(it) {
+      await approachLimit(
+        38_000,
+        (count) => it.command("fill", { from: 0, count }),
+      );
+      await fill(it, 36_000);
+      const count = await approachLimit(
+        36_000,
+        (count) => it.query("scan", count),
+      );
+      await atOnce(4, () => it.query("scan", count, STALE));
+    },
+  },
+  "limit:events": {
+    ...NEAR_LIMIT,
+    async run(it) {
+      const count = await approachLimit(
+        28_000,
+        (count) => it.command("publish", { count }),
+      );
+      await atOnce(4, () => it.command("publish", { count }));
+    },
   },
   "timers:many": {
     expects: ["ok", "received"],

@@ -24,7 +24,7 @@ export function itemsOf({ bytes, count }: Shape): unknown[] {
   );
 }
 
-/** Never touches the state, so the time budget cannot interrupt it. */
+/** Never touches the state, so only the guard could end it. */
 function spin(ms: number): void {
   const end = performance.now() + ms;
   while (performance.now() < end);
@@ -43,6 +43,15 @@ export const newService = defineMachine({
     total: 0,
     rows: new Table<number, unknown>(),
     orders: new Table({ key: z.int(), row: ORDER }),
+    posts: new Table({
+      key: z.int(),
+      row: z.object({ slug: z.string(), score: z.int(), at: z.date() }),
+      indexes: {
+        bySlug: { on: ["slug"], unique: true },
+        byScore: { on: ["score"] },
+        byDate: { on: ["at"] },
+      },
+    }),
   },
   event: z.unknown(),
   commands: {
@@ -68,6 +77,26 @@ export const newService = defineMachine({
       },
     },
     clear: { run: ({ rows }) => rows.clear() },
+    post: {
+      input: z.object({ from: z.int(), count: z.int() }),
+      run({ posts }, { count, from }) {
+        for (let id = from; id < from + count; id++) {
+          posts.set(id, { slug: `post-${id}`, score: id % 97, at: new Date() });
+        }
+      },
+    },
+    upvote: {
+      input: z.int(),
+      run({ posts }, limit) {
+        for (const post of posts.index("byScore").values({ limit })) {
+          post.score++;
+        }
+      },
+    },
+    unpost: {
+      input: z.int(),
+      run: ({ posts }, to) => posts.deleteRange({ to }),
+    },
     importOrders: {
       input: z.array(ORDER),
       run({ orders }, list) {

@@ -41,7 +41,7 @@ const IDS = [1, 2, 3];
 const MAX_BYTES = 768 << 20;
 /** Feeds, requests and responses each have a limit, and a mixture reaches several. */
 const FURTHER_LOAD_BYTES = 128 << 20;
-/** The election timeout. A longer turn is a fault on a follower too. */
+/** Half of the election timeout. A longer turn is a fault on a follower too. */
 const MAX_TURN_MS = 500;
 /** How soon the group must serve again after a handler that never returns. */
 const RECOVERY_MS = 5_000;
@@ -74,7 +74,11 @@ export async function runLoads(
       secret: "the secret of a cluster under overload",
       admin: { listen: victimOf(id).admin, token: TOKEN },
       limits: Object.assign({}, ...loads.map(({ limits }) => limits)),
-      tuning: { leaseReads: true },
+      tuning: {
+        leaseReads: true,
+        // `endless_handlers_test.ts` covers the default, which lets one member freeze.
+        alwaysGuard: loads.some(({ isRunaway }) => isRunaway),
+      },
     };
     const args = [victimOf(id).rpc, JSON.stringify(options)];
     return new RpcClient(cluster.launch(id, args));

@@ -1,0 +1,73 @@
+/**
+ * Calls a handler that pauses while it fills a module's `Map`, and prints the
+ * result. With the argument `breakpoint`, it pauses in the debugger, on members
+ * that would otherwise guard it. With `signal`, it stops its own process.
+ *
+ * @module
+ */
+import { once } from "node:events";
+import process from "node:process";
+import { defineMachine } from "../../../mod.ts";
+import { startMember } from "../../../src/service/mod.ts";
+import {
+  MemoryNetwork,
+  MemoryStorage,
+  startTestCluster,
+} from "../../../src/testing/mod.ts";
+
+const isDebugged = process.argv[2] === "breakpoint";
+const prices = new Map<number, number>();
+let startCount = 0;
+
+const newShop = defineMachine({
+  state: { total: 0 },
+  commands: {
+    sum: {
+      run(state) {
+        startCount++;
+        if (prices.size > 0) return prices.size;
+        for (let item = 0; item < 100; item++) {
+          prices.set(item, state.total++);
+          // The backstop would forgive a single pause.
+          if (item !== 30 && item !== 60) continue;
+          // deno-lint-ignore no-debugger
+          if (isDebugged) debugger;
+          else process.kill(process.pid, "SIGSTOP");
+        }
+        return prices.size;
+      },
+    },
+  },
+});
+
+const options = {
+  limits: { timeoutMs: 60_000 },
+  tuning: { alwaysGuard: isDebugged },
+};
+const sole = await startMember({
+  ...options,
+  id: 1,
+  members: ["a:1"],
+  machine: newShop(),
+  storage: new MemoryStorage(),
+  transport: new MemoryNetwork().transport(),
+});
+await sole.ready;
+const members = [sole];
+if (isDebugged) {
+  // On a busy computer, an election would run the handler again.
+  const tuning = { ...options.tuning, tickMs: 100 };
+  members.push(
+    await (await startTestCluster(newShop, { ...options, tuning })).leader(),
+  );
+  console.log("ready");
+  await once(process.stdin, "data");
+}
+const results = [];
+for (const member of members) {
+  prices.clear();
+  startCount = 0;
+  const size = await member.commands.sum();
+  results.push({ size, startCount, problems: member.problems() });
+}
+console.log(JSON.stringify(results));
