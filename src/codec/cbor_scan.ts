@@ -117,7 +117,8 @@ const WEIGHTS = [0.25, 0.25, 4, 0.5, 1, 1, 2, 0.25];
  */
 export function weighCbor(bytes: Uint8Array): number {
   let weight = bytes.length / 128;
-  for (let at = 0, tag = 0; at < bytes.length;) {
+  let tag = 0;
+  for (let at = 0; at < bytes.length;) {
     const head = bytes[at] ?? 0;
     const major = head >> 5;
     const width = headBytes(head) || 1;

@@ -68,14 +68,19 @@ export class AdmittedCalls {
     admissions: readonly Admission[],
     { consistency, once, timeoutMs: asked = Infinity, isFailover }: Fields,
   ): Promise<ResponseBody & { readonly results: Results }> {
-    if (isFailover) this.#context.suspectVoter();
     const timeoutMs = Math.min(asked, TIMEOUT_MS);
     const run = <T>(operation: Operation) =>
       runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
     const calls = admissions.map((it) => isAdmitted(it) ? it : null);
     const results = admissions.map((it) => isAdmitted(it) ? null : it);
+    // A client with a short timeout fails over before this member misses a voter.
+    const isSuspect = isFailover && this.#context.core.conf.voters.length > 1;
     const pending = type === "query"
-      ? readAll(run, calls, { consistency })
+      ? readAll(
+        run,
+        isSuspect ? calls.map((it) => it && { ...it, isSuspect }) : calls,
+        { consistency },
+      )
       : proposeAll(run, calls, once);
     let hasServed = false;
     await Promise.all(pending.map((result, at) =>

@@ -211,7 +211,7 @@ export class SharedRequest {
       timeoutMs,
       consistency,
       once: this.#once,
-      ...isFailover && { isFailover },
+      ...isFailover && this.#context.type === "queries" && { isFailover },
     });
   }
 

@@ -63,8 +63,6 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly #member: Participant;
   /** Functions to run in the host's next turn. */
   #work: (() => void)[] = [];
-  /** When a client last reported that another member does not respond. */
-  #suspectedAt = -Infinity;
 
   constructor(
     member: Participant,
@@ -189,20 +187,14 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
 
   /** See `CallLimits.lacksVoter`. */
   lacksVoter(): boolean {
-    const { clock, core, engine: { connections }, peers } = this;
-    const isSuspected = clock.now() < this.#suspectedAt + this.electionMs;
+    const { core, engine: { connections }, peers } = this;
     // Followers exchange no messages, so they rely on the pings of the transport.
     const isSilent = (id: MemberId) =>
       id !== this.id &&
-      (isSuspected || core.leader === null || core.isSilent(id) ||
+      (core.leader === null || core.isSilent(id) ||
         connections.checkLost(peers.addressOf(id) ?? ""));
     const { voters, votersOutgoing } = core.conf;
     return voters.some(isSilent) || votersOutgoing.some(isSilent);
-  }
-
-  /** A client with a short timeout fails over before this member misses a voter. */
-  suspectVoter(): void {
-    this.#suspectedAt = this.clock.now();
   }
 
   /** Stops the member because of an error that it cannot recover from. */

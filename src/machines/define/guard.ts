@@ -51,6 +51,8 @@ export interface GuardOptions {
   readonly undo?: () => void;
   /** True for code that every member runs, and that would freeze them all. */
   readonly isRequired?: boolean;
+  /** True for a query whose client has found another member silent. */
+  readonly isSuspect?: boolean | undefined;
 }
 
 export const REQUIRED: GuardOptions = { isRequired: true };
@@ -110,7 +112,7 @@ export class Guard {
     const isOnProbation = until !== undefined && performance.now() < until;
     let result: T | undefined;
     const call = () => void (result = this.#runAs(name, work));
-    const error = this.#watch(call, options?.undo, isOnProbation);
+    const error = this.#watch(call, options, isOnProbation);
     if (error !== undefined) throw error;
     return result as T;
   }
@@ -127,7 +129,7 @@ export class Guard {
     const isShared = !this.#isActive && this.#isNeeded(options) &&
       (this.#stopped.size === 0 ||
         performance.now() >= this.#lastProbationEndsAt);
-    return isShared ? this.#watch(work, options?.undo) : void work();
+    return isShared ? this.#watch(work, options) : void work();
   }
 
   /** An interruption stays listed, since only a restart repairs its damage. */
@@ -162,8 +164,8 @@ export class Guard {
   }
 
   /** True if a call may already have frozen a member. */
-  get #isAtRisk(): boolean {
-    return this.isInherited || this.#stopped.size > 0 ||
+  #isAtRisk(options: GuardOptions | undefined): boolean {
+    return options?.isSuspect || this.isInherited || this.#stopped.size > 0 ||
       this.limits?.lacksVoter() === true;
   }
 
@@ -171,7 +173,8 @@ export class Guard {
     if (this.limits === undefined) return false;
     // The first call logs an open inspector, even if no limit ever applies.
     if (!this.#hasCheckedInspector) this.isSuspended();
-    return (options?.isRequired || this.limits.alwaysGuard || this.#isAtRisk) &&
+    return (options?.isRequired || this.limits.alwaysGuard ||
+      this.#isAtRisk(options)) &&
       !this.isSuspended();
   }
 
@@ -187,7 +190,7 @@ export class Guard {
 
   #watch(
     work: () => void,
-    undo: (() => void) | undefined,
+    options: GuardOptions | undefined,
     isOnProbation = false,
   ): RaftError | undefined {
     const { watchdog } = this;
@@ -195,9 +198,8 @@ export class Guard {
     const allowedCpuMs = isOnProbation
       ? PROBATION_LIMIT_MS / 2
       : ALLOWED_CPU * this.#electionMs;
-    let limitMs = isOnProbation
-      ? PROBATION_LIMIT_MS
-      : this.#electionMs * (this.#isAtRisk ? REDUCED_LIMIT : FULL_LIMIT);
+    let limitMs = isOnProbation ? PROBATION_LIMIT_MS : this.#electionMs *
+      (this.#isAtRisk(options) ? REDUCED_LIMIT : FULL_LIMIT);
     const restore = this.#save();
     for (let attempt = 1;; attempt++, limitMs *= 2) {
       let cpuMs: number | void;
@@ -211,7 +213,7 @@ export class Guard {
       const name = this.running;
       this.running = undefined;
       restore();
-      undo?.();
+      options?.undo?.();
       this.onInterrupted?.();
       const isBlocked = attempt >= MIN_BLOCKED_ATTEMPTS &&
         cpuMs < limitMs * BLOCKED_SHARE;

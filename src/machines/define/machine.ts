@@ -256,10 +256,13 @@ export class TableMachine
     const call = parseCall(query);
     const { guard, unpinned } = this.#own.view;
     if (unpinned.size > 0) unpinned.clear();
-    const { subscriber } = query as { subscriber?: Subscriber };
+    const { isSuspect, subscriber } = query as {
+      isSuspect?: boolean;
+      subscriber?: Subscriber;
+    };
     const reads = subscriber && new ReadSet();
     const answer = () => this.#answer(call, at, reads?.add);
-    const reply = guard.run(call.name, answer);
+    const reply = guard.run(call.name, answer, { isSuspect });
     if (subscriber && reads) this.#subscriptions.add(subscriber, reads);
     if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
     return reply;
