@@ -43,6 +43,10 @@ const ISOLATED_TESTS = TESTS.flatMap((
   root,
 ) => [`${root}e2e/`, `${root}verify/`]);
 
+/** Classes of which each realm has its own copy. */
+const BUILT_IN =
+  /^((Range|Type)?Error|(Uint8)?Array|ArrayBuffer|Date|Map|Object|Promise|RegExp|Set)$/;
+
 const INTERNAL_NAME = /^(_handle|httpAllowHalfOpen)$/;
 /** A call that emits the event "listening" or sets the property. */
 const FAKED_LISTENING =
@@ -61,6 +65,7 @@ const plugin: Deno.lint.Plugin = {
     "error-message": { create: errorMessage },
     "max-function-lines": { create: functionLines },
     "no-boolean-argument": { create: noBooleanArgument },
+    "no-built-in-instanceof": { create: noBuiltInInstanceof },
     "no-console-in-library": { create: noConsoleInLibrary },
     "no-server-internals": { create: noServerInternals },
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
@@ -167,6 +172,21 @@ function noBooleanArgument(
         const message = "Use a named value instead of a bare boolean";
         context.report({ node: argument, message });
       }
+    },
+  };
+}
+
+function noBuiltInInstanceof(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  const exempt = ["src/util/realm.ts", "src/admin/dashboard/"];
+  if (!isLibrary(context) || isUnder(context, exempt)) return {};
+  return {
+    BinaryExpression(node) {
+      if (node.operator !== "instanceof") return;
+      if (!BUILT_IN.test(context.sourceCode.getText(node.right))) return;
+      const message = "Use isInstance, which accepts values of other realms";
+      context.report({ node, message });
     },
   };
 }

@@ -10,6 +10,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import type { HostView } from "./host_view.ts";
 import { describeFailure, Problem, unavailable } from "./problem.ts";
 import { errorSchema } from "./schemas.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** The member that runs an operation, and how long the caller waits. */
 export interface Target {
@@ -65,7 +66,7 @@ export function shareOperation<Input, Output>(
     );
   } catch (error) {
     // Another admin app on this host has already registered the handler.
-    if (!(error instanceof RangeError)) throw error;
+    if (!isInstance(error, RangeError)) throw error;
   }
   const responseSchema = z.union([
     z.object({ failure: failureSchema }),

@@ -16,6 +16,7 @@ import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError } from "./exit.ts";
 import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
 import { runForce, runRepair } from "./recovery_commands.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** Names a command for {@linkcode runTool}. */
 export type ToolName = keyof typeof TOOLS;
@@ -40,7 +41,7 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
     if (error instanceof ExitError) throw error;
     // Add context to system errors, which name only the file.
     const isOurs = isRaftError(error) || error instanceof ToolError ||
-      error instanceof RangeError || error instanceof TypeError;
+      isInstance(error, RangeError) || isInstance(error, TypeError);
     const message = isOurs
       ? error.message
       : `Cannot run "${call.name}": ${describeIoError(error)}`;
@@ -49,7 +50,7 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
 }
 
 function toExitCode(error: unknown): ExitCode {
-  if (error instanceof RangeError) return EXIT.usage;
+  if (isInstance(error, RangeError)) return EXIT.usage;
   const isRefused = error instanceof ToolError ||
     isRaftError(error, "locked") || isRaftError(error, "identityMismatch");
   return isRefused ? EXIT.data : EXIT.failed;

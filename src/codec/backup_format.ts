@@ -26,6 +26,7 @@ import { confStateToArray } from "./cbor.ts";
 import { natural, parseConfState } from "./schema.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
+import { BYTE_ARRAY } from "./bytes_schema.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
   SNAPSHOT_CHUNK_BYTES,
@@ -72,7 +73,7 @@ const manifestFrame = z.tuple([
   z.literal(DIGEST_NAME),
 ]);
 const bodyFrame = z.union([
-  z.tuple([z.literal("data"), natural, z.instanceof(Uint8Array)]),
+  z.tuple([z.literal("data"), natural, BYTE_ARRAY]),
   z.tuple([z.literal("end"), natural]),
 ]);
 

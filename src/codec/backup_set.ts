@@ -25,6 +25,7 @@ import {
   readStart,
 } from "./backup_format.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
+import { BYTE_ARRAY } from "./bytes_schema.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { SnapshotFrameReader, SnapshotFrameWriter } from "./snapshot_frames.ts";
 
@@ -37,7 +38,7 @@ const setFrame = z.tuple([
   z.int().check(z.minimum(1)),
 ]);
 const bodyFrame = z.union([
-  z.tuple([z.literal("data"), z.instanceof(Uint8Array)]),
+  z.tuple([z.literal("data"), BYTE_ARRAY]),
   z.tuple([z.literal("end")]),
 ]);
 

@@ -18,6 +18,7 @@ import {
   type RaftErrorCode,
 } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
+import { isInstance } from "../util/realm.ts";
 
 export const BATCH = "$batch";
 /** Part of the format: `ctx.id` is derived from it, and users store that. */
@@ -93,7 +94,7 @@ export function decodeBatch(input: unknown): Batch<unknown> {
   const [sender, sequence, isChained, bytes] = Array.isArray(input)
     ? input
     : [];
-  const items = bytes instanceof Uint8Array && !hasTooManyItems(bytes)
+  const items = isInstance(bytes, Uint8Array) && !hasTooManyItems(bytes)
     ? decodeOwnCbor(bytes)
     : undefined;
   if (

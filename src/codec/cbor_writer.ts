@@ -5,6 +5,7 @@
  * @module
  */
 import { isUtf8Text } from "../util/utf8_text.ts";
+import { isInstance, prototypeOf } from "../util/realm.ts";
 
 /** Maximum nesting of arrays and objects, including the outermost one. */
 export const MAX_DEPTH = 256;
@@ -190,19 +191,19 @@ export class CborWriter {
     if (depth === this.rules.maxDepth) throw tooDeepError(depth);
     const fault = this.rules.findFault?.(value);
     if (fault !== undefined) throw this.#notPlain(depth, fault);
-    const prototype: unknown = Object.getPrototypeOf(value);
+    const prototype: unknown = prototypeOf(value);
     if (prototype === Object.prototype || prototype === null) {
       if (prototype === null) this.#head(TAG, NULL_PROTOTYPE_TAG);
       this.#record(value as Readonly<Record<string, unknown>>, depth);
     } else if (prototype === Array.prototype && Array.isArray(value)) {
       this.#list(value, depth);
-    } else if (value instanceof Uint8Array) {
+    } else if (isInstance(value, Uint8Array)) {
       this.bytes(value);
-    } else if (prototype === Date.prototype && value instanceof Date) {
+    } else if (prototype === Date.prototype && isInstance(value, Date)) {
       this.#date(value, depth);
-    } else if (prototype === Map.prototype && value instanceof Map) {
+    } else if (prototype === Map.prototype && isInstance(value, Map)) {
       this.#map(value, depth);
-    } else if (prototype === Set.prototype && value instanceof Set) {
+    } else if (prototype === Set.prototype && isInstance(value, Set)) {
       this.#head(TAG, TAG_OF.set);
       this.#list([...value], depth);
     } else {

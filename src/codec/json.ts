@@ -10,6 +10,7 @@
  * @module
  */
 import { toBase64 } from "../util/bytes.ts";
+import { isInstance, isPlainObject } from "../util/realm.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 
 const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
@@ -50,18 +51,18 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
   }
   if (value === null) return null;
   if (Array.isArray(value)) return Array.from(value, recurse);
-  if (value instanceof Date) return { $date: value.toISOString() };
-  if (value instanceof Map) return { $map: Array.from(value, recurse) };
-  if (value instanceof Set) return { $set: Array.from(value, recurse) };
-  if (value instanceof Uint8Array) return { $bytes: toBase64(value) };
-  const prototype = Object.getPrototypeOf(value);
-  if (prototype !== Object.prototype && prototype !== null) {
+  if (isInstance(value, Date)) return { $date: value.toISOString() };
+  if (isInstance(value, Map)) return { $map: Array.from(value, recurse) };
+  if (isInstance(value, Set)) return { $set: Array.from(value, recurse) };
+  if (isInstance(value, Uint8Array)) return { $bytes: toBase64(value) };
+  if (!isPlainObject(value)) {
+    const prototype = Object.getPrototypeOf(value);
     throw new TypeError(
       `Found an instance of ${prototype.constructor?.name}, expected plain data`,
     );
   }
   const json: Record<string, unknown> = {};
-  for (const [key, item] of Object.entries(value as object)) {
+  for (const [key, item] of Object.entries(value)) {
     if (item === undefined && recurse === toJson) continue;
     json[TAG.test(key) ? `$${key}` : checkKey(key)] = recurse(item);
   }

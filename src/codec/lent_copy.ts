@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isInstance } from "../util/realm.ts";
 
 /** The spare arrays take at most 0.5 MiB together. */
 const MAX_SPARE_BYTES = 1_024;
@@ -27,12 +28,12 @@ export function deepCopy(
   mapBytes: (bytes: Uint8Array) => Uint8Array,
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
-  if (value instanceof Uint8Array) return mapBytes(value);
+  if (isInstance(value, Uint8Array)) return mapBytes(value);
   const copy = (item: unknown) => deepCopy(item, mapBytes);
   if (Array.isArray(value)) return value.map(copy);
-  if (value instanceof Date) return new Date(value);
-  if (value instanceof Set) return new Set(Array.from(value, copy));
-  if (value instanceof Map) {
+  if (isInstance(value, Date)) return new Date(value);
+  if (isInstance(value, Set)) return new Set(Array.from(value, copy));
+  if (isInstance(value, Map)) {
     return new Map(Array.from(value, ([key, item]) => [copy(key), copy(item)]));
   }
   const record: Record<string, unknown> = { ...value };

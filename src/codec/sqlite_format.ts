@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import { SnapshotFrameReader } from "./snapshot_frames.ts";
 import { RaftError } from "../contracts/errors.ts";
+import { BYTE_ARRAY } from "./bytes_schema.ts";
 
 export const BLOCK_BYTES = 4_096;
 /** Blocks to copy before yielding to the event loop. */
@@ -70,7 +71,7 @@ export type SnapshotItem =
   | readonly ["summary", Summary];
 
 const count = z.int().check(z.minimum(0));
-const bytes = z.custom<Uint8Array>((value) => value instanceof Uint8Array);
+const bytes = BYTE_ARRAY;
 const range = z.tuple([count, bytes])
   .check(z.refine(([offset, { length }]) => offset + length <= BLOCK_BYTES));
 

@@ -12,6 +12,7 @@
  * @module
  */
 import { hashInteger, HashPair } from "./hash.ts";
+import { isInstance } from "../util/realm.ts";
 
 const SEED_LOW = 0x1f83d9ab;
 const SEED_HIGH = 0x5be0cd19;
@@ -60,15 +61,15 @@ function addValue(hashes: HashPair, value: unknown): void {
 }
 
 function addObject(hashes: HashPair, value: object): void {
-  if (value instanceof Uint8Array) {
+  if (isInstance(value, Uint8Array)) {
     hashes.integer(TAG.bytes).bytes(value);
-  } else if (value instanceof Date) {
+  } else if (isInstance(value, Date)) {
     addNumber(hashes.integer(TAG.date), value.getTime());
   } else if (Array.isArray(value)) {
     hashes.integer(TAG.list).integer(value.length);
     for (const item of value) addValue(hashes, item);
-  } else if (value instanceof Map || value instanceof Set) {
-    hashes.integer(value instanceof Map ? TAG.map : TAG.set).integer(
+  } else if (isInstance(value, Map) || isInstance(value, Set)) {
+    hashes.integer(isInstance(value, Map) ? TAG.map : TAG.set).integer(
       value.size,
     );
     for (const item of value) addValue(hashes, item);

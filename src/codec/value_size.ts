@@ -11,6 +11,7 @@
  * @module
  */
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
+import { isInstance, isPlainObject } from "../util/realm.ts";
 
 /** The limit where `maxEntryBytes` does not apply. */
 export const MAX_VALUE_BYTES: number = 64 << 20;
@@ -90,17 +91,17 @@ export class SizeMeter {
       this.bytes += value.byteLength;
     } else if (Array.isArray(value)) {
       for (const item of value) this.add(item, depth);
-    } else if (isRecord(value)) {
+    } else if (isPlainObject(value)) {
       for (const key of Object.keys(value)) {
         this.bytes += key.length;
         this.add(value[key], depth);
       }
-    } else if (value instanceof Map || value instanceof Set) {
+    } else if (isInstance(value, Map) || isInstance(value, Set)) {
       for (const [key, item] of value.entries()) {
-        if (value instanceof Map) this.add(key, depth);
+        if (isInstance(value, Map)) this.add(key, depth);
         this.add(item, depth);
       }
-    } else if (value instanceof ArrayBuffer) {
+    } else if (isInstance(value, ArrayBuffer)) {
       this.bytes += value.byteLength;
     }
     const bytes = this.bytes - start;
@@ -126,11 +127,6 @@ export function checkSize(
   const meter = new SizeMeter(maxBytes, maxValues);
   meter.add(value);
   return meter.bytes;
-}
-
-function isRecord(value: object): value is Readonly<Record<string, unknown>> {
-  const prototype: unknown = Object.getPrototypeOf(value);
-  return prototype === Object.prototype || prototype === null;
 }
 
 /** Returns the code of the `RaftError` for an input that was refused. */

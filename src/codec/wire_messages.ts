@@ -9,6 +9,7 @@ import type { Envelope } from "../contracts/transport.ts";
 import type { AppendEntries, MessageHeader } from "../core/message.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 import { copyBytes, joinBytes } from "../util/bytes.ts";
+import { BYTE_ARRAY } from "./bytes_schema.ts";
 import {
   confStateToArray,
   decodeConfChange,
@@ -34,7 +35,7 @@ import { struct, toWire } from "./struct.ts";
 type Message = Envelope["message"];
 
 /** A decoded byte string, which is a view of a buffer that will be reused. */
-const view: z.ZodMiniType<Uint8Array, Uint8Array> = z.instanceof(Uint8Array);
+const view: z.ZodMiniType<Uint8Array, Uint8Array> = BYTE_ARRAY;
 
 /** Bytes that the receiver may keep (H121). */
 export const bytes = z.codec(view, view, {

@@ -6,6 +6,7 @@
  */
 import type { LogIndex, MemberId } from "../core/types.ts";
 import { brandClass } from "../util/brand.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** All reasons why an operation of Balsa can fail. */
 export type RaftErrorCode =
@@ -451,7 +452,7 @@ export function isRaftError<Code extends RaftErrorCode = RaftErrorCode>(
 /** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
   try {
-    const message = thrown instanceof Error ? thrown.message : thrown;
+    const message = isInstance(thrown, Error) ? thrown.message : thrown;
     if (!Array.isArray(message)) return String(message);
     // Nested arrays with shared references could take forever to print.
     return message.map((part) => Array.isArray(part) ? "…" : part).join();

@@ -6,6 +6,7 @@
  */
 import type { LogIndex, Term } from "../core/types.ts";
 import { isObject } from "../util/is_object.ts";
+import { isInstance, toLocalRealm } from "../util/realm.ts";
 import { type InputIssue, messageOf } from "./errors.ts";
 
 /** A committed command with its position in the log. */
@@ -344,6 +345,20 @@ export interface StandardIssue {
  * invalid.
  */
 export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
+  const parse = toPlainParser(schema);
+  return (input) => {
+    try {
+      return parse(input);
+    } catch (error) {
+      // Schemas such as `z.date()` know only the classes of their own realm.
+      const local = toLocalRealm(input);
+      if (Object.is(local, input)) throw error;
+      return parse(local);
+    }
+  };
+}
+
+function toPlainParser<T>(schema: Schema<T>): (input: unknown) => T {
   if ("parse" in schema) return (input) => refusePromise(schema.parse(input));
   return (input) => {
     const result = refusePromise(schema["~standard"].validate(input));
@@ -355,7 +370,7 @@ export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
 }
 
 function refusePromise<T>(result: T | Promise<T>): T {
-  if (!(result instanceof Promise)) return result;
+  if (!isInstance(result, Promise)) return result;
   result.catch(() => {});
   throw new TypeError("Cannot check a value: its schema returned a promise");
 }
@@ -370,7 +385,7 @@ export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
  * issues to their errors.
  */
 export function describeRefusal(cause: unknown): string {
-  return cause instanceof Error && "issues" in cause &&
+  return isInstance(cause, Error) && "issues" in cause &&
       Array.isArray(cause.issues)
     ? cause.issues.slice(0, 3).map(describeIssue).join("; ")
     : messageOf(cause);

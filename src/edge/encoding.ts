@@ -10,6 +10,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type Call, runCall } from "../rpc/calls.ts";
 import type { Answer } from "../rpc/failover.ts";
+import { isInstance } from "../util/realm.ts";
 
 type SentError =
   | Pick<RaftError, "code" | "message" | "outcome" | "leader" | "issues">
@@ -42,7 +43,7 @@ export function encodeFailure(thrown: unknown): Uint8Array {
       leader: thrown.leader,
       issues: thrown.issues,
     }
-    : { message, name: thrown instanceof Error ? thrown.name : "Error" };
+    : { message, name: isInstance(thrown, Error) ? thrown.name : "Error" };
   return encodeCbor({ error });
 }
 

@@ -15,6 +15,7 @@ import type { SessionProposeOptions } from "../host/calls/session.ts";
 import type { LocalGroup } from "../host/local_group.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** What a client asks for. All but `command` are safe to retry anywhere. */
 export type Operation =
@@ -110,7 +111,9 @@ export function asRetryable<E>(
   outcome?: ProposalOutcome,
 ): E | RaftError {
   // Invalid options would fail on every member.
-  if (error instanceof TypeError || error instanceof RangeError) return error;
+  if (isInstance(error, TypeError) || isInstance(error, RangeError)) {
+    return error;
+  }
   const known = isRaftError(error) ? error : undefined;
   return new RaftError(
     known?.retryable ? known.code : "stopped",

@@ -8,6 +8,7 @@ import * as z from "zod/mini";
 import { encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
+import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import {
@@ -173,7 +174,7 @@ const client = z.string().check(z.refine(isClientId));
 
 const typeCode = z.int().check(z.minimum(1));
 const counts = z.array(count);
-const result = z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)]);
+const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
 const nothing = z.null();

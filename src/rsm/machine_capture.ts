@@ -9,6 +9,7 @@ import { describeFound } from "../util/describe_value.ts";
 import { frameChunks } from "../codec/snapshot_frames.ts";
 import type { SnapshotSource } from "../contracts/state_machine.ts";
 import { isObject } from "../util/is_object.ts";
+import { isInstance } from "../util/realm.ts";
 import { machineFailed } from "./outcomes.ts";
 
 /**
@@ -54,7 +55,7 @@ export function captureMachine(
 
 /** A machine written in plain JavaScript may yield anything. */
 function requireBytes(chunk: unknown): Uint8Array {
-  if (chunk instanceof Uint8Array) return chunk;
+  if (isInstance(chunk, Uint8Array)) return chunk;
   throw new TypeError(`A chunk is ${typeof chunk}, expected a Uint8Array`);
 }
 

@@ -917,8 +917,7 @@ export class MachineRunner<C, R, Q, A> {
 }
 
 function isThenable<A>(value: unknown): value is PromiseLike<A> {
-  return value instanceof Object &&
-    typeof Reflect.get(value, "then") === "function";
+  return isObject(value) && typeof value.then === "function";
 }
 
 function isDueCommands<C>(value: unknown): value is DueCommands<C> {

@@ -22,6 +22,8 @@ import * as z from "zod/mini";
 import { HISTORY_ID } from "../codec/history_id.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
+import { isInstance } from "../util/realm.ts";
+import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
 import {
   FRAME_TARGET_BYTES,
   type SnapshotFrameReader,
@@ -69,7 +71,7 @@ const bodyFrame = z.union([
   z.tuple([z.literal(KIND.commands), z.array(z.tuple([count, count, count]))]),
   z.tuple([
     z.literal(KIND.results),
-    z.array(z.tuple([count, z.instanceof(Uint8Array)])),
+    z.array(z.tuple([count, BYTE_ARRAY])),
   ]),
   z.tuple([z.literal(KIND.end), count, count]),
 ]);
@@ -147,7 +149,7 @@ function* rowFrames(
     part.push(row);
     bytes += ROW_OVERHEAD_BYTES;
     for (const field of row) {
-      if (typeof field === "string" || field instanceof Uint8Array) {
+      if (typeof field === "string" || isInstance(field, Uint8Array)) {
         bytes += field.length;
       }
     }

@@ -8,6 +8,7 @@ import { isObject } from "../util/is_object.ts";
 import { DEFAULT_LOG, logWritten } from "../util/log.ts";
 import { ownProcess } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
+import { isInstance } from "../util/realm.ts";
 
 /**
  * The exit code of a service. With systemd, set `Restart=on-failure` and
@@ -57,7 +58,8 @@ export function exitCodeOf(error: unknown): ExitCode {
   if (code === "stopped") return 0;
   if (FINAL_CODES.has(code)) return 3;
   // A `ToolError` means that `restore` or `forceNewCluster` was refused.
-  const isUsage = error instanceof TypeError || error instanceof RangeError ||
+  const isUsage = isInstance(error, TypeError) ||
+    isInstance(error, RangeError) ||
     name === "ToolError";
   return isUsage ? 2 : 1;
 }

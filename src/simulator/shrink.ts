@@ -15,6 +15,7 @@ import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { deepMerge } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
 import { isRecord } from "../util/is_object.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** Options of {@linkcode shrink}. */
 export interface ShrinkOptions {
@@ -141,7 +142,7 @@ class Search {
     try {
       return await this.#options.run(overrides);
     } catch (error) {
-      if (error instanceof RangeError) return undefined;
+      if (isInstance(error, RangeError)) return undefined;
       throw error;
     }
   }

@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import { describeFound } from "../util/describe_value.ts";
+import { isInstance } from "../util/realm.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { resolveConfig } from "../core/config.ts";
@@ -406,5 +407,5 @@ export function toFailure(
 /** Returns true if the core threw the error. Hosts wrap such errors. */
 function isInvariantError(error: unknown): boolean {
   if (error instanceof InvariantError) return true;
-  return error instanceof Error && isInvariantError(error.cause);
+  return isInstance(error, Error) && isInvariantError(error.cause);
 }

@@ -12,6 +12,7 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
+import { isInstance } from "../util/realm.ts";
 import type { Outcome } from "./connection.ts";
 import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
@@ -38,7 +39,7 @@ export interface Batch {
 const RESPONSE_TIMEOUT_MS = 1_000;
 
 const VALUE = z.custom<SqlValue>((value: unknown) =>
-  value instanceof Uint8Array || !isObject(value)
+  isInstance(value, Uint8Array) || !isObject(value)
 );
 const REQUEST = z.union([
   z.strictObject({

@@ -4,6 +4,7 @@
  * @module
  */
 import { brandClass } from "../util/brand.ts";
+import { isInstance } from "../util/realm.ts";
 
 /** The primary result codes, in the order of https://sqlite.org/rescode.html. */
 const NAMES = `OK ERROR INTERNAL PERM ABORT BUSY LOCKED NOMEM READONLY INTERRUPT
@@ -63,7 +64,7 @@ const MESSAGES = Object.entries({
 
 /** On Deno, an error of `exec` has a message but no result code. */
 export function withErrcode(error: unknown): unknown {
-  if (!(error instanceof Error) || "errcode" in error) return error;
+  if (!isInstance(error, Error) || "errcode" in error) return error;
   const [name] = MESSAGES.find(([, it]) => it.test(error.message)) ?? ["ERROR"];
   return Object.assign(error, { errcode: NAMES.indexOf(name) });
 }

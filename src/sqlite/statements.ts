@@ -11,6 +11,7 @@ import { RaftError } from "../contracts/errors.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
 import { describeFound } from "../util/describe_value.ts";
+import { isInstance } from "../util/realm.ts";
 import type { SqlValue, SqlValues } from "./types.ts";
 
 /** Which rows the caller needs. */
@@ -112,7 +113,7 @@ export function bind(
 
 function toSqlValue(value: unknown, name: string): SqlValue {
   if (value === null) return null;
-  if (value instanceof Uint8Array) return copyBytes(value);
+  if (isInstance(value, Uint8Array)) return copyBytes(value);
   if (typeof value === "string") return checkText(value, name);
   if (typeof value === "boolean") return BigInt(value);
   if (typeof value === "number" && !Number.isNaN(value)) {
@@ -123,7 +124,7 @@ function toSqlValue(value: unknown, name: string): SqlValue {
     throw new RangeError(`${ACTION}: ${name} does not fit in 64 bits`);
   }
   throw new TypeError(
-    value instanceof Date
+    isInstance(value, Date)
       ? `${ACTION}: ${name} is a Date. Pass its toISOString() or getTime()`
       : `${ACTION}: ${name} is ${
         describeFound(value)

@@ -27,6 +27,7 @@ import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import { DEFAULT_LOG } from "../util/log.ts";
+import { isInstance } from "../util/realm.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
@@ -182,7 +183,7 @@ function passThrough<Name extends keyof TestClusterOptions>() {
 const OPTIONS = z.strictObject({
   size: z._default(wholeNumber(1, 15), 3),
   now: z.pipe(
-    z.transform((now) => now instanceof Date ? now.getTime() : now),
+    z.transform((now) => isInstance(now, Date) ? now.getTime() : now),
     z._default(wholeNumber(0), () => Date.now()),
   ),
   limits: passThrough<"limits">(),

@@ -5,6 +5,7 @@
  */
 import { toHex } from "./bytes.ts";
 import { describeFound } from "./describe_value.ts";
+import { isInstance } from "./realm.ts";
 
 const MAX_LENGTH = 200;
 /** With shared references, the whole text may be too long to compute. */
@@ -35,7 +36,7 @@ function excerpt(text: string, from: number): string {
 
 function stringify(value: unknown): string {
   if (value === undefined) return "undefined";
-  if (value instanceof Promise) return "a promise";
+  if (isInstance(value, Promise)) return "a promise";
   let room = MAX_WALKED_LENGTH;
   const abbreviate = (key: string, part: unknown) => {
     if (room < 0) return "…";
@@ -52,8 +53,8 @@ function stringify(value: unknown): string {
 
 /** Converts values that JSON would omit or change. */
 function replaced(value: unknown): unknown {
-  if (value instanceof Map || value instanceof Set) return [...value];
-  if (value instanceof Uint8Array) return toHex(value);
+  if (isInstance(value, Map) || isInstance(value, Set)) return [...value];
+  if (isInstance(value, Uint8Array)) return toHex(value);
   if (typeof value === "bigint") return `${value}n`;
   if (Object.is(value, -0)) return "-0";
   const isLost = value === undefined ||

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isInstance } from "./realm.ts";
 
 /** Largest edit distance that still counts as a typo. */
 const MAX_EDIT_DISTANCE = 2;
@@ -62,7 +63,7 @@ export function describeFound(value: unknown): string {
   if (typeof value === "function") return "a function";
   if (typeof value === "bigint") return `${value} (a bigint)`;
   if (Array.isArray(value)) return "an array";
-  if (value instanceof Promise) return "a promise";
+  if (isInstance(value, Promise)) return "a promise";
   return typeof value === "object" && value !== null
     ? "an object"
     : String(value);

@@ -4,6 +4,7 @@
  * @module
  */
 import { isSameBytes } from "./bytes.ts";
+import { isInstance, prototypeOf } from "./realm.ts";
 
 /**
  * Compares plain data, dates, maps, sets and byte arrays by content. The order
@@ -12,19 +13,19 @@ import { isSameBytes } from "./bytes.ts";
 export function isSame(left: unknown, right: unknown): boolean {
   if (Object.is(left, right)) return true;
   if (!isObject(left) || !isObject(right)) return false;
-  if (Object.getPrototypeOf(left) !== Object.getPrototypeOf(right)) {
+  if (prototypeOf(left) !== prototypeOf(right)) {
     return false;
   }
-  if (left instanceof Uint8Array && right instanceof Uint8Array) {
+  if (isInstance(left, Uint8Array) && isInstance(right, Uint8Array)) {
     return isSameBytes(left, right);
   }
-  if (left instanceof Date && right instanceof Date) {
+  if (isInstance(left, Date) && isInstance(right, Date)) {
     return Object.is(left.getTime(), right.getTime());
   }
-  if (left instanceof Map && right instanceof Map) {
+  if (isInstance(left, Map) && isInstance(right, Map)) {
     return isSame([...left], [...right]);
   }
-  if (left instanceof Set && right instanceof Set) {
+  if (isInstance(left, Set) && isInstance(right, Set)) {
     return isSame([...left], [...right]);
   }
   const names = Object.keys(left);

@@ -6,6 +6,7 @@
  */
 import { noop } from "./tasks.ts";
 import { sleep } from "./timers.ts";
+import { isInstance } from "./realm.ts";
 
 /**
  * Writes bytes in the background. Rejects if the reader has closed the pipe.
@@ -115,7 +116,7 @@ export class LineWriter {
 
 /** Returns true if a write failed because nobody reads the pipe any more. */
 export function isClosedPipe(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "EPIPE";
+  return isInstance(error, Error) && "code" in error && error.code === "EPIPE";
 }
 
 /** A standard stream of Deno. */
@@ -172,7 +173,7 @@ async function writeSome(
   } catch (error) {
     // The pipe is full, and another process that shares it has made it
     // non-blocking.
-    if (!(error instanceof Error && error.name === "WouldBlock")) throw error;
+    if (!(isInstance(error, Error) && error.name === "WouldBlock")) throw error;
     await sleep(FULL_PIPE_MS);
     return 0;
   }

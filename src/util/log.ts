@@ -11,6 +11,7 @@ import {
 } from "./line_writer.ts";
 import { noop } from "./tasks.ts";
 import { Throttle } from "./throttle.ts";
+import { isInstance } from "./realm.ts";
 
 /**
  * Values that describe a log line, such as `event`, `group` and `member`. The
@@ -145,7 +146,7 @@ function stackLines(cause: unknown): string[] {
   const lines: string[] = [];
   let error = cause;
   try {
-    while (error instanceof Error && lines.length < MAX_STACK_LINES) {
+    while (isInstance(error, Error) && lines.length < MAX_STACK_LINES) {
       const text = `${error.stack ?? error.message}`;
       lines.push(...text.split("\n", MAX_STACK_LINES));
       error = error.cause;

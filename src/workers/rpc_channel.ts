@@ -13,6 +13,7 @@ import {
   type RaftErrorOptions,
 } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
+import { isInstance, prototypeOf } from "../util/realm.ts";
 import { Sources } from "./sources.ts";
 
 /** Carries messages to another thread and back. */
@@ -290,10 +291,10 @@ export function deepCopy(
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map((part) => deepCopy(part, replace));
-  if (value instanceof Uint8Array) return new Uint8Array(value);
-  if (value instanceof Map) return new Map(deepCopy([...value], replace));
-  if (value instanceof Set) return new Set(deepCopy([...value], replace));
-  if (Object.getPrototypeOf(value) === Object.prototype) {
+  if (isInstance(value, Uint8Array)) return new Uint8Array(value);
+  if (isInstance(value, Map)) return new Map(deepCopy([...value], replace));
+  if (isInstance(value, Set)) return new Set(deepCopy([...value], replace));
+  if (prototypeOf(value) === Object.prototype) {
     return Object.fromEntries(
       Object.entries(value).map(([name, part]) => [
         name,
@@ -354,7 +355,7 @@ function pack(error: unknown): SentError {
 
 function unpack(sent: SentError): unknown {
   if (sent.type === "other") {
-    if (sent.cause instanceof Error) sent.cause.message = sent.message;
+    if (isInstance(sent.cause, Error)) sent.cause.message = sent.message;
     return sent.cause;
   }
   const { causedBy, code, message, ...options } = sent;

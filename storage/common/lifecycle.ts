@@ -6,6 +6,7 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import { noop } from "../../src/util/tasks.ts";
+import { isInstance } from "../../src/util/realm.ts";
 import { failed } from "./errors.ts";
 
 /** The parts of an open storage, and the content that `open` returns. */
@@ -59,7 +60,7 @@ export class Lifecycle<Parts> {
     try {
       return await opening;
     } catch (error) {
-      if (error instanceof RangeError) throw error;
+      if (isInstance(error, RangeError)) throw error;
       throw failed(`open ${this.#name}`, error);
     }
   }

@@ -6,6 +6,7 @@
 import { failed } from "../common/errors.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { toHex } from "../../src/util/bytes.ts";
+import { isInstance } from "../../src/util/realm.ts";
 
 /**
  * Names a row in error messages: the database name and the key in hexadecimal.
@@ -37,7 +38,7 @@ export function fullError(name: string, cause: unknown): RaftError {
 
 /** True if a commit changed nothing, because no space is left. */
 export function isFull(error: unknown): boolean {
-  if (!(error instanceof Error)) return false;
+  if (!isInstance(error, Error)) return false;
   return "code" in error && error.code === "ENOSPC" || isFull(error.cause);
 }
 

@@ -4,6 +4,7 @@
  * @module
  */
 import { copyBytes } from "../../src/util/bytes.ts";
+import { isInstance } from "../../src/util/realm.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 
 /**
@@ -12,8 +13,8 @@ import { RaftError } from "../../src/contracts/errors.ts";
  * @throws {RaftError} `corrupt` if `value` does not contain bytes.
  */
 export function toOwnBytes(name: string, value: unknown): Uint8Array {
-  if (value instanceof ArrayBuffer) return new Uint8Array(value);
-  if (value instanceof Uint8Array) {
+  if (isInstance(value, ArrayBuffer)) return new Uint8Array(value);
+  if (isInstance(value, Uint8Array)) {
     const isPlain = Object.getPrototypeOf(value) === Uint8Array.prototype &&
       value.byteLength === value.buffer.byteLength;
     return isPlain ? value : copyBytes(value);

@@ -20,6 +20,7 @@ import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 import { retryWhileHeld } from "./retry.ts";
+import { isInstance } from "../../src/util/realm.ts";
 
 export { retryWhileHeld };
 
@@ -204,7 +205,7 @@ export async function syncAncestors(
 /** True if the process has no access to a path. */
 export function isDenied(error: unknown): boolean {
   // Deno's error for a missing permission has no code.
-  return (error instanceof Error && error.name === "NotCapable") ||
+  return (isInstance(error, Error) && error.name === "NotCapable") ||
     ["EACCES", "EPERM", "EROFS", "EINVAL"].includes(errorCode(error) ?? "");
 }
 

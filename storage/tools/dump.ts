@@ -19,6 +19,7 @@ import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { describeEffect } from "../../src/machines/define/describe_effect.ts";
 import { errorCode } from "../common/errors.ts";
 import { MAX_ATTEMPTS, openReadOnly } from "./data_directory.ts";
+import { isInstance } from "../../src/util/realm.ts";
 
 /** Approximate number of bytes per read. */
 const BATCH_BYTES = 4 << 20;
@@ -160,20 +161,22 @@ function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
 
 /** Converts the values that JSON would drop, change or refuse. */
 function toJson(value: unknown): unknown {
-  if (value instanceof Uint8Array) {
+  if (isInstance(value, Uint8Array)) {
     const bytes = Buffer.from(value);
     const utf8 = bytes.toString();
     const isText = isUtf8(bytes) && !/[^\P{Cc}\t\n\r]/u.test(utf8);
     return isText ? { utf8 } : { base64: bytes.toString("base64") };
   }
-  if (value instanceof Date) return value.toJSON();
+  if (isInstance(value, Date)) return value.toJSON();
   if (typeof value === "bigint") return `${value}n`;
   if (typeof value !== "object" || value === null) {
     const isLost = value === undefined ||
       typeof value === "number" && !Number.isFinite(value);
     return isLost ? String(value) : value;
   }
-  if (Array.isArray(value) || value instanceof Map || value instanceof Set) {
+  if (
+    Array.isArray(value) || isInstance(value, Map) || isInstance(value, Set)
+  ) {
     return [...value].map(toJson);
   }
   return Object.fromEntries(

@@ -15,6 +15,7 @@ import type { LogWriter } from "./log_writer.ts";
 import { type ReadSource, readSpan, takeSpan } from "./reader.ts";
 import { readRunHead, type RecordView, sliceRun } from "./records.ts";
 import { segmentPath } from "./segment.ts";
+import { isInstance } from "../../src/util/realm.ts";
 
 /** Relocation yields to foreground writes for at most this many flushes. */
 const MAX_YIELDS = 16;
@@ -126,7 +127,7 @@ async function drop(
   try {
     await compact(group, live.through);
   } catch (error) {
-    if (!(error instanceof RangeError)) throw error;
+    if (!isInstance(error, RangeError)) throw error;
     const file = segmentPath(source.directory, place.segment);
     onDamage({ group, file, offset: place.offset, reason: message });
   }

@@ -13,6 +13,7 @@
  * @module
  */
 import { isObject } from "../../src/util/is_object.ts";
+import { isInstance } from "../../src/util/realm.ts";
 import { readLength } from "../../src/codec/wire.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { type ByteChannel, DialError, RejectedError } from "../link/channel.ts";
@@ -264,7 +265,7 @@ function usesNagle(socket: WebSocketLike): boolean {
 }
 
 function toBytes(content: unknown): Uint8Array | undefined {
-  if (content instanceof ArrayBuffer) return new Uint8Array(content);
+  if (isInstance(content, ArrayBuffer)) return new Uint8Array(content);
   if (!ArrayBuffer.isView(content)) return undefined;
   return new Uint8Array(content.buffer, content.byteOffset, content.byteLength);
 }

@@ -5,6 +5,7 @@
  */
 import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { Histogram } from "./text.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** The subset of an OpenTelemetry span that Balsa uses. */
 export interface WriteSpan {
@@ -72,7 +73,7 @@ export class WriteTimer implements MeasuredWrite {
       if (this.#committedAt === 0) return this.#span?.end();
       this.#stages?.apply.observe(performance.now() - this.#committedAt);
     } else {
-      const failure = error instanceof Error ? error : new Error(`${error}`);
+      const failure = isInstance(error, Error) ? error : new Error(`${error}`);
       this.#span?.recordException(failure);
       this.#span?.setStatus({ code: 2, message: failure.message });
     }

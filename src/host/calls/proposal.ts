@@ -6,6 +6,7 @@
 import type { EntryId, LogIndex, Term } from "../../core/types.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** Shared empty buffer, so that settled proposals release their data. */
 export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
@@ -132,7 +133,7 @@ export class AppendNotices {
       try {
         const result: unknown = this.#onAppended({ index, term });
         // Do not wait for the promise: the function may wait for the proposal.
-        if (result instanceof Promise) result.catch(failed);
+        if (isInstance(result, Promise)) result.catch(failed);
       } catch (error) {
         failed(error);
       }

@@ -10,6 +10,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { requestNumberBase } from "../../util/random.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { ReadOptions } from "../options.ts";
 import { EXEMPT, LoadShedder } from "./load_shedder.ts";
@@ -483,7 +484,7 @@ export class Reads<Q, A> {
 
   #settle(read: Read<Q, A>, { answer, error }: Outcome<A> = {}): void {
     if (error !== undefined) return this.#calls.fail(read, error);
-    if (!(answer instanceof Promise)) return this.#finish(read, answer as A);
+    if (!isInstance(answer, Promise)) return this.#finish(read, answer as A);
     this.#runningCount++;
     answer.then(
       (value) => this.#finish(read, value),

@@ -7,6 +7,7 @@ import type { Entry } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Clock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
+import { isInstance } from "../../util/realm.ts";
 import { TURN_MS } from "../engine/turn_budget.ts";
 import { MAX_SETTLED_PER_TURN } from "../engine/turns.ts";
 
@@ -103,7 +104,7 @@ export class Applier<R> {
   ): readonly ApplyOutcome<R>[] | Promise<readonly ApplyOutcome<R>[]> {
     const startedAt = this.#clock.now();
     const outcomes = this.#runner.apply(entries);
-    if (outcomes instanceof Promise) {
+    if (isInstance(outcomes, Promise)) {
       this.#runningCount = entries.length;
       this.#running = outcomes.then(noop, noop);
     } else this.#adapt(entries.length, this.#clock.now() - startedAt);

@@ -28,6 +28,7 @@ import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isUnfit } from "../../rsm/versions.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { Batches } from "../calls/batches.ts";
 import type { OwnSessionLimits } from "../calls/session_limits.ts";
 import { Calls } from "../calls/calls.ts";
@@ -591,7 +592,7 @@ export class Member<C, R, Q, A> implements Participant {
     const { applier } = this.context;
     const entries = applier.nextSlice(this.#calls.pendingWriteCount > 0);
     const outcomes = applier.apply(entries);
-    if (outcomes instanceof Promise) this.#awaitApply(entries, outcomes);
+    if (isInstance(outcomes, Promise)) this.#awaitApply(entries, outcomes);
     else this.#finishApply(entries, outcomes);
   }
 

@@ -18,6 +18,7 @@ import {
 } from "../../contracts/state_machine.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { MachineProblems } from "./problems.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
@@ -198,6 +199,6 @@ function isWrite(write: unknown): write is Write {
   const isRangeDelete = write.length === 3 && typeof third === "string";
   const isRename = write.length === 3 && third === true;
   const isPut = write.length === 4 && typeof third === "number" &&
-    value instanceof Uint8Array;
+    isInstance(value, Uint8Array);
   return isDelete || isRangeDelete || isRename || isPut;
 }

@@ -16,12 +16,13 @@ import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
+import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import { type Bounds, encodeKey, toBounds } from "./keys.ts";
 import { assertValid, RowError } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
 import type { OutputOf } from "./types.ts";
-import { encodeBriefly, isPlainObject } from "./values.ts";
+import { encodeBriefly } from "./values.ts";
 
 /**
  * The type of a value, or the shapes of its properties. `null` allows anything, and
@@ -178,10 +179,10 @@ function assertShape(shape: Shape, value: unknown, path: string[]): void {
 }
 
 function containsNaN(value: unknown): boolean {
-  if (!isObject(value) || value instanceof Uint8Array) {
+  if (!isObject(value) || isInstance(value, Uint8Array)) {
     return Number.isNaN(value);
   }
-  const isCollection = value instanceof Map || value instanceof Set;
+  const isCollection = isInstance(value, Map) || isInstance(value, Set);
   return (isCollection ? [...value] : Object.values(value)).some(containsNaN);
 }
 

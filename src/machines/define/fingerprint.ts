@@ -4,6 +4,7 @@
  * @module
  */
 import { HashPair } from "../../codec/hash.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** Ends the walk through a schema that generates new schemas without end. */
 const MAX_DEPTH = 100;
@@ -41,8 +42,8 @@ export function fingerprint(parts: unknown): string {
   };
   const seen = new Map<unknown, number>();
   const visit = (value: unknown, depth: number): void => {
-    if (value instanceof Date) return add(`Date ${value.getTime()}`);
-    if (Object(value) !== value || value instanceof RegExp) {
+    if (isInstance(value, Date)) return add(`Date ${value.getTime()}`);
+    if (Object(value) !== value || isInstance(value, RegExp)) {
       return add(`${typeof value} ${String(value)}`);
     }
     if (seen.has(value)) return add(`seen ${seen.get(value)}`);
@@ -60,7 +61,7 @@ export function fingerprint(parts: unknown): string {
 }
 
 function listParts(value: object): [name: string, part: unknown][] {
-  if (value instanceof Map || value instanceof Set) {
+  if (isInstance(value, Map) || isInstance(value, Set)) {
     return Object.entries([...value]);
   }
   // Zod documents `_zod.def` as the way for tools to traverse its schemas.

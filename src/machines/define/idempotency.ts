@@ -19,11 +19,11 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
+import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import type { Tables, Write } from "./store.ts";
 import { Transaction } from "./transaction.ts";
-import { isPlainObject } from "./values.ts";
 
 /** Maps the digest of a key to a {@linkcode FirstCall}. */
 export const KEYS = "$keys";
@@ -205,8 +205,8 @@ function digest(value: unknown): Uint8Array {
 /** Sorts properties and drops undefined ones, as a retry may differ in these. */
 function canonicalize(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(canonicalize);
-  if (value instanceof Set) return new Set(Array.from(value, canonicalize));
-  if (value instanceof Map) {
+  if (isInstance(value, Set)) return new Set(Array.from(value, canonicalize));
+  if (isInstance(value, Map)) {
     return new Map(Array.from(value, canonicalize) as [unknown, unknown][]);
   }
   if (!isPlainObject(value)) return value;

@@ -20,6 +20,7 @@ import {
 import type { Bounds } from "./keys.ts";
 import type { Row } from "./records.ts";
 import { PRICE, type WorkBudget } from "./work_budget.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** A lookup compares this many rows, plus those accessed since the previous one. */
 const RECENT_ROWS = 32;
@@ -201,5 +202,5 @@ export class IndexOverlay {
 
 /** A date can change in place too. */
 function normalize(value: unknown): unknown {
-  return value instanceof Date ? value.getTime() : value;
+  return isInstance(value, Date) ? value.getTime() : value;
 }

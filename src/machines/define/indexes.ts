@@ -10,6 +10,7 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { isInstance } from "../../util/realm.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { KEY_ONLY, measureAt, type StoredValue } from "../tree/records.ts";
 import {
@@ -64,7 +65,7 @@ const BYTES_PER_REMOVAL = 2 << 10;
 /** @throws {TypeError} If the value has no place in an index. */
 export function encodeValue(id: string, value: unknown): string {
   if (value === undefined || value === null) return MISSING;
-  const isNumeric = typeof value === "boolean" || value instanceof Date;
+  const isNumeric = typeof value === "boolean" || isInstance(value, Date);
   const part = isNumeric ? Number(value) : value;
   const isNumber = typeof part === "number" && !Number.isNaN(part);
   if (isNumber || typeof part === "string") return encodePart(part);

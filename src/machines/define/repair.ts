@@ -19,6 +19,7 @@ import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
 import { copyBytes, toHex } from "../../util/bytes.ts";
 import { quoteWords } from "../../util/quote_words.ts";
 import { noop } from "../../util/tasks.ts";
+import { BYTE_ARRAY } from "../../codec/bytes_schema.ts";
 import { type Effect, REPAIR, toErrorReply } from "./calls.ts";
 import { type Field, pinRange } from "./field.ts";
 import { RELEASE_ID } from "./fingerprint.ts";
@@ -50,7 +51,7 @@ const ACCEPTANCE = z.object({
 });
 const PINS = z.object({
   action: z.literal("pin"),
-  pins: z.array(z.tuple([z.string(), z.string(), z.instanceof(Uint8Array)])),
+  pins: z.array(z.tuple([z.string(), z.string(), BYTE_ARRAY])),
 });
 const ANY_REPAIR = z.union([ROW_REPAIR, TIMER_REPAIR, ACCEPTANCE, PINS]);
 

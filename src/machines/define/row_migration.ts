@@ -7,7 +7,8 @@ import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { withoutPromise } from "./state_view.ts";
 import type { RowMigration } from "./transaction.ts";
-import { copyValue, isPlainObject } from "./values.ts";
+import { copyValue } from "./values.ts";
+import { isPlainObject } from "../../util/realm.ts";
 
 /** The name and value of a property that no migration knows. */
 const PROBE = "$balsa-probe";

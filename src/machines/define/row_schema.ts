@@ -15,9 +15,9 @@ import {
 } from "../../contracts/state_machine.ts";
 import { isSame } from "../../util/is_same.ts";
 import { isObject } from "../../util/is_object.ts";
+import { isInstance, isPlainObject } from "../../util/realm.ts";
 import type { Index } from "./indexes.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
-import { isPlainObject } from "./values.ts";
 
 /** A row or field that fails its schema or its migration. */
 export class RowError extends TypeError {
@@ -89,8 +89,8 @@ function findChange(given: unknown, parsed: unknown): string[] | undefined {
     return undefined;
   }
   if (
-    given instanceof Map && parsed instanceof Map ||
-    given instanceof Set && parsed instanceof Set
+    isInstance(given, Map) && isInstance(parsed, Map) ||
+    isInstance(given, Set) && isInstance(parsed, Set)
   ) return findChange([...given], [...parsed]);
   return isSame(given, parsed) ? undefined : [];
 }

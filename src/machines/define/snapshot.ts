@@ -20,6 +20,7 @@ import {
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import { joinBytes } from "../../util/bytes.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { TreeCapture } from "../tree/record_tree.ts";
 import type { Indexer } from "./indexer.ts";
 import { versionOf } from "./records.ts";
@@ -94,7 +95,7 @@ export async function readSnapshot(
         const writes = readRows(frame, parts);
         indexer?.prepare(store, writes);
         for (const write of writes) store.write(write);
-      } else if (type === "part" && first instanceof Uint8Array) {
+      } else if (type === "part" && isInstance(first, Uint8Array)) {
         parts.push(first);
       } else if (type === "end" && first === store.checksum) break;
       else throw corrupt("its rows do not match its checksum");
@@ -129,7 +130,7 @@ function readRows(frame: readonly unknown[], parts: Uint8Array[]): Write[] {
     const [key, version, end] = [frame[at], frame[at + 1], frame[at + 2]];
     if (
       typeof table !== "string" || typeof key !== "string" ||
-      typeof version !== "number" || !(end instanceof Uint8Array)
+      typeof version !== "number" || !isInstance(end, Uint8Array)
     ) throw corrupt("a row is malformed");
     const value = parts.length > 0 ? joinBytes([...parts.splice(0), end]) : end;
     writes.push([table, key, version, value]);

@@ -11,6 +11,7 @@ import { FIELDS, META } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
 import { PRICE, type WorkBudget } from "./work_budget.ts";
 import type { Transaction } from "./transaction.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /**
  * The state holds no data itself. Its accessors and tables delegate to the
@@ -123,7 +124,7 @@ export class StateView {
 
 /** @throws {TypeError} If a user's function has returned a promise. */
 export function withoutPromise<T>(result: T): T {
-  if (!(result instanceof Promise)) return result;
+  if (!isInstance(result, Promise)) return result;
   // The promise rejects if the function later touches the state. Don't let that
   // crash the process.
   result.catch(() => {});

@@ -18,6 +18,7 @@ import type { Index } from "./indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "./keys.ts";
 import type { Store, Tables } from "./store.ts";
 import type { Transaction } from "./transaction.ts";
+import { BYTE_ARRAY } from "../../codec/bytes_schema.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 export const TIMERS = "$timers";
@@ -101,7 +102,7 @@ export const SETTLEMENT = z.object({
   id: z.string(),
   attempt: z.number(),
   /** Encoded, because the host hashes each due command until it is applied. */
-  result: z.optional(z.instanceof(Uint8Array)),
+  result: z.optional(BYTE_ARRAY),
   error: z.optional(z.string()),
   /** True if the function has done its work, but its result cannot be stored. */
   isBug: z.optional(z.boolean()),

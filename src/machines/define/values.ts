@@ -10,6 +10,7 @@ import {
   SizeMeter,
   TooLargeError,
 } from "../../codec/value_size.ts";
+import { isInstance, prototypeOf } from "../../util/realm.ts";
 
 /** The depth is below the encoder's own, because effects and entries wrap values. */
 const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
@@ -42,10 +43,10 @@ let isEqual: IsEqual | undefined;
  * under `deepStrictEqual`. Does not look at the objects inside it.
  */
 function findLoss(value: object): string | undefined {
-  const prototype: unknown = Object.getPrototypeOf(value);
+  const prototype: unknown = prototypeOf(value);
   const brand = BRANDS.get(prototype);
   if (brand === undefined) {
-    return value instanceof Uint8Array
+    return isInstance(value, Uint8Array)
       ? `an instance of ${value.constructor.name} (copy it with new Uint8Array(bytes))`
       : undefined;
   }
@@ -60,7 +61,7 @@ function findLoss(value: object): string | undefined {
 /** Ignores the items of an array. */
 function hasExtraProperties(value: object): boolean {
   if (Object.getOwnPropertySymbols(value).length > 0) return true;
-  const isBytes = value instanceof Uint8Array;
+  const isBytes = isInstance(value, Uint8Array);
   if (isBytes && value.length > MAX_LISTED_BYTES) {
     const { process }: Runtime & object = globalThis;
     isEqual ??= process?.getBuiltinModule?.("node:util")?.isDeepStrictEqual;
@@ -130,21 +131,12 @@ export function copyValue(
 /** Returns true if decoded data has byte fields, which may be views of its source. */
 export function containsBytes(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
-  if (value instanceof Uint8Array) return true;
-  const isCollection = value instanceof Map || value instanceof Set;
+  if (isInstance(value, Uint8Array)) return true;
+  const isCollection = isInstance(value, Map) || isInstance(value, Set);
   return (isCollection ? [...value] : Object.values(value)).some(containsBytes);
 }
 
 export function isPlainArray(value: readonly unknown[]): boolean {
-  return Object.getPrototypeOf(value) === Array.prototype &&
+  return prototypeOf(value) === Array.prototype &&
     !hasExtraProperties(value);
-}
-
-/** Returns false for arrays, dates, collections and other instances. */
-export function isPlainObject(
-  value: unknown,
-): value is Record<string, unknown> {
-  if (typeof value !== "object" || value === null) return false;
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === null || Object.getPrototypeOf(prototype) === null;
 }

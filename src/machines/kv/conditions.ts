@@ -5,6 +5,7 @@
  */
 import { RaftError } from "../../contracts/errors.ts";
 import { compareBytes, isSameBytes } from "../../util/bytes.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { Content } from "./content.ts";
 import { contains, toSortKey, toSortRange, utf8Length } from "./key_order.ts";
 import {
@@ -80,7 +81,7 @@ function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
     const [key, stored] of reading.content.entries(toSortRange(comparison))
   ) {
     isEmpty = false;
-    const isValue = than instanceof Uint8Array;
+    const isValue = isInstance(than, Uint8Array);
     const bytes = isValue ? Math.min(than.length, stored.length) : 0;
     reading.visit(key, bytes);
     reading.comparedBytes += bytes;

@@ -32,6 +32,7 @@ import {
   type PendingOperation,
 } from "../platform/disk_content.ts";
 import type { SimProcess } from "../platform/process.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** The state of one group on a host's disk. */
 export class GroupDisk implements DiskView {
@@ -353,7 +354,7 @@ export class SimDisk {
     try {
       await run();
     } catch (error) {
-      const isRefused = error instanceof RangeError ||
+      const isRefused = isInstance(error, RangeError) ||
         isRaftError(error, "stopped");
       const at = this.#operations.indexOf(operation);
       if (isRefused && at >= 0) this.#operations.splice(at, 1);

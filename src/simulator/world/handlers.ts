@@ -43,6 +43,7 @@ import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isRecord } from "../../util/is_object.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** A quota that no run reaches. */
 export const AMPLE_QUOTA = 1 << 30;
@@ -427,7 +428,7 @@ export class Handlers {
   #record({ cause, code, message }: Problem): void {
     const { options: { seed }, time, problems } = this.parts.world;
     if (
-      RUNTIME_ERRORS.some((kind) => cause instanceof kind) ||
+      RUNTIME_ERRORS.some((kind) => isInstance(cause, kind)) ||
       code === "migrationFailed"
     ) {
       const text =

@@ -41,6 +41,7 @@ import type { SimProcess } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
 import type { Handlers } from "./handlers.ts";
 import { finish } from "../../codec/hash.ts";
+import { isInstance } from "../../util/realm.ts";
 
 /** One in this many requests uses up the budget of the leader's turn. */
 const SLOW_EVERY = 5;
@@ -274,7 +275,7 @@ export class WatchedMachine
     const { subscriber } = given as { subscriber?: Subscriber };
     const own = subscriber ? { ...query as NamedCall, subscriber } : query;
     const answer = this.#work(this.#machine.query(own, at));
-    if (answer instanceof Promise) return this.#later(answer.then(compared));
+    if (isInstance(answer, Promise)) return this.#later(answer.then(compared));
     const copy = compared(answer);
     if (this.handlers.isDefined) this.#answers.set(copy as object, answer);
     return this.#later(copy);
@@ -382,7 +383,7 @@ export class WatchedMachine
 
   /** Delays the next simulated event until the promise has settled. */
   #work<T>(outcome: T | Promise<T>): T | Promise<T> {
-    if (!(outcome instanceof Promise)) return outcome;
+    if (!isInstance(outcome, Promise)) return outcome;
     return outcome.finally(this.#group.world.time.beginWork());
   }
 
@@ -428,7 +429,7 @@ export class WatchedMachine
     if (stored > 0 && (this.handlers.versions?.stored ?? 0) > stored) {
       this.#group.world.marks.hit("versionRaised");
     }
-    return results instanceof Promise
+    return isInstance(results, Promise)
       ? results.then((known) => this.#answered(entries, known))
       : this.#answered(entries, results);
   }
@@ -466,7 +467,7 @@ export class WatchedMachine
         results.push(...result);
         continue;
       }
-      if (!(result instanceof Promise)) return result;
+      if (!isInstance(result, Promise)) return result;
       const rest = entries.slice(at + 1);
       return result.then(async (known) => [
         ...results,

@@ -254,6 +254,7 @@ const privateRegistries: readonly string[] = [
   "src/util/aborts.ts watches",
   "storage/kv/durable_object.ts inUse",
   "transports/http/http2/frames.ts anonymousTurns",
+  "src/util/realm.ts names",
 ];
 
 /** Programs and tests, which no other part may import. */

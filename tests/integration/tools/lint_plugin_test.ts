@@ -12,6 +12,16 @@ function repeat(line: string, count: number): string {
   return `${line}\n`.repeat(count);
 }
 
+describe("no-built-in-instanceof", () => {
+  it("refuses only built-in classes, and only in the library", () => {
+    assertEquals(broken("src/x.ts", "a instanceof Map;"), [
+      "balsa/no-built-in-instanceof",
+    ]);
+    assertEquals(broken("src/x.ts", "a instanceof RaftError;"), []);
+    assertEquals(broken("tools/x.ts", "a instanceof Map;"), []);
+  });
+});
+
 describe("core-purity", () => {
   const impure: readonly string[] = [
     "export const now = Date.now();",

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { parse as parseQuery } from "node:querystring";
 import { describe, it } from "node:test";
-import { runInNewContext } from "node:vm";
+import { runInNewContext, runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
 import type { TableKey } from "../../../../src/machines/define/keys.ts";
@@ -68,7 +68,7 @@ const CONTAINERS: readonly (() => object)[] = [
 const EXOTIC: readonly Build[] = [
   ...VIEWS.map((View) => () => new View(new ArrayBuffer(8))),
   ...[1, "a", true, 1n, Symbol.iterator].map((value) => () => Object(value)),
-  ...["({})", "[1]", "new Date(0)", "new Map()", "new Uint8Array(1)"]
+  ...["new (class Point {})()", "new (class extends Map {})()", "/a/"]
     .map((source) => () => runInNewContext(source)),
   ...CONTAINERS.flatMap((build) => [
     () => Object.assign(build(), { extra: 1 }),
@@ -228,6 +228,27 @@ describe("a value that a handler stores", () => {
       }
     });
   }
+
+  it("comes back as a local value if it is from another realm", () => {
+    const sources = [
+      "({})",
+      "[1]",
+      "new Date(0)",
+      "new Map()",
+      "new Uint8Array(1)",
+    ];
+    const leader = new Leader(
+      defineVault(sources.map((source) => () => runInNewContext(source))),
+    );
+    for (const place of [...PLACES, "error"] as const) {
+      for (const [at, source] of sources.entries()) {
+        assert(
+          checkRoundTrip(leader, [place, at], () => runInThisContext(source)),
+          `${place}: ${source}`,
+        );
+      }
+    }
+  });
 
   it("is equal on a follower, in its feed, in a retry and after a restart", () => {
     const newVault = defineVault([() => PLAIN.map((build) => build())]);
