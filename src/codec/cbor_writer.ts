@@ -212,7 +212,9 @@ export class CborWriter {
   }
 
   #record(value: Readonly<Record<string, unknown>>, depth: number): void {
-    if (Object.getOwnPropertySymbols(value).length > 0) {
+    for (const symbol of Object.getOwnPropertySymbols(value)) {
+      // Hidden properties are not data, such as the state's hook for `console.log`.
+      if (!Object.prototype.propertyIsEnumerable.call(value, symbol)) continue;
       throw this.#notPlain(depth, "an object with symbols as keys");
     }
     const keys = Object.keys(value);

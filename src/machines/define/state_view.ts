@@ -7,6 +7,7 @@ import { decodeOwnCbor } from "../../codec/cbor.ts";
 import type { Field } from "./field.ts";
 import { Guard } from "./guard.ts";
 import type { Index } from "./indexes.ts";
+import { formatTable, showAs } from "./inspect.ts";
 import { FIELDS, META } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
 import { PRICE, type WorkBudget } from "./work_budget.ts";
@@ -43,6 +44,7 @@ export class StateView {
         name,
       ) => [name, this.#addTable(state, name, indexes.get(name))]),
     ));
+    showAs(state, () => this.#peek(fields));
     this.state = Object.seal(state);
   }
 
@@ -62,6 +64,18 @@ export class StateView {
       // The handler may have caught the error, or replaced it with its own.
       budget?.assertKept();
     }
+  }
+
+  /** Bypasses the accessors, so that logging does not count as reading. */
+  #peek(fields: ReadonlyMap<string, Field>): object | string {
+    const transaction = this.#transaction;
+    if (transaction === undefined) return "[state outside a handler]";
+    const values = Array.from(fields, ([name, field]) => {
+      const found = transaction.peekRows(FIELDS).peek(field.key) ??
+        transaction.peekRows(META).peek(field.pinKey());
+      return [name, found ? found.value : decodeOwnCbor(field.initial)];
+    });
+    return { ...Object.fromEntries(values), ...this.tables };
   }
 
   #addField(state: object, name: string, field: Field): void {
@@ -93,6 +107,14 @@ export class StateView {
       (access) => this.#current(access, name).rows(name),
       indexes,
     );
+    showAs(table, (format) => {
+      const rows = this.#transaction?.peekRows(name);
+      return rows
+        ? formatTable(rows, format)
+        : `[state.${name} outside a handler]`;
+    });
+    // Otherwise `table[key] = row` would succeed, and store nothing.
+    Object.freeze(table);
     Object.defineProperty(state, name, {
       enumerable: true,
       get: () => table,

@@ -63,8 +63,6 @@ export function boundTable(
 ): Table {
   const table = new Table();
   bindings.set(table, [access, indexes]);
-  // Otherwise `table[key] = row` would succeed, and store nothing.
-  Object.freeze(table);
   return table;
 }
 

@@ -102,6 +102,12 @@ export class Transaction {
     return rows;
   }
 
+  /** Like `rows`, but does not affect the order of the writes. */
+  peekRows(table: string): Pick<Rows, "peek" | "peekKeys"> {
+    return this.#tables.get(table) ??
+      new Rows(table, this.#store, this.#options);
+  }
+
   /** See {@linkcode IndexOverlay.assertExact}. */
   assertExact(): void {
     for (const rows of this.#tables.values()) rows.overlay?.assertExact();
@@ -300,6 +306,27 @@ export class Rows {
     if (copy === undefined || copy === DELETED) return !this.has(key);
     const [values] = listRow([index], key, copy.value);
     return values === undefined || values + key < from || values + key >= to;
+  }
+
+  /** Like `get`, but leaves no trace in the call: no copy, no read and no cost. */
+  peek(key: string): { readonly value?: unknown } | undefined {
+    const copy = this.#copies.get(key);
+    if (copy !== undefined) return copy === DELETED ? undefined : copy;
+    const options = { ...this.#options, isReadOnly: true, onRead: undefined };
+    const stored = new Rows(this.#name, this.#store, options);
+    stored.#forked = this.#forked;
+    return stored.has(key) ? { value: stored.get(key) } : undefined;
+  }
+
+  /** Like `#ordered`, but leaves no trace in the call. */
+  peekKeys(): RecordTree {
+    const base = this.#forked ?? this.#store.tree(this.#name);
+    const tree = base?.fork() ?? new RecordTree();
+    for (const key of this.#unordered) {
+      if (this.#copies.get(key) === DELETED) tree.delete(key);
+      else putRecord(tree, key, 0, PLACEHOLDER);
+    }
+    return tree;
   }
 
   /** Returns the migrations that a stored record has not gone through. */

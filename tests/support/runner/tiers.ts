@@ -24,6 +24,7 @@ const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
     "machines/define/guard",
+    "machines/define/inspect",
     "machines/define/realms",
     "service",
     "smoke",
