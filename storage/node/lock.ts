@@ -312,9 +312,13 @@ async function hasHolder(path: string): Promise<boolean> {
 }
 
 function heldError(folder: string, { path, pid }: LockFile): RaftError {
+  // Only a hint, because a process in another container may have the same PID.
+  const hint = pid === process.pid
+    ? ". If a dev server such as Vite has reloaded your module, start the member with `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
+    : "";
   return new RaftError(
     "locked",
-    `Cannot open "${folder}": process ${pid} is using it`,
+    `Cannot open "${folder}": process ${pid} is using it${hint}`,
     { file: path },
   );
 }

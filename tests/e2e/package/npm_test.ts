@@ -185,6 +185,33 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
   });
 });
 
+describe("A project with development tools", () => {
+  const folder = temporaryDirectory();
+
+  before(() => {
+    cpSync("tests/support/e2e/dev_tools", folder, { recursive: true });
+    writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
+    const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
+    const tools = ["jest@30.5.2", "vite@6.4.6", "zod@4"];
+    runIn(folder, "npm", "install", ...flags, tarball, ...tools);
+  });
+
+  it("runs members with a WAL, TCP and a client under Jest", async () => {
+    const members = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    const config = {
+      globals: { members },
+      testRegex: "under_jest",
+      transform: {},
+    };
+    const jest = ["--experimental-vm-modules", "node_modules/.bin/jest"];
+    runIn(folder, "node", ...jest, "--config", JSON.stringify(config));
+  });
+
+  it("reloads a member under Vite with the line that the error names", async () => {
+    runIn(folder, "node", "under_vite.js", await freeAddress());
+  });
+});
+
 describe("The npm package", () => {
   const runtimes = { Node: () => "node", "Node 24": findNode24, Bun: findBun };
   for (const [runtime, executable] of Object.entries(runtimes)) {
