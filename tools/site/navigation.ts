@@ -43,7 +43,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Guides",
   folder: /^docs\/guides\//,
   order:
-    "machines writes reads clients tenants sessions leader-jobs testing upgrades " +
+    "machines writes reads clients tenants sessions leader-jobs development testing upgrades " +
     "kv-machine sqlite sqlite-orms machine-classes hosts multi-raft storage",
   isOpen: true,
 }, {
