@@ -30,6 +30,7 @@ import type {
   KvTxn,
   KvTxnResult,
 } from "../machines/kv/types.ts";
+import { runDetached } from "../util/async_context.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -170,7 +171,9 @@ export async function startCatalog<
     machine,
   });
   const program = { groupOptions, moved, newMachine, onProblem, onStart };
-  return new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs);
+  return runDetached(() =>
+    new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs)
+  );
 }
 
 /** The deadline, abort signal and error context of one call. */

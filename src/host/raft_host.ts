@@ -21,6 +21,7 @@ import {
   type StoredGroup,
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { detachClock, runDetached } from "../util/async_context.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import {
   LOG,
@@ -221,7 +222,10 @@ export const RaftHost: {
 } = {
   async start(options) {
     const settings = parseHostOptions(options);
-    return await startReloadable(settings, () => LocalHost.start(settings));
+    return await startReloadable(
+      settings,
+      () => runDetached(() => LocalHost.start(settings)),
+    );
   },
 };
 
@@ -367,7 +371,7 @@ export class LocalHost implements RaftHost, LogOwner {
     }
     const engine = new HostEngine({
       log,
-      clock: options.clock ?? systemClock(),
+      clock: detachClock(options.clock ?? systemClock()),
       storage,
       transport,
       tickMs: options.tuning.tickMs,
@@ -504,7 +508,7 @@ export class LocalHost implements RaftHost, LogOwner {
     settings: StartSettings,
     machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
-    const start = () => this.#start(settings, machine);
+    const start = () => runDetached(() => this.#start(settings, machine));
     if (machine !== undefined) {
       checkQuota(settings, machine);
       return await withNewMachine(machine, start);
@@ -637,7 +641,9 @@ export class LocalHost implements RaftHost, LogOwner {
   }
 
   stop(): Promise<void> {
-    this.#stopping ??= this.#stop().finally(this.#use.onStop);
+    this.#stopping ??= runDetached(() => this.#stop()).finally(
+      this.#use.onStop,
+    );
     return this.#stopping;
   }
 
@@ -744,7 +750,7 @@ export class LocalHost implements RaftHost, LogOwner {
   async #write(write: GroupWrite): Promise<void> {
     const { pipeline } = this.#engine;
     pipeline.add({ written: () => {} }, 0, write, { sync: true });
-    pipeline.flush();
+    runDetached(() => pipeline.flush());
     await pipeline.barrier();
     const { storageFailure } = this.#engine;
     if (storageFailure !== null) throw storageFailure;

@@ -21,6 +21,7 @@ import type {
 } from "../host/calls/named_calls.ts";
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
 import { reiterable, unlessAborted } from "../util/aborts.ts";
+import { captureContext } from "../util/async_context.ts";
 import { within } from "../util/timers.ts";
 import { CallQueue } from "./call_queue.ts";
 import {
@@ -150,6 +151,7 @@ async function enqueue(
       signal,
       shareKey: `${timeoutMs} ${consistency} ${headersKey}`,
       headersKey,
+      runAsCaller: captureContext(),
       resolve,
       reject,
     })

@@ -16,6 +16,7 @@ import {
 } from "../contracts/errors.ts";
 import { unwrapReply } from "../contracts/named_calls.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
+import { runDetached } from "../util/async_context.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep, within } from "../util/timers.ts";
 import { backoffMs, type Failover } from "./failover.ts";
@@ -121,7 +122,9 @@ export class LiveClient {
       if (connection === undefined) {
         const created = connection = new SharedStream(http, failover, headers);
         if (key) this.#shared.set(created, key);
-        void created.run().then(() => this.#shared.delete(created));
+        const run = () =>
+          created.run().then(() => this.#shared.delete(created));
+        void (key ? runDetached(run) : run());
       }
       const ending = await connection.serve(query, signal);
       ({ retry } = ending);

@@ -35,6 +35,7 @@ import {
   type SentCall,
   SHARED_ROUTE,
 } from "./protocol.ts";
+import { runDetached, type RunInContext } from "../util/async_context.ts";
 
 export interface RemoteCall extends Wait {
   readonly sent: SentCall;
@@ -46,6 +47,7 @@ export interface RemoteCall extends Wait {
   readonly shareKey: string;
   /** Equal for calls with the same headers. */
   readonly headersKey: string;
+  readonly runAsCaller: RunInContext;
   readonly resolve: (reply: Reply) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -119,6 +121,8 @@ export class SharedRequest {
   #exchange(kind: CallKind, signal?: AbortSignal): Promise<LogIndex> {
     const { failover, http } = this.#context;
     const bytes = this.#calls.reduce((sum, it) => sum + (it?.length ?? 0), 0);
+    // Instrumentation of `fetch` must not attribute a shared request to one caller.
+    const run = this.#calls.length > 1 ? runDetached : this.#first.runAsCaller;
     return failover.run({
       kind,
       deadline: this.#first.deadline,
@@ -126,7 +130,9 @@ export class SharedRequest {
       bytes,
       scope: http.sharing === "none" ? undefined : () => this.#describeScope(),
       send: (attempt) =>
-        this.#attempt(attempt, kind === "prepare" && bytes > SMALL_LENGTH),
+        run(() =>
+          this.#attempt(attempt, kind === "prepare" && bytes > SMALL_LENGTH)
+        ),
     });
   }
 

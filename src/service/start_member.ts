@@ -27,6 +27,7 @@ import {
   NAME,
   resolveMembers,
 } from "../host/settings.ts";
+import { runDetached } from "../util/async_context.ts";
 
 /**
  * Options of {@linkcode startMember}: those of a host and those of a group.
@@ -126,7 +127,7 @@ export function startWithParts<C, R, Q, A, E>(
   if (machine === undefined) {
     checkWitness("Cannot start a member", onlyGroup, hostSettings.address);
   }
-  return startReloadable(hostSettings, async () => {
+  const start = async () => {
     let close: (() => Promise<void>) | undefined;
     const onStop = () => close?.();
     const host = await LocalHost.start(hostSettings, { onlyGroup, onStop });
@@ -138,5 +139,6 @@ export function startWithParts<C, R, Q, A, E>(
       await host.stop().catch(() => {});
       throw error;
     }
-  });
+  };
+  return startReloadable(hostSettings, () => runDetached(start));
 }

@@ -25,6 +25,7 @@
 import * as z from "zod/mini";
 import { callback, parseOptions, text, wholeNumber } from "../codec/options.ts";
 import { startMember } from "../service/mod.ts";
+import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
 import { Connection } from "./connection.ts";
@@ -105,12 +106,14 @@ export async function openDatabase(
   const machine = new SqliteMachine({ clock, directory, extensions, setup });
   const group = await startMember({ ...member, clock, machine });
   const entryBytes = limits?.maxEntryBytes ?? transport?.maxCommandBytes;
-  const db = createDatabase(group, machine, {
-    clock,
-    turnMs,
-    timeoutMs: limits?.timeoutMs ?? 10_000,
-    partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
-  });
+  const db = runDetached(() =>
+    createDatabase(group, machine, {
+      clock,
+      turnMs,
+      timeoutMs: limits?.timeoutMs ?? 10_000,
+      partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
+    })
+  );
   try {
     if (importFrom !== undefined) await db.importOnce(importFrom, { signal });
     return db;

@@ -16,6 +16,7 @@ import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { Session } from "../host/calls/session.ts";
 import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
 import type { Outcome } from "./connection.ts";
@@ -177,7 +178,7 @@ export class Writer {
     if (signal !== undefined) addOnAbort(signal, abort);
     this.#calls.add(call);
     this.#deadlocks.add(call);
-    this.#run();
+    runDetached(() => this.#run());
     return promise;
   }
 

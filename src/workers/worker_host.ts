@@ -11,6 +11,7 @@ import type { GroupId } from "../core/types.ts";
 import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
+import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { LOG, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
@@ -180,7 +181,7 @@ export class WorkerHost<M extends Machines = Machines>
     const host = new WorkerHost<M>(settings);
     return await startReloadable(settings, async () => {
       try {
-        await host.#start();
+        await runDetached(() => host.#start());
       } catch (error) {
         // A cleanup failure must not mask the original error.
         await host.stop().catch(() => {});

@@ -21,6 +21,7 @@ import {
 } from "../../codec/batch.ts";
 import { encodeCbor } from "../../codec/cbor.ts";
 import type { LogIndex } from "../../core/types.ts";
+import { runDetached } from "../../util/async_context.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -200,8 +201,10 @@ export class Batches<R> {
   /** Proposes the queued calls, as far as their order and the window allow. */
   send(): void {
     if (!this.#canSend || this.#isCatchingUp) return;
-    if (this.#parts.isReady()) this.#sendQueued();
-    else this.#catchUp();
+    runDetached(() => {
+      if (this.#parts.isReady()) this.#sendQueued();
+      else this.#catchUp();
+    });
   }
 
   expire(now: number): void {

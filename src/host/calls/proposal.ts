@@ -7,6 +7,7 @@ import type { EntryId, LogIndex, Term } from "../../core/types.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
 import { isInstance } from "../../util/realm.ts";
+import { captureContext } from "../../util/async_context.ts";
 
 /** Shared empty buffer, so that settled proposals release their data. */
 export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
@@ -117,7 +118,8 @@ export class AppendNotices {
   #failure: { readonly error: unknown } | undefined;
 
   constructor(onAppended: (entry: EntryId) => void) {
-    this.#onAppended = onAppended;
+    const runAsCaller = captureContext();
+    this.#onAppended = (entry) => runAsCaller(() => onAppended(entry));
   }
 
   /**

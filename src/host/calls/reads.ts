@@ -9,6 +9,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
+import { runDetached } from "../../util/async_context.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { isInstance } from "../../util/realm.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -183,7 +184,7 @@ export class Reads<Q, A> {
       (settings.alwaysGuard || this.#context.lacksVoter());
     const canServeNow = consistency !== "linearizable" && !isGuarded() &&
       this.canServe;
-    if (canServeNow && budget.admit(this)) this.serve();
+    if (canServeNow && budget.admit(this)) runDetached(() => this.serve());
     // A quiesced member enforces no deadlines, so wake it if reads remain
     // pending, for example behind a slow query.
     if (this.#calls.count > 0) this.#context.wake();

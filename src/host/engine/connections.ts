@@ -9,6 +9,7 @@ import type {
   PeerState,
   Transport,
 } from "../../contracts/transport.ts";
+import { runDetached } from "../../util/async_context.ts";
 import type { Clock } from "../../util/clock.ts";
 import { type PeerChange, PeerStates } from "./peer_states.ts";
 
@@ -137,7 +138,8 @@ export class Connections {
       frame = envelopes.filter(({ isOrdered }) => !isOrdered);
     }
     try {
-      return transport.send(address, frame) &&
+      // A new socket would keep the context of the call that has opened it.
+      return runDetached(() => transport.send(address, frame)) &&
         frame.length === envelopes.length;
     } catch {
       return false;

@@ -15,6 +15,7 @@
 import { envelopesBytes } from "../../contracts/envelopes.ts";
 import type { OpenedStorage } from "../../contracts/storage.ts";
 import type { Transport, TransportHandler } from "../../contracts/transport.ts";
+import { runDetached } from "../../util/async_context.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Tasks } from "../../util/tasks.ts";
 import { Ticker } from "../../util/timers.ts";
@@ -103,10 +104,10 @@ export class OwnershipGate {
   #check(): void {
     if (this.#state !== "idle") return;
     this.#state = "confirming";
-    this.#host.tasks.start(this.#admit(), (error) => {
+    this.#host.tasks.start(runDetached(() => this.#admit()), (error) => {
       if (this.#state === "closed") return;
       this.close();
-      this.#host.storageFailed(error);
+      runDetached(() => this.#host.storageFailed(error));
     });
   }
 

@@ -109,7 +109,7 @@ export class TurnBudget {
     if (!this.#jobs.has(lane) && this.admit(lane)) return await work();
     const jobs = this.#jobs.get(lane) ?? [];
     this.#jobs.set(lane, jobs);
-    // A callback would see the `AsyncLocalStorage` of whoever requested the turn.
+    // A callback would lose the caller's `AsyncLocalStorage` context.
     await new Promise<void>((start) => jobs.push(start));
     let result: T;
     try {

@@ -26,6 +26,7 @@ import type {
 } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isUnfit } from "../../rsm/versions.ts";
+import { runDetached } from "../../util/async_context.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import { isInstance } from "../../util/realm.ts";
@@ -284,7 +285,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   /** Shuts down gracefully; see {@linkcode GracefulShutdown}. */
   stop(): Promise<void> {
-    this.#stopping ??= this.#stopGracefully();
+    this.#stopping ??= runDetached(() => this.#stopGracefully());
     return this.#stopping;
   }
 

@@ -27,6 +27,7 @@ import {
   type Settlement,
 } from "./timers.ts";
 import { encodeBriefly } from "./values.ts";
+import { runDetached } from "../../util/async_context.ts";
 
 /** Together, these limit what the host hashes at each call of `dueCommands`. */
 const MAX_SETTLEMENTS = 32;
@@ -231,7 +232,7 @@ export class TaskRunner {
 
 /** Deferred, because the listeners are the application's code. */
 function abort({ controller }: Run, reason: unknown): void {
-  Promise.resolve().then(() => controller.abort(reason));
+  Promise.resolve().then(() => runDetached(() => controller.abort(reason)));
 }
 
 function toOutcome(result: unknown, maxEntryBytes: number): Outcome {
