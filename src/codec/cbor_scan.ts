@@ -108,7 +108,7 @@ export function hasTooManyItems(bytes: Uint8Array): boolean {
   return left < 0;
 }
 
-/** By major type: two of integers, bytes, text, array, map, tag and simple value. */
+/** By major type: unsigned, negative, bytes, text, array, map, tag, simple value. */
 const WEIGHTS = [0.25, 0.25, 4, 0.5, 1, 1, 2, 0.25];
 
 /**

@@ -71,8 +71,7 @@ export type SnapshotItem =
   | readonly ["summary", Summary];
 
 const count = z.int().check(z.minimum(0));
-const bytes = BYTE_ARRAY;
-const range = z.tuple([count, bytes])
+const range = z.tuple([count, BYTE_ARRAY])
   .check(z.refine(([offset, { length }]) => offset + length <= BLOCK_BYTES));
 
 export const PART: z.ZodMiniType<Part> = z.strictObject({
@@ -83,7 +82,7 @@ export const PART: z.ZodMiniType<Part> = z.strictObject({
   patches: z.array(z.tuple([count, z.array(range)])),
   commit: z.optional(z.strictObject({
     blockCount: count,
-    receipts: z.array(z.tuple([count, count, bytes])),
+    receipts: z.array(z.tuple([count, count, BYTE_ARRAY])),
     isImport: z.boolean(),
   })),
 });

@@ -53,13 +53,13 @@ export class SizeMeter {
   /** A lower bound of the encoded size. */
   bytes = 0;
   values = 0;
-  readonly maxBytes: number;
-  readonly maxValues: number;
+  readonly #maxBytes: number;
+  readonly #maxValues: number;
   #sizes: Map<object, number> | undefined;
 
   constructor(maxBytes: number, maxValues: number) {
-    this.maxBytes = maxBytes;
-    this.maxValues = maxValues;
+    this.#maxBytes = maxBytes;
+    this.#maxValues = maxValues;
   }
 
   /** @throws See {@linkcode checkSize}. */
@@ -76,11 +76,11 @@ export class SizeMeter {
       if (known === undefined) this.#addContent(value, depth + 1);
       else this.bytes += known;
     }
-    if (this.bytes > this.maxBytes) {
-      throw new TooLargeError(this.bytes, this.maxBytes);
+    if (this.bytes > this.#maxBytes) {
+      throw new TooLargeError(this.bytes, this.#maxBytes);
     }
-    if (this.values > this.maxValues) {
-      throw new TooLargeError(this.values, this.maxValues, "values");
+    if (this.values > this.#maxValues) {
+      throw new TooLargeError(this.values, this.#maxValues, "values");
     }
   }
 
@@ -106,7 +106,7 @@ export class SizeMeter {
     }
     const bytes = this.bytes - start;
     // A limit on the values ends the walk early enough, and needs them counted.
-    if (bytes >= MIN_REMEMBERED_BYTES && this.maxValues === Infinity) {
+    if (bytes >= MIN_REMEMBERED_BYTES && this.#maxValues === Infinity) {
       (this.#sizes ??= new Map()).set(value, bytes);
     }
   }

@@ -35,8 +35,8 @@ export type RaftErrorCode =
    */
   | "rechecking"
   /**
-   * A command, a change or a write exceeds its size limit, or a handler its limit
-   * of work. Split it into smaller calls.
+   * A command, a change or a write is too large, or a handler has done too much
+   * work. Split the call, or raise the size limit on all members.
    */
   | "tooLarge"
   /**

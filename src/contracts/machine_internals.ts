@@ -81,17 +81,17 @@ export interface MachineInternals {
   /** Called once per start. The machine can fail a long call with `tooSlow`. */
   readonly limitCallTime?: ((limits: CallLimits) => void) | undefined;
   /**
-   * Runs `work`, which calls `query` any number of times, and stops it if a query
-   * does not return. Returns the error for that query, or `undefined` if the work
-   * has ended. If the process was only paused or starved, `work` is called again,
-   * and must resume with the interrupted query.
+   * Runs `work`, which calls `query` any number of times. While the guard is on, it
+   * stops a query that does not return. Returns the error for that query, or
+   * `undefined` if the work has ended. If the process was only paused or starved,
+   * `work` is called again, and must resume with the interrupted query.
    */
   readonly guardQueries?:
     | ((work: () => void) => RaftError | undefined)
     | undefined;
   /**
    * Runs user code that belongs to the call `name`, such as its schema, under the
-   * machine's guard. `work` may be interrupted and run again.
+   * machine's guard, if that is on. `work` may be interrupted and run again.
    *
    * @throws {RaftError} `tooSlow` if the work was stopped.
    */

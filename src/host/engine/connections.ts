@@ -64,8 +64,8 @@ export class Connections {
   }
 
   /**
-   * Returns true if a host is unreachable or responds late. Also redials it, or
-   * two followers would take each other for lost long after a partition.
+   * Returns true if a host is unreachable or responds late. Also redials it,
+   * because two followers would otherwise stay disconnected after a partition.
    */
   checkLost(address: string): boolean {
     this.heard(address);

@@ -528,7 +528,7 @@ export class Fork implements MachineFork {
         );
         return [{ value }, transaction.writes(context), context.events];
       }, budget);
-      budget.noteSize(() => "its effect", context.effect);
+      budget.noteSize(() => "its effect", context.effect, place.maxBytes);
       problems.handlerReturned(name, budget);
       return effect;
     } catch (error) {

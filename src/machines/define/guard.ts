@@ -17,7 +17,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import { isInspectorOpen } from "./inspector.ts";
 import { EXPECTS_WATCHDOG, getWatchdog, type Watchdog } from "./watchdog.ts";
 
-/** A shorter election timeout does not lower the limits, which are multiples of it. */
+/** The limits are multiples of the election timeout, or of this if it is longer. */
 const MIN_ELECTION_MS = 1_000;
 /** The limit of `WorkBudget`, which gets its chance before an interruption. */
 const BACKSTOP = 0.7;
@@ -87,7 +87,7 @@ export class Guard {
     this.#save = save;
   }
 
-  /** The wall time after which a call fails at its next access to the state. */
+  /** The limit of `WorkBudget` on the wall clock. */
   get backstopMs(): number {
     return Math.round(BACKSTOP * this.#electionMs);
   }
@@ -150,6 +150,8 @@ export class Guard {
       };
     }
     for (const [subject, count] of this.#repeated) {
+      // On a busy host, an endless loop is interrupted before it is found guilty.
+      if (this.#stopped.has(subject)) continue;
       yield {
         code: "handlerInterrupted",
         subject,

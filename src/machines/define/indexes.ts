@@ -58,7 +58,7 @@ const MISSING = "m\0";
 const NO_BYTES = new Uint8Array(0);
 
 /** Removing this many entries one by one takes about 20 ms. */
-export const MAX_REMOVALS = 1_000;
+export const REMOVALS_PER_SLICE = 1_000;
 /** Decoding this much of a row costs as much as removing an entry. */
 const BYTES_PER_REMOVAL = 2 << 10;
 
@@ -218,14 +218,13 @@ export class IndexSet {
 
   /**
    * Measures the work of {@linkcode deleteRange} in removals, up to the row that
-   * exceeds `limit`. A single row always fits.
+   * exceeds a slice. A single row always fits.
    *
    * @returns The work, and the end of the part of the range that fits.
    */
   measureDeletion(
     rows: RecordTree,
     range: Bounds,
-    limit: number,
   ): [removals: number, end: string] {
     const { length } = this.indexing.indexes.filter((it) =>
       !isAligned(it, range)
@@ -234,7 +233,9 @@ export class IndexSet {
     for (const [key, record] of length > 0 ? rows.from(range.from) : []) {
       if (key >= range.to) break;
       const cost = length + Math.floor(record.length / BYTES_PER_REMOVAL);
-      if (removals > 0 && removals + cost > limit) return [removals, key];
+      if (removals > 0 && removals + cost > REMOVALS_PER_SLICE) {
+        return [removals, key];
+      }
       removals += cost;
     }
     return [removals, range.to];

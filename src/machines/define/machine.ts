@@ -48,7 +48,7 @@ import { Fork, type ForkSource } from "./fork.ts";
 import type { Guard } from "./guard.ts";
 import { planExpiry } from "./idempotency.ts";
 import { Indexer } from "./indexer.ts";
-import { MAX_REMOVALS } from "./indexes.ts";
+import { REMOVALS_PER_SLICE } from "./indexes.ts";
 import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { ReleaseCheck } from "./release_check.ts";
@@ -229,16 +229,16 @@ export class TableMachine
     const { store } = this.#own;
     const [table, start, to] = write as [string, string, string];
     for (let from = start; from < to;) {
-      if (slice.removals >= MAX_REMOVALS) {
+      if (slice.removals >= REMOVALS_PER_SLICE) {
         yield;
         slice.removals = 0;
       }
       const [rows, indexes] = [store.tree(table), store.indexes(table)];
       const [removals, end] = rows && indexes
-        ? indexes.measureDeletion(rows, { from, to }, MAX_REMOVALS)
+        ? indexes.measureDeletion(rows, { from, to })
         : [0, to];
       store.write([table, from, end], onWrite);
-      slice.removals += end === to ? removals : MAX_REMOVALS;
+      slice.removals += end === to ? removals : REMOVALS_PER_SLICE;
       from = end;
     }
   }

@@ -111,7 +111,7 @@ export class Subscriptions {
     [...this.#waiting].forEach(this.#wake);
   }
 
-  /** Leaves the ranges to the subscriber, whose next run has a time budget. */
+  /** Leaves the ranges to the subscriber, whose next run has a work budget. */
   readonly #wake = (subscriber: Subscriber): void => {
     if (this.#waiting.delete(subscriber)) subscriber.wake();
   };

@@ -81,7 +81,7 @@ const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
 const afterTaskCrash: Backoff = (retries) =>
   Math.min(60_000 * 6 ** retries, 24 * HOUR_MS);
 /** Starts low, because the server may only have been overloaded. */
-const afterSlowRun: Backoff = (retries) =>
+const afterOverLimit: Backoff = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
 
 /**
@@ -383,10 +383,10 @@ export class Timers {
     const failed = fail(timer, 1, reason);
     // The size is that of one timer's data, and says nothing about the others.
     if (isRaftError(error, "tooLarge")) {
-      return void this.#strike(id, failed, now, afterSlowRun, reason);
+      return void this.#strike(id, failed, now, afterOverLimit, reason);
     }
     if (isRaftError(error, "tooSlow")) {
-      return this.#blame(id, failed, now, afterSlowRun, reason);
+      return this.#blame(id, failed, now, afterOverLimit, reason);
     }
     this.#move(id, failed, now, now + afterFailure(timer[2]));
   }

@@ -368,10 +368,7 @@ export class Rows {
       this.#spend(PRICE.access + weight);
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       add([name, key, this.#options.version, WRITTEN.copy(bytes)]);
-      budget?.noteSize(describe, meter, {
-        maxBytes: maxRowBytes,
-        maxValues: MAX_VALUES,
-      });
+      budget?.noteSize(describe, meter, maxRowBytes, MAX_VALUES);
       this.#spendWrite(key);
       this.#spend(2 * weight);
       if (storedBytes > MAX_VALUES) checkSize(copy.value, Infinity, MAX_VALUES);

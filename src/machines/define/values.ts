@@ -71,7 +71,7 @@ function hasExtraProperties(value: object): boolean {
   return Object.values(value).length > itemCount;
 }
 
-/** A meter, or the most bytes of a value that has at most `MAX_VALUES`. */
+/** A meter, or a byte limit that applies together with `MAX_VALUES`. */
 type SizeLimit = SizeMeter | number;
 
 function toMeter(limit: SizeLimit): SizeMeter {

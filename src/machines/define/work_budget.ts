@@ -47,7 +47,7 @@ const STEPS_PER_READING = 32;
 const MIN_CPU_MS = 25;
 
 const SPLIT_ADVICE =
-  "Split the work: give each scan a limit, and continue after its last key in another call or with ctx.after()";
+  "Split the work: read or delete one page of rows with { limit, after }, and continue in another call. A command can schedule that with ctx.after()";
 
 /** Returns true if a call has failed for its size or its time. */
 export function isOverLimit(error: unknown): error is RaftError {
@@ -121,7 +121,7 @@ export class WorkBudget {
       const bytes = meter.bytes > maxBytes ? 0 : meter.bytes;
       const values = Math.min(meter.values, maxValues);
       this.#outputCount += values;
-      this.noteSize(() => name, meter, { maxBytes, maxValues });
+      this.noteSize(() => name, meter, maxBytes, maxValues);
       this.spend(PRICE.output * values + PRICE.character * bytes);
     }
   }
@@ -130,7 +130,8 @@ export class WorkBudget {
   noteSize(
     describe: () => string,
     meter: SizeMeter,
-    { maxBytes, maxValues }: Pick<SizeMeter, "maxBytes" | "maxValues"> = meter,
+    maxBytes: number,
+    maxValues = Infinity,
   ): void {
     const size = meter.bytes > maxBytes / 2
       ? `${meter.bytes} of at most ${maxBytes} bytes`

@@ -4,7 +4,7 @@ import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import { REPAIR } from "../../../../src/machines/define/calls.ts";
-import { MAX_REMOVALS } from "../../../../src/machines/define/indexes.ts";
+import { REMOVALS_PER_SLICE } from "../../../../src/machines/define/indexes.ts";
 import { encodeKey } from "../../../../src/machines/define/keys.ts";
 import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { readSnapshot } from "../../../../src/machines/define/snapshot.ts";
@@ -508,7 +508,7 @@ describe("A range deletion", () => {
   it("is applied over several turns if the leader does not know the index", async () => {
     await withTrio(release({ isIndexed: false }), async (group) => {
       const { follower, leader, trio, world } = group;
-      work = fill(3 * MAX_REMOVALS);
+      work = fill(3 * REMOVALS_PER_SLICE);
       await world.value(leader.commands.run());
       const newMachine = release();
       let machine: ReturnType<typeof newMachine> | undefined;
