@@ -29,8 +29,8 @@ const MAX_AGE = 4;
  * Delay after the first failed transfer to a member, in election timeouts. Each
  * further failure doubles the delay, up to `MAX_DELAY`.
  */
-const FIRST_DELAY = 1;
-const MAX_DELAY = 16;
+const FIRST_DELAY = 0.5;
+const MAX_DELAY = 8;
 /** Fewer failures in a row are normal while a member restarts. */
 const PERSISTENT_FAILURES = 3;
 /**

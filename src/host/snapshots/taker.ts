@@ -26,8 +26,8 @@ import { ResultExpiry } from "./result_expiry.ts";
  * Delay after the first failed snapshot, in election timeouts. Each further
  * failure doubles the delay, up to `MAX_DELAY`.
  */
-const FIRST_DELAY = 4;
-const MAX_DELAY = 256;
+const FIRST_DELAY = 2;
+const MAX_DELAY = 128;
 /**
  * After a snapshot larger than this, the next one waits until the log has grown
  * by as much, to limit write amplification.

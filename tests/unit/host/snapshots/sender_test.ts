@@ -130,7 +130,7 @@ class Bench {
       },
       bulk: new BulkLane(this.line, this.clock),
       clock: this.clock,
-      electionMs: 100,
+      electionMs: 200,
       peers: { addressOf: (id) => `host-${id}` },
       announcer: {
         snapshotFailed: (index, { code }) =>
@@ -255,7 +255,7 @@ describe("SnapshotSender", () => {
     assertEquals(await fail(21, 22), false);
     assertEquals(await fail(21, 22), true);
     bench.core.role = "follower";
-    await bench.tick(399);
+    await bench.tick(799);
     assertEquals(bench.sender.isBlocked, true);
     await bench.tick(1);
     assertEquals(bench.sender.isBlocked, false);
