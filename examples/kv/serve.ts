@@ -42,8 +42,8 @@ export async function serve(settings: Settings): Promise<void> {
     clientAddress: settings.advertise ?? settings.http,
     storage: createStorage(settings),
     transport: await createTransport(settings),
-    // An election timeout is ten ticks.
-    tuning: { tickMs: Math.round(settings.electionTimeout / 10) },
+    // An election timeout is 20 ticks.
+    tuning: { tickMs: Math.round(settings.electionTimeout / 20) },
   });
 
   const closing = new AbortController();

@@ -53,7 +53,7 @@ const schema = z.object({
   insecure: toggle.describe("trust everyone if there is no secret or token"),
 
   timeout: time.default(5000).describe("ms that a request waits for a quorum"),
-  electionTimeout: time.default(500).describe("ms before followers campaign"),
+  electionTimeout: time.default(1_000).describe("ms before followers campaign"),
   leaseReads: toggle.describe("let the leader serve ?consistency=lease alone"),
   history: count.optional().describe("changes to keep for watches"),
   snapshotEntries: count.optional().describe("log entries between snapshots"),

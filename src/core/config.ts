@@ -12,7 +12,7 @@ export interface CoreConfig {
    * from a leader for an election timeout. Each timeout is drawn uniformly from
    * `[electionTicks, 2 * electionTicks - 1]`.
    *
-   * @default {10}
+   * @default {20}
    */
   readonly electionTicks: number;
   /**
@@ -167,7 +167,7 @@ export function resolveProfile(config: ConfigOverrides): Profile {
 
 /** The defaults of {@linkcode CoreConfig}. */
 export const DEFAULT_CONFIG: CoreConfig = {
-  electionTicks: 10,
+  electionTicks: 20,
   heartbeatTicks: 1,
   preVote: true,
   checkQuorum: true,

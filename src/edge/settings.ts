@@ -158,13 +158,8 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
   const prefix = `${url ?? PRIVATE_URL}/`;
   const addressOf = (entry: string) =>
     SOCKET_URL.test(entry) ? entry : prefix + entry;
-  // Use slower timing: objects are often on different continents, and each
-  // message is billed.
-  const tuning = {
-    electionTicks: 14,
-    heartbeatTicks: 2,
-    ...withoutUndefined(options.tuning),
-  };
+  // Send fewer heartbeats, because each message is billed.
+  const tuning = { heartbeatTicks: 2, ...withoutUndefined(options.tuning) };
   return {
     objects: members.filter((it) => OBJECT_NAME.test(it)).map(addressOf),
     member: {

@@ -112,8 +112,8 @@ export interface TestCluster<NewMachine extends () => unknown>
  *
  * Machines see a fake clock that moves only when you call `advance`. It drives
  * their timers, `Date` and `performance.now`. Elections and call deadlines use
- * real time, with a `tuning.tickMs` of 10, even under the fake timers of Vitest
- * or Jest.
+ * real time, even under the fake timers of Vitest or Jest. `tuning.tickMs` and
+ * `tuning.electionTicks` are both 10.
  *
  * See `docs/guides/testing.md`.
  *
@@ -169,7 +169,8 @@ export async function startTestCluster<NewMachine extends () => unknown>(
 type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
 
 const ACTION = "Cannot start a test cluster";
-const TICK_MS = 10;
+/** A tenth of the default election timeout, so that tests fail over quickly. */
+const TIMING = { tickMs: 10, electionTicks: 10 };
 /** Number of polls before falling back to a timer, which is much slower. */
 const FAST_POLLS = 200;
 /** How long `advance` waits for running tasks before each step, in real time. */
@@ -329,7 +330,7 @@ class Cluster<NewMachine extends () => unknown>
       machine,
       storage,
       transport: this.network.transport(),
-      tuning: { tickMs: TICK_MS, ...options.tuning },
+      tuning: { ...TIMING, ...options.tuning },
     });
     const problems = findProblemList(group);
     if (problems !== undefined) {

@@ -99,7 +99,7 @@ export const SETTINGS = z.object({
   "timeout": form.time("100ms", "10m").optional().describe(
     "how long a request waits for a leader and a quorum (5s or three times --election-timeout, whichever is longer)",
   ),
-  "election-timeout": form.time("100ms", "5s").prefault("500ms").describe(
+  "election-timeout": form.time("200ms", "5s").prefault("1s").describe(
     "minimum time without a leader before a member starts an election",
   ),
   "deployment": form.name.default("etcd").describe(

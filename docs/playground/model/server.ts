@@ -23,6 +23,8 @@ const GROUP = 1;
 const REQUEST_TIMEOUT_MS = 2_000;
 /** A heartbeat on every tick would crowd out the other messages. */
 const HEARTBEAT_TICKS = 3;
+/** Half the default, because a visitor watches the timers in slow motion. */
+const ELECTION_TICKS = 10;
 const RULES = {
   balsa: {},
   // With a limit of 0 bytes, each append carries a single entry.
@@ -95,7 +97,11 @@ export class Server {
       ...(id <= size ? { members } : { join: true }),
       machine: this.#machine,
       limits: { timeoutMs: REQUEST_TIMEOUT_MS },
-      tuning: { heartbeatTicks: HEARTBEAT_TICKS, ...RULES[rules] },
+      tuning: {
+        electionTicks: ELECTION_TICKS,
+        heartbeatTicks: HEARTBEAT_TICKS,
+        ...RULES[rules],
+      },
     });
     this.#process = { host, group, transport };
   }

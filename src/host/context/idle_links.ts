@@ -12,6 +12,9 @@ import type { MemberId } from "../../core/types.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import type { Peers } from "./peers.ts";
 
+/** The most election timeouts for which a waking leader waits for a quorum. */
+const WAKING_TIMEOUTS = 4;
+
 /** Has no effect if the transport keeps its connections open. */
 export class IdleLinks {
   readonly #core: RawNode;
@@ -71,9 +74,9 @@ export class IdleLinks {
       this.#wakingTicks = undefined;
       return false;
     }
-    const stride = Math.max(
-      1,
-      Math.floor(0.75 * electionTicks / heartbeatTicks),
+    const stride = Math.min(
+      WAKING_TIMEOUTS,
+      Math.max(1, Math.floor(0.75 * electionTicks / heartbeatTicks)),
     );
     return this.#wakingTicks++ % stride !== 0;
   }

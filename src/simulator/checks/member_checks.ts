@@ -3,7 +3,11 @@
  *
  * @module
  */
-import { type CoreConfig, resolveConfig } from "../../core/config.ts";
+import {
+  type CoreConfig,
+  DEFAULT_CONFIG,
+  resolveConfig,
+} from "../../core/config.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ReadState, Ready } from "../../core/ready.ts";
@@ -59,7 +63,7 @@ export class MemberChecks {
   readonly #statuses: StatusChecks;
 
   constructor({ options, members, oracle, marks, time }: MemberCheckParts) {
-    const { electionTicks = 10 } = options.core;
+    const { electionTicks = DEFAULT_CONFIG.electionTicks } = options.core;
     this.#oracle = oracle;
     this.#bounds = new BoundChecks(options, marks);
     this.#leases = new LeaseChecks(members, oracle);

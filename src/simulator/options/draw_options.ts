@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { CoreConfig } from "../../core/config.ts";
+import { type CoreConfig, DEFAULT_CONFIG } from "../../core/config.ts";
 import {
   CHANGE_KINDS,
   type ClientOptions,
@@ -95,7 +95,7 @@ function drawWitnessCount(random: SimRandom): number {
 function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
   if (options.host.realParts || !random.chance(0.15)) return options;
   const { clients, core, flags, host } = options;
-  const { electionTicks = 10 } = core;
+  const { electionTicks = DEFAULT_CONFIG.electionTicks } = core;
   return {
     ...options,
     clients: {

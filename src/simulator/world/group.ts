@@ -6,6 +6,7 @@
 import { isRaftError } from "../../contracts/errors.ts";
 import { internalsOf } from "../../contracts/machine_internals.ts";
 import type { Envelope } from "../../contracts/transport.ts";
+import { DEFAULT_CONFIG } from "../../core/config.ts";
 import type { InstallSnapshot, Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import {
@@ -151,7 +152,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.marks = marks;
     this.network = world.network;
     this.time = world.time;
-    const { electionTicks = 10 } = options.core;
+    const { electionTicks = DEFAULT_CONFIG.electionTicks } = options.core;
     const { members } = this;
     this.conf = initialConf(options);
     this.oracle = new Oracle({

@@ -5,6 +5,7 @@
  * @module
  */
 import { isForMember } from "../../contracts/envelopes.ts";
+import { DEFAULT_CONFIG } from "../../core/config.ts";
 import type { Message } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { MarkCounter } from "../base/marks.ts";
@@ -176,7 +177,7 @@ export class World implements Cluster {
 
   get electionMs(): number {
     const { clock, core } = this.options;
-    return (core.electionTicks ?? 10) * clock.tickMs;
+    return (core.electionTicks ?? DEFAULT_CONFIG.electionTicks) * clock.tickMs;
   }
 
   /** Digest of all events and of the member states after them. */

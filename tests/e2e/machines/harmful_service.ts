@@ -36,7 +36,7 @@ const options: StartOptions = JSON.parse(process.argv[2] ?? "");
 const member = await startMember({
   ...options,
   machine,
-  tuning: { tickMs: 40 },
+  tuning: { tickMs: 40, electionTicks: 10 },
 });
 await serveCalls(() => member.commands.poll());
 await member.stop();

@@ -104,7 +104,7 @@ describe("the list of problems", () => {
         };
       };
       await world.restartHost(1);
-      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
+      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 20 } });
       const codes = [];
       for (find of [listed, () => fail("No such directory"), () => []]) {
         await world.advance(6_000);
@@ -120,7 +120,7 @@ describe("the list of problems", () => {
       const open = disk.storage.bind(disk);
       disk.storage = () => ({ ...open(), space: () => space });
       await world.restartHost(1);
-      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
+      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 20 } });
       for (
         const [freeBytes, count] of [[2e10, 0], [1e9, 1], [1e8, 1], [
           2e10,

@@ -182,7 +182,7 @@ describe("scheduleBackups()", () => {
 
   it("reports a write function that hangs or ignores the stream, and stops with the member", () =>
     withLoggedWorld(1, async (world, logger) => {
-      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
+      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 20 } });
       const signals: AbortSignal[] = [];
       const ended = scheduleBackups(leader, {
         to: (_name, _stream, signal) =>

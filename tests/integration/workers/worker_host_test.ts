@@ -433,7 +433,7 @@ describe("WorkerHost with one member", () => {
       const end = thread.terminate.bind(thread);
       const host = await startHost(own, () => thread, 1);
       const plain = await Promise.all(others.map((one) => startPlain(one)));
-      const options = { group: 1, members, tuning: { quiesceTicks: 10 } };
+      const options = { group: 1, members, tuning: { quiesceTicks: 20 } };
       const machine = "journal";
       const first = await host.startGroup({ ...options, id: 1, machine });
       const groups = await Promise.all(plain.map((one, at) => {

@@ -130,7 +130,8 @@ export class Member {
     let seed = this.id;
     return new RawNode({
       id: this.id,
-      config: this.config,
+      // The tests count ticks.
+      config: { electionTicks: 10, ...this.config },
       // Each member has its own seed, so the members draw different numbers.
       random: () => {
         seed = (seed * 48_271) % 2_147_483_647;

@@ -128,6 +128,19 @@ describe("a group of three", () => {
       assertEquals(await world.value(old.read(null)), ["before", "after"]);
     }));
 
+  it("waits one second for a silent leader by default", () =>
+    withWorld(3, async (world) => {
+      // Each election timeout is the shortest possible.
+      world.clock.random = () => 0;
+      const { leader, follower } = await world.ledGroup();
+      await world.value(leader.propose("a"));
+      world.network.isolate(world.place(leader.id).address);
+      await world.advance(1_000 - 2 * TICK_MS);
+      assertEquals(follower.status().leader, leader.id);
+      await world.advance(2 * TICK_MS);
+      assert(follower.status().leader !== leader.id);
+    }));
+
   it("keeps all data when all members restart", () =>
     withGroup(3, async ({ world, leader }) => {
       for (const line of ["a", "b", "c"]) {

@@ -101,7 +101,8 @@ describe("member.live", () => {
           const consumer = new Consumer(world[role].live.inbox("a"));
           await sleep(500);
           world.isolate(world[role].id);
-          await sleep(12_000);
+          // Four election timeouts to notice, and 10 s to look for a leader.
+          await sleep(14_000);
           assertEquals(consumer.results, [[]]);
           assert(["noLeader", "timeout"].includes(`${consumer.end}`));
         },

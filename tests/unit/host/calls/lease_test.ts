@@ -59,7 +59,7 @@ describe("a lease read (thesis §6.4.1)", () => {
         assert(!await isAnsweredAtOnce(world, follower, LEASE));
         isolate(world, leader);
         const timeoutMs = 4_000;
-        await world.advance(9 * TICK_MS);
+        await world.advance(17 * TICK_MS);
         const state = watch(leader.read(null, { ...LEASE, timeoutMs }));
         await world.settle();
         assertEquals(state().type, "pending");
@@ -159,7 +159,7 @@ describe("a lease read (thesis §6.4.1)", () => {
       const state = watch(leader.read(null, LEASE));
       await world.settle();
       isolate(world, leader);
-      await world.advance(9 * TICK_MS);
+      await world.advance(17 * TICK_MS);
       finish();
       await world.settle();
       assertEquals(state().type, "pending");
@@ -202,7 +202,7 @@ describe("a lease read (thesis §6.4.1)", () => {
           tuning: { tickMs: 50 },
         },
       );
-    assertEquals(settingsWith({}).core.leaseMs, 360);
+    assertEquals(settingsWith({}).core.leaseMs, 810);
     for (const wrong of [{ checkQuorum: false }, { electionTicks: 2 }]) {
       assertThrows(
         () => settingsWith(wrong),

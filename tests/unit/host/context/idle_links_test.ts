@@ -79,7 +79,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
   for (const victim of ["leader", "follower"] as const) {
     for (const witness of ["hibernated", "quiesced"]) {
       for (const dial of ["is refused", "fails", "hangs"]) {
-        it(`commits within 25 ticks if the ${victim} is dead, the dial ${dial} and the witness has ${witness}`, () =>
+        it(`commits within 45 ticks if the ${victim} is dead, the dial ${dial} and the witness has ${witness}`, () =>
           withIdleGroup(async (group) => {
             const { world, [victim]: { id } } = group;
             const survivor = group[victim === "leader" ? "follower" : "leader"];
@@ -99,21 +99,21 @@ describe("A group whose transport has `idleMs` (H107)", () => {
             if (witness === "hibernated") {
               await world.restart(3, undefined, WITNESS);
             }
-            await world.advance(23 * TICK_MS);
+            await world.advance(43 * TICK_MS);
             assertEquals(state().type, "resolved");
           }));
       }
     }
   }
 
-  it("gives a waking leader several election timeouts to reconnect", () =>
+  it("gives a waking leader four election timeouts to reconnect", () =>
     withIdleGroup(async ({ world, follower, leader }) => {
       await world.crash(follower.id);
       await world.crash(3);
       watch(leader.propose("b"));
-      await world.advance(60 * TICK_MS);
+      await world.advance(75 * TICK_MS);
       assertEquals(leader.status().role, "leader");
-      await world.advance(15 * TICK_MS);
+      await world.advance(5 * TICK_MS);
       assertEquals(leader.status().leader, null);
     }));
 

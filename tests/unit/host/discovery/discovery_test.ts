@@ -198,7 +198,9 @@ describe("Hosts without data and without ids", () => {
           message.type === "host" &&
           new TextDecoder().decode(message.data).startsWith('{"id"')
         ) && lost++ < 2;
-      assertEquals((await world.value(start(world, 4))).id, 4);
+      const starting = start(world, 4);
+      await world.until("two responses are lost", () => lost === 2);
+      assertEquals((await world.value(starting)).id, 4);
       assertEquals([lost, leader.status().conf.removed], [3, []]);
     }));
 

@@ -220,7 +220,7 @@ describe("ticks", () => {
     withWorld(3, async (world) => {
       world.clock.random = () => 0;
       const member = await world.member(1, new Journal(), {
-        tuning: { preVote: false },
+        tuning: { electionTicks: 10, preVote: false },
       });
       const heartbeat = {
         type: "heartbeat",

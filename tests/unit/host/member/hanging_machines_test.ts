@@ -122,7 +122,7 @@ describe("a leader whose apply() never returns (H20)", () => {
     withMachines(3, async (scene) => {
       await scene.world.until("quiesced", () => scene.leader.status().quiesced);
       await hangLeader(scene);
-    }, { tuning: { quiesceTicks: 10 } }));
+    }, { tuning: { quiesceTicks: 20 } }));
 
   it("ends its calls at their deadlines, and explains why", () =>
     withMachines(3, async (scene) => {

@@ -136,6 +136,8 @@ describe("members that compare their states", () => {
   it("stop if all states differ, even if the group then has no quorum", () =>
     withWorld(3, async (world) => {
       const members = await compared(world, [1, 2, 3]);
+      // After a tie, a member keeps running for an election timeout.
+      await world.advance(1_000);
       assertEquals(codes(members), ["diverged", "diverged", "diverged"]);
     }));
 });

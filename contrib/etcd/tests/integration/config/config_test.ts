@@ -28,7 +28,7 @@ function assertUsage(read: () => unknown, message: string): void {
 const DEFAULTS = {
   transport: "tcp",
   timeout: 5_000,
-  "election-timeout": 500,
+  "election-timeout": 1_000,
   deployment: "etcd",
   etcd: { host: "127.0.0.1", port: 2379 },
   "snapshot-entries": 100_000,
@@ -321,7 +321,7 @@ describe("readServeConfig()", () => {
     [{ timeout: "soon" }, `Cannot use --timeout: it is "soon"`],
     [{ timeout: "5" }, `Cannot use --timeout: it is "5", expected a time`],
     [{ timeout: "11m" }, "Cannot use --timeout"],
-    [{ "election-timeout": "50ms" }, "expected a time from 100ms to 5s"],
+    [{ "election-timeout": "199ms" }, "expected a time from 200ms to 5s"],
     [{ "snapshot-entries": "0" }, "Cannot use --snapshot-entries"],
     [{ "snapshot-trailing": "-1" }, "Cannot use --snapshot-trailing"],
     [{ "segment-bytes": "100" }, "expected a size from 4KiB"],
