@@ -49,14 +49,14 @@ export interface Fault<S = Stage> {
   readonly keepsLeader: boolean;
 }
 
-/** The election timeout of the members: 10 ticks of 50 ms. */
-export const ELECTION_MS = 500;
-const HOLD_MS = 2_000;
+/** The election timeout of the members: 20 ticks of 50 ms. */
+export const ELECTION_MS = 1_000;
+const HOLD_MS = 4 * ELECTION_MS;
 /** Duration of partial packet loss. */
 const LOSS_MS = 20_000;
 /** Number of link failures during the fault. The links fail in turn. */
 const FLAPS = 12;
-const FLAP_MS = 500;
+const FLAP_MS = ELECTION_MS;
 
 /** Returns the losses that cut both directions between two members. */
 function cut(one: number, other: number): Loss[] {
@@ -186,7 +186,10 @@ function killing(
 
 /** Process faults, which need no privileges. */
 export const PROCESS_FAULTS: readonly Fault[] = [
-  killing("the leader is killed", ({ leader }) => [leader]),
+  killing("the leader is killed", ({ leader }) => [leader], {
+    // The followers do not wait for their election timeouts.
+    maxOutageMs: ELECTION_MS,
+  }),
   killing("a follower is killed", ({ followers: [follower] }) => [follower], {
     keepsLeader: true,
   }),

@@ -46,7 +46,7 @@ export interface HostileOptions {
   readonly seed: number;
   /** True for mutual TLS between the members. */
   readonly hasTls: boolean;
-  /** The minimum election timeout. Default: 500 ms. */
+  /** The minimum election timeout. Default: 1 s. */
   readonly electionMs?: number | undefined;
   /** Number of frames and handshakes with random damage. */
   readonly frames: number;
@@ -98,7 +98,7 @@ export async function runHostile(
   const secret = "the secret of a cluster under attack";
   const secretFile = join(directory, "secret");
   writeFileSync(secretFile, secret);
-  const { electionMs = 500, hasTls, program, seed, transport } = options;
+  const { electionMs = 1_000, hasTls, program, seed, transport } = options;
   const cluster = await KvCluster.create({
     programs: [program],
     size: options.startWitness === undefined ? 3 : 2,

@@ -36,7 +36,7 @@ export const MALLORY: Headers = { user: "mallory" };
 export const ANONYMOUS: Headers = {};
 
 /** How long a sustained load lasts: three election timeouts. */
-export const SUSTAIN_MS = 1_500;
+export const SUSTAIN_MS = 3_000;
 /** Stays below the listen backlog, whose overflow delays a connection by 1 s. */
 const CONNECTS_AT_ONCE = 100;
 /** See {@linkcode Attacker.dropFeeds}. */

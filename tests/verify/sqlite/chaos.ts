@@ -13,7 +13,12 @@ import { bundleOf } from "../../../tools/programs.ts";
 import { drawFrom } from "../../support/random.ts";
 import { requires } from "../../support/requires.ts";
 import { sleep, until } from "../../support/waiting.ts";
-import { type Begun, NETWORK_FAULTS, type Stage } from "../chaos/faults.ts";
+import {
+  type Begun,
+  ELECTION_MS,
+  NETWORK_FAULTS,
+  type Stage,
+} from "../chaos/faults.ts";
 import {
   isSandboxed,
   Network,
@@ -32,7 +37,7 @@ type Begin = (
   stage: Stage<SqliteProcessCluster>,
 ) => Promise<Begun["end"]> | Begun["end"];
 
-const HOLD_MS = 1_000;
+const HOLD_MS = 2 * ELECTION_MS;
 
 async function kill(cluster: SqliteProcessCluster, ids: readonly number[]) {
   await cluster.kill(ids);
