@@ -85,9 +85,11 @@ export interface MachineInternals {
    * stops a query that does not return. Returns the error for that query, or
    * `undefined` if the work has ended. If the process was only paused or starved,
    * `work` is called again, and must resume with the interrupted query.
+   *
+   * @param isRequired Turns the guard on, because other members run the work too.
    */
   readonly guardQueries?:
-    | ((work: () => void) => RaftError | undefined)
+    | ((work: () => void, isRequired: boolean) => RaftError | undefined)
     | undefined;
   /**
    * Runs user code that belongs to the call `name`, such as its schema, under the
@@ -95,7 +97,9 @@ export interface MachineInternals {
    *
    * @throws {RaftError} `tooSlow` if the work was stopped.
    */
-  readonly guardCall?: (<T>(name: string, work: () => T) => T) | undefined;
+  readonly guardCall?:
+    | (<T>(name: string, work: () => T, isRequired: boolean) => T)
+    | undefined;
   /**
    * Returns the memory that the applied state needs, in bytes. It is called after
    * each `apply`, so it must be fast. Requires `limitState`.

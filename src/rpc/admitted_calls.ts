@@ -73,12 +73,10 @@ export class AdmittedCalls {
       runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
     const calls = admissions.map((it) => isAdmitted(it) ? it : null);
     const results = admissions.map((it) => isAdmitted(it) ? null : it);
-    // A client with a short timeout fails over before this member misses a voter.
-    const isSuspect = isFailover && this.#context.core.conf.voters.length > 1;
     const pending = type === "query"
       ? readAll(
         run,
-        isSuspect ? calls.map((it) => it && { ...it, isSuspect }) : calls,
+        isFailover ? calls.map((it) => it && { ...it, isFailover }) : calls,
         { consistency },
       )
       : proposeAll(run, calls, once);

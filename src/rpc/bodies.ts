@@ -42,10 +42,12 @@ type Explanation = Pick<RaftError, "code" | "issues" | "message">;
 const ACTION = "Cannot read the request";
 const INPUT = { input: z.optional(z.unknown()) };
 const KEYED_INPUT = { ...INPUT, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
-const WAIT = { timeoutMs: z.optional(z.number().check(z.positive())) };
+const WAIT = {
+  timeoutMs: z.optional(z.number().check(z.positive())),
+  isFailover: z.optional(z.boolean()),
+};
 const READ = {
   ...WAIT,
-  isFailover: z.optional(z.boolean()),
   consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),
 };
 const ONCE = z.union([

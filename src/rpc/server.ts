@@ -42,7 +42,6 @@ import {
   MAX_BODY_BYTES,
   MAX_SHARED_LENGTH,
   type Result,
-  type SentCall,
   SHARED_ROUTE,
   TIMEOUT_MS,
 } from "./protocol.ts";
@@ -250,7 +249,7 @@ export class RpcServer {
   ): Promise<Admission[]> {
     const { clock, engine: { budget } } = this.#context;
     const fields = await this.runBeforeAuthorization(parse);
-    const { calls = [], timeoutMs = Infinity } = fields;
+    const { calls = [], isFailover, timeoutMs = Infinity } = fields;
     const admissions = calls.map((call): Admission => call && NOT_AUTHORIZED);
     const pending: Promise<void>[] = [];
     const thrown: unknown[] = [];
@@ -258,7 +257,12 @@ export class RpcServer {
     for (const [at, call] of calls.entries()) {
       if (call === null) continue;
       const start = () => {
-        const admitting = this.#admitCall(request, type, call.name, () => call);
+        const admitting = this.#admitCall(
+          request,
+          type,
+          call.name,
+          () => ({ ...call, isFailover }),
+        );
         pending.push(admitting.then((admission) => {
           admissions[at] = admission;
           hasCaller ||= isAdmitted(admission);
@@ -282,15 +286,10 @@ export class RpcServer {
     request: Request,
     type: "command" | "query",
     name: string,
-    parse: () => Omit<SentCall, "name">,
+    parse: () => Fields,
   ): Promise<Admission> {
     try {
-      const caller = await this.#admit(
-        request,
-        type,
-        name,
-        () => parse().input,
-      );
+      const caller = await this.#admit(request, type, name, parse);
       return await this.#context.engine.budget.run(() => {
         const { idempotencyKey, input: json } = parse();
         if (json !== undefined && !this.exposed.get(name)?.schema) {
@@ -313,7 +312,7 @@ export class RpcServer {
     request: Request,
     type: RpcCall["type"],
     name: string,
-    readJson?: () => unknown,
+    parse?: () => Fields,
   ): Promise<string> {
     const exposed = this.exposed.get(name);
     if (exposed?.type !== type) {
@@ -325,7 +324,8 @@ export class RpcServer {
       );
     }
     const { schema } = exposed;
-    const { guardCall } = this.#context.runner.internals;
+    const context = this.#context;
+    const { guardCall } = context.runner.internals;
     let parsed: unknown;
     const caller = await this.#authorize({
       request,
@@ -334,8 +334,12 @@ export class RpcServer {
       get input() {
         if (schema === undefined) return undefined;
         // An interruption by the guard could break the schema of all requests.
-        const json = readJson?.();
-        return parsed ??= guardCall?.(name, () => previewInput(schema, json));
+        const { input: json, isFailover } = parse?.() ?? {};
+        return parsed ??= guardCall?.(
+          name,
+          () => previewInput(schema, json),
+          context.isSuspect(isFailover),
+        );
       },
     });
     if (typeof caller !== "string" || caller === "") {

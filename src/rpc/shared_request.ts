@@ -217,7 +217,7 @@ export class SharedRequest {
       timeoutMs,
       consistency,
       once: this.#once,
-      ...isFailover && this.#context.type === "queries" && { isFailover },
+      ...isFailover && { isFailover },
     });
   }
 

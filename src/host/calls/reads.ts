@@ -181,7 +181,8 @@ export class Reads<Q, A> {
     // A guard costs more than a small query, so guarded ones share one in a turn.
     const isGuarded = () =>
       runner.internals.guardQueries !== undefined &&
-      (settings.alwaysGuard || this.#context.lacksVoter());
+      (settings.alwaysGuard || this.#requiresGuard(query) ||
+        this.#context.lacksVoter());
     const canServeNow = consistency !== "linearizable" && !isGuarded() &&
       this.canServe;
     if (canServeNow && budget.admit(this)) runDetached(() => this.serve());
@@ -478,9 +479,23 @@ export class Reads<Q, A> {
       }
     };
     const { guardQueries } = runner.internals;
-    const error = guardQueries === undefined ? work() : guardQueries(work);
+    const error = guardQueries === undefined ? work() : guardQueries(
+      work,
+      reads.some(({ query }) => this.#requiresGuard(query?.value)),
+    );
     if (error !== undefined) outcomes.push({ error });
     return outcomes;
+  }
+
+  /**
+   * Returns true if a query could freeze this member before it notices that the
+   * same query has frozen another one. One write reruns a live query on all
+   * members at once, so only the leader may take that risk.
+   */
+  #requiresGuard(query: unknown): boolean {
+    const { isFailover, subscriber } = Object(query);
+    return this.#context.isSuspect(isFailover) ||
+      subscriber !== undefined && this.#context.core.role !== "leader";
   }
 
   #settle(read: Read<Q, A>, { answer, error }: Outcome<A> = {}): void {

@@ -197,6 +197,14 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     return voters.some(isSilent) || votersOutgoing.some(isSilent);
   }
 
+  /**
+   * Returns true if a remote call may have frozen another member. A client with a
+   * short timeout fails over before {@linkcode lacksVoter} shows that.
+   */
+  isSuspect(isFailover: boolean | undefined): boolean {
+    return isFailover === true && this.core.conf.voters.length > 1;
+  }
+
   /** Stops the member because of an error that it cannot recover from. */
   fail(error: unknown): void {
     this.#member.fail(error);

@@ -49,10 +49,8 @@ export interface GuardOptions {
    * the outermost `undo` is called.
    */
   readonly undo?: () => void;
-  /** True for code that every member runs, and that would freeze them all. */
+  /** True for code that several members run, and that could freeze them all. */
   readonly isRequired?: boolean;
-  /** True for a query whose client has found another member silent. */
-  readonly isSuspect?: boolean | undefined;
 }
 
 export const REQUIRED: GuardOptions = { isRequired: true };
@@ -166,8 +164,8 @@ export class Guard {
   }
 
   /** True if a call may already have frozen a member. */
-  #isAtRisk(options: GuardOptions | undefined): boolean {
-    return options?.isSuspect || this.isInherited || this.#stopped.size > 0 ||
+  get #isAtRisk(): boolean {
+    return this.isInherited || this.#stopped.size > 0 ||
       this.limits?.lacksVoter() === true;
   }
 
@@ -176,7 +174,7 @@ export class Guard {
     // The first call logs an open inspector, even if no limit ever applies.
     if (!this.#hasCheckedInspector) this.isSuspended();
     return (options?.isRequired || this.limits.alwaysGuard ||
-      this.#isAtRisk(options)) &&
+      this.#isAtRisk) &&
       !this.isSuspended();
   }
 
@@ -201,7 +199,7 @@ export class Guard {
       ? PROBATION_LIMIT_MS / 2
       : ALLOWED_CPU * this.#electionMs;
     let limitMs = isOnProbation ? PROBATION_LIMIT_MS : this.#electionMs *
-      (this.#isAtRisk(options) ? REDUCED_LIMIT : FULL_LIMIT);
+      (this.#isAtRisk ? REDUCED_LIMIT : FULL_LIMIT);
     const restore = this.#save();
     for (let attempt = 1;; attempt++, limitMs *= 2) {
       let cpuMs: number | void;

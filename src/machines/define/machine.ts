@@ -154,8 +154,9 @@ export class TableMachine
       ],
       watchProblems: (review) => problems.onChange = review,
       limitCallTime: (limits) => guard.limits = limits,
-      guardQueries: (work) => guard.share(work),
-      guardCall: (name, work) => guard.run(name, work),
+      guardQueries: (work, isRequired) => guard.share(work, { isRequired }),
+      guardCall: (name, work, isRequired) =>
+        guard.run(name, work, { isRequired }),
       stateBytes: () => this.#own.store.bytes + this.#own.store.indexBytes,
       limitState: (quota) =>
         this.#own.quota = () => quota() - this.#own.store.indexBytes,
@@ -256,13 +257,10 @@ export class TableMachine
     const call = parseCall(query);
     const { guard, unpinned } = this.#own.view;
     if (unpinned.size > 0) unpinned.clear();
-    const { isSuspect, subscriber } = query as {
-      isSuspect?: boolean;
-      subscriber?: Subscriber;
-    };
+    const { subscriber } = query as { subscriber?: Subscriber };
     const reads = subscriber && new ReadSet();
     const answer = () => this.#answer(call, at, reads?.add);
-    const reply = guard.run(call.name, answer, { isSuspect });
+    const reply = guard.run(call.name, answer);
     if (subscriber && reads) this.#subscriptions.add(subscriber, reads);
     if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
     return reply;

@@ -276,7 +276,8 @@ export class Rows {
     const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
     const { length } = isFound ? entry[0] : from;
     // An index entry still has to be traced to its row.
-    this.#spend(space === this.#name ? 0 : PRICE.access, 2 * length);
+    if (space !== this.#name) this.#spend(PRICE.access);
+    this.#call?.budget?.spendSeek(2 * length);
     if (isFound && end === "first") to = successor(entry[0]);
     else if (isFound) from = entry[0];
     this.#options.onRead?.(space, { from, to });
@@ -479,7 +480,7 @@ export class Rows {
 
   #find(key: string): Row | undefined {
     this.#options.onRead?.(this.#name, only(key));
-    this.#spend(0, key.length);
+    this.#call?.budget?.spendSeek(key.length);
     return this.#forked === undefined
       ? this.#store.get(this.#name, key)
       : this.#forked.get(key);

@@ -59,6 +59,7 @@ export class WorkBudget {
   readonly #guard: Guard;
   #steps = 0;
   #checkAt = STEPS_PER_READING;
+  #lookupCount = 0;
   #readCount = 0;
   #writeCount = 0;
   #outputCount = 0;
@@ -85,6 +86,12 @@ export class WorkBudget {
     this.#error ??= this.#checkSteps() ?? this.#checkTime();
     this.assertKept();
     this.#checkAt = Math.min(MAX_STEPS, this.#steps + STEPS_PER_READING);
+  }
+
+  /** Charges for finding a key in a table or an index. */
+  spendSeek(characters: number): void {
+    this.#lookupCount++;
+    this.spend(PRICE.character * characters);
   }
 
   spendRead(row: Uint8Array): void {
@@ -169,7 +176,7 @@ export class WorkBudget {
   }
 
   #describeWork(): string {
-    return `the limit of a call, which is the work of reading ${MAX_ROWS} rows of 1 kB (rows read: ${this.#readCount}, rows written: ${this.#writeCount}, values returned or emitted: ${this.#outputCount}). ${SPLIT_ADVICE}`;
+    return `the limit of a call, which is the work of reading ${MAX_ROWS} rows of 1 kB with few properties in a query (lookups: ${this.#lookupCount}, rows read: ${this.#readCount}, rows written: ${this.#writeCount}, values returned or emitted: ${this.#outputCount}). ${SPLIT_ADVICE}`;
   }
 
   /**

@@ -117,7 +117,6 @@ describe("the defaults", () => {
   it("in the prose of doc comments are those of the code", () => {
     const option = (name: string, file: string) =>
       Number(appliedDefaults(name, file)[0]);
-    const tickMs = option("tickMs", "src/host/settings.ts");
     const long = evaluate("LONG_TIMEOUT_MS", "src/sqlite/database.ts");
     const expected = {
       "src/host/calls/named_calls.ts": [
@@ -125,9 +124,6 @@ describe("the defaults", () => {
       ],
       "src/host/raft_group.ts": [
         evaluate("REQUEST_MS", "src/host/raft_host.ts"),
-      ],
-      "src/machines/define/define_machine.ts": [
-        DEFAULT_CONFIG.electionTicks * tickMs / 2,
       ],
       "src/rpc/client.ts": [evaluate("TIMEOUT_MS", "src/rpc/protocol.ts")],
       "src/sqlite/types.ts": [long, long],

@@ -47,6 +47,7 @@ const RUNTIME_DEPENDENT = [
     "host/engine/failing_disks",
     "host/snapshots/files",
     "host/snapshots/sockets",
+    "machines/define/large_calls",
     "machines/define/round_trip",
     "rpc/fragmentation",
     "rpc/live",

@@ -57,7 +57,7 @@ describe("an endless loop fails after the same work, whether earlier writes are 
   type Step = (
     it: typeof state,
     n: number,
-    ctx: CommandContext<number, { fill: unknown }>,
+    ctx: CommandContext<unknown, number>,
   ) => unknown;
   const STEPS: Record<string, Step> = {
     "changes a field": (it) => it.count++,

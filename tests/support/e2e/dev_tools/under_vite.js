@@ -4,7 +4,9 @@ import { EventEmitter, once } from "node:events";
 import { writeFile } from "node:fs/promises";
 import { basename } from "node:path";
 import process from "node:process";
-import { createServer } from "vite";
+
+// Vite is installed only in the test's project, where the type check cannot find it.
+const { createServer } = await import(import.meta.resolve("vite"));
 
 const [address] = process.argv.slice(2);
 const updates = new EventEmitter();

@@ -324,18 +324,47 @@ describe("a call is guarded", () => {
     return withTrio(newMachine, async ({ follower, world }) => {
       await world.value(callAll(follower));
       const app = rpcApp(follower, {
-        expose: ["walk"],
-        authorize: () => "ada",
+        expose: ["step", "walk"],
+        authorize: ({ input }) => `caller ${input}`,
       });
-      const limits = observe(machines);
-      for (const isFailover of [false, true]) {
-        await world.value(Promise.resolve(app.request("/queries/walk", {
-          method: "POST",
-          headers: { "content-type": "application/json" },
-          body: JSON.stringify({ input: 1, isFailover }),
-        })));
-        assertEquals(limits, isFailover ? [750] : []);
+      // Both run their schema for `authorize`, but only the query runs its handler here.
+      for (
+        const [path, count] of [["/queries/walk", 2], [
+          "/commands/step",
+          1,
+        ]] as const
+      ) {
+        for (const isFailover of [false, true]) {
+          const limits = observe(machines);
+          await world.value(Promise.resolve(app.request(path, {
+            method: "POST",
+            headers: { "content-type": "application/json" },
+            body: JSON.stringify({ input: 1, isFailover }),
+          })));
+          assertEquals(limits, Array(isFailover ? count : 0).fill(2_000));
+        }
       }
+    });
+  });
+
+  it("if it reruns a live query on a follower", () => {
+    const [newMachine, machines] = collect(stepper());
+    return withTrio(newMachine, async ({ leader, trio, world }) => {
+      await world.value(leader.commands.step(1));
+      const results = trio.members.map((it) =>
+        it.live.count()[Symbol.asyncIterator]()
+      );
+      const next = () =>
+        world.value(Promise.all(results.map((it) => it.next())));
+      await next();
+      const limits = machines.map((machine) => observe([machine]));
+      await world.value(leader.commands.step(1));
+      await next();
+      assertEquals(
+        limits,
+        trio.members.map((it) => it === leader ? [] : [2_000]),
+      );
+      await Promise.all(results.map((it) => it.return?.()));
     });
   });
 
