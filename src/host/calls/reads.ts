@@ -177,14 +177,9 @@ export class Reads<Q, A> {
         this.#addLeased(read);
       } else this.#enqueue(read);
     });
-    const { engine: { budget }, runner, settings } = this.#context;
-    // A guard costs more than a small query, so guarded ones share one in a turn.
-    const isGuarded = () =>
-      runner.internals.guardQueries !== undefined &&
-      (settings.alwaysGuard || this.#requiresGuard(query) ||
-        this.#context.lacksVoter());
-    const canServeNow = consistency !== "linearizable" && !isGuarded() &&
-      this.canServe;
+    const { budget } = this.#context.engine;
+    const canServeNow = consistency !== "linearizable" &&
+      !this.#waitsForTurn(query) && this.canServe;
     if (canServeNow && budget.admit(this)) runDetached(() => this.serve());
     // A quiesced member enforces no deadlines, so wake it if reads remain
     // pending, for example behind a slow query.
@@ -485,6 +480,17 @@ export class Reads<Q, A> {
     );
     if (error !== undefined) outcomes.push({ error });
     return outcomes;
+  }
+
+  /**
+   * A guard costs more than a small query, so guarded ones share one in a turn.
+   * Live queries wake in crowds, which must not overtake other reads.
+   */
+  #waitsForTurn(query: Q): boolean {
+    const { runner, settings } = this.#context;
+    return runner.internals.guardQueries !== undefined &&
+      (Object(query).subscriber !== undefined || this.#requiresGuard(query) ||
+        settings.alwaysGuard || this.#context.lacksVoter());
   }
 
   /**

@@ -13,6 +13,7 @@ import { KvStorage } from "../../../storage/kv/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { newQueue } from "../../support/e2e/machines/queue.ts";
 import { useQueue } from "../../support/e2e/machines/queue_story.ts";
+import { exceedLimit } from "./exceed_limit.ts";
 
 /** A Durable Object with one Raft member. */
 export class Member {
@@ -22,7 +23,8 @@ export class Member {
     this.#storage = state.storage;
   }
 
-  async fetch(): Promise<Response> {
+  async fetch({ url }: Request): Promise<Response> {
+    if (url.endsWith("/limit")) return Response.json(await exceedLimit());
     const member = await startCustomMember({
       id: 1,
       members: ["edge:1"],
