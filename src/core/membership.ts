@@ -124,6 +124,8 @@ export function isCaughtUp(raft: Raft, id: MemberId): boolean {
   if (raft.role !== "leader") return false;
   if (id === raft.id) return true;
   const progress = raft.tracker.progress.get(id);
+  // If its next entry has been compacted, the next send will be a snapshot.
+  if ((progress?.nextIndex ?? 0) < raft.log.firstIndex) return false;
   return isLive(raft, id) && progress?.state === "replicate" &&
     progress.catchUp.isCaughtUp;
 }

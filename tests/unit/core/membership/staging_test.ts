@@ -52,6 +52,23 @@ describe("a staging member (§4.2.1)", () => {
     time.until(() => cluster.node(1).conf.voters.includes(4), 20);
   });
 
+  it("is no longer caught up once its next entry has been compacted (H81)", () => {
+    const { cluster, time } = led({ config: { maxInflightCount: 1 } });
+    cluster.join(4);
+    change(cluster, { type: "addLearner", id: 4 });
+    const leader = cluster.node(1);
+    time.until(() => leader.isCaughtUp(4), 5);
+    cluster.drop = ({ to }) => to === 4;
+    for (const name of ["a", "b", "c"]) {
+      leader.propose([bytes(name)]);
+      cluster.settle();
+    }
+    assert(leader.isCaughtUp(4));
+    const { appliedIndex: index, conf } = leader;
+    leader.compact({ index, term: 1, conf }, index);
+    assert(!leader.isCaughtUp(4));
+  });
+
   it("becomes a voter even under constant writes (H81)", () => {
     const { cluster, time } = led();
     stage(cluster, 4);
