@@ -87,8 +87,14 @@ for (const runtime of RUNTIMES) {
         const { commands, queries } = cluster.connect();
         // The client learns which member leads.
         for (let count = 0; count < 3; count++) await commands.add({ step: 1 });
-        const call = name === "add" ? commands.add : queries.walk;
-        const send = () => codeOf(call({ step: 0 }, { timeoutMs }));
+        // A linearizable query could time out before it runs, which proves nothing.
+        const consistency = timeoutMs < 1_000 ? "stale" : "linearizable";
+        const send = () =>
+          codeOf(
+            name === "add"
+              ? commands.add({ step: 0 }, { timeoutMs })
+              : queries.walk({ step: 0 }, { consistency, timeoutMs }),
+          );
         let isSending = true;
         const sent = send().then(send).finally(() => isSending = false);
         const writer = cluster.connect();

@@ -339,7 +339,6 @@ export const BANK_MARKS = [
   "indexRestored",
   "indexListsOldRows",
   "indexedTableRenamed",
-  "indexPrefixDeleted",
   "indexRangeDeleted",
   "duplicateRefused",
   // Tasks.

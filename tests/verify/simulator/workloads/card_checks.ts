@@ -109,8 +109,7 @@ export class CardHistory {
       for (const other of this.#rows.keys()) {
         if (other < key || other >= write[2]) continue;
         this.#rows.delete(other);
-        const isPrefix = [decodeKey(key)].flat().length === 1;
-        this.#marks.hit(isPrefix ? "indexPrefixDeleted" : "indexRangeDeleted");
+        this.#marks.hit("indexRangeDeleted");
       }
     }
   }

@@ -36,7 +36,7 @@ export type CardKey = z.infer<typeof KEY>;
 export type Card = z.infer<typeof CARD>;
 export type CardEntry = readonly [CardKey, Card];
 
-/** Only `byLimit` can delete the cards of an account as one range. */
+/** Because of `byCode`, only `clear` deletes cards as one range. */
 const FIRST_INDEXES = {
   byLimit: { on: [0, "limit"] },
   byCode: { on: ["code"], unique: true },
@@ -187,7 +187,7 @@ const EDITS: readonly Edit[] = [
   (editor) => editInPlace(editor, editor.cards.index("byCode").get(drawCode())),
   ({ cards }, key) => cards.delete(key),
   ({ cards }, [account, slot]) =>
-    cards.deleteRange(
+    account === 0 ? cards.clear() : cards.deleteRange(
       slot % 2 === 0
         ? { prefix: [account] }
         : { from: [account, slot], to: [account + 1, 1] },
