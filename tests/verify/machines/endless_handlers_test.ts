@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { assert, assertEquals } from "@std/assert";
-import type { Problem } from "../../../mod.ts";
+import { isRaftError, type Problem } from "../../../mod.ts";
 import { connect } from "../../../src/rpc/client.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { ProcessCluster } from "../../support/e2e/cluster.ts";
@@ -148,20 +148,36 @@ for (const runtime of RUNTIMES) {
   });
 }
 
-/** Returns the problems that the pauses have caused. No call may fail. */
+/** Returns the problems that the pauses have caused. Every call must take effect once. */
 async function pauseUnderLoad(
   runtime: Runtime,
   size: number,
+  report: (text: string) => void,
 ): Promise<string[]> {
   await using cluster = await Walkers.start(runtime, { size });
   const { commands, queries } = cluster.connect();
   const input = { step: 1, end: 1e6 };
   let isPausing = true;
   let total = 0;
+  let shedCount = 0;
+  // A member that runs for 6% of the time is overloaded, and may say so.
+  const persist = async <T>(call: () => Promise<T>): Promise<T> => {
+    for (;; shedCount++, await sleep(500)) {
+      try {
+        return await call();
+      } catch (error) {
+        if (!isRaftError(error, "overloaded")) throw error;
+      }
+    }
+  };
   const load = Promise.all(Array.from({ length: 8 }, async () => {
     for (; isPausing; total += input.end) {
-      assertEquals(await queries.walk(input, PATIENT), input.end);
-      await commands.add(input, PATIENT);
+      assertEquals(
+        await persist(() => queries.walk(input, PATIENT)),
+        input.end,
+      );
+      const options = { ...PATIENT, idempotencyKey: crypto.randomUUID() };
+      await persist(() => commands.add(input, options));
     }
   }));
   for (let round = 0; round < scaled(200); round++) {
@@ -174,17 +190,22 @@ async function pauseUnderLoad(
   isPausing = false;
   await load;
   assertEquals(await queries.total(undefined, PATIENT), total);
-  return await cluster.listProblems();
+  const problems = await cluster.listProblems();
+  report(
+    `${size} on ${runtime}: ${
+      total / input.end
+    } writes, ${shedCount} calls shed, problems: [${problems}]`,
+  );
+  return problems;
 }
 
 describe("long pauses under load", () => {
-  it("fail no call, and interrupt no handler of a sole member", async (t) => {
+  it("lose no write, and interrupt no handler of a sole member", async (t) => {
     await Promise.all(RUNTIMES.map(async (runtime) => {
       const [sole, trio] = await Promise.all(
-        [1, 3].map((size) => pauseUnderLoad(runtime, size)),
-      );
-      t.diagnostic(
-        `three members on ${runtime} list: ${trio?.join() || "nothing"}`,
+        [1, 3].map((size) =>
+          pauseUnderLoad(runtime, size, (text) => t.diagnostic(text))
+        ),
       );
       assertEquals(sole, [], runtime);
       // After a pause, a member may briefly take a peer for silent.
