@@ -6,6 +6,7 @@ import { isRaftError, type Problem } from "../../../mod.ts";
 import { connect } from "../../../src/rpc/client.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { ProcessCluster } from "../../support/e2e/cluster.ts";
+import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import {
   commandFor,
   type Runtime,
@@ -21,7 +22,11 @@ const PATIENT = { timeoutMs: 120_000 };
 /** A member that is silent for this long is frozen. */
 const FROZEN_MS = 5_000;
 
+/** Restarts a member that has crashed, as a supervisor would. */
 class Walkers extends ProcessCluster {
+  readonly #children = new Map<number, TestProcess>();
+  readonly #crashes: string[] = [];
+
   static async start(
     runtime: Runtime,
     { alwaysGuard = false, size = 3 } = {},
@@ -29,18 +34,34 @@ class Walkers extends ProcessCluster {
     const program = bundleOf("tests/verify/machines/endless_member.ts");
     const ports = await freePorts(6);
     const cluster = new Walkers({
-      programs: [commandFor(runtime, program)],
+      programs: [],
       ports: { raft: ports.slice(0, 3), http: ports.slice(3) },
     });
     const ids = [1, 2, 3].slice(0, size);
-    return await cluster.closeOnError(cluster.#launchAll(ids, alwaysGuard));
+    return await cluster.closeOnError(
+      cluster.#launchAll(commandFor(runtime, program), ids, alwaysGuard),
+    );
+  }
+
+  override get live(): number[] {
+    return [...this.#children.keys()];
+  }
+
+  signalAll(signal: NodeJS.Signals): void {
+    for (const child of this.#children.values()) child.send(signal);
+  }
+
+  override async close(): Promise<void> {
+    const children = [...this.#children.values()];
+    this.#children.clear();
+    await Promise.all(children.map((child) => child.signal("SIGKILL")));
   }
 
   connect() {
     return connect<typeof newWalker>(this.live.map((id) => this.url(id)));
   }
 
-  /** Lists the problems of handlers, and `frozen` for each silent member. */
+  /** Lists the problems of handlers, the crashes, and `frozen` for each silent member. */
   async listProblems(): Promise<string[]> {
     const lists = await Promise.all(this.live.map(async (id) => {
       const signal = AbortSignal.timeout(FROZEN_MS);
@@ -51,18 +72,39 @@ class Walkers extends ProcessCluster {
       return problems.map(({ code, subject }) => `${code} ${subject}`)
         .filter((it) => /^(?:handler|call)/.test(it));
     }));
-    return lists.flat();
+    return [...lists.flat(), ...this.#crashes];
   }
 
-  async #launchAll(ids: number[], alwaysGuard: boolean): Promise<void> {
+  #supervise(id: number, command: Command): void {
+    const child = new TestProcess(command);
+    this.#children.set(id, child);
+    void child.ended.then(({ code, err, signal }) => {
+      if (!this.#children.has(id)) return;
+      this.#crashes.push(
+        `crashed with ${signal ?? code}: ${
+          /^error.*/im.exec(err) ?? "no message"
+        }`,
+      );
+      this.#supervise(id, command);
+    });
+  }
+
+  async #launchAll(
+    program: Command,
+    ids: number[],
+    alwaysGuard: boolean,
+  ): Promise<void> {
     for (const id of ids) {
-      this.launch(id, [JSON.stringify({
-        id,
-        alwaysGuard,
-        members: ids.map((it) => this.address(it)),
-        directory: this.memberDirectory(id),
-        port: this.port(id, "http"),
-      })]);
+      this.#supervise(id, [
+        ...program,
+        JSON.stringify({
+          id,
+          alwaysGuard,
+          members: ids.map((it) => this.address(it)),
+          directory: this.memberDirectory(id),
+          port: this.port(id, "http"),
+        }),
+      ]);
     }
     await this.until(
       "all members",
@@ -109,7 +151,7 @@ for (const runtime of RUNTIMES) {
         );
         const problems = await cluster.listProblems();
         assert(
-          problems.filter((it) => it === "frozen").length <= 1,
+          problems.filter((it) => /^(?:frozen|crashed)/.test(it)).length <= 1,
           `${problems}`,
         );
         assert(problems.includes(`handlerStopped ${name}`), `${problems}`);
@@ -159,14 +201,17 @@ async function pauseUnderLoad(
   const input = { step: 1, end: 1e6 };
   let isPausing = true;
   let total = 0;
-  let shedCount = 0;
+  let retryCount = 0;
   // A member that runs for 6% of the time is overloaded, and may say so.
   const persist = async <T>(call: () => Promise<T>): Promise<T> => {
-    for (;; shedCount++, await sleep(500)) {
+    for (;; retryCount++, await sleep(500)) {
       try {
         return await call();
       } catch (error) {
-        if (!isRaftError(error, "overloaded")) throw error;
+        // Three members can also lose their leader.
+        const isExpected = isRaftError(error) &&
+          (error.code === "overloaded" || size > 1 && error.retryable);
+        if (!isExpected) throw error;
       }
     }
   };
@@ -183,9 +228,9 @@ async function pauseUnderLoad(
   for (let round = 0; round < scaled(200); round++) {
     // Pauses that follow each other closely are the most dangerous ones on Deno.
     await Promise.race([load, sleep([200, 5, 30, 80][round % 4])]);
-    for (const id of cluster.live) cluster.process(id).send("SIGSTOP");
+    cluster.signalAll("SIGSTOP");
     await sleep(1_300);
-    for (const id of cluster.live) cluster.process(id).send("SIGCONT");
+    cluster.signalAll("SIGCONT");
   }
   isPausing = false;
   await load;
@@ -194,7 +239,7 @@ async function pauseUnderLoad(
   report(
     `${size} on ${runtime}: ${
       total / input.end
-    } writes, ${shedCount} calls shed, problems: [${problems}]`,
+    } writes, ${retryCount} retries, problems: [${problems}]`,
   );
   return problems;
 }
@@ -208,11 +253,12 @@ describe("long pauses under load", () => {
         ),
       );
       assertEquals(sole, [], runtime);
-      // After a pause, a member may briefly take a peer for silent.
-      assertEquals(
-        trio?.filter((it) => !it.startsWith("handlerInterrupted")),
-        [],
-      );
+      // Paused peers are silent, which turns the guard on. Deno can deliver its
+      // interruption too late, and then ends the process.
+      const known = runtime === "deno"
+        ? /^(?:handlerInterrupted|crashed)/
+        : /^handlerInterrupted/;
+      assertEquals(trio?.filter((it) => !known.test(it)), []);
     }));
   });
 });
