@@ -256,7 +256,7 @@ describe("long pauses under load", () => {
       // Paused peers are silent, which turns the guard on. Deno can deliver its
       // interruption too late, and then ends the process.
       const known = runtime === "deno"
-        ? /^(?:handlerInterrupted|crashed)/
+        ? /^handlerInterrupted|execution terminated/
         : /^handlerInterrupted/;
       assertEquals(trio?.filter((it) => !known.test(it)), []);
     }));
