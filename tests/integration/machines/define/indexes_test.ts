@@ -505,6 +505,26 @@ describe("A range deletion", () => {
     read(leader, assertMatchesScan);
   });
 
+  it("updates the indexes of a member whose leader does not know them", () => {
+    const ranges = [
+      { prefix: ["a"] },
+      { from: ["a", 3], to: ["a", 7] },
+      { from: ["a", 5], to: ["b", 1] },
+    ] as const;
+    for (const range of ranges) {
+      const leader = new Leader(release({ isIndexed: false }));
+      run(leader, fill(10));
+      for (const id of [0, 1]) {
+        run(leader, (mails) => mails.set(["b", id], mail(`to${id}`)));
+      }
+      run(leader, (mails) => mails.deleteRange(range));
+      const follower = new Leader(release());
+      follower.log.push(...leader.log);
+      follower.apply();
+      read(follower, assertMatchesScan);
+    }
+  });
+
   it("is applied over several turns if the leader does not know the index", async () => {
     await withTrio(release({ isIndexed: false }), async (group) => {
       const { follower, leader, trio, world } = group;
