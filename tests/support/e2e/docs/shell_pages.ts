@@ -212,7 +212,9 @@ export function describePages(name: string, options: PageOptions): void {
 function declareTests(
   { needs = [], pages, prelude = "", shared = [], situations }: PageOptions,
 ): void {
-  const found = pages.flatMap((page) => [...sectionsOf(page)]);
+  const found = pages.flatMap((page) => [...sectionsOf(page)])
+    // A section that only shows a manifest has no commands.
+    .filter(([, blocks]) => blocks.some(({ language }) => language !== "yaml"));
   const sections = new Map(found);
   const isUpdate = Deno.env.get("BALSA_UPDATE") === "1";
   const updates: { readonly block: Block; readonly output: string }[] = [];
