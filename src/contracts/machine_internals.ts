@@ -106,21 +106,25 @@ export interface MachineInternals {
    */
   readonly stateBytes?: (() => number) | undefined;
   /**
-   * Called once per start. From `quota()` bytes on, the machine must refuse to
-   * grow. The quota varies over time and among members, so only the leader's
+   * Called once per start. From `quota(1)` bytes on, the machine must refuse new
+   * data. The quota varies over time and among members, so only the leader's
    * fork and `dueCommands` may act on it, and never `apply`. Memory that
    * `stateBytes` leaves out must be sized by `evenShare()`, because the quota of
    * each group includes all that is free on the host.
    */
   readonly limitState?:
-    | ((quota: () => number, evenShare: () => number) => void)
+    | ((quota: Quota, evenShare: () => number) => void)
     | undefined;
   /** The tasks that the machine declares. Absent if there are none. */
   readonly taskNames?: readonly string[] | undefined;
   /** Performs tasks until `host.whileLeading` ends. See `RaftGroup.work`. */
   readonly work?: ((host: TaskHost) => Promise<void>) | undefined;
-  /** True from the start of a task until its outcome is applied. */
+  /** True while a change of the leader would count as a crash of some task. */
   readonly isWorking?: (() => boolean) | undefined;
+  /** Begins no more tasks. Resolves when the running ones have finished. */
+  readonly drainTasks?: (() => Promise<void>) | undefined;
+  /** Excuses the running tasks, and begins no others until `until` settles. */
+  readonly handBackTasks?: ((until: Promise<void>) => void) | undefined;
   /** Called once per start, for a machine that has readers or long work of its own. */
   readonly shareBudget?: ((budget: ReaderBudget) => void) | undefined;
   /**
@@ -133,6 +137,15 @@ export interface MachineInternals {
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
 }
+
+/** The part of its quota by which a state may exceed it to finish accepted work. */
+export const RESERVE = 1 / 4;
+
+/**
+ * Returns the quota in bytes that a member would have with `scale` times as much
+ * memory. That is no simple multiple if groups share the memory.
+ */
+export type Quota = (scale: number) => number;
 
 /** What a machine needs to decide how long a call may block its member. */
 export interface CallLimits {
@@ -155,6 +168,8 @@ export interface TaskHost {
   >;
   /** Makes the host call `dueCommands` soon. */
   readonly requestCheck: () => void;
+  /** Calls `start` when Raft can spare the time. */
+  admit(start: () => void): Promise<void>;
   whileLeading(lead: (signal: AbortSignal, term: Term) => void): Promise<void>;
 }
 

@@ -69,7 +69,10 @@ export interface TaskContext {
    * every attempt, so pass it to the other side as an idempotency key.
    */
   readonly key: string;
-  /** Counts the attempts from 1, including those that a crash has cut short. */
+  /**
+   * Counts from 1, and rises with each attempt that fails or that a failover cuts
+   * short. After a graceful stop, the next leader repeats the same number.
+   */
   readonly attempt: number;
 }
 

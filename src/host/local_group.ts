@@ -413,6 +413,7 @@ export class LocalGroup<
       maxEntryBytes: this.#options.settings.core.maxEntryBytes,
       functions: functions as TaskHost["functions"],
       requestCheck: () => member.checkTimeouts(),
+      admit: (start) => this.#options.engine.budget.run(start, functions),
       // Unlike a leader job, a worker lets idle connections close, since a due task
       // wakes the group.
       whileLeading: (lead) => whileLeading(this, lead, options.signal),

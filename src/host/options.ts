@@ -251,14 +251,14 @@ export interface GroupOptions<C, R, Q, A, E = C> {
     readonly maxEntryBytes?: number | undefined;
     /**
      * The quota of the state in bytes, see `stateBytes` of the status. At 80%, the
-     * member lists a problem. From the quota on, commands that would grow the
-     * state fail with `storeFull`. The leader's quota applies. Allow for four
-     * times as much memory, plus 300 MiB.
+     * member lists a problem. From the quota on, commands that add data fail with
+     * `storeFull`, while accepted work may use a quarter more. The leader's quota
+     * applies. Allow for five times as much memory, plus 300 MiB.
      *
      * Only machines of `defineMachine` and `KvMachine` count their state. With any
      * other machine, this option makes the start fail.
      *
-     * @default {(memory - 300 MiB) / 4, at least 16 MiB, shared by the host's groups}
+     * @default {(memory - 300 MiB) / 5, at least 16 MiB, shared by the host's groups}
      */
     readonly maxStateBytes?: number | undefined;
     /**

@@ -17,6 +17,7 @@ import {
 } from "../codec/options.ts";
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { StopReason } from "../contracts/status.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -45,8 +46,9 @@ export interface ShutdownOptions {
    */
   readonly drainMs?: number | undefined;
   /**
-   * Milliseconds that in-flight requests get to finish after `close`. The
-   * member then stops regardless, which also ends all `watch` streams.
+   * Milliseconds that running requests and tasks get to finish after `close`.
+   * The member then stops regardless, which ends all `watch` streams and leaves
+   * the unfinished tasks to the next leader.
    *
    * @default {5_000}
    */
@@ -114,7 +116,7 @@ type Settings = z.output<typeof OPTIONS>;
  * fails, and then exits the process with an {@linkcode ExitCode}.
  *
  * 1. `status().ready` turns false, but calls keep working for `drainMs`.
- * 2. `close` is called, and running requests get `graceMs` to finish.
+ * 2. `close` is called, and running requests and tasks get `graceMs` to finish.
  * 3. A leader transfers its leadership, the member stops, and the process exits,
  *    all within 12 s.
  *
@@ -205,7 +207,10 @@ class Shutdown {
       await sleep(drainMs);
     }
     const closing = this.#close();
-    await this.#within(graceMs, closing);
+    const tasks = reason === null
+      ? []
+      : listMembers(this.#target).map(drainTasks);
+    await this.#within(graceMs, Promise.all([closing, ...tasks]));
     if (!await this.#within(STOP_MS, this.#stop())) {
       this.#report(`cannot stop within ${STOP_MS} ms`);
     }
@@ -306,7 +311,7 @@ class Shutdown {
   }
 
   /** Returns false if `work` takes longer than `ms`. */
-  #within(ms: number, work: Promise<void>): Promise<boolean> {
+  #within(ms: number, work: Promise<unknown>): Promise<boolean> {
     const late = sleep(ms, { signal: this.#done.signal });
     return Promise.race([work.then(() => true), late.then(() => false)]);
   }
@@ -321,6 +326,11 @@ function listMembers(target: Target): AnyGroup[] {
   return "groups" in target
     ? target.groups().flatMap((group) => target.member(group) ?? [])
     : [target];
+}
+
+async function drainTasks(group: AnyGroup): Promise<void> {
+  const member = LocalGroup.memberOf(group);
+  await Promise.race([member?.runner.internals.drainTasks?.(), member?.ended]);
 }
 
 /**

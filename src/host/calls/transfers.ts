@@ -35,6 +35,8 @@ class Transfer extends PendingCall<void> {
    * a leader). `null` until the next tick.
    */
   giveUpAt: number | null = null;
+  /** Until then, a leader waits for its tasks to be handed back. */
+  handBackUntil = 0;
 
   constructor(
     target: MemberId | undefined,
@@ -65,11 +67,15 @@ export class Transfers {
    * successor. Resolves when that member is the leader.
    */
   request(to: MemberId | undefined, wait: Wait): Promise<void> {
-    return new Promise((resolve, reject) => {
+    const { clock, electionMs, runner } = this.#context;
+    const done = new Promise<void>((resolve, reject) => {
       const transfer = new Transfer(to, wait, resolve, reject);
+      transfer.handBackUntil = clock.now() + electionMs / 2;
       this.#calls.add(transfer);
       this.#context.inTurn(() => this.#begin(transfer));
     });
+    runner.internals.handBackTasks?.(done);
+    return done;
   }
 
   /** Address of the leader's host, or `null` if no leader is known. */
@@ -202,15 +208,21 @@ export class Transfers {
     } else if (!this.#mayLead(target)) {
       const why = `member ${target} is not a voter that can lead`;
       this.#refuse(transfer, "notMember", why);
-    } else if (core.role === "leader" && !this.#context.isAlive(target)) {
-      // A transfer blocks writes, so `tick` starts it only once the target
-      // responds. Wake the leader so that it sends the target heartbeats.
+    } else if (core.role === "leader" && this.#mustWait(transfer, target)) {
+      // `tick` tries again, and the target needs heartbeats to respond to.
       core.wake();
     } else {
       transfer.to = target;
       transfer.giveUpAt = null;
       core.transferLeadership(target);
     }
+  }
+
+  /** A transfer blocks writes, including those that hand back the tasks. */
+  #mustWait({ handBackUntil }: Transfer, target: MemberId): boolean {
+    const { clock, runner: { internals } } = this.#context;
+    return !this.#context.isAlive(target) ||
+      internals.isWorking?.() === true && clock.now() < handBackUntil;
   }
 
   /**

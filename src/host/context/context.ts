@@ -113,7 +113,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     const quota = this.quota = stateBytes &&
       new StateQuota(engine.memory, stateBytes, settings.maxStateBytes);
     if (quota !== undefined) {
-      limitState?.(() => quota.maxBytes, () => quota.evenShare);
+      limitState?.((scale) => quota.scaled(scale), () => quota.evenShare);
     }
   }
 

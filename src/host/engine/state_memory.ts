@@ -7,6 +7,7 @@
  *
  * @module
  */
+import { RESERVE } from "../../contracts/machine_internals.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import {
   type MemoryLimits,
@@ -24,7 +25,7 @@ const PEAK_FACTOR = 4;
 /** Keeps small containers usable. */
 const MIN_BYTES = 16 * MIB;
 /** An isolate has 128 MB, and uses smaller buffers than a process. */
-const WORKERD_BYTES = 24 * MIB;
+const WORKERD_BYTES = 19 * MIB;
 /** Applies if the runtime does not report its memory. */
 const ASSUMED_MEMORY = 1_024 * MIB;
 /** Reserved in equal parts, so that one group cannot starve all others. */
@@ -39,8 +40,11 @@ export function defaultQuota(
   { heap, process }: MemoryLimits,
   threads: number,
 ): number {
-  const bytes = Math.max(MIN_BYTES, (process - PROCESS_BYTES) / PEAK_FACTOR);
-  return Math.floor(Math.min(bytes / threads, heap));
+  const bytes = Math.min(
+    (process - PROCESS_BYTES) / PEAK_FACTOR / threads,
+    heap,
+  );
+  return Math.floor(Math.max(MIN_BYTES / threads, bytes / (1 + RESERVE)));
 }
 
 /** The memory for the states of one host, or of one of its worker threads. */
@@ -65,8 +69,9 @@ export class StateMemory {
   }
 
   /** Returns how large a state of `bytes` may become beside the others. */
-  shareOf(bytes: number): number {
-    const { maxBytes, sharerCount, usedBytes } = this;
+  shareOf(bytes: number, scale: number): number {
+    const { sharerCount, usedBytes } = this;
+    const maxBytes = this.maxBytes * scale;
     const reserved = maxBytes * RESERVED_RATIO / sharerCount;
     const taken = usedBytes - bytes + (sharerCount - 1) * reserved;
     return Math.floor(Math.max(reserved, maxBytes - taken));
@@ -127,11 +132,15 @@ export class StateQuota {
   }
 
   get maxBytes(): number {
+    return this.scaled(1);
+  }
+
+  /** See `Quota`. */
+  scaled(scale: number): number {
+    if (this.#fixedBytes !== undefined) return this.#fixedBytes * scale;
     // A stopped member still has a status, but no share.
-    return this.#fixedBytes ??
-      (this.#isClosed
-        ? this.#memory.maxBytes
-        : this.#memory.shareOf(this.#bytes));
+    if (this.#isClosed) return this.#memory.maxBytes;
+    return this.#memory.shareOf(this.#bytes, scale);
   }
 
   /** The quota if all groups of the host were equally large. */
@@ -154,7 +163,7 @@ export class StateQuota {
       return [{
         code: "storeFull",
         message:
-          `the state has ${bytes} bytes, and this member's quota is ${maxBytes}. While it leads, commands that grow the state fail. While another member leads, it may run out of memory. ${ADVICE}`,
+          `the state has ${bytes} bytes, and this member's quota is ${maxBytes}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${ADVICE}`,
       }];
     }
     // The host warns for the groups that share its quota.
@@ -177,6 +186,6 @@ function warn(subject: string, bytes: number, maxBytes: number): Problem[] {
   return bytes < maxBytes * WARNING_RATIO ? [] : [{
     code: "stateNearQuota",
     message:
-      `${subject} ${bytes} bytes, and the quota is ${maxBytes}, at which commands that grow the state fail. ${ADVICE}`,
+      `${subject} ${bytes} bytes, and the quota is ${maxBytes}, at which commands that add data fail. ${ADVICE}`,
   }];
 }

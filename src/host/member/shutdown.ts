@@ -41,13 +41,14 @@ export class GracefulShutdown {
   }
 
   /**
-   * Waits up to one election timeout for pending proposals, and up to two more
-   * for a leadership transfer, trying a second successor if necessary.
+   * Waits up to one election timeout for pending proposals and for the tasks to
+   * be handed back, and up to two more for a
+   * leadership transfer, trying a second successor if necessary.
    */
   async prepare(): Promise<void> {
     const { clock, electionMs } = this.#context;
-    const { pendingWriteCount, transfers } = this.#calls;
-    if (!this.#isOver && pendingWriteCount > 0) {
+    const { transfers } = this.#calls;
+    if (!this.#isOver && this.#hasWrites) {
       this.#deadline = clock.now() + electionMs;
       await new Promise<void>((resolve) => this.#endWait = resolve);
     }
@@ -68,8 +69,13 @@ export class GracefulShutdown {
 
   /** Ends the wait if no proposal is pending or the deadline has passed. */
   check(now: number): void {
-    const { pendingWriteCount } = this.#calls;
-    if (pendingWriteCount === 0 || now >= this.#deadline) this.#endWait?.();
+    if (!this.#hasWrites || now >= this.#deadline) this.#endWait?.();
+  }
+
+  get #hasWrites(): boolean {
+    const { core, runner: { internals } } = this.#context;
+    return this.#calls.pendingWriteCount > 0 ||
+      core.role === "leader" && internals.isWorking?.() === true;
   }
 
   /** Ends {@linkcode prepare} early because the member has stopped. */

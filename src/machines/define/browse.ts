@@ -12,7 +12,13 @@ import { type Bounds, decodeKey } from "./keys.ts";
 import type { Row } from "./records.ts";
 import type { Release } from "./release.ts";
 import { FIELDS, type Tables } from "./store.ts";
-import { isSetAside, readAttempts, type Timer, TIMERS } from "./timers.ts";
+import {
+  countCrashes,
+  isSetAside,
+  readAttempts,
+  type Timer,
+  TIMERS,
+} from "./timers.ts";
 
 /** The query behind {@linkcode listTables}. */
 export const LIST_TABLES = "$tables";
@@ -123,8 +129,10 @@ function inspectTimer(
     const kind = release?.commands.has(name) ? "command" : undefined;
     return { kind, state, failures };
   }
-  const [count, attemptTerm] = readAttempts(store, id);
-  return count > 0 && attemptTerm >= term
-    ? { kind: "task", state: "running", failures: failures + count - 1 }
-    : { kind: "task", state, failures: failures + count };
+  const attempts = readAttempts(store, id);
+  return {
+    kind: "task",
+    state: attempts[0] > 0 && attempts[1] >= term ? "running" : state,
+    failures: failures + countCrashes(attempts, term),
+  };
 }

@@ -12,7 +12,7 @@
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { parseWith } from "../../codec/parse.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
-import type { MachineFork } from "../../contracts/machine_internals.ts";
+import type { MachineFork, Quota } from "../../contracts/machine_internals.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
@@ -42,7 +42,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
-import { measureGrowth, storeFull } from "./growth.ts";
+import { findLimit, measureGrowth, type Stage, storeFull } from "./growth.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
 import { MissedEditError } from "./index_overlay.ts";
 import {
@@ -58,7 +58,14 @@ import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
 import { isOverLimit, WorkBudget } from "./work_budget.ts";
-import { readAttempts, SETTLEMENT, Timers } from "./timers.ts";
+import {
+  abbreviate,
+  BRIEF_ERROR_LENGTH,
+  readAttempts,
+  SETTLEMENT,
+  type Settlement,
+  Timers,
+} from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import type { MachineProblems } from "./problems.ts";
 import {
@@ -73,7 +80,7 @@ export interface ForkSource {
   readonly view: StateView;
   readonly problems: MachineProblems;
   /** See `MachineInternals.limitState`. */
-  readonly quota: () => number;
+  readonly quota: Quota;
   /** The applied state. */
   readonly store: Store;
   /** Index of the last effect in `store`. */
@@ -216,15 +223,42 @@ export class Fork implements MachineFork {
     const [store, now] = [this.#staged, Date.now()];
     const { release } = this.#source;
     if (name === EXPIRE) return expireKeys(store, release, place.maxBytes);
-    const transaction = this.#begin(store);
-    const timers = new Timers(transaction);
-    if (name === ATTEMPT) {
-      timers.recordAttempt(parseTimerId(input), now, place.term, release.tasks);
-    } else if (name === SETTLE) {
-      timers.settle(parseWith(SETTLEMENT, input), now, place, release.tasks);
-    } else if (name === REWIND) timers.rewind(store, now, place.maxBytes);
-    else return undefined;
+    if (name === SETTLE) {
+      return this.#settle(parseWith(SETTLEMENT, input), place);
+    }
+    if (name === REWIND) {
+      return this.#editTimers((it) => it.rewind(store, now, place.maxBytes));
+    }
+    if (name !== ATTEMPT) return undefined;
+    return this.#editTimers((timers) =>
+      timers.recordAttempt(parseTimerId(input), now, place.term, release)
+    );
+  }
+
+  #editTimers(edit: (timers: Timers) => void): Write[] {
+    const transaction = this.#begin(this.#staged);
+    edit(new Timers(transaction));
     return transaction.writes();
+  }
+
+  /** A result that does not fit stays with the task runner, which offers it again. */
+  #settle(settlement: Settlement, place: Place): Write[] {
+    const { tasks } = this.#source.release;
+    const settle = (change: Partial<Settlement>) =>
+      this.#editTimers((timers) =>
+        timers.settle({ ...settlement, ...change }, Date.now(), place, tasks)
+      );
+    const { error } = settlement;
+    const writes = settle({ error: error && this.#toReason(error, place) });
+    return this.#isRefused(writes, "result")
+      ? settle({ excuse: "storeFull" })
+      : writes;
+  }
+
+  /** Returns what a timer stores of its failure. */
+  #toReason(error: unknown, { maxBytes }: Place): string {
+    const reason = abbreviate(error, maxBytes);
+    return this.#isFull("new") ? reason.slice(0, BRIEF_ERROR_LENGTH) : reason;
   }
 
   /** Merges the effects of as many calls as time and space allow. */
@@ -391,7 +425,7 @@ export class Fork implements MachineFork {
     // A bug has changed nothing, and the retry should work once it is fixed.
     const stored = reply.error?.isBug
       ? []
-      : keyed.record(reply, this.#source.quota());
+      : keyed.record(reply, this.#source.quota(1));
     return [reply, [...writes, ...stored], events];
   }
 
@@ -415,24 +449,40 @@ export class Fork implements MachineFork {
       // one.
       return [reply, [], []];
     }
-    if (this.#isRefused(effect[1], transaction)) throw storeFull(call.name);
+    if (this.#isRefused(effect[1], undefined, transaction)) {
+      throw storeFull(call.name);
+    }
     return effect;
   }
 
   /**
    * Returns true if the store is full, and the writes would grow it. A handler
    * is not charged for the old rows that it reads, or it could not even delete.
+   *
+   * @param stage By default, the writes decide.
    */
-  #isRefused(writes: readonly Write[], handler?: Transaction): boolean {
+  #isRefused(
+    writes: readonly Write[],
+    stage?: Stage,
+    handler?: Transaction,
+  ): boolean {
+    if (!this.#isFull("new")) return false;
+    const growth = measureGrowth(this.#staged, writes);
+    return growth.bytes > (handler?.conversionBytes ?? 0) &&
+      this.#isFull(stage ?? growth.stage);
+  }
+
+  #isFull(stage: Stage): boolean {
     const store = this.#staged;
-    return store.reaches(this.#source.quota()) &&
-      measureGrowth(store, writes) > (handler?.conversionBytes ?? 0);
+    return store.reaches(findLimit(store, this.#source.quota, stage));
   }
 
   #fire(id: string, place: Place): Executed {
     const now = Date.now();
     const first = this.#begin(this.#staged);
-    const [name] = new Timers(first).takeDue(id, now) ?? [];
+    const timers = new Timers(first);
+    timers.deferUnknown(id, now, this.#source.release);
+    const [name] = timers.takeDue(id, now) ?? [];
     if (name === undefined) {
       return this.#complete([NO_VALUE, first.writes(), []], FIRE, place);
     }
@@ -450,16 +500,18 @@ export class Fork implements MachineFork {
         // The result is discarded, so it need not fit in the entry.
         return this.#run(transaction, { name }, input, place, MAX_VALUE_BYTES);
       });
-      if (!this.#isRefused(writes, transaction)) {
+      if (!this.#isRefused(writes, "timer", transaction)) {
         return this.#complete([NO_VALUE, writes, events], name, place);
       }
     } catch (error) {
       this.#source.problems.timerFailed(name, error);
       failure = error;
     }
-    const retry = this.#begin(this.#staged);
-    new Timers(retry).postpone(id, now, failure, place.maxBytes);
-    return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
+    const reason = this.#toReason(failure, place);
+    const retry = this.#editTimers((it) =>
+      it.postpone(id, now, failure, reason)
+    );
+    return this.#complete([NO_VALUE, retry, []], FIRE, place);
   }
 
   #migrate(place: Place): Executed {
@@ -473,7 +525,7 @@ export class Fork implements MachineFork {
         }
         return transaction.writes();
       });
-      if (!this.#isRefused(writes)) {
+      if (!this.#isRefused(writes, "new")) {
         return this.#complete([NO_VALUE, writes, []], MIGRATION, place);
       }
     } catch (cause) {

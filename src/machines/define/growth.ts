@@ -1,6 +1,10 @@
 /**
  * Decides which writes a full store refuses.
  *
+ * New work stops at the quota. Accepted work often has to grow before it can be
+ * deleted, so it continues in a *reserve*. Each later stage of that work may use
+ * more of the reserve, so that no stage can block the ones that drain it.
+ *
  * Only the application's own data counts here: rows, fields and the commands of
  * timers. The library's records of keys, retries and migrations have limits of
  * their own, and must neither block a delete nor offset an insert.
@@ -9,31 +13,57 @@
  */
 import { decodeCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { RaftError } from "../../contracts/errors.ts";
+import { type Quota, RESERVE } from "../../contracts/machine_internals.ts";
 import type { RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
-import { isInternal, type Tables, type Write } from "./store.ts";
-import { type Timer, TIMERS } from "./timers.ts";
+import { measureKeys } from "./idempotency.ts";
+import { FIELDS, isInternal, type Tables, type Write } from "./store.ts";
+import { RETRY_BYTES, type Timer, TIMERS } from "./timers.ts";
 
-/** Returns how many bytes more the writes of one transaction add than remove. */
-export function measureGrowth(store: Tables, writes: readonly Write[]): number {
+/** The part of the reserve that each stage may use. */
+const STAGES = { new: 0, update: 0.4, timer: 0.8, result: 1 };
+export type Stage = keyof typeof STAGES;
+
+/** Returns the size of the store at which a stage may no longer grow it. */
+export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
+  if (stage === "new") return quota(1);
+  // A full store still accepts idempotency keys, which must not use up the reserve.
+  return quota(1 + RESERVE * STAGES[stage]) + measureKeys(store);
+}
+
+/**
+ * Returns how many bytes more the writes of one transaction add than remove. They
+ * are new work if they raise the number of rows, or that of timers without
+ * changing a row.
+ */
+export function measureGrowth(
+  store: Tables,
+  writes: readonly Write[],
+): { bytes: number; stage: Stage } {
   /** Ranges may overlap each other, and the rows that are written after them. */
-  const trimmed = new Map<string, RecordTree | undefined>();
-  let growth = 0;
-  for (const write of writes) {
-    const [table, key, to, value] = write;
+  const trimmed = new Map<string, RecordTree>();
+  let [bytes, timers] = [0, 0];
+  let rows: number | undefined;
+  for (const [table, key, to, value] of writes) {
+    let added: number;
     if (typeof to === "string") {
       const tree = trimmed.get(table) ?? store.tree(table)?.fork();
+      if (tree === undefined) continue;
       trimmed.set(table, tree);
-      growth -= tree?.measureRange(key, to) ?? 0;
-      tree?.deleteRange(key, to);
-      continue;
+      bytes -= tree.measureRange(key, to);
+      added = tree.rank(key) - tree.rank(to);
+      tree.deleteRange(key, to);
+    } else {
+      const old = trimmed.has(table)
+        ? trimmed.get(table)?.get(key)
+        : store.get(table, key);
+      bytes += weigh(table, key, value) - weigh(table, key, old?.value);
+      added = Number(value !== undefined) - Number(old !== undefined);
     }
-    const old = trimmed.has(table)
-      ? trimmed.get(table)?.get(key)
-      : store.get(table, key);
-    growth += weigh(table, key, value) - weigh(table, key, old?.value);
+    if (table === TIMERS) timers += added;
+    else if (table !== FIELDS && !isInternal(table)) rows = (rows ?? 0) + added;
   }
-  return growth;
+  return { bytes, stage: (rows ?? timers) > 0 ? "new" : "update" };
 }
 
 function weigh(table: string, key: string, value?: Uint8Array): number {
@@ -41,7 +71,8 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
   if (table === TIMERS) {
     // Without its id and its failures, a timer that restarts itself keeps its size.
     const [name, input] = decodeCbor(value) as Timer;
-    return measureRecord("", encodeCborBriefly([name, input], Infinity));
+    const bytes = encodeCborBriefly([name, input], Infinity);
+    return RETRY_BYTES + measureRecord("", bytes);
   }
   return isInternal(table) ? 0 : measureRecord(key, value);
 }

@@ -191,6 +191,11 @@ export function* checkKeyCapacity(
   };
 }
 
+/** Returns the memory that all keys need. */
+export function measureKeys(store: Tables): number {
+  return readTotals(store)[2];
+}
+
 /** Returns 132 bits as text. */
 export function digestKey(
   { caller = NO_CALLER, idempotencyKey }: NamedCall,

@@ -45,6 +45,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
+import { findLimit } from "./growth.ts";
 import type { Guard } from "./guard.ts";
 import { planExpiry } from "./idempotency.ts";
 import { Indexer } from "./indexer.ts";
@@ -60,6 +61,7 @@ import { type RangeListener, ReadSet, Subscriptions } from "./subscriptions.ts";
 import { TaskRunner } from "./task_runner.ts";
 import { isOverLimit, WorkBudget } from "./work_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
+import { measureRetries } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes } from "./values.ts";
 import { MachineProblems } from "./problems.ts";
@@ -116,7 +118,10 @@ export class TableMachine
     const guard = this.guard = view.guard;
     guard.onInterrupted = () => problems.requestReview();
     this.#indexer = new Indexer(release, guard);
-    this.#tasks = new TaskRunner(release);
+    this.#tasks = new TaskRunner(release, () => {
+      const { quota, store } = this.#own;
+      return store.bytes < findLimit(store, quota, "result");
+    });
     this.#own = {
       release,
       view,
@@ -150,23 +155,30 @@ export class TableMachine
         ...guard.problems(),
         ...this.#check.problems,
         ...this.#tasks.problems(this.#own.store),
-        ...problems.list(this.#own.store, this.#own.quota()),
+        ...problems.list(this.#own.store, this.#own.quota(1)),
       ],
       watchProblems: (review) => problems.onChange = review,
       limitCallTime: (limits) => guard.limits = limits,
       guardQueries: (work, isRequired) => guard.share(work, { isRequired }),
       guardCall: (name, work, isRequired) =>
         guard.run(name, work, { isRequired }),
-      stateBytes: () => this.#own.store.bytes + this.#own.store.indexBytes,
+      stateBytes: () => this.#own.store.bytes + this.#overheadBytes,
       limitState: (quota) =>
-        this.#own.quota = () => quota() - this.#own.store.indexBytes,
+        this.#own.quota = (scale) => quota(scale) - this.#overheadBytes,
       shareBudget: (budget) => this.#budget = budget,
       ...release.tasks.size > 0 && {
         taskNames: [...release.tasks.keys()],
         work: (host) => this.#tasks.work(host),
-        isWorking: () => this.#tasks.isBusy,
+        isWorking: () => this.#tasks.isWorking,
+        drainTasks: () => this.#tasks.drain(),
+        handBackTasks: (until) => this.#tasks.handBack(until),
       },
     });
+  }
+
+  /** What counts toward the quota besides the rows. */
+  get #overheadBytes(): number {
+    return this.#own.store.indexBytes + measureRetries(this.#own.store);
   }
 
   /** Returns a promise only if indexes make a range deletion too long for a turn. */
@@ -330,7 +342,7 @@ export class TableMachine
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
     if (oldest < own || !this.#check.isStamped) {
-      this.#isMigrationPaused &&= store.bytes >= this.#own.quota();
+      this.#isMigrationPaused &&= store.bytes >= this.#own.quota(1);
       // Another group of the host may make room, which does not wake this one.
       if (this.#isMigrationPaused) wakeAt = wallNow + MIGRATION_RETRY_MS;
       else if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });

@@ -86,7 +86,7 @@ export class MachineProblems {
 
   timerFailed(name: string, cause: unknown): void {
     if (isOverLimit(cause)) this.exceededLimit(name, cause);
-    else if (this.#release.commands.has(name)) this.handlerThrew(name, cause);
+    else this.handlerThrew(name, cause);
   }
 
   migrationFailed(error: Error): void {

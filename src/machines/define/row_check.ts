@@ -107,7 +107,7 @@ export function nameAfterUpgrade(
 }
 
 function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
-  const [name, input] = decodeOwnCbor(row.value) as Timer;
+  const [name, input, , , , , wasInvalid] = decodeOwnCbor(row.value) as Timer;
   const refuse = (why: string) => {
     const [, id] = decodeKey(key) as [number, string];
     return new TypeError(
@@ -116,6 +116,7 @@ function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
   };
   const handler = commands.get(name) ?? tasks.get(name);
   if (handler === undefined) throw refuse("this release lacks");
+  if (wasInvalid) return;
   try {
     handler.parse(input);
   } catch (error) {

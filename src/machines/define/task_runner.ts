@@ -7,12 +7,16 @@
  * crashing its process is set aside like a timer. Both requests are due commands,
  * which the host retries, and never forwards to another leader.
  *
+ * A leader that leaves on purpose first *hands back* its attempts: it commits an
+ * excuse for each, so that they do not count.
+ *
  * @module
  */
 import type { TaskHost } from "../../contracts/machine_internals.ts";
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
+import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { MAX_INPUT_VALUES, SizeMeter } from "../../codec/value_size.ts";
 import { addOnAbort } from "../../util/aborts.ts";
 import { ATTEMPT, SETTLE } from "./calls.ts";
@@ -20,6 +24,7 @@ import type { Release, Task } from "./release.ts";
 import type { Store } from "./store.ts";
 import {
   abbreviate,
+  countCrashes,
   isSetAside,
   readAttempts,
   readTimer,
@@ -42,6 +47,8 @@ const STAGGER_MS = 1_000;
 /** The time that a member gets to call `work` after its start. */
 const ATTACH_MS = 10_000;
 const LATE_MS = 300_000;
+/** Another group of the host may make room for a result, which wakes nobody. */
+const ROOM_POLL_MS = 60_000;
 
 type Outcome = Omit<Settlement, "id" | "attempt">;
 
@@ -51,8 +58,10 @@ interface Run {
   readonly attempt: number;
   /** No other suspect starts before this time on the clock of `dueCommands`. */
   readonly aloneUntil: number;
-  readonly deadline: number;
   readonly controller: AbortController;
+  /** False while the function waits for its turn, which its timeout excludes. */
+  isStarted: boolean;
+  deadline?: number;
   outcome?: Outcome;
 }
 
@@ -62,28 +71,48 @@ interface Plan {
   waitMs: number;
   /** True if no further suspect may start. */
   hasSuspect: boolean;
+  /** The tasks whose attempt is requested or committed, and has no excuse. */
+  readonly open: Set<string>;
 }
 
 export class TaskRunner {
   readonly #release: Release;
+  readonly #hasRoom: () => boolean;
   readonly #runs = new Map<string, Run>();
   #host: TaskHost | undefined;
-  /** The term in which this member leads. */
-  #term: Term | undefined;
-  /** A leader that shuts down must begin no attempts in the rest of its term. */
-  #endedTerm: Term | undefined;
+  /** The latest term in which this member has worked. The signal ends the work. */
+  #lead: { readonly term: Term; readonly signal: AbortSignal } | undefined;
+  /** See {@linkcode Plan}. */
+  #open: ReadonlySet<string> = new Set();
+  /** The number of leadership transfers in progress. */
+  #transfers = 0;
+  /** The callers of {@linkcode drain}. */
+  readonly #onDrained: (() => void)[] = [];
+  /** Resolves when the latest function has been called. */
+  #started = Promise.resolve();
   /** When this member was first seen without a worker, on the wall clock. */
   #unattendedSince: number | undefined;
-  /** Lets tasks that end together share one call of `plan`. */
+  /** Lets tasks that start or end together share one call of `plan`. */
   #isCheckRequested = false;
 
-  constructor(release: Release) {
+  /** @param hasRoom Returns true if the store accepts any result. */
+  constructor(release: Release, hasRoom: () => boolean) {
     this.#release = release;
+    this.#hasRoom = hasRoom;
+  }
+
+  /** True from the start of a task until its outcome is applied. */
+  get isBusy(): boolean {
+    return this.#runs.size > 0;
   }
 
   /** See `MachineInternals.isWorking`. */
-  get isBusy(): boolean {
-    return this.#runs.size > 0;
+  get isWorking(): boolean {
+    return this.#open.size > 0;
+  }
+
+  get #isLeaving(): boolean {
+    return this.#transfers > 0 || this.#lead?.signal.aborted === true;
   }
 
   /** See `MachineInternals.work`. */
@@ -94,58 +123,55 @@ export class TaskRunner {
     this.#host = host;
     host.requestCheck();
     await host.whileLeading((signal, term) => {
-      [this.#term, this.#endedTerm] = [term, undefined];
+      if (term !== this.#lead?.term) this.#runs.clear();
+      this.#lead = { term, signal };
       addOnAbort(signal, () => {
-        [this.#term, this.#endedTerm] = [undefined, term];
-        for (const id of this.#runs.keys()) this.#drop(id, signal.reason);
+        for (const [id, { outcome }] of this.#runs) {
+          if (outcome === undefined) this.#drop(id, signal.reason);
+        }
+        host.requestCheck();
       });
       host.requestCheck();
     }).finally(() => this.#host = this.#unattendedSince = undefined);
   }
 
+  /** See `MachineInternals.drainTasks`. */
+  drain(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#onDrained.push(resolve);
+      if (!this.isWorking) resolve();
+    });
+  }
+
+  /** See `MachineInternals.handBackTasks`. */
+  handBack(until: Promise<void>): void {
+    const count = (change: number) => {
+      this.#transfers += change;
+      this.#host?.requestCheck();
+    };
+    count(1);
+    until.then(() => count(-1), () => count(-1));
+  }
+
   /** Starts the attempts that are committed, and returns the next requests. */
   plan(store: Store, now: number, term: Term): Plan {
-    const plan: Plan = { requests: [], waitMs: Infinity, hasSuspect: false };
+    const open = new Set<string>();
+    const plan: Plan = {
+      requests: [],
+      waitMs: Infinity,
+      hasSuspect: false,
+      open,
+    };
     this.#isCheckRequested = false;
-    if (this.#host === undefined || term === this.#endedTerm) return plan;
-    if (term === this.#term) this.#reviewRuns(store, now, plan);
-    for (const [name, task] of this.#release.tasks) {
-      const runs = [...this.#runs.values()].filter((run) => run.name === name);
-      let free = task.concurrency - runs.length;
-      for (const [dueAt, id] of scheduledTimers(store, name)) {
-        if (free <= 0) break;
-        if (this.#runs.has(id)) continue;
-        if (dueAt > Date.now()) {
-          plan.waitMs = Math.min(plan.waitMs, dueAt - Date.now());
-          break;
-        }
-        const [count, attemptTerm] = readAttempts(store, id);
-        const isBegun = attemptTerm === term;
-        const isSuspect = count - Number(isBegun) >= SUSPECT_ATTEMPTS;
-        if (isSuspect && plan.hasSuspect) continue;
-        plan.hasSuspect ||= isSuspect;
-        free--;
-        plan.waitMs = Math.min(plan.waitMs, task.timeoutMs);
-        // To a follower, a task is due until it is settled. The host then keeps
-        // checking on the leader, whose failure a quiesced group might not notice.
-        if (!isBegun || term !== this.#term) {
-          plan.requests.push({ name: ATTEMPT, input: id });
-          continue;
-        }
-        const [, input, failures = 0] = readTimer(store, dueAt, id);
-        const [attempt, deadline] = [failures + count, now + task.timeoutMs];
-        const aloneUntil = !isSuspect
-          ? now
-          : isSetAside(store, [name, dueAt, id])
-          ? deadline
-          : now + STAGGER_MS;
-        if (isSuspect) plan.waitMs = Math.min(plan.waitMs, aloneUntil - now);
-        const controller = new AbortController();
-        const run = { name, attempt, aloneUntil, deadline, controller };
-        this.#runs.set(id, run);
-        void this.#perform(id, run, task, input);
-      }
+    const isLeader = term === this.#lead?.term;
+    if (isLeader) this.#reviewRuns(store, now, term, plan);
+    else if (this.#lead?.signal.aborted) this.#runs.clear();
+    for (const name of this.#release.tasks.keys()) {
+      if (isLeader || this.#host) this.#fillSlots(store, name, now, term, plan);
     }
+    if (!isLeader) open.clear();
+    this.#open = open;
+    if (open.size === 0) this.#onDrained.forEach((resolve) => resolve());
     return plan;
   }
 
@@ -160,39 +186,105 @@ export class TaskRunner {
     }
     for (const name of tasks.keys()) {
       for (const [dueAt, id] of scheduledTimers(store, name)) {
+        const [count, , excuse] = readAttempts(store, id);
         if (now < dueAt + LATE_MS) break;
-        if (readAttempts(store, id)[0] > 0) continue;
+        if (count > 0 && excuse !== "storeFull") continue;
+        const advice = excuse
+          ? "its result waits for room in the store"
+          : "raise its concurrency, or lower its timeoutMs";
         const message =
-          `a task ${name} has been due for more than 5 minutes: raise its concurrency, or lower its timeoutMs`;
+          `a task ${name} has been due for more than 5 minutes: ${advice}`;
         yield { code: "taskLate", subject: name, message };
         break;
       }
     }
   }
 
-  #reviewRuns(store: Store, now: number, plan: Plan): void {
+  #fillSlots(
+    store: Store,
+    name: string,
+    now: number,
+    term: Term,
+    plan: Plan,
+  ): void {
+    const task = this.#release.tasks.get(name) as Task;
+    const runs = [...this.#runs.values()].filter((run) => run.name === name);
+    const isLeader = term === this.#lead?.term;
+    const mayBegin = !(isLeader && this.#isLeaving) &&
+      this.#onDrained.length === 0;
+    let free = task.concurrency - runs.length;
+    for (const [dueAt, id] of scheduledTimers(store, name)) {
+      if (this.#runs.has(id)) continue;
+      if (free <= 0) return;
+      if (dueAt > Date.now()) return wait(plan, dueAt - Date.now());
+      const attempts = readAttempts(store, id);
+      const [count, attemptTerm, excuse] = attempts;
+      const isSuspect = mayBegin &&
+        countCrashes(attempts, term) >= SUSPECT_ATTEMPTS;
+      if (isSuspect && plan.hasSuspect) continue;
+      plan.hasSuspect ||= isSuspect;
+      free--;
+      // To a follower, a task is due until it is settled. The host then keeps
+      // checking on the leader, whose failure a quiesced group might not notice.
+      wait(plan, task.timeoutMs);
+      if (attemptTerm !== term || !isLeader) {
+        // A request cannot be withdrawn, so it must be followed to its excuse.
+        if (mayBegin || this.#open.has(id)) request(plan, id);
+        continue;
+      }
+      const [, input, failures = 0] = readTimer(store, dueAt, id);
+      const attempt = failures + count;
+      if (!mayBegin) {
+        if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
+        continue;
+      }
+      const aloneMs = !isSuspect
+        ? 0
+        : isSetAside(store, [name, dueAt, id])
+        ? task.timeoutMs
+        : STAGGER_MS;
+      plan.open.add(id);
+      this.#start(id, task, input, {
+        name,
+        attempt,
+        aloneUntil: now + aloneMs,
+        controller: new AbortController(),
+        isStarted: false,
+      });
+    }
+  }
+
+  #reviewRuns(store: Store, now: number, term: Term, plan: Plan): void {
     for (const [id, run] of this.#runs) {
-      if (readAttempts(store, id)[1] !== this.#term) {
+      const [, attemptTerm, excuse] = readAttempts(store, id);
+      if (attemptTerm !== term) {
         this.#drop(id, new Error("The task was cancelled"));
         continue;
       }
       if (now < run.aloneUntil) {
         plan.hasSuspect = true;
-        plan.waitMs = Math.min(plan.waitMs, run.aloneUntil - now);
+        wait(plan, run.aloneUntil - now);
       }
-      if (run.outcome === undefined && now >= run.deadline) {
-        const { timeoutMs } = this.#release.tasks.get(run.name) as Task;
-        const error = `The task did not finish within ${timeoutMs} ms`;
-        abort(run, new DOMException(error, "TimeoutError"));
-        run.outcome = { error };
+      if (excuse === "storeFull" && run.outcome?.result && !this.#hasRoom()) {
+        // The result keeps its slot, so that no further results pile up.
+        wait(plan, ROOM_POLL_MS);
+        continue;
       }
-      if (run.outcome === undefined) {
-        plan.waitMs = Math.min(plan.waitMs, run.deadline - now);
-      } else if (plan.requests.length < MAX_SETTLEMENTS) {
-        const input = { id, attempt: run.attempt, ...run.outcome };
-        plan.requests.push({ name: SETTLE, input });
-      }
+      if (run.isStarted && !run.outcome) this.#checkDeadline(run, now, plan);
+      const { attempt, outcome } = run;
+      if (outcome) request(plan, id, { attempt, ...outcome });
+      else if (!this.#isLeaving) plan.open.add(id);
+      else if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
     }
+  }
+
+  #checkDeadline(run: Run, now: number, plan: Plan): void {
+    const { timeoutMs } = this.#release.tasks.get(run.name) as Task;
+    run.deadline ??= now + timeoutMs;
+    if (now < run.deadline) return wait(plan, run.deadline - now);
+    const error = `The task did not finish within ${timeoutMs} ms`;
+    abort(run, new DOMException(error, "TimeoutError"));
+    run.outcome = { error };
   }
 
   #drop(id: string, reason: unknown): void {
@@ -201,32 +293,70 @@ export class TaskRunner {
     this.#runs.delete(id);
   }
 
+  /**
+   * Calls the functions one by one, and outside the host's turn. Together, those
+   * that compute for a while would hold up the heartbeats.
+   */
+  #start(id: string, task: Task, input: unknown, run: Run): void {
+    const host = this.#host as TaskHost;
+    const review = () => {
+      if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
+      this.#isCheckRequested = true;
+      host.requestCheck();
+    };
+    const start = async () => {
+      if (this.#runs.get(id) !== run) return;
+      run.isStarted = true;
+      review();
+      const outcome = await this.#perform(host, id, task, input, run);
+      run.outcome ??= outcome;
+      review();
+    };
+    this.#runs.set(id, run);
+    this.#started = this.#started.then(() => host.admit(() => void start()));
+  }
+
   /** Never rejects. */
   async #perform(
+    { functions, group, maxEntryBytes }: TaskHost,
     id: string,
-    run: Run,
     task: Task,
     raw: unknown,
-  ): Promise<void> {
-    const host = this.#host as TaskHost;
-    const { functions, group, maxEntryBytes } = host;
-    const { attempt, controller: { signal }, name } = run;
-    // The application's code must not run inside the host's turn.
-    await Promise.resolve();
-    let outcome: Outcome;
+    { attempt, controller: { signal }, name }: Run,
+  ): Promise<Outcome> {
+    let fault: Outcome["fault"] = "input";
+    let result: Outcome["result"];
     try {
+      const input = task.parse(raw);
+      fault = undefined;
       const context = { attempt, key: `${id}@${group}`, signal };
-      const result = await functions[name]?.(task.parse(raw), context);
-      outcome = task.report === undefined
-        ? {}
-        : toOutcome(result, maxEntryBytes);
+      const value = await functions[name]?.(input, context);
+      if (task.report === undefined) return {};
+      fault = "result";
+      result = encodeResult(value, maxEntryBytes);
+      fault = "report";
+      this.#release.commands.get(task.report)?.parse(
+        decodeOwnCbor(result.slice()),
+      );
+      return { result };
     } catch (error) {
-      outcome = { error: describeFailure(error, maxEntryBytes) };
+      // A corrected schema can still take the result.
+      if (fault === "report") return { result, fault };
+      return { error: describeFailure(error, maxEntryBytes), fault };
     }
-    run.outcome ??= outcome;
-    if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
-    this.#isCheckRequested = true;
-    host.requestCheck();
+  }
+}
+
+function wait(plan: Plan, ms: number): void {
+  plan.waitMs = Math.min(plan.waitMs, ms);
+}
+
+/** Requests an attempt, or else its settlement. */
+function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
+  plan.open.add(id);
+  if (end === undefined) plan.requests.push({ name: ATTEMPT, input: id });
+  else if (end.excuse || plan.requests.length < MAX_SETTLEMENTS) {
+    plan.requests.push({ name: SETTLE, input: { id, ...end } });
   }
 }
 
@@ -235,19 +365,11 @@ function abort({ controller }: Run, reason: unknown): void {
   Promise.resolve().then(() => runDetached(() => controller.abort(reason)));
 }
 
-function toOutcome(result: unknown, maxEntryBytes: number): Outcome {
+function encodeResult(result: unknown, maxEntryBytes: number) {
   // An entry that does not fit would be proposed forever.
   const maxBytes = Math.min(MAX_RESULT_BYTES, Math.floor(maxEntryBytes / 4));
-  try {
-    const bytes = encodeBriefly(
-      result,
-      () => "the result",
-      new SizeMeter(maxBytes, MAX_INPUT_VALUES),
-    );
-    return { result: new Uint8Array(bytes) };
-  } catch (error) {
-    return { error: describeFailure(error, maxEntryBytes), isBug: true };
-  }
+  const meter = new SizeMeter(maxBytes, MAX_INPUT_VALUES);
+  return new Uint8Array(encodeBriefly(result, () => "the result", meter));
 }
 
 /**

@@ -49,35 +49,54 @@ const SLICE_BYTES = 128 << 10;
 const MOVE_BYTES = 700;
 const MAX_ID_LENGTH = 100;
 const MAX_ERROR_LENGTH = 500;
+/** Applies in a full store, where a failure must fit in `RETRY_BYTES`. */
+export const BRIEF_ERROR_LENGTH = 64;
+/** What a failure adds to a timer. No quota can refuse that, so it counts upfront. */
+export const RETRY_BYTES = 150;
 /** Keeps the list of problems cheap if thousands of timers fail. */
 const MAX_INSPECTED = 32;
 /** Ordinary failovers hardly ever interrupt the same timer this often. */
 const MAX_ATTEMPTS = 3;
 const HOUR_MS = 3_600_000;
 /**
- * From this many harmful timers on, each new one pauses all timers of its
- * command. Otherwise, a broken command would cost several failovers per timer.
+ * From this many timers that have harmed a leader, each new one pauses all timers
+ * of its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const MAX_CULPRITS = 3;
 
-/** How many leaders have begun to run a timer, and the term of the last one. */
-type Attempts = readonly [count: number, term: Term];
+/** Why an unfinished attempt at a task does not count as a crash. */
+const EXCUSE = z.enum(["handedBack", "storeFull"]);
+/** How many leaders have begun to run a timer, and the last one's term and excuse. */
+type Attempts = readonly [
+  count: number,
+  term: Term,
+  excuse?: z.infer<typeof EXCUSE>,
+];
 type AsideKey = [name: string, dueAt: number, id: string];
 type Aside = readonly [reason: string, strikes: number];
-type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
+type Breaker = readonly [
+  culprits: number,
+  pausedUntil: number,
+  reason: string,
+  lastCrash?: Term,
+];
 /**
  * An upper bound of the times at which the timers were scheduled, and the sort
  * key at which an unfinished rewind continues.
  */
 type Clock = readonly [latest: number, cursor?: string];
 type Tasks = ReadonlyMap<string, { readonly report?: string | undefined }>;
+type Names = {
+  readonly commands: ReadonlyMap<string, unknown>;
+  readonly tasks: Tasks;
+};
 type Backoff = (retries: number) => number;
 
 const afterFailure: Backoff = (retries) =>
   Math.min(1_000 * 2 ** retries, 60_000);
 /** Unbounded, because each retry costs a failover until the command is fixed. */
 const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
-/** Starts lower, because a rolling restart can also interrupt a task repeatedly. */
+/** Starts lower, because unrelated failovers can also interrupt a long task. */
 const afterTaskCrash: Backoff = (retries) =>
   Math.min(60_000 * 6 ** retries, 24 * HOUR_MS);
 /** Starts low, because the server may only have been overloaded. */
@@ -86,7 +105,8 @@ const afterOverLimit: Backoff = (retries) =>
 
 /**
  * The command of a timer, its raw input, how often it has failed, and why.
- * `waitMs` is its delay or its latest backoff.
+ * `waitMs` is its delay or its latest backoff. `wasInvalid` marks a report whose
+ * input was rejected from the start, which no later release is to blame for.
  */
 export type Timer = readonly [
   name: string,
@@ -95,6 +115,7 @@ export type Timer = readonly [
   lastError: string | undefined,
   startedAt: number,
   waitMs: number,
+  wasInvalid?: true,
 ];
 
 /** The outcome of an attempt at a task. */
@@ -104,8 +125,13 @@ export const SETTLEMENT = z.object({
   /** Encoded, because the host hashes each due command until it is applied. */
   result: z.optional(BYTE_ARRAY),
   error: z.optional(z.string()),
-  /** True if the function has done its work, but its result cannot be stored. */
-  isBug: z.optional(z.boolean()),
+  /**
+   * What has failed, unless it is the function: the schema of the `input`, so that
+   * nothing ran, the encoding of the `result`, or the schema of the `report`.
+   */
+  fault: z.optional(z.enum(["input", "result", "report"])),
+  /** If set, the attempt has no outcome yet. */
+  excuse: z.optional(EXCUSE),
 });
 export type Settlement = z.infer<typeof SETTLEMENT>;
 
@@ -164,6 +190,20 @@ export function readAttempts(store: Tables, id: string): Attempts {
   return record === undefined ? [0, 0] : decodeCbor(record.value) as Attempts;
 }
 
+/** Returns how many attempts a crash may have cut short before `term`. */
+export function countCrashes(
+  [count, last, excuse]: Attempts,
+  term: Term,
+): number {
+  return count > 0 && (last >= term || excuse) ? count - 1 : count;
+}
+
+/** Returns the room that the timers may still need to record a failure. */
+export function measureRetries(store: Store): number {
+  const count = (table: string) => store.tree(table)?.size ?? 0;
+  return RETRY_BYTES * (count(TIMERS) - count(POSTPONED));
+}
+
 export function isSetAside(store: Tables, key: AsideKey): boolean {
   return store.get(SET_ASIDE, encodeKey(key)) !== undefined;
 }
@@ -184,7 +224,10 @@ export function* listSetAside(
     const { from, to } = toBounds({ prefix: [name] });
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
-    const [, , , reason] = readTimer(store, dueAt, id);
+    const breaker = decodeCbor(first[1].value) === 0 &&
+      store.get(BREAKERS, encodeKey(name));
+    const reason = breaker && (decodeCbor(breaker.value) as Breaker)[2] ||
+      readTimer(store, dueAt, id)[3];
     const kind = tasks.has(name) ? "task" : "command";
     yield {
       code: "timerSetAside",
@@ -232,9 +275,10 @@ export class Timers {
     serial: readonly number[],
     name: string,
     input: unknown,
+    ...mark: [wasInvalid?: true]
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
-    this.#put(id, [name, input, 0, undefined, now, dueAt - now], now, dueAt);
+    this.#put(id, [name, input, 0, undefined, now, 0, ...mark], now, dueAt);
     return id;
   }
 
@@ -262,28 +306,39 @@ export class Timers {
     return timer;
   }
 
-  /** Sets the timer aside if too many earlier attempts have never finished. */
-  recordAttempt(id: string, now: number, term: Term, tasks: Tasks): void {
+  /**
+   * Defers a due timer that this release cannot run, as after a rollback. Returns
+   * false for any other.
+   */
+  deferUnknown(id: string, now: number, { commands, tasks }: Names): boolean {
     const timer = this.#findDue(id, now);
-    const attempts = this.#transaction.rows(ATTEMPTS);
-    if (timer === undefined) return;
-    const key = encodeKey(id);
-    const [count, lastTerm] = attempts.get(key) as Attempts ?? [0, 0];
+    if (!timer || commands.has(timer[0]) || tasks.has(timer[0])) return false;
+    const reason = "the leader's release has no command or task with this name";
+    this.#defer(id, timer, now, reason);
+    return true;
+  }
+
+  /** Sets the timer aside if too many earlier attempts have never finished. */
+  recordAttempt(id: string, now: number, term: Term, names: Names): void {
+    const timer = this.#findDue(id, now);
+    if (timer === undefined || this.deferUnknown(id, now, names)) return;
+    const attempts = this.#attempts(id);
+    const [count, lastTerm] = [countCrashes(attempts, term), attempts[1]];
     if (lastTerm === term) return;
-    const isTask = tasks.has(timer[0]);
+    const isTask = names.tasks.has(timer[0]);
     // A command is checked when it fires, but a task has no later request.
     if (isTask && this.#findRunnable(id, now) === undefined) {
       // It has moved, and its next attempt must not repeat a number.
-      if (count > 0) attempts.set(key, [count, lastTerm]);
-      return;
+      return this.#setAttempts(id, attempts);
     }
-    if (count < MAX_ATTEMPTS) return attempts.set(key, [count + 1, term]);
+    if (count < MAX_ATTEMPTS) return this.#setAttempts(id, [count + 1, term]);
     const reason = "it has blocked or crashed several leaders in a row";
-    // One of the attempts becomes a failure, so that their sum stays the same.
-    if (isTask) this.#blame(id, fail(timer, 1), now, afterTaskCrash, reason);
-    else this.#blame(id, timer, now, afterCrash, reason);
+    // One of a task's attempts becomes a failure, so that their sum stays the same.
+    const failed = fail(timer, Number(isTask));
+    const backoff = isTask ? afterTaskCrash : afterCrash;
+    this.#blame(id, failed, now, backoff, reason, lastTerm);
     // The retry gets a single attempt.
-    attempts.set(key, [MAX_ATTEMPTS - 1, 0]);
+    this.#setAttempts(id, [MAX_ATTEMPTS - 1, 0]);
   }
 
   /**
@@ -292,27 +347,32 @@ export class Timers {
    * cancelled, or the attempt is settled already.
    */
   settle(
-    { attempt, error, id, isBug, result }: Settlement,
+    { attempt, error, excuse, fault, id, result }: Settlement,
     now: number,
-    { id: callId, maxBytes, term }: Record<"id" | "maxBytes" | "term", number>,
+    { id: callId, term }: Record<"id" | "term", number>,
     tasks: Tasks,
   ): void {
     const timer = this.#findDue(id, Infinity);
-    const attempts = this.#transaction.rows(ATTEMPTS).get(encodeKey(id));
-    const [count, attemptTerm] = attempts as Attempts ?? [0, 0];
+    const [count, attemptTerm] = this.#attempts(id);
     if (!timer || attemptTerm !== term || timer[2] + count !== attempt) return;
+    if (excuse) return this.#setAttempts(id, [count, term, excuse]);
     if (error === undefined) {
       const { report } = tasks.get(timer[0]) ?? {};
       this.#finish(id, timer);
+      if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      if (report) this.add([now, now], [term, callId, 0], report, input);
-      return;
+      const mark: [true?] = fault === "report" ? [true] : [];
+      this.add([now, now], [term, callId, 0], report, input, ...mark);
+    } else if (fault === "input") {
+      this.#setAttempts(id, [count - 1, 0]);
+      this.#defer(id, timer, now, error);
+    } else if (fault === "result") {
+      // Each retry would repeat the outside call in vain.
+      this.#strike(id, fail(timer, count), now, afterTaskCrash, error);
+    } else {
+      const dueAt = now + afterFailure(timer[2]);
+      this.#move(id, fail(timer, count, error), now, dueAt);
     }
-    const reason = abbreviate(error, maxBytes);
-    const failed = fail(timer, count, reason);
-    // Each retry would repeat the outside call in vain.
-    if (isBug) this.#blame(id, failed, now, afterTaskCrash, reason);
-    else this.#move(id, failed, now, now + afterFailure(timer[2]));
   }
 
   /** Ends the backoff of a failed timer. Returns false if there is none. */
@@ -366,20 +426,25 @@ export class Timers {
     minStrikes = 0,
   ): void {
     const [name, , , reason = ""] = timer;
-    const attempts = this.#transaction.rows(ATTEMPTS);
-    const attempted = attempts.get(encodeKey(id));
+    const attempts = this.#attempts(id);
     const strikes = Math.max(this.#strikes(id, name), minStrikes);
     if (strikes === 0) this.#move(id, timer, now, dueAt);
     else this.#setAside(id, timer, now, dueAt, [reason, strikes]);
     // If it still crashes its leader, it must cost only one more failover.
-    if (attempted !== undefined) attempts.set(encodeKey(id), attempted);
+    this.#setAttempts(id, attempts);
+  }
+
+  /** Counts no failure, so the backoff grows with how late the timer is. */
+  #defer(id: string, timer: Timer, now: number, reason: string): void {
+    const lateMs = Math.max(now - Number.parseInt(id), afterFailure(0));
+    const dueAt = now + Math.min(lateMs, afterFailure(Infinity));
+    this.#reschedule(id, fail(timer, 0, reason), now, dueAt);
   }
 
   /** Reschedules a due timer with backoff, so that it blocks no others. */
-  postpone(id: string, now: number, error: unknown, maxBytes: number): void {
+  postpone(id: string, now: number, error: unknown, reason: string): void {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return;
-    const reason = abbreviate(error, maxBytes);
     const failed = fail(timer, 1, reason);
     // The size is that of one timer's data, and says nothing about the others.
     if (isRaftError(error, "tooLarge")) {
@@ -401,11 +466,14 @@ export class Timers {
       this.#move(id, timer, now, deadline);
       return undefined;
     }
-    const [, pausedUntil, reason] = this.#breaker(name);
+    const [, pausedUntil] = this.#breaker(name);
     if (now >= pausedUntil || this.#strikes(id, name) > 0) return timer;
     // A successful retry of a culprit may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
-    this.#setAside(id, timer, now, until, [reason, 0]);
+    this.#setAside(id, timer, now, until, [
+      "others of its name harm the leader",
+      0,
+    ]);
     return undefined;
   }
 
@@ -431,24 +499,40 @@ export class Timers {
     return strikes;
   }
 
-  /** Like `#strike`, for a fault that can also pause the timer's command. */
+  /**
+   * Like `#strike`, for harm to the leader, which can pause the timer's name.
+   *
+   * @param crash The term that the timer has ended, or 0.
+   */
   #blame(
     id: string,
     timer: Timer,
     now: number,
     backoff: Backoff,
     reason: string,
+    crash: Term = 0,
   ): void {
     const [name] = timer;
     const strikes = this.#strike(id, timer, now, backoff, reason);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes > 0) return;
-    // Tasks that were running when the pause began say nothing new.
-    if (now < this.#breaker(name)[1]) return;
-    const culprits = this.#breaker(name)[0] + 1;
-    const excess = culprits - MAX_CULPRITS;
+    const [known, until, , lastCrash] = this.#breaker(name);
+    // A crash has one culprit at most, however many tasks it has interrupted.
+    if (now < until || crash > 0 && crash === lastCrash) return;
+    const excess = known + 1 - MAX_CULPRITS;
     const pausedUntil = excess < 0 ? 0 : now + backoff(excess);
-    this.#setBreaker(name, [culprits, pausedUntil, reason]);
+    this.#setBreaker(name, [known + 1, pausedUntil, reason, crash]);
+  }
+
+  #attempts(id: string): Attempts {
+    const attempts = this.#transaction.rows(ATTEMPTS).get(encodeKey(id));
+    return attempts as Attempts ?? [0, 0];
+  }
+
+  #setAttempts(id: string, attempts: Attempts): void {
+    const rows = this.#transaction.rows(ATTEMPTS);
+    if (attempts[0] > 0) rows.set(encodeKey(id), attempts);
+    else rows.delete(encodeKey(id));
   }
 
   #strikes(id: string, name: string): number {
@@ -497,8 +581,8 @@ export class Timers {
   }
 
   #put(id: string, timer: Timer, now: number, dueAt: number): void {
-    const [name, input, failures, error, startedAt] = timer;
-    const row: Timer = [name, input, failures, error, startedAt, dueAt - now];
+    const [name, input, failures, error, startedAt, , ...mark] = timer;
+    const row = [name, input, failures, error, startedAt, dueAt - now, ...mark];
     this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), row);
     const [latest, ...cursor] = this.#clock();
     if (now <= latest) return;

@@ -216,11 +216,11 @@ export class Handlers {
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
     const { fork, guardQueries, limitState } = this.#internals;
-    limitState?.(() => this.#quota(), () => this.#quota());
+    limitState?.((scale) => scale * this.#quota(), () => this.#quota());
     this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
       ...this.#internals,
       fork: fork && (() => this.#recording(fork())),
-      limitState: limitState && ((quota) => this.#ownQuota = quota),
+      limitState: limitState && ((quota) => this.#ownQuota = () => quota(1)),
       // The host would catch a simulated stop, so each query guards itself.
       guardQueries: guardQueries && ((work) => void work()),
     });

@@ -347,6 +347,7 @@ export const BANK_MARKS = [
   "taskRetried",
   "taskTimedOut",
   "taskAborted",
+  "taskHandedBack",
   "taskReturnedAfterAbort",
   "taskCrashedLeader",
   "taskTakenOver",

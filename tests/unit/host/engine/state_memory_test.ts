@@ -15,7 +15,7 @@ const MIB = 1 << 20;
 
 /** Returns a memory whose groups share 100 MiB. */
 function newMemory(): StateMemory {
-  return new StateMemory(1, () => ({ process: 700 * MIB, heap: Infinity }));
+  return new StateMemory(1, () => ({ process: 800 * MIB, heap: Infinity }));
 }
 
 function addState(memory: StateMemory, fixedBytes?: number) {
@@ -34,9 +34,9 @@ const codesOf = (source: Pick<StateMemory, "problems">) =>
 describe("the default quota", () => {
   it("follows the memory, down to a floor and up to the heap of each thread", () => {
     const quota = (memory: number, threads = 1) =>
-      defaultQuota({ process: memory * MIB, heap: 4_096 * MIB }, threads) / MIB;
-    assertEquals([quota(128), quota(500), quota(4_300)], [16, 50, 1_000]);
-    assertEquals([quota(64_300), quota(64_300, 8)], [4_096, 2_000]);
+      defaultQuota({ process: memory * MIB, heap: 4_000 * MIB }, threads) / MIB;
+    assertEquals([quota(128), quota(500), quota(4_300)], [16, 40, 800]);
+    assertEquals([quota(64_300), quota(64_300, 8)], [3_200, 1_600]);
   });
 
   it("stays on, and lists a problem, if the memory is unknown", () => {
@@ -45,7 +45,7 @@ describe("the default quota", () => {
     });
     assertEquals(addState(memory, 1_000).quota.maxBytes, 1_000);
     assertEquals(codesOf(memory), []);
-    assertEquals(addState(memory).quota.maxBytes, 181 * MIB);
+    assertEquals(addState(memory).quota.maxBytes, Math.floor(144.8 * MIB));
     assertEquals(codesOf(memory), ["memoryUnknown"]);
   });
 
@@ -64,6 +64,11 @@ describe("the default quota", () => {
         assertEquals(codesOf(quota), ["storeFull"]);
       }
       assert(memory.usedBytes <= 100 * MIB, `${memory.usedBytes}`);
+      for (const { grow, quota } of states) {
+        assert(quota.scaled(1.25) > quota.bytes, "each group has a reserve");
+        grow(quota.scaled(1.25) - quota.bytes);
+      }
+      assert(memory.usedBytes <= 125 * MIB, `${memory.usedBytes}`);
     });
   }
 

@@ -1,7 +1,13 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertAlmostEquals,
+  assertEquals,
+  assertThrows,
+} from "@std/assert";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
+import { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import { REPAIR } from "../../../../src/machines/define/calls.ts";
@@ -87,7 +93,7 @@ function bytesOf({ machine }: Leader): number {
 }
 
 function setQuota({ machine }: Leader, bytes: number): void {
-  hooksOf(machine).limitState(() => bytes, () => bytes);
+  hooksOf(machine).limitState((scale) => scale * bytes, () => bytes);
 }
 
 /** Returns a leader that stays full until half of its rows are deleted. */
@@ -120,7 +126,7 @@ function isAccepted(leader: Leader, steps: readonly Step[]): boolean {
 }
 
 describe("the quota of a defined machine", () => {
-  it("refuses exactly the commands that grow a full state, however many are in flight", async () => {
+  it("refuses inserts at the quota and updates in the reserve, however many are in flight", async () => {
     const quota = 2_500;
     const seen = new Set<string>();
     for (let seed = 1; seed <= 5; seed++) {
@@ -137,11 +143,13 @@ describe("the quota of a defined machine", () => {
           () => drawStep(random),
         );
         const before = recountBytes(model.machine);
+        const size = Number(model.ask("size"));
         const undo = await readAll(model.machine.snapshot());
         model.call("edit", steps);
         const grows = recountBytes(model.machine) > before;
-        const fits = before < quota || !grows;
-        seen.add(`${before < quota} ${grows}`);
+        const inserts = Number(model.ask("size")) > size;
+        const fits = before < (inserts ? quota : 1.1 * quota) || !grows;
+        seen.add(`${before < quota} ${grows} ${fits}`);
         assertEquals(isAccepted(leader, steps), fits, `seed ${seed}`);
         if (!fits) {
           await model.machine.restore(toStream(undo));
@@ -154,7 +162,7 @@ describe("the quota of a defined machine", () => {
       assertEquals(leader.machine.checksum(), model.machine.checksum());
       assertEquals(bytesOf(leader), recountBytes(model.machine));
     }
-    assertEquals(seen.size, 4);
+    assertEquals(seen.size, 5);
   });
 
   it("does not let overlapping deletes pay twice", () => {
@@ -219,6 +227,71 @@ describe("the quota of a defined machine", () => {
         assertEquals(leader.events.length, appends ? 0 : 120);
       }));
   }
+
+  it("drains the example's job queue, also if its workers use idempotency keys", () => {
+    for (const isKeyed of [false, true]) {
+      const leader = new Leader(newQueue);
+      setQuota(leader, 1_000_000);
+      let count = 0;
+      const full = assertThrows(() => {
+        for (;; count++) leader.call("add", { body: "x".repeat(7_000) });
+      });
+      assertCode(full, "storeFull");
+      for (let done = 0; done < count;) {
+        // These keys alone take more room than updates may.
+        for (let at = 0; at < 25; at++) {
+          const idempotencyKey = isKeyed && done === 0 ? `${at}` : undefined;
+          leader.execute({ name: "claim", input: {}, idempotencyKey });
+        }
+        for (const { value } of leader.apply().filter((it) => it.value)) {
+          leader.call("ack", value);
+          done++;
+        }
+      }
+      assertEquals(leader.ask("stats"), {
+        ready: 0,
+        claimed: 0,
+        dead: 0,
+        done: count,
+      });
+    }
+  });
+
+  it("keeps room for timers that updates cannot take, and bounds both", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(release());
+      leader.call("edit", FILL);
+      leader.call("repeat", true);
+      const quota = bytesOf(leader);
+      setQuota(leader, quota);
+      for (let key = 0; isAccepted(leader, [["set", key, 150]]);) key++;
+      leader.apply();
+      assertAlmostEquals(bytesOf(leader) / quota, 1.1, 0.01);
+      for (let round = 0; round < 100; round++) {
+        clock.now += 60_000;
+        leader.runAllDue();
+      }
+      assertAlmostEquals(bytesOf(leader) / quota, 1.2, 0.01);
+    }));
+
+  it("holds if it is full of timers, and all of them fail", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(defineMachine({
+        state: {},
+        commands: {
+          start: { run: (_state, _input, ctx) => ctx.after(1, "fail") },
+          fail: { run: () => assert(false, "x".repeat(500)) },
+        },
+      }));
+      setQuota(leader, 50_000);
+      assertThrows(() => {
+        for (;;) leader.call("start");
+      });
+      clock.now++;
+      leader.runAllDue();
+      assertMentions(leader.problems.join(), "timerFailed");
+      assertAlmostEquals(bytesOf(leader) / 50_000, 1, 0.1);
+    }));
 
   it("lets an operator enlarge a row", () => {
     const leader = fullLeader();

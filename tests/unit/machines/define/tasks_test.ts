@@ -3,21 +3,26 @@ import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import {
   defineMachine,
+  type GroupOf,
   HandlerError,
   type TaskContext,
 } from "../../../../mod.ts";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import { REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
+import { shutDownOnSignal } from "../../../../src/service/shutdown.ts";
 import { startTestCluster } from "../../../../src/testing/test_cluster.ts";
 import {
   assertCode,
+  hooksOf,
   Leader,
   withTrio,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
+import { Random } from "../../../support/random.ts";
+import { until } from "../../../support/waiting.ts";
 
 let isReportBroken = false;
 
@@ -65,6 +70,12 @@ const newMailer = defineMachine({
   queries: { rings: (state) => state.rings },
 });
 
+/** Returns another release of the mailer. */
+function withTasks(tasks: object, input = z.string()): () => unknown {
+  const commands = { sent: { input, run() {} } };
+  return defineMachine({ state: { rings: 0 }, commands, tasks } as never);
+}
+
 type Send = (name: string, task: TaskContext) => unknown;
 
 const hang = () => new Promise<never>(() => {});
@@ -92,7 +103,7 @@ class Worker extends Leader {
   /** Advances the clock, and does all that is due then. */
   async advance(ms = 0): Promise<void> {
     this.#clock.now += ms;
-    for (let idle = 0; idle < 10; idle++) {
+    for (let idle = 0; idle < 30; idle++) {
       const due = this.machine.dueCommands(this.#clock.now, this.term);
       for (const command of due?.commands ?? []) this.execute(command);
       if (this.apply().length > 0) idle = 0;
@@ -100,9 +111,9 @@ class Worker extends Leader {
     }
   }
 
-  async crash(): Promise<void> {
+  async crash(release: () => unknown = newMailer): Promise<void> {
     this.#leadership.abort();
-    await this.restart(newMailer);
+    await this.restart(release);
     this.term++;
     this.#attach();
   }
@@ -115,11 +126,12 @@ class Worker extends Leader {
     };
     const ping = () => this.calls.push("ping");
     this.#leadership = new AbortController();
-    void present(internalsOf(this.machine).work)({
+    void internalsOf(this.machine).work?.({
       group: 7,
       maxEntryBytes: 8_000,
       functions: { send, ping },
       requestCheck() {},
+      admit: (start) => Promise.resolve(start()),
       whileLeading: (
         lead,
       ) => (lead(this.#leadership.signal, this.term), hang()),
@@ -301,18 +313,81 @@ describe("A task", () => {
     }
   });
 
-  it("resumes soon after any number of running ones were set aside together", () =>
+  it("does not wait for others whose results cannot be stored", () =>
     withWorker(
-      (name, { attempt }) =>
-        name === "ok" || attempt > 1 ? name : new URL("https://a"),
+      (name) => name === "ok" ? name : "x".repeat(70_000),
       async (worker) => {
-        worker.start("a", "b", "c", "d", "ok");
+        worker.start(..."abcdef", "ok");
         await worker.advance();
-        assertEquals([worker.calls.length, worker.events], [4, []]);
-        await worker.advance(60_000);
-        assertEquals(worker.events.toSorted(), ["a", "b", "c", "d", "ok"]);
+        assertEquals(worker.events, ["ok"]);
       },
     ));
+
+  it("does not pause its name because one crash has set many aside", () =>
+    withWorker((name) => name === "ok" ? name : hang(), async (worker) => {
+      const release = withTasks({
+        send: { input: z.string(), report: "sent" },
+      });
+      worker.start(..."abcd");
+      for (let crashes = 0; crashes <= 3; crashes++) {
+        await worker.crash(release);
+        for (let second = 0; second < 5; second++) await worker.advance(1_000);
+      }
+      assertMentions(worker.problems.join(), "timerSetAside", "4 in all");
+      await worker.crash();
+      worker.start("ok");
+      await worker.advance();
+      assertEquals(worker.events, ["ok"]);
+    }));
+
+  it("counts no attempt under a release that lacks it or rejects its input", async () => {
+    for (const tasks of [{}, { ping: {} }, { send: { input: z.int() } }]) {
+      await withWorker((name) => name, async (worker) => {
+        worker.start("a");
+        for (let second = 0; second < 60; second++) {
+          if (second % 10 === 0) await worker.crash(withTasks(tasks));
+          await worker.advance(1_000);
+        }
+        assertMentions(worker.problems.join(), "timerFailed", "send");
+        await worker.crash();
+        await worker.advance(60_000);
+        assertEquals([worker.calls, worker.events], [["a1"], ["a"]]);
+      });
+    }
+  });
+
+  it("refuses a release over its report only if the result was valid before", async () => {
+    for (const result of [7, "a"]) {
+      await withWorker(() => result, async (worker) => {
+        isReportBroken = true;
+        worker.start("a");
+        await worker.advance();
+        isReportBroken = false;
+        await worker.restart(withTasks({}, z.string().min(2)));
+        assertEquals(worker.check() === undefined, result === 7);
+      });
+    }
+  });
+
+  it("waits with a result that the store has no room for, and without blame", () =>
+    withWorker(() => "x".repeat(1_900), async (worker) => {
+      const setQuota = (bytes: number) =>
+        hooksOf(worker.machine).limitState((it) => it * bytes, () => bytes);
+      isReportBroken = true;
+      worker.start(...new Array(30).fill("a"));
+      for (let crashes = 0; crashes < 5; crashes++) {
+        await worker.crash();
+        setQuota(20_000);
+        await worker.advance(300_000);
+        assert(hooksOf(worker.machine).stateBytes() < 28_000);
+      }
+      assertMentions(worker.problems.join(), "taskLate", "room");
+      isReportBroken = false;
+      await worker.advance(60_000);
+      assertEquals(worker.events.length, 30);
+      // Each crash has lost the two results that were waiting.
+      assertEquals(worker.calls, new Array(30 + 4 * 2).fill("a1"));
+    }));
 
   it("is listed as a problem if it waits for long, or the member has no worker", () =>
     withWallClock(async (clock) => {
@@ -370,12 +445,89 @@ describe("member.work", () => {
       assertEquals((await world.value(events)).value.event, "a");
       assertEquals(
         runs.map(([id, { attempt, signal }]) => [id, attempt, signal.aborted]),
-        [[leader.id, 1, true], [follower.id, 2, false]],
+        [[leader.id, 1, true], [follower.id, 1, false]],
       );
       await world.value(
         Promise.all([...trio.members.map((it) => it.stop()), ...workers]),
       );
     }));
+
+  it("counts no attempt for a stop or a transfer, at whatever moment it comes", () =>
+    withTrio(newMailer, async ({ trio, world }) => {
+      const random = new Random(1);
+      const attempts: number[] = [];
+      const work = (member: GroupOf<typeof newMailer>) =>
+        void member.work({
+          ping() {},
+          send: (_, { attempt }) => (attempts.push(attempt), hang()),
+        });
+      const findLeader = () =>
+        trio.members.find((it) => it.status().role === "leader");
+      trio.members.forEach(work);
+      for (let round = 0; round < 30; round++) {
+        const leader = present(findLeader());
+        const ids = await world.value(leader.commands.start(["a", "b"]));
+        let steps = random.below(6);
+        await world.until("some steps have passed", () => steps-- <= 0);
+        if (random.chance(0.5)) await world.value(leader.transferLeadership());
+        else {
+          await world.value(leader.stop());
+          work(await trio.start(leader.id, newMailer));
+        }
+        await world.until("there is a leader", () => !!findLeader());
+        const { commands } = present(findLeader());
+        for (let at = 0; at < 3; at++) await world.value(commands.ring());
+        for (const id of ids) await world.value(commands.cancel(id));
+      }
+      assert(attempts.length > 60, "some tasks ran on both leaders");
+      assertEquals(new Set(attempts), new Set([1]));
+    }));
+
+  it("lets tasks finish within graceMs, and hands back the rest", async () => {
+    await using cluster = await startTestCluster(newMailer, { size: 1 });
+    const calls: string[] = [];
+    for (const graceMs of [0, 0, 0, 60_000, 60_000]) {
+      const member = await cluster.leader();
+      const [count, stop] = [calls.length, new AbortController()];
+      if (count === 0) await member.commands.start([..."abcd"]);
+      const options = { drainMs: 0, exit: false, graceMs, signal: stop.signal };
+      const closed = new AbortController();
+      void member.work({
+        ping() {},
+        async send(name, { attempt }) {
+          if (calls.push(name + attempt) === count + 2) stop.abort();
+          if (graceMs === 0) await hang();
+          await until(() => closed.signal.aborted);
+          await member.commands.ring();
+          return name;
+        },
+      });
+      await shutDownOnSignal(member, {
+        ...options,
+        close: () => closed.abort(),
+      });
+      await cluster.restart(1);
+    }
+    assertEquals(calls.join(""), "a1b1".repeat(4) + "c1d1");
+  });
+
+  it("lets the event loop turn between tasks that compute", async () => {
+    await using cluster = await startTestCluster(newMailer, { size: 1 });
+    const member = await cluster.leader();
+    const steps: string[] = [];
+    for (let at = 0; at < 4; at++) await member.commands.startOthers();
+    void member.work({
+      send: (name) => name,
+      async ping() {
+        await Promise.resolve();
+        steps.push("task");
+        setTimeout(() => steps.push("timer"));
+        for (const end = performance.now() + 30; performance.now() < end;);
+      },
+    });
+    await until(() => steps.length === 8);
+    assertEquals(steps.join(""), "tasktimer".repeat(4));
+  });
 
   it("refuses wrong functions at once, and follows the clock of a test cluster", async () => {
     await using cluster = await startTestCluster(newMailer, {

@@ -4,6 +4,9 @@ import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import { startMember } from "../../../../src/service/mod.ts";
+import { RESERVE } from "../../../../src/contracts/machine_internals.ts";
+import { defaultQuota } from "../../../../src/host/engine/state_memory.ts";
+import { readMemoryLimits } from "../../../../src/util/memory_limits.ts";
 import { serveCalls } from "../../../support/e2e/rpc.ts";
 
 const BATCH = z.object({
@@ -41,7 +44,13 @@ const member = await startMember({
   snapshots: { trailing: 0 },
   // Three members and their collectors may share one busy core.
   tuning: { electionTicks: 60 },
-  limits: { timeoutMs: 120_000 },
+  limits: {
+    // Lets inserts fill the reserve too, which the memory must also hold.
+    maxStateBytes: Math.ceil(
+      defaultQuota(readMemoryLimits(), 1) * (1 + RESERVE),
+    ),
+    timeoutMs: 120_000,
+  },
 });
 
 let installCount = 0;

@@ -8,7 +8,11 @@ import type { TaskContext } from "../../../../src/contracts/named_calls.ts";
 import type { Term } from "../../../../src/core/types.ts";
 import { FIRE, REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
 import { decodeKey } from "../../../../src/machines/define/keys.ts";
-import { type Timer, TIMERS } from "../../../../src/machines/define/timers.ts";
+import {
+  type Settlement,
+  type Timer,
+  TIMERS,
+} from "../../../../src/machines/define/timers.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
@@ -23,6 +27,8 @@ export interface Task {
   readonly id: string;
   /** The term in which each attempt has begun. */
   readonly attempts: Map<number, Term>;
+  /** The attempts that do not count, so that their number is used again. */
+  readonly excused: Set<number>;
   /** The attempts whose function has returned. */
   readonly successes: Set<number>;
   /** The id of the timer that reports it. */
@@ -58,6 +64,13 @@ export class TaskChecks {
       if (value === undefined) removed.add(id);
       else written.set(id, decodeOwnCbor(value.slice()) as Timer);
     }
+    for (const [{ input, name }] of effect.calls) {
+      const isExcuse = name === SETTLE && effect.writes.length > 0 &&
+        effect.writes.every(([table]) => table === "$attempts");
+      if (!isExcuse) continue;
+      const { attempt, id } = input as Settlement;
+      this.#pending.get(id)?.excused.add(attempt);
+    }
     for (const [id, timer] of written) {
       if (!this.#pending.has(id)) this.#added(id, timer);
       else if (timer[0] === "sent" && timer[2] > 0) {
@@ -87,7 +100,9 @@ export class TaskChecks {
       // A deposed leader may be late with an attempt that it has committed.
       const isLate = core?.role !== "leader" || term < otherTerm;
       if (other < attempt || other > attempt && isLate) continue;
-      refute(task, `runs as attempt ${attempt} after attempt ${other}`);
+      if (other === attempt && task.excused.has(attempt)) {
+        this.#marks.hit("taskHandedBack");
+      } else refute(task, `runs as attempt ${attempt} after attempt ${other}`);
     }
     const lastTerm = task.attempts.get(attempt - 1);
     if (lastTerm === term) this.#marks.hit("taskRetried");
@@ -105,6 +120,7 @@ export class TaskChecks {
       order: input as number,
       id,
       attempts: new Map(),
+      excused: new Set(),
       successes: new Set(),
     };
     if (this.#tasks.has(`${name} ${input}`)) refute(task, "has come back");
