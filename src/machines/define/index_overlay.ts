@@ -100,11 +100,7 @@ export class IndexOverlay {
 
   /** Returns the indexes with all changes so far. The next lookup may change them. */
   lookUp({ on }: Index): IndexSet {
-    this.#names.forEach((name, at) => {
-      if (on.includes(name) && !this.#watched.includes(at)) {
-        this.#watched.push(at);
-      }
-    });
+    this.#watch(on);
     const recent = this.#recent;
     this.#lookupCount++;
     this.#source.budget?.spend(PRICE.access + PRICE.pass * recent.size);
@@ -150,6 +146,24 @@ export class IndexOverlay {
       const message =
         `Another row has the same values in the index ${index.id}`;
       throw new HandlerError("duplicate", message, { index: index.name });
+    }
+  }
+
+  /**
+   * Earlier lookups have ignored the edits of a property that they did not depend
+   * on, so the first one that does compares all rows.
+   */
+  #watch(on: Index["on"]): void {
+    const added = on.map((name) => this.#names.indexOf(name as string))
+      .filter((at) => at >= 0 && !this.#watched.includes(at));
+    if (added.length === 0) return;
+    const older = [...this.#listed].filter(([key]) => !this.#recent.has(key));
+    this.#source.budget?.spend(2 * PRICE.pass * older.length);
+    for (const [, listed] of older) this.#noteMissedEdit(listed);
+    this.#watched.push(...added);
+    for (const [key, listed] of older) {
+      const current = this.#isEdited(listed) ? this.#relist(key) : listed;
+      current.lastLookup = this.#lookupCount + 1;
     }
   }
 

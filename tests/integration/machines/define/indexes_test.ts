@@ -281,13 +281,46 @@ describe("An index", () => {
     assert(countReads(600) < 3.2 * countReads(200));
   });
 
+  it("runs a handler once if it edits 3,000 rows in place, and then uses another index", () => {
+    for (const isLate of [false, true]) {
+      const leader = new Leader(release());
+      run(leader, fill(3_000));
+      let runCount = 0;
+      const count = run(leader, (mails) => {
+        runCount++;
+        const rows = Array.from({ length: 3_000 }, (_, id) => {
+          const row = present(mails.index("byTo").get("a", `to${id}`));
+          mails.index("byTo").count();
+          if (!isLate) row.status = "done";
+          return row;
+        });
+        for (const row of rows) row.status = "done";
+        return mails.index("byStatus").count({ prefix: ["done"] });
+      });
+      assertEquals([count, runCount], [3_000, 1]);
+    }
+  });
+
+  it("does not forget a missed edit when the handler uses another index", () => {
+    const leader = new Leader(release());
+    run(leader, fill(100));
+    const counts = run(leader, (mails) => {
+      const [first] = [...mails.values()];
+      const count = () => mails.index("byTo").count({ prefix: ["a", "new"] });
+      const before = count();
+      present(first).to = "new";
+      return [before, count(), mails.index("byStatus").count()];
+    });
+    assertEquals(counts, [0, 1, 100]);
+  });
+
   it("sees an edit of a row that the handler has held for long, also in a batch", async () => {
     await withTrio(release(), async ({ leader, world }) => {
       work = fill(100);
       await world.value(leader.commands.run());
       work = (mails) => {
         const [first] = [...mails.values()];
-        mails.index("byTo").count();
+        mails.index("byStatus").count();
         present(first).status = "done";
         const count = mails.index("byStatus").count({ prefix: ["done"] });
         if (count === 0) throw new HandlerError("missed");
@@ -361,7 +394,10 @@ describe("An index", () => {
       ["TypeError", (mails) => mails.index("byTo").first({ prefix: "a" })],
       // @ts-expect-error A key is not a position
       ["invalidPosition", (it) => it.index("byTo").first({ after: ["a", 1] })],
-      ["invalidPosition", (mails) => mails.index("byTo").first({ after: "" })],
+      [
+        "invalidPosition",
+        (mails) => mails.index("byTo").first({ prefix: [], after: "" }),
+      ],
       // @ts-expect-error The index does not exist
       ["TypeError", (mails) => mails.index("byToo")],
     ];
