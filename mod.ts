@@ -170,7 +170,6 @@ export { field } from "./src/machines/define/field.ts";
 export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
 export type {
   IndexDefinition,
-  IndexScan,
   TableIndex,
 } from "./src/machines/define/table_index.ts";
 export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";

@@ -54,7 +54,7 @@ export type Listing = readonly (string | undefined)[];
 export const UNLISTED: Listing = [];
 
 /** Stands for `null` and `undefined`. It sorts before every number and string. */
-const MISSING = "m\0";
+export const MISSING = "m\0";
 const NO_BYTES = new Uint8Array(0);
 
 /** Removing this many entries one by one takes about 20 ms. */
@@ -62,9 +62,13 @@ export const REMOVALS_PER_SLICE = 1_000;
 /** Decoding this much of a row costs as much as removing an entry. */
 const BYTES_PER_REMOVAL = 2 << 10;
 
+export function isMissing(value: unknown): boolean {
+  return value === undefined || value === null;
+}
+
 /** @throws {TypeError} If the value has no place in an index. */
 export function encodeValue(id: string, value: unknown): string {
-  if (value === undefined || value === null) return MISSING;
+  if (isMissing(value)) return MISSING;
   const isNumeric = typeof value === "boolean" || isInstance(value, Date);
   const part = isNumeric ? Number(value) : value;
   const isNumber = typeof part === "number" && !Number.isNaN(part);

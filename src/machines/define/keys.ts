@@ -11,12 +11,6 @@
  *
  * @module
  */
-import * as z from "zod/mini";
-import {
-  type CallShape,
-  checkOptions,
-  numberWhere,
-} from "../../codec/options.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isPlainArray } from "./values.ts";
 
@@ -37,32 +31,60 @@ export type KeyStart<Key> = Key extends readonly [...infer Start, unknown]
   : Key extends string ? string
   : Readonly<Key>;
 
-/** Selects rows of a table. A row must satisfy all given bounds. */
-export interface KeyRange<Key = TableKey> {
+/**
+ * Selects rows of a table by their keys, or of an index by their values. A row
+ * must satisfy all bounds. Every method selects the same rows for the same range.
+ *
+ * Over tuple keys, and over an index of several values, a range with a bound needs
+ * either a `prefix` or both `from` and `to`, so that it cannot run on into another
+ * tenant.
+ *
+ * As in SQL, `null` and `undefined` are neither equal to, below nor above any
+ * value. A `prefix`, `from` or `to` that contains one selects nothing.
+ *
+ * @typeParam Key The key of a table, or the values of an index as a tuple.
+ * @typeParam After For an index, `string`.
+ */
+export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
+  /** The start of a string key, or the first parts of a tuple. `[]` matches all tuples. */
+  readonly prefix?: Exclude<KeyStart<Key>, number> | undefined;
   /** The lowest key, inclusive. */
   readonly from?: KeyStart<Key> | undefined;
-  /**
-   * Continues after this key, exclusive: above it, or below it with `reverse`.
-   * Pass the last key of a page to get the next one.
-   */
-  readonly after?: KeyStart<Key> | undefined;
   /** The highest key, exclusive. */
   readonly to?: KeyStart<Key> | undefined;
-  /** The start of a string key, or the first parts of a tuple. */
-  readonly prefix?: Exclude<KeyStart<Key>, number> | undefined;
-}
+  /**
+   * Continues after the last row of a page, in the direction of the scan. Pass its
+   * key to a table, and its position from `entries` to an index, where other text
+   * fails with the `HandlerError` `invalidPosition`.
+   */
+  readonly after?: After | undefined;
+  /** Starts at the highest key. @default {false} */
+  readonly reverse?: boolean | undefined;
+  /** Skips this many rows without reading them, in O(log n). @default {0} */
+  readonly offset?: number | undefined;
+  /** Maximum number of rows, 0 or more. @default {all} */
+  readonly limit?: number | undefined;
+} & PrefixIfOpen<Key>;
 
 /**
- * A range with a direction and a limit.
+ * Reports a forgotten prefix before the second page needs it.
  *
  * @internal
  */
-export interface Scan<Key = TableKey> extends KeyRange<Key> {
-  /** Starts at the highest key. @default {false} */
-  readonly reverse?: boolean | undefined;
-  /** Maximum number of rows, 0 or more. @default {all} */
-  readonly limit?: number | undefined;
-}
+export type PrefixIfOpen<Key> =
+  | Readonly<Record<"from" | "to", NonNullable<unknown>>>
+  | { readonly prefix: NonNullable<unknown> }
+  | {
+    readonly [Bound in "from" | "to" | "after"]?: Key extends
+      readonly [unknown, unknown, ...unknown[]] ? undefined : unknown;
+  };
+
+/** A {@linkcode KeyRange} with any bounds. */
+export type AnyRange<Bound = unknown> =
+  & Pick<KeyRange, "reverse" | "offset" | "limit">
+  & {
+    readonly [Name in "prefix" | "from" | "to" | "after"]?: Bound | undefined;
+  };
 
 /** The half-open range of sort keys `[from, to)`. */
 export interface Bounds {
@@ -74,22 +96,6 @@ export interface Bounds {
 
 /** Contains every sort key. */
 export const ALL: Bounds = { from: "", to: "u" };
-
-const RANGE_OPTIONS: CallShape<KeyRange> = {
-  from: z.unknown(),
-  after: z.unknown(),
-  to: z.unknown(),
-  prefix: z.unknown(),
-};
-
-export const SCAN_OPTIONS: CallShape<Scan> = {
-  ...RANGE_OPTIONS,
-  reverse: z.boolean(),
-  limit: numberWhere(
-    (limit) => limit >= 0 && Math.floor(limit) === limit,
-    "a whole number of at least 0",
-  ),
-};
 
 export const MAX_KEY_LENGTH = 2_000;
 const NUMBER_LENGTH = 11;
@@ -178,12 +184,8 @@ export function successor(sortKey: string): string {
   return `${sortKey}\0`;
 }
 
-/** @throws {TypeError | RangeError} If an option is unknown or not a key. */
-export function toBounds(
-  range: Scan<unknown>,
-  options: CallShape<KeyRange> = RANGE_OPTIONS,
-): Bounds {
-  checkOptions("Cannot select rows", range, options);
+/** @throws {TypeError | RangeError} If a bound is not a key. */
+export function toBounds(range: AnyRange): Bounds {
   const [from, after, to, prefix] = [
     range.from,
     range.after,
@@ -203,7 +205,7 @@ export function toBounds(
 }
 
 /** Intersects the bounds of a range that is given as sort keys. */
-export function narrowBounds(range: Scan<string>): Bounds {
+export function narrowBounds(range: AnyRange<string>): Bounds {
   let { from, to } = ALL;
   const narrow = (low = from, high = to) => {
     if (low > from) from = low;
@@ -221,7 +223,7 @@ export function narrowBounds(range: Scan<string>): Bounds {
  * Returns true if each bound is what a missing or empty input turns into, such
  * as `""`, `[]`, or the `Infinity` of `Math.min()`.
  */
-export function isUnbounded(range: KeyRange<unknown>): boolean {
+export function isUnbounded(range: AnyRange): boolean {
   const { after, from, prefix, to } = range;
   const hasOnly = (parts: unknown[], ...ends: unknown[]) =>
     parts.flat().every((part) => part === undefined || ends.includes(part));

@@ -9,20 +9,18 @@ import { SCHEMA } from "../../codec/user_schema.ts";
 import type { Schema } from "../../contracts/state_machine.ts";
 import {
   ALL,
-  type Bounds,
+  type AnyRange,
   decodeKey,
   encodeKey,
   encodeStoredKey,
   isUnbounded,
   type KeyRange,
-  type Scan,
-  SCAN_OPTIONS,
-  successor,
   type TableKey,
   toBounds,
 } from "./keys.ts";
 import type { Index } from "./indexes.ts";
 import type { TableSchemas } from "./row_schema.ts";
+import { hasMissingPart, Selection } from "./selection.ts";
 import {
   type IndexDefinition,
   type IndexValues,
@@ -236,18 +234,24 @@ export class Table<
    * with, as in `on: [0, …]`. Otherwise, the rows are deleted one by one, and each
    * counts toward the limit of the call.
    *
-   * @throws {TypeError} If the range has no bound, which usually comes from a
-   * missing value. An empty or infinite bound, such as `{ prefix: "" }`, counts
-   * as none. Use `clear` to delete all rows.
+   * @throws {TypeError} If an option or a part of a bound is `undefined`, or the
+   * range has no bound, which usually comes from a missing input. An empty or
+   * infinite bound, such as `{ prefix: "" }`, counts as none. Use `clear` to delete
+   * all rows.
    */
   deleteRange(range: KeyRange<Key>): number {
-    const bounds = toBounds(range);
+    const selection = this.#select(range, "write");
     if (isUnbounded(range)) {
       throw new TypeError(
         "Cannot delete a range: its bounds are missing, empty or infinite. To delete all rows, call clear()",
       );
     }
-    return this.#rows("write").deleteRange(bounds);
+    if (Object.values(range).includes(undefined) || hasMissingPart(range)) {
+      throw new TypeError(
+        "Cannot delete a range: an option or a part of a key is missing. Check the input, or leave the option out",
+      );
+    }
+    return selection.delete();
   }
 
   /** Deletes all rows. */
@@ -257,38 +261,37 @@ export class Table<
 
   /** Returns the number of rows in a range, without reading them. */
   count(range: KeyRange<Key> = {}): number {
-    return this.#rows("read").count(toBounds(range));
+    return this.#select(range).count();
   }
 
-  /** Returns the key and the row with the lowest key of a range. */
+  /** Returns the first result of {@linkcode Table.entries}. */
   first(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    const key = this.#rows("read").first(toBounds(range));
-    return key === undefined ? undefined : this.#entry(key);
+    return this.#select(range).first((key) => this.#entry(key));
   }
 
-  /** Returns the key and the row with the highest key of a range. */
+  /** Returns the last result of {@linkcode Table.entries}, in O(log n). */
   last(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    const key = this.#rows("read").last(toBounds(range));
-    return key === undefined ? undefined : this.#entry(key);
+    return this.#select(range).last((key) => this.#entry(key));
   }
 
   /**
-   * Iterates over the keys and rows of a range, in ascending order unless
-   * `reverse` is set, and at most `limit` of them. The table may change in the
+   * Iterates over the keys and rows of a range. The table may change in the
    * meantime: each step continues after the previous key.
    */
-  entries(scan: Scan<Key> = {}): Generator<[key: Key, row: Row], void> {
-    return this.#scan(scan, (key) => this.#entry(key));
+  entries(range: KeyRange<Key> = {}): Generator<[key: Key, row: Row], void> {
+    return this.#select(range).scan((key) => this.#entry(key));
   }
 
   /** Like {@linkcode Table.entries}, but does not read the rows. */
-  keys(scan: Scan<Key> = {}): Generator<Key, void> {
-    return this.#scan(scan, (key) => decodeKey(key) as Key);
+  keys(range: KeyRange<Key> = {}): Generator<Key, void> {
+    return this.#select(range).scan((key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode Table.entries}, but yields only the rows. */
-  values(scan: Scan<Key> = {}): Generator<Row, void> {
-    return this.#scan(scan, (key) => this.#rows("read").get(key) as Row);
+  values(range: KeyRange<Key> = {}): Generator<Row, void> {
+    return this.#select(range).scan((key) =>
+      this.#rows("read").get(key) as Row
+    );
   }
 
   /** Iterates over all keys and rows. */
@@ -296,18 +299,9 @@ export class Table<
     return this.entries();
   }
 
-  *#scan<T>(scan: Scan<Key>, read: (key: string) => T): Generator<T, void> {
-    let bounds: Bounds = toBounds(scan, SCAN_OPTIONS);
-    const { limit = Infinity, reverse = false } = scan;
-    for (let count = 0; count < limit; count++) {
-      const rows = this.#rows("read");
-      const key = reverse ? rows.last(bounds) : rows.first(bounds);
-      if (key === undefined) return;
-      bounds = reverse
-        ? { from: bounds.from, to: key }
-        : { from: successor(key), to: bounds.to };
-      yield read(key);
-    }
+  #select(range: AnyRange, access: "read" | "write" = "read"): Selection {
+    const rows = () => this.#rows(access);
+    return new Selection(rows, range, () => [toBounds(range)]);
   }
 
   #entry(key: string): [key: Key, row: Row] {

@@ -3,16 +3,17 @@
  *
  * @module
  */
-import { checkOptions } from "../../codec/options.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
-import { encodeValue, type Index, rowKeyOf } from "./indexes.ts";
+import { encodeValue, type Index, MISSING } from "./indexes.ts";
 import {
+  afterPrefix,
+  type AnyRange,
   type Bounds,
   decodeKey,
+  type KeyRange,
   narrowBounds,
-  SCAN_OPTIONS,
-  successor,
 } from "./keys.ts";
+import { Selection } from "./selection.ts";
 import type { Rows } from "./transaction.ts";
 
 /** @internal */
@@ -24,9 +25,9 @@ export interface IndexDefinition<Key, Row> {
    * What the rows are sorted by: names of properties, and positions in a tuple
    * key, such as `0` for the tenant. Rows with equal values are sorted by key.
    *
-   * Booleans and dates sort as numbers. `null` and `undefined` are the same value,
-   * which sorts first. A command fails with the `HandlerError` `tooLong` if the
-   * values of a row have more than 2,000 characters.
+   * Booleans and dates sort as numbers. `null` and `undefined` sort first, but
+   * match no lookup or bound. A command fails with the `HandlerError` `tooLong` if
+   * the values of a row have more than 2,000 characters.
    */
   readonly on: readonly (IndexableProperty<Row> | KeyPosition<Key>)[];
   /**
@@ -69,32 +70,7 @@ export type PropertyOf<Row, Name> = Row extends unknown
   : never;
 
 /** @internal */
-export type FirstValues<Values> = Values extends
-  readonly [...infer Start, unknown] ? Readonly<Values> | FirstValues<Start>
-  : never;
-
-/**
- * Selects rows of an index by their first values. A row must satisfy all bounds.
- * A lone `from` or `to` stays within all its values but the last, so
- * `{ from: [tenant, date] }` selects no other tenant. A `prefix` overrides that.
- */
-export interface IndexScan<Values> {
-  /** The first values, which must match exactly. */
-  readonly prefix?: FirstValues<Values> | readonly [] | undefined;
-  /** The lowest values, inclusive. */
-  readonly from?: FirstValues<Values> | undefined;
-  /** The highest values, exclusive. */
-  readonly to?: FirstValues<Values> | undefined;
-  /**
-   * Continues after a position from `entries`, in the direction of the scan. Other
-   * text fails with the `HandlerError` `invalidPosition`.
-   */
-  readonly after?: string | undefined;
-  /** Starts at the highest values. @default {false} */
-  readonly reverse?: boolean | undefined;
-  /** Maximum number of rows, 0 or more. @default {all} */
-  readonly limit?: number | undefined;
-}
+export type Present<Values> = { [At in keyof Values]: NonNullable<Values[At]> };
 
 /**
  * The rows of a {@linkcode Table} in the order of one of its `indexes`. A lookup
@@ -111,12 +87,15 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     this.#index = index as Index;
   }
 
-  /** Returns the first row with these values, or `undefined` if there is none. */
+  /**
+   * Returns the first row with these values, or `undefined` if there is none. As in
+   * SQL, `null` and `undefined` equal nothing.
+   */
   get(...values: Values): Row | undefined {
     const { id, on } = this.#index;
     if (values.length === on.length) {
-      return this.#scan({ prefix: values as never, limit: 1 }).next().value
-        ?.[1];
+      const [row] = this.#select({ prefix: values }).scan(readRow<Row>, 1);
+      return row;
     }
     throw new TypeError(
       `Cannot use the index ${id}: get() has ${values.length} values, expected ${on.length}`,
@@ -125,16 +104,21 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
 
   /** Returns the first result of {@linkcode TableIndex.entries}. */
   first(
-    scan: IndexScan<Values> = {},
+    range: KeyRange<Present<Values>, string> = {},
   ): [key: Key, row: Row, position: string] | undefined {
-    return this.entries({ limit: 1, ...scan }).next().value ?? undefined;
+    return this.#select(range).first(readEntry<Key, Row>);
+  }
+
+  /** Returns the last result of {@linkcode TableIndex.entries}, in O(log n). */
+  last(
+    range: KeyRange<Present<Values>, string> = {},
+  ): [key: Key, row: Row, position: string] | undefined {
+    return this.#select(range).last(readEntry<Key, Row>);
   }
 
   /** Returns the number of rows in a range, without reading them. */
-  count(scan: Omit<IndexScan<Values>, "limit"> = {}): number {
-    const [index, rows] = [this.#index, this.#rows()];
-    const bounds = toIndexBounds(index, scan);
-    return rows.countIn(index.id, rows.lookUp(index, 0), bounds);
+  count(range: KeyRange<Present<Values>, string> = {}): number {
+    return this.#select(range).count();
   }
 
   /**
@@ -144,69 +128,84 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
    * The order is fixed when the iteration begins, so the loop may change indexed
    * values. Rows that have left the range by their turn are skipped.
    */
-  *entries(
-    scan: IndexScan<Values> = {},
+  entries(
+    range: KeyRange<Present<Values>, string> = {},
   ): Generator<[key: Key, row: Row, position: string], void> {
-    for (const [key, row, entry] of this.#scan(scan)) {
-      yield [decodeKey(key) as Key, row, formatPosition(entry)];
-    }
+    return this.#select(range).scan(readEntry<Key, Row>);
+  }
+
+  /** Like {@linkcode TableIndex.entries}, but yields only the keys, and reads no rows. */
+  keys(range: KeyRange<Present<Values>, string> = {}): Generator<Key, void> {
+    return this.#select(range).scan((key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode TableIndex.entries}, but yields only the rows. */
-  *values(scan: IndexScan<Values> = {}): Generator<Row, void> {
-    for (const [, row] of this.#scan(scan)) yield row;
+  values(range: KeyRange<Present<Values>, string> = {}): Generator<Row, void> {
+    return this.#select(range).scan(readRow<Row>);
   }
 
-  *#scan(
-    scan: IndexScan<Values>,
-  ): Generator<[sortKey: string, row: Row, entry: string], void> {
+  #select(range: AnyRange): Selection {
     const index = this.#index;
-    const range = toIndexBounds(index, scan);
-    const { limit = Infinity, reverse = false } = scan;
-    const end = reverse ? "last" : "first";
-    const entries = this.#rows().lookUp(index, limit);
-    let bounds = range;
-    for (let count = 0; count < limit;) {
-      const rows = this.#rows();
-      const entry = rows.seek(index.id, entries, bounds, end);
-      if (entry === undefined) return;
-      bounds = reverse
-        ? { from: bounds.from, to: entry }
-        : { from: successor(entry), to: bounds.to };
-      const key = rowKeyOf(index, entry);
-      if (count > 0 && rows.hasLeft(index, key, range)) continue;
-      count++;
-      yield [key, rows.get(key) as Row, entry];
-    }
+    const encode = () => toIntervals(index, range);
+    return new Selection(this.#rows, range, encode, index);
   }
 }
 
-/** @throws {TypeError | RangeError} If an option is unknown or invalid. */
+function readRow<Row>(key: string, rows: Rows): Row {
+  return rows.get(key) as Row;
+}
+
+function readEntry<Key, Row>(
+  key: string,
+  rows: Rows,
+  entry: string,
+): [Key, Row, string] {
+  return [decodeKey(key) as Key, rows.get(key) as Row, formatPosition(entry)];
+}
+
+/**
+ * Leaves out the rows whose comparison with a bound reaches a missing value. These
+ * sort first, so `from` already excludes them, but each value of `to` makes a gap.
+ */
+function toIntervals(index: Index, range: AnyRange): Bounds[] {
+  let { from, to } = toIndexBounds(index, range);
+  const intervals: Bounds[] = [];
+  let start = "t";
+  for (const value of range.to as unknown[] | undefined ?? []) {
+    const gap = start + MISSING;
+    intervals.push({ from, to: gap < to ? gap : to });
+    const end = afterPrefix(gap) as string;
+    if (end > from) from = end;
+    start += encodeValue(index.id, value);
+  }
+  return [...intervals, { from, to }].filter(({ from, to }) => from < to);
+}
+
+/**
+ * Treats a missing value like any other, so that an operator can browse its rows.
+ *
+ * @throws {TypeError} If a bound is invalid.
+ */
 export function toIndexBounds(
   { id, on }: Pick<Index, "id" | "on">,
-  scan: object,
+  { after, from, prefix, reverse, to }: AnyRange,
 ): Bounds {
   const action = `Cannot use the index ${id}`;
-  checkOptions(action, scan, SCAN_OPTIONS);
-  const { after, from, prefix, reverse, to } = scan as Record<string, unknown>;
-  const encode = (values: unknown, end?: number) => {
+  const encode = (values: unknown) => {
     if (values === undefined) return undefined;
     if (Array.isArray(values) && values.length <= on.length) {
-      const parts = Array.from(values, (it) => encodeValue(id, it));
-      return `t${parts.slice(0, end).join("")}`;
+      return `t${Array.from(values, (it) => encodeValue(id, it)).join("")}`;
     }
     throw new TypeError(
       `${action}: each bound must be an array of at most ${on.length} values`,
     );
   };
-  // An open end must not run on into the next tenant.
-  const open = from === undefined ? to : to === undefined ? from : undefined;
   return narrowBounds({
     from: encode(from),
     to: encode(to),
-    prefix: encode(prefix) ?? encode(open, -1),
+    prefix: encode(prefix),
     after: after === undefined ? after : parsePosition(action, after),
-    reverse: reverse === true,
+    reverse,
   });
 }
 

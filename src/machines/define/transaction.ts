@@ -244,41 +244,60 @@ export class Rows {
     return count;
   }
 
-  count(bounds: Bounds): number {
-    return this.countIn(this.#name, this.#ordered(), bounds);
-  }
-
   /** @param space The name of the table, or the id of the index, that `tree` is. */
-  countIn(space: string, tree: RecordTree, bounds: Bounds): number {
+  count(
+    bounds: Bounds,
+    space: string = this.#name,
+    tree: RecordTree = this.#ordered(),
+  ): number {
     this.#options.onRead?.(space, bounds);
     this.#spend(PRICE.access, 2 * bounds.from.length);
     return tree.rank(bounds.to) - tree.rank(bounds.from);
   }
 
-  /** Returns the lowest key within the bounds. */
-  first(bounds: Bounds): string | undefined {
-    return this.seek(this.#name, this.#ordered(), bounds, "first");
+  /**
+   * Cuts the bounds after `count` entries, at least one, or after all if there are
+   * fewer. These count as read, because a change among them moves the cut.
+   */
+  split(
+    { from, to }: Bounds,
+    count: number,
+    reverse: boolean,
+    space: string = this.#name,
+    tree: RecordTree = this.#ordered(),
+  ): { count: number; head: Bounds; rest?: Bounds } {
+    this.#spend(PRICE.offset, 2 * (from.length + to.length));
+    const [low, high] = [tree.rank(from), tree.rank(to)];
+    if (count >= high - low) {
+      this.#options.onRead?.(space, { from, to });
+      return { count: high - low, head: { from, to } };
+    }
+    const cut = tree.keyAt(reverse ? high - count : low + count) as string;
+    const [below, above] = [{ from, to: cut }, { from: cut, to }];
+    const [head, rest] = reverse ? [above, below] : [below, above];
+    this.#options.onRead?.(space, head);
+    return { count, head, rest };
   }
 
-  /** Returns the highest key within the bounds. */
-  last(bounds: Bounds): string | undefined {
-    return this.seek(this.#name, this.#ordered(), bounds, "last");
+  /** Returns the lowest key within the bounds. */
+  first(bounds: Bounds): string | undefined {
+    return this.seek(bounds);
   }
 
   /** What lies beyond the entry that is found does not count as read. */
   seek(
-    space: string,
-    tree: RecordTree,
     { from, to }: Bounds,
-    end: "first" | "last",
+    reverse = false,
+    space: string = this.#name,
+    tree: RecordTree = this.#ordered(),
   ): string | undefined {
-    const entry = end === "first" ? tree.first(from) : tree.last(to);
+    const entry = reverse ? tree.last(to) : tree.first(from);
     const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
     const { length } = isFound ? entry[0] : from;
     // An index entry still has to be traced to its row.
     if (space !== this.#name) this.#spend(PRICE.access);
     this.#call?.budget?.spendSeek(2 * length);
-    if (isFound && end === "first") to = successor(entry[0]);
+    if (isFound && !reverse) to = successor(entry[0]);
     else if (isFound) from = entry[0];
     this.#options.onRead?.(space, { from, to });
     return isFound ? entry[0] : undefined;
@@ -302,11 +321,13 @@ export class Rows {
   }
 
   /** Returns true if the handler has moved a row out of a range of an index. */
-  hasLeft(index: Index, key: string, { from, to }: Bounds): boolean {
+  hasLeft(index: Index, key: string, range: readonly Bounds[]): boolean {
+    if (this.#options.isReadOnly) return false;
     const copy = this.#copies.get(key);
     if (copy === undefined || copy === DELETED) return !this.has(key);
     const [values] = listRow([index], key, copy.value);
-    return values === undefined || values + key < from || values + key >= to;
+    return values === undefined ||
+      range.every(({ from, to }) => values + key < from || values + key >= to);
   }
 
   /** Like `get`, but leaves no trace in the call: no copy, no read and no cost. */

@@ -30,6 +30,8 @@ export const PRICE = {
   write: 16,
   /** A range that is deleted as a whole. */
   range: 48,
+  /** Finding the row at an offset, which takes three descents of a tree. */
+  offset: 20,
   /** An index entry that is added or removed. */
   entry: 12,
   /** Each character of a key, and each byte of an output. */

@@ -371,6 +371,14 @@ class Branch {
     return this.#children[this.#indexOf(sortKey)]?.get(sortKey);
   }
 
+  entry(rank: number): KeyEntry | undefined {
+    for (const child of this.#children) {
+      if (rank < child.size) return child.entry(rank);
+      rank -= child.size;
+    }
+    return undefined;
+  }
+
   *entries(from: string): Generator<KeyEntry, void> {
     for (const page of this.#pages(from)) {
       for (let rank = page.rank(from); rank < page.size; rank++) {
@@ -590,6 +598,11 @@ export class RecordTree {
   /** Returns the number of keys below `sortKey`. O(log n). */
   rank(sortKey: string): number {
     return this.#root.rank(sortKey);
+  }
+
+  /** Returns the key that has `rank` keys below it. O(log n). */
+  keyAt(rank: number): string | undefined {
+    return this.#root.entry(rank)?.[0];
   }
 
   /** Captures the current content. O(1). */

@@ -51,7 +51,7 @@ const newTables = defineMachine({
     rows: ({ byNumber, byText, byTuple }) => [
       ...byNumber.entries(),
       ...byText.entries({ prefix: "ä\0" }),
-      ...byTuple.entries({ from: ["a", 1] }),
+      ...byTuple.entries({ prefix: [], from: ["a", 1] }),
     ],
   },
 });

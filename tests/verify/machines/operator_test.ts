@@ -106,8 +106,8 @@ describe("the data of a defined machine", () => {
             for (const id of [2, 3, 4]) {
               pets.set(["dog", id], { tags: new Set() });
             }
-            pets.deleteRange({ from: ["dog", 4] });
-            pets.deleteRange({ after: ["dog", 2], to: ["eel"] });
+            pets.deleteRange({ prefix: [], from: ["dog", 4] });
+            pets.deleteRange({ prefix: [], after: ["dog", 2], to: ["eel"] });
             pets.delete(["dog", 2]);
             return pets.size;
           },

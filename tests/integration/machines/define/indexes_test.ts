@@ -222,12 +222,6 @@ describe("An index", () => {
       assertEquals(index.count({ prefix: ["ne"] }), 0);
       const [, , position] = present(index.first());
       assertEquals(encodeURIComponent(position), position);
-      // An open end stays within the leading values, unless a prefix is given.
-      const byTo = mails.index("byTo");
-      assertEquals(byTo.count({ from: ["", "to5"] }), 0);
-      assertEquals(byTo.count({ to: ["b", "to5"] }), 0);
-      assertEquals(byTo.count({ from: ["a", "to5"] }), 5);
-      assertEquals(byTo.count({ prefix: [], to: ["b", "to5"] }), 10);
       assertEquals(mails.index("byTo").get("a", "x".repeat(9_000)), undefined);
       // A position comes from a caller, who must not reach another tenant with it.
       for (const after of ["t-", "tsa", "t~1ekf~"]) {
@@ -533,7 +527,9 @@ describe("A range deletion", () => {
     run(leader, fill(3_000));
     const counts = run(leader, (mails) => {
       mails.set(["a", -1], mail("new"));
-      return [300, 2_500].map((id) => mails.deleteRange({ to: ["a", id] }));
+      return [300, 2_500].map((id) =>
+        mails.deleteRange({ prefix: ["a"], to: ["a", id] })
+      );
     });
     assertEquals(counts, [301, 2_200]);
     read(leader, assertMatchesScan);

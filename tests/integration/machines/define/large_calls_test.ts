@@ -63,6 +63,7 @@ describe("an endless loop fails after the same work, whether earlier writes are 
     "changes a field": (it) => it.count++,
     "reads rows": ({ rows }, n) => rows.get([n, 0]),
     "counts rows": ({ rows }, n) => rows.count({ prefix: [n] }),
+    "skips rows": ({ rows }) => [...rows.keys({ offset: 499 })],
     "scans rows": ({ rows }) => [...rows.keys()],
     "inserts and deletes": (
       { rows },

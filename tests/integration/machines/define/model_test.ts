@@ -15,7 +15,6 @@ import {
 } from "../../../../mod.ts";
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import type { Reply } from "../../../../src/contracts/named_calls.ts";
-import type { Scan } from "../../../../src/machines/define/keys.ts";
 import { SEED } from "../../../support/core/properties/property.ts";
 import { scaled } from "../../../support/effort.ts";
 import { present } from "../../../support/present.ts";
@@ -87,7 +86,7 @@ class ListTable {
     return this.rows.findLast(([key]) => isInRange(key, range));
   }
 
-  *entries(scan: Scan = {}): Generator<Entry, void> {
+  *entries(scan: KeyRange = {}): Generator<Entry, void> {
     const { limit = Infinity, reverse } = scan;
     // A reverse scan continues below `after`.
     const { after, to = after } = scan;
@@ -125,7 +124,12 @@ const key = fc.oneof(small, small, letters, fc.tuple(letters, fc.nat(3)));
 const range = fc.oneof(
   small.map((from) => ({ from, to: from + 4 })),
   fc.record({ prefix: fc.oneof(letters, fc.tuple(letters)) }),
-  fc.record({ from: key, after: key, to: key }, { requiredKeys: ["to"] }),
+  fc.record({ from: key, after: key, to: key }, { requiredKeys: ["to"] })
+    .map((range): KeyRange =>
+      range.from === undefined && Object.values(range).some(Array.isArray)
+        ? { ...range, prefix: [] }
+        : range
+    ),
 );
 
 const WEIGHTS = {

@@ -10,7 +10,9 @@ export function checkTree(tree: RecordTree): void {
   assertEquals(tree.size, keys.length);
   for (const [rank, key] of keys.entries()) {
     const isInOrder = rank === 0 || (keys[rank - 1] ?? key) < key;
-    if (isInOrder && tree.rank(key) === rank) continue;
+    if (isInOrder && tree.rank(key) === rank && tree.keyAt(rank) === key) {
+      continue;
+    }
     assert(false, `key ${key} is not at rank ${rank}`);
   }
 }

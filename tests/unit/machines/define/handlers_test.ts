@@ -147,12 +147,22 @@ describe("a handler that fails", () => {
         for (const low of lowest) {
           for (const start of [{ from: low }, { after: low }]) {
             const script = deleting({ ...start, prefix, to });
-            machine.assertFails(script, "TypeError", "clear()");
+            const isOpen = prefix === undefined &&
+              [low, to].some(Array.isArray) &&
+              !("from" in start && low !== undefined && to !== undefined);
+            machine.assertFails(
+              script,
+              "TypeError",
+              isOpen ? "prefix: []" : "clear()",
+            );
           }
         }
       }
     }
-    for (const prefix of [null, [undefined], new Array(1), NaN]) {
+    for (const prefix of [[undefined], [null], new Array(1)]) {
+      machine.assertFails(deleting({ prefix }), "TypeError", "missing");
+    }
+    for (const prefix of [null, NaN]) {
       machine.assertFails(deleting({ prefix }), "TypeError", "key");
     }
     for (

@@ -68,9 +68,11 @@ function drawQuery(draw: Draw): Work {
     ({ names }) => [...names.entries({ prefix: tenant, limit, reverse })],
     ({ names }) => names.has(`${tenant}${id}`),
     ({ notes }) => notes.size,
-    ({ notes }) => notes.count({ from: [tenant, id] }),
+    ({ notes }) => notes.count({ prefix: [], from: [tenant, id] }),
     ({ notes }) => [...notes.entries({ prefix: [tenant], limit, reverse })],
-    ({ notes }) => [...notes.keys({ after: [tenant, id], limit, reverse })],
+    (
+      { notes },
+    ) => [...notes.keys({ prefix: [], after: [tenant, id], limit, reverse })],
     ({ notes }) => notes.index("byTag").get(tenant, id % 3),
     ({ notes }) => notes.index("byTag").count({ prefix: [tenant, id % 3] }),
     ({ notes }) => notes.index("byText").count({ prefix: [`${id % 3}`] }),
@@ -137,15 +139,25 @@ describe("A subscriber", () => {
       ({ notes }) => [notes.get(["a", 1]), notes.get(["a", 9])],
       ({ notes }) => notes.index("byTag").first({ prefix: ["a"] }),
       ({ notes }) => notes.index("byTag").count({ prefix: ["a", 5] }),
+      ({ notes }) => notes.first({ prefix: ["a"], offset: 1 }),
+      (
+        { notes },
+      ) => [
+        ...notes.index("byTag").keys({
+          prefix: ["a"],
+          from: ["a", 5],
+          reverse: true,
+        }),
+      ],
     ] satisfies Work[]).map((work) => new Reader(leader, work));
     put("b", 1);
     put("a", 3);
     put("a", 5);
     write(leader, ({ notes }) => notes.deleteRange({ prefix: ["b"] }));
     write(leader, (state) => state.motto = "new");
-    assertEquals(readers.map(({ wakeCount }) => wakeCount), [0, 0, 0, 0]);
+    assertEquals(readers.map(({ wakeCount }) => wakeCount), Array(6).fill(0));
     put("a", 1, 5);
-    assertEquals(readers.map(({ wakeCount }) => wakeCount), [1, 1, 1, 1]);
+    assertEquals(readers.map(({ wakeCount }) => wakeCount), Array(6).fill(1));
   });
 
   it("is woken by any row of a query that has read thousands", () => {
