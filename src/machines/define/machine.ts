@@ -104,15 +104,6 @@ export class TableMachine
   #waiting: { readonly index: LogIndex; readonly work: () => void } | undefined;
 
   constructor(release: Release) {
-    const names = {
-      commands: [...release.commands.keys()],
-      queries: [...release.queries.keys()],
-      inputs: new Map(
-        [...release.commands, ...release.queries].map((
-          [name, { input }],
-        ) => [name, input]),
-      ),
-    };
     const problems = new MachineProblems(release);
     const view = new StateView(release);
     const guard = this.guard = view.guard;
@@ -141,7 +132,7 @@ export class TableMachine
     this.#check = new ReleaseCheck(this.#own.store, release, view);
     setInternals(this, {
       copiesBytes: true,
-      names,
+      names: listNames(release),
       fork: () => new Fork(this.#own),
       versions: () => this.#versions(),
       checkRelease: (maxEntryBytes, isForced = false) => {
@@ -439,4 +430,14 @@ async function finishLater<T>(
     const { done, value } = await budget.resume(() => slices.next(), Infinity);
     if (done) return value;
   }
+}
+
+function listNames({ commands, queries }: Release) {
+  return {
+    commands: [...commands.keys()],
+    queries: [...queries.keys()],
+    inputs: new Map(
+      [...commands, ...queries].map(([name, { input }]) => [name, input]),
+    ),
+  };
 }

@@ -106,8 +106,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: TASK_TESTS,
     patches: [{
       file: `${DEFINE}/task_runner.ts`,
-      find: `const isBegun = attemptTerm === term;`,
-      replace: `const isBegun = count > 0;`,
+      find: `attemptTerm !== term || !isLeader`,
+      replace: `count === 0 || !isLeader`,
     }],
   },
   {
@@ -117,8 +117,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: TASK_TESTS,
     patches: [{
       file: `${DEFINE}/timers.ts`,
-      find: `else this.#move(id, failed, now, now + afterFailure(timer[2]));`,
-      replace: `else this.remove(id);`,
+      find: `this.#move(id, fail(timer, count, error), now, dueAt);`,
+      replace: `this.remove(id);`,
     }],
   },
 ];

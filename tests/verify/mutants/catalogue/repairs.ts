@@ -81,8 +81,8 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/harmful_handlers_test.ts"],
     patches: [{
       file: "src/machines/define/timers.ts",
-      find: `attempted !== undefined`,
-      replace: `false`,
+      find: `one more failover.\n    this.#setAttempts(id, attempts);`,
+      replace: ``,
     }],
   },
   {

@@ -275,9 +275,8 @@ export const TABLES: readonly Mutant[] = [
       const [, writes, events]`,
     }, {
       file: `${DEFINE}/fork.ts`,
-      find: `[NO_VALUE, retry.writes(), []]`,
-      replace:
-        `[NO_VALUE, [...transaction?.writes() ?? [], ...retry.writes()], []]`,
+      find: `[NO_VALUE, retry, []]`,
+      replace: `[NO_VALUE, [...transaction?.writes() ?? [], ...retry], []]`,
     }],
   },
   {
