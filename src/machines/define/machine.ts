@@ -153,9 +153,9 @@ export class TableMachine
       guardQueries: (work, isRequired) => guard.share(work, { isRequired }),
       guardCall: (name, work, isRequired) =>
         guard.run(name, work, { isRequired }),
-      stateBytes: () => this.#own.store.bytes + this.#overheadBytes,
+      stateBytes: () => this.#own.store.bytes + this.overheadBytes,
       limitState: (quota) =>
-        this.#own.quota = (scale) => quota(scale) - this.#overheadBytes,
+        this.#own.quota = (scale) => quota(scale) - this.overheadBytes,
       shareBudget: (budget) => this.#budget = budget,
       ...release.tasks.size > 0 && {
         taskNames: [...release.tasks.keys()],
@@ -168,7 +168,7 @@ export class TableMachine
   }
 
   /** What counts toward the quota besides the rows. */
-  get #overheadBytes(): number {
+  get overheadBytes(): number {
     return this.#own.store.indexBytes + measureRetries(this.#own.store);
   }
 

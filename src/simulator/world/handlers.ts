@@ -83,7 +83,7 @@ export interface Execution extends HandlerInputs, Untagged {
 /** Lets a test disturb the handlers of one machine, and verify their effects. */
 export interface HandlerAudit {
   /** Replaces the member's quota while it is set. */
-  readonly quota: number | undefined;
+  readonly quota: ((scale: number) => number) | undefined;
   /** Called before a request is executed. Returns the numbers that it draws. */
   executes(random: () => number): () => number;
   executed(execution: Execution): void;
@@ -216,7 +216,7 @@ export class Handlers {
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
     const { fork, guardQueries, limitState } = this.#internals;
-    limitState?.((scale) => scale * this.#quota(), () => this.#quota());
+    limitState?.((scale) => this.#quota(scale), () => this.#quota());
     this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
       ...this.#internals,
       fork: fork && (() => this.#recording(fork())),
@@ -310,9 +310,10 @@ export class Handlers {
   }
 
   /** The operator raises the quotas when the faults end, so that all can finish. */
-  #quota(): number {
+  #quota(scale = 1): number {
     const { isCalm } = this.parts.world;
-    return this.audit?.quota ?? (isCalm ? AMPLE_QUOTA : this.#ownQuota());
+    return this.audit?.quota?.(scale) ??
+      scale * (isCalm ? AMPLE_QUOTA : this.#ownQuota());
   }
 
   #now(): number {

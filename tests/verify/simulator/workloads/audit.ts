@@ -65,7 +65,7 @@ export interface AuditParts {
     Execution,
     {
       readonly hasStop: boolean;
-      readonly indexBytes: number;
+      readonly overheadBytes: number;
       readonly leader: Handlers;
     }
   >;
@@ -84,7 +84,7 @@ export interface AuditParts {
 
 export class EffectAudit implements HandlerAudit {
   /** The leader's quota, while a request is executed again. */
-  quota: number | undefined;
+  quota: ((scale: number) => number) | undefined;
   readonly #handlers: Handlers;
   readonly #own: TableMachine;
   readonly #parts: AuditParts;
@@ -123,7 +123,7 @@ export class EffectAudit implements HandlerAudit {
     this.#stops.numbers = undefined;
     unverified.set(execution, {
       hasStop: this.#stops.count !== this.#stopCount,
-      indexBytes: this.#own.store.indexBytes,
+      overheadBytes: this.#own.overheadBytes,
       leader: this.#handlers,
     });
     if (isRecord(request) && request.name === FIRE) onTimer(request.input);
@@ -163,7 +163,8 @@ export class EffectAudit implements HandlerAudit {
     const { unverified } = this.#parts;
     const { release, world } = this.#handlers.parts;
     if (execution.release !== release) return;
-    const { hasStop, indexBytes = 0, leader } = unverified.get(execution) ?? {};
+    const { hasStop, overheadBytes = 0, leader } = unverified.get(execution) ??
+      {};
     // An upgrade may store initial values that only the leader's process knows.
     const tables = parseEffect(effect)[1].map(([table]) => table);
     const isUpgrade = tables.includes(META) && tables.includes(FIELDS);
@@ -179,8 +180,9 @@ export class EffectAudit implements HandlerAudit {
     });
     const outcomes = splitReply(execution, parseEffect(effect)[0]);
     checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
-    // A leader counts the indexes of its applied state, which may be behind.
-    this.quota = execution.quota - indexBytes + this.#own.store.indexBytes;
+    // A leader counts the overhead of its applied state, which may be behind.
+    const lag = this.#own.overheadBytes - overheadBytes;
+    this.quota = (scale) => scale * execution.quota + lag;
     this.#stops.isSuspended = true;
     let expected = internalsOf(machine).fork?.().execute(
       omitStopped(execution, outcomes).request,
