@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isInstance } from "../util/realm.ts";
+import { isInstance, isPlainObject } from "../util/realm.ts";
 
 /** The spare arrays take at most 0.5 MiB together. */
 const MAX_SPARE_BYTES = 1_024;
@@ -22,7 +22,7 @@ export function lendCopy(value: unknown, use: (copy: unknown) => void): void {
   for (const bytes of lent) spares[bytes.length] = bytes;
 }
 
-/** Copies plain data, with `mapBytes` for its byte arrays. */
+/** Copies plain data, with `mapBytes` for its byte arrays. Shares other objects. */
 export function deepCopy(
   value: unknown,
   mapBytes: (bytes: Uint8Array) => Uint8Array,
@@ -36,6 +36,7 @@ export function deepCopy(
   if (isInstance(value, Map)) {
     return new Map(Array.from(value, ([key, item]) => [copy(key), copy(item)]));
   }
+  if (!isPlainObject(value)) return value;
   const record: Record<string, unknown> = { ...value };
   for (const key of Object.keys(record)) record[key] = copy(record[key]);
   const hasPrototype = Object.getPrototypeOf(value) !== null;

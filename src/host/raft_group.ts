@@ -125,8 +125,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * The first result is linearizable. The query runs again after a write to a range
    * that it has read, at most every 50 ms, and yields if the result differs.
    * Results never go back in time, but skip the states that a busy consumer has
-   * missed. The passing of time alone reruns nothing. Do not change `input` until
-   * the iteration has ended.
+   * missed. The passing of time alone reruns nothing. The call copies `input`, which
+   * must be plain data.
    *
    * The iteration outlasts elections. It ends without an error if the signal
    * aborts or the member is stopped, and otherwise throws the first error of

@@ -5,9 +5,15 @@
  * @module
  */
 import * as z from "zod/mini";
-import { deepCopy } from "../../codec/lent_copy.ts";
+import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import {
+  checkSize,
+  classifyRefusal,
+  MAX_INPUT_VALUES,
+  MAX_VALUE_BYTES,
+} from "../../codec/value_size.ts";
+import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
@@ -16,8 +22,7 @@ import {
   unwrapReply,
 } from "../../contracts/named_calls.ts";
 import { reiterable } from "../../util/aborts.ts";
-import { copyBytes } from "../../util/bytes.ts";
-import { isSame } from "../../util/is_same.ts";
+import { isSameBytes } from "../../util/bytes.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
 import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "./call_options.ts";
 
@@ -138,14 +143,16 @@ export function bindLive<Q>(
   names: CallNames | undefined,
 ): LiveMethods<Q, LiveOptions> {
   async function* results(call: NamedCall, signal: AbortSignal) {
-    let last: unknown;
+    let last: Uint8Array | undefined;
     try {
       for await (const reply of follow(call, signal)) {
         if (signal.aborted) return;
-        if (isSame(reply, last)) continue;
-        // The consumer may change its result.
-        last = deepCopy(reply, copyBytes);
-        yield unwrapReply(reply);
+        const result = unwrapReply(reply);
+        // The order of properties counts, and the consumer may change its result.
+        const bytes = encodeCbor(result);
+        if (last !== undefined && isSameBytes(bytes, last)) continue;
+        last = bytes;
+        yield result;
       }
     } catch (error) {
       // As with `watch`, a shutdown ends only a running iteration quietly.
@@ -156,9 +163,20 @@ export function bindLive<Q>(
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     refuseUndefined(call, options, "caller");
-    const own = { ...call, caller: options.caller };
+    const own = { ...call, input: copyInput(call), caller: options.caller };
     return reiterable((signal) => results(own, signal), options.signal);
   }) as never;
+}
+
+/** Keeps a live query independent of what its caller does with the input later. */
+function copyInput({ input, name }: NamedCall): unknown {
+  try {
+    checkSize(input, MAX_VALUE_BYTES, MAX_INPUT_VALUES);
+    return decodeOwnCbor(encodeCbor(input));
+  } catch (cause) {
+    const message = `Cannot call ${name}: ${messageOf(cause)}`;
+    throw new RaftError(classifyRefusal(cause), message, { cause });
+  }
 }
 
 /** Creates one method per name, each delegating to `send`. */

@@ -6,6 +6,7 @@
  * @module
  */
 import { formatCursor } from "../../codec/cursor.ts";
+import { deepCopy } from "../../codec/lent_copy.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import {
   type ReaderBudget,
@@ -289,7 +290,13 @@ export class TableMachine
       );
     }
     checkInput(call, MAX_QUERY_BYTES);
-    const input = parseInput(handler, call, problems);
+    // The schema or the handler may change the input, and the query may run again.
+    // Unlike `copyBytes`, this `slice` leaves a `Buffer` a `Buffer`.
+    const copy = deepCopy(
+      call.input,
+      (it) => Uint8Array.prototype.slice.call(it),
+    );
+    const input = parseInput(handler, { ...call, input: copy }, problems);
     const transaction = this.#beginRead(onRead);
     const ctx = { cursor: at.cursor, caller: call.caller };
     const budget = new WorkBudget(call.name, view.guard);
