@@ -30,13 +30,14 @@ export function isReady(
   if (announcer.stopped !== null || checks.isSuspect) return false;
   // Under load, a healthy member is always a few entries behind.
   const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
+  // A new leader's commit index may be too low, especially after a crash. Only an
+  // entry of its term is sure to follow all that earlier leaders had committed.
+  const hasEarlierTerms = core.termAt(appliedIndex) === core.term;
   return core.role === "leader"
-    // Once a leader has applied an entry of its own term, it has also applied
-    // everything that earlier leaders had committed.
-    ? core.termAt(appliedIndex) === core.term &&
+    ? hasEarlierTerms &&
       (isRecent || appliedIndex >= core.commitIndex)
     : core.liveLeader !== null && !context.isLeaderUnreachable &&
-      (isRecent || freshness.caughtUp(appliedIndex));
+      (isRecent || hasEarlierTerms && freshness.caughtUp(appliedIndex));
 }
 
 /**

@@ -423,17 +423,18 @@ class StatusChecks {
 
   /**
    * A ready leader must have applied all commits of earlier terms. Any ready
-   * member must have applied the last commit index that its leader sent, or be
-   * less than an election timeout stale.
+   * member must have applied those and the last commit index that its leader sent,
+   * or be less than an election timeout stale.
    */
   #checkReady(core: RawNode, appliedIndex: LogIndex, staleMs: number): void {
     const isLeader = core.role === "leader";
     const known = isLeader
       ? core.commitIndex
       : this.#told.get(core) ?? Infinity;
+    const earlier = this.#parts.oracle.committed.lastIndexBefore(core.term);
     const least = Math.max(
-      isLeader ? this.#parts.oracle.committed.lastIndexBefore(core.term) : 0,
-      staleMs < this.#parts.electionMs ? 0 : known,
+      isLeader ? earlier : 0,
+      staleMs < this.#parts.electionMs ? 0 : Math.max(earlier, known),
     );
     if (appliedIndex >= least) return;
     fail(

@@ -2,7 +2,16 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Heartbeat } from "../../../../src/core/message.ts";
 import { Freshness } from "../../../../src/host/member/freshness.ts";
-import { TICK_MS, withGroup } from "../../../support/host/world.ts";
+import {
+  INITIAL_MEMBERS,
+  memberAt,
+  type TestGroup,
+  TICK_MS,
+  watch,
+  withGroup,
+  withWorld,
+  type World,
+} from "../../../support/host/world.ts";
 
 const STARTED_AT = 1_000;
 const FIRST_STAMP = 700;
@@ -18,6 +27,11 @@ function heartbeat(fields: Partial<Heartbeat>): Heartbeat {
     sentAt: 1,
     ...fields,
   };
+}
+
+function preventCommits({ network }: World): void {
+  network.drop = ({ envelopes }) =>
+    envelopes.some((it) => it.message.type === "appendEntriesResponse");
 }
 
 function started(): Freshness {
@@ -165,6 +179,66 @@ describe("the reported age of stale reads", () => {
 });
 
 describe("GroupStatus.ready", () => {
+  it("is false in every role after a crash of all members, until the last write is applied", () =>
+    withWorld(5, async (world) => {
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
+      const joining = { members: undefined, join: true };
+      for (const [id, role] of [[4, "learner"], [5, "witness"]] as const) {
+        await world.member(id, undefined, joining);
+        const add = [{ ...memberAt(id), role }];
+        await world.value(leader.changeMembership({ add }));
+        await world.advance(1_000);
+      }
+      // The entry reaches the disks, but its commit index does not.
+      preventCommits(world);
+      const written = leader.propose("a");
+      await world.advance(TICK_MS);
+      for (const { disk } of world.places) disk.hold = true;
+      world.network.drop = () => false;
+      const { index } = await world.value(written);
+      preventCommits(world);
+      const ids = [1, 2, 3, 4, 5];
+      await Promise.all(ids.map((id) => world.crash(id)));
+      const members: TestGroup[] = [];
+      for (const id of ids) {
+        world.disk(id).hold = false;
+        const options = id > 3 ? joining : { members: INITIAL_MEMBERS };
+        members.push(await world.restart(id, undefined, options));
+      }
+      const promises = members.map(({ ready }) => watch(ready));
+      const observe = () =>
+        members.map((member, at) => {
+          const { appliedIndex, ready } = member.status();
+          return [appliedIndex >= index, ready, promises[at]?.().type];
+        });
+      await world.until(
+        "all members know a leader",
+        () => members.every((it) => it.status().leader !== null),
+      );
+      await world.advance(6 * TICK_MS);
+      assertEquals(observe(), ids.map(() => [false, false, "pending"]));
+      world.network.drop = () => false;
+      await world.leader(members);
+      assertEquals(observe(), ids.map(() => [true, true, "resolved"]));
+    }));
+
+  it("stays true on a current follower while a new leader has yet to commit", () =>
+    withGroup(3, async ({ follower, leader, members, world }) => {
+      await world.advance(1_000);
+      preventCommits(world);
+      watch(leader.transferLeadership(follower.id));
+      const third = members.find((it) => it !== leader && it !== follower);
+      await world.until(
+        "the leader has changed",
+        () => third?.status().leader === follower.id,
+      );
+      assertEquals([follower.status().ready, third?.status().ready], [
+        false,
+        true,
+      ]);
+      world.network.drop = () => false;
+    }));
+
   it("stays true on a follower that is slightly behind, and becomes false if its disk keeps hanging", () =>
     withGroup(3, async ({ follower, leader, world }) => {
       const { disk } = world.place(follower.id);
