@@ -134,6 +134,8 @@ export interface MachineInternals {
   readonly purge?: ((options: PurgeWait) => Promise<void>) | undefined;
   /** Called at a `PurgeEntry`. Later snapshots must omit results and old values. */
   readonly applyPurge?: (() => void) | undefined;
+  /** The changes before the latest `PurgeEntry` that are kept only for watches. */
+  readonly purgedHistory?: { hasUnread(): boolean; drop(): void } | undefined;
   /** Returns the database whose pages the machine holds, once that is open. */
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
 }

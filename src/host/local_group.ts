@@ -87,6 +87,7 @@ import { type FeedSource, watchFeed } from "./feed/watch.ts";
 import { explain, explainDraining } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
 import type { Member } from "./member/member.ts";
+import { dropHistory, untilMigrated } from "./member/purge.ts";
 import { drained } from "./member/status.ts";
 import type {
   BackupOptions,
@@ -454,13 +455,17 @@ export class LocalGroup<
       throw new RaftError("unsupported", message);
     }
     const wait = { ...this.#toWait(options), isRetryable: true };
+    let index = runner.appliedIndex;
     if (!runner.lacksCommands && !conf.witnesses.includes(id)) {
+      await untilMigrated(this.#member, wait);
       await runner.internals.purge?.(options);
       // The entry follows all deletions. Once this member has applied it, it
       // accepts no earlier entry or snapshot, so nothing can bring them back.
-      await this.#proposeEntry(encodeControlEntry({ type: "purge" }), wait);
+      const entry = encodeControlEntry({ type: "purge" });
+      ({ index } = await this.#proposeEntry(entry, wait));
     }
     await snapshots.purge(wait, () => purgeStorage(group));
+    await dropHistory(this.#member, index, wait);
   }
 
   async backup(options: BackupOptions = {}): Promise<GroupBackup> {

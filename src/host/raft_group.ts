@@ -396,11 +396,13 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   /**
    * Removes from this member's files all data that was deleted before the call:
    * the log, older snapshots, the stored results of sessions, and groups that its
-   * host has destroyed. Writes continue meanwhile. To erase data, call it on every
-   * member, as `balsa purge` does. `docs/runbooks/erasure.md` lists what remains.
+   * host has destroyed. It first waits for an unfinished migration. Writes continue
+   * meanwhile. To erase data, call it on every member, as `balsa purge` does.
+   * `docs/runbooks/erasure.md` lists what remains, such as results under an
+   * idempotency key.
    *
    * A retry of an earlier command of a session then fails with `sessionExpired`,
-   * and a change feed that lags behind may lose its cursor.
+   * and a watch that needs an earlier event fails with `compacted`.
    *
    * @throws {RaftError} `unsupported` if the storage cannot erase data or the
    * machine has its own disk. `storageFailed` if data remains. The codes of

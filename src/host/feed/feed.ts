@@ -216,6 +216,21 @@ export class Feed implements FeedObserver {
     this.#hasNews = true;
   }
 
+  /** Returns true if {@linkcode drop} would cost a reader its cursor. */
+  hasUnread(index: LogIndex): boolean {
+    return (this.#history.after(this.#readIndex)?.index ?? Infinity) <= index;
+  }
+
+  /** Removes the events up to `index`, even if a reader still needs them. */
+  drop(index: LogIndex): void {
+    this.#decoded = undefined;
+    for (let oldest; (oldest = this.#history.oldest ?? Infinity) <= index;) {
+      this.#history.shift();
+      this.#droppedIndex = oldest;
+    }
+    this.#trim(this.#readIndex);
+  }
+
   /** Wakes blocked readers, if anything has happened that concerns them. */
   wake(): void {
     if (this.#readers.size === 0) return;

@@ -250,12 +250,22 @@ export class Store {
    */
   forget(oldest: number, watchers: ReadonlySet<KvWatcher>): void {
     if (this.#removed.length === 0) return;
-    if (this.#oldest > oldest) this.#removed = after(this.#removed, oldest);
-    const from = (this.#removed[0]?.revision ?? 0) - 1;
+    if (this.#oldest > oldest) this.dropCompacted(oldest);
+    if (!this.hasUnread(this.#oldest, watchers)) this.#removed = [];
+  }
+
+  /** Returns true if a watch can still read compacted changes up to `revision`. */
+  hasUnread(revision: number, watchers: ReadonlySet<KvWatcher>): boolean {
+    const from = (this.#removed[0]?.revision ?? Infinity) - 1;
     for (const { last } of watchers) {
-      if (last >= from && last < this.#oldest) return;
+      if (last >= from && last < revision) return true;
     }
-    this.#removed = [];
+    return false;
+  }
+
+  /** Frees the compacted changes up to `revision`, even if they are unread. */
+  dropCompacted(revision: number): void {
+    this.#removed = after(this.#removed, revision);
   }
 
   /**

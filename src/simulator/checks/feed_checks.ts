@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { parseCursor } from "../../codec/cursor.ts";
+import { formatCursor, parseCursor } from "../../codec/cursor.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { FeedItem } from "../../host/options.ts";
 import { describeData } from "../../util/describe_data.ts";
@@ -90,6 +90,12 @@ export class FeedChecks {
         describeData(this.#events[position])
       }`,
     );
+  }
+
+  /** Returns the cursor before the last entry up to `index` that has events. */
+  cursorBefore(index: LogIndex): string | undefined {
+    const last = this.#events[this.#positionAfter(index) - 1];
+    return last && formatCursor(this.historyId, last.index - 1);
   }
 
   #positionAfter(index: LogIndex): number {

@@ -14,6 +14,7 @@ import {
   toSteps,
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
+import { LocalGroup } from "../../host/local_group.ts";
 import { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
@@ -189,21 +190,52 @@ export class Operators {
     this.#expect(member, "snapshot", taken);
   }
 
-  /** After a purge, the disk must have no entry that was acknowledged before. */
+  /**
+   * After a purge, neither the disk nor the feed may have an entry that was
+   * acknowledged before, and no row may await an earlier migration.
+   */
   #purge(member: SimMember): void {
     // A new witness gets entries without payloads before it learns of its role.
     const isWitness = member.core?.conf.witnesses.includes(member.id) ||
       this.#group.oracle.committed.isWitness(member.id);
     const { seenIndex } = this.#clients;
-    const done = member.handle?.purge().then(() => {
+    const { handle } = member;
+    const runner = handle && LocalGroup.memberOf(handle)?.runner;
+    const { own = 0, stored = 0 } = runner?.versions ?? {};
+    // Its queries already show the state as its own release would migrate it.
+    const migrates = stored > 0 && runner?.internals.versions !== undefined;
+    const version = migrates ? Math.max(own, stored) : 0;
+    const done = handle?.purge().then(() => {
+      if (isWitness) return "purgeDone";
+      const { oldest = 0 } = handle.status().versions ?? {};
+      if (oldest < version) {
+        fail(
+          "snapshotTruth",
+          `Member ${member.id} stores rows of version ${oldest} after a purge that began at version ${version}`,
+        );
+      }
+      this.#watchPurged(member, seenIndex).catch((error) => {
+        if (!isRaftError(error)) this.#group.time.fail(error);
+      });
       const { firstIndex } = member.disk.durable;
-      if (isWitness || firstIndex > seenIndex) return "purgeDone";
+      if (firstIndex > seenIndex) return "purgeDone";
       return fail(
         "snapshotTruth",
         `Member ${member.id} stores entry ${firstIndex} after a purge that began after entry ${seenIndex}`,
       );
     });
     this.#expect(member, "purge", done);
+  }
+
+  async #watchPurged({ handle, id }: SimMember, index: number): Promise<void> {
+    const after = this.#group.feed.cursorBefore(index);
+    if (handle === undefined || after === undefined) return;
+    for await (const { cursor } of handle.watch({ after })) {
+      fail(
+        "changeFeed",
+        `Member ${id} serves event ${cursor} after a purge that began after entry ${index}`,
+      );
+    }
   }
 
   /**

@@ -7,8 +7,10 @@ const Tenant = z.string();
 /** The input of each run. A test clears it first. */
 export const runs: string[] = [];
 
-const defineInbox = (Mail: z.ZodString) =>
+const defineInbox = (Mail: z.ZodString, mails?: (text: string) => string) =>
   defineMachine({
+    version: mails ? 2 : 1,
+    migrations: mails ? { 2: { mails } } : {},
     state: {
       mails: new Table({ key: z.tuple([Tenant, z.int()]), row: Mail }),
       banned: new Table({ key: z.string(), row: z.boolean() }),
@@ -50,6 +52,9 @@ const defineInbox = (Mail: z.ZodString) =>
 export const newInbox = defineInbox(z.string());
 /** A release that is refused if a mail has any text. */
 export const newStrictInbox = defineInbox(z.string().max(0));
+/** Creates a machine of version 2, which converts each mail. */
+export const newMigratedInbox = (migrate: (text: string) => string): object =>
+  defineInbox(z.string(), migrate)();
 
 /** Consumes an iteration in the background. */
 export class Consumer<T> {

@@ -29,6 +29,7 @@ const HOOKS = Object.keys(
     prerequisiteOf: true,
     problems: true,
     purge: true,
+    purgedHistory: true,
     stateBytes: true,
     limitState: true,
     shareBudget: true,

@@ -7,6 +7,7 @@ import type { Mutant } from "../mutant.ts";
 
 const WAL_TESTS = ["tests/unit/storage/wal/purge_test.ts"];
 const HOST_TESTS = ["tests/unit/host/snapshots/purge_test.ts"];
+const MEMBER_TESTS = ["tests/integration/host/member/purge_test.ts"];
 const SQLITE_TESTS = ["tests/integration/sqlite/purge_test.ts"];
 
 /** All mutants of this file. */
@@ -119,6 +120,50 @@ export const ERASURE_BUGS: readonly Mutant[] = [
       file: "src/machines/kv/machine.ts",
       find: `this.#store.compact(revision);`,
       replace: `void revision;`,
+    }],
+  },
+  {
+    id: "purge-ignores-migration",
+    hazard: "–",
+    what: "rows keep what an unfinished migration drops",
+    tests: MEMBER_TESTS,
+    patches: [{
+      file: "src/host/member/purge.ts",
+      find: `if (stored === 0) return;`,
+      replace: `if (stored >= 0) return;`,
+    }],
+  },
+  {
+    id: "purge-keeps-events",
+    hazard: "–",
+    what: "the feed serves events from before a purge",
+    tests: MEMBER_TESTS,
+    patches: [{
+      file: "src/host/member/purge.ts",
+      find: `feed.drop(index);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-keeps-unread-changes",
+    hazard: "–",
+    what: "a stalled watch preserves the history of a key-value store",
+    tests: MEMBER_TESTS,
+    patches: [{
+      file: "src/host/member/purge.ts",
+      find: `internals.purgedHistory?.drop();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-overtakes-readers",
+    hazard: "–",
+    what: "a purge ends a watch that is briefly busy",
+    tests: MEMBER_TESTS,
+    patches: [{
+      file: "src/host/member/purge.ts",
+      find: `READER_GRACE_MS = 1_000`,
+      replace: `READER_GRACE_MS = 0`,
     }],
   },
 ];
