@@ -119,7 +119,7 @@ export interface MachineInternals {
   readonly taskNames?: readonly string[] | undefined;
   /** Performs tasks until `host.whileLeading` ends. See `RaftGroup.work`. */
   readonly work?: ((host: TaskHost) => Promise<void>) | undefined;
-  /** True while a change of the leader would count as a crash of some task. */
+  /** True while a leader change would count as a crash for any task. */
   readonly isWorking?: (() => boolean) | undefined;
   /** Begins no more tasks. Resolves when the running ones have finished. */
   readonly drainTasks?: (() => Promise<void>) | undefined;
@@ -140,12 +140,12 @@ export interface MachineInternals {
   readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
 }
 
-/** The part of its quota by which a state may exceed it to finish accepted work. */
+/** Extra room for accepted work, as a fraction of the quota. */
 export const RESERVE = 1 / 4;
 
 /**
  * Returns the quota in bytes that a member would have with `scale` times as much
- * memory. That is no simple multiple if groups share the memory.
+ * memory. This is not a simple multiple if groups share the memory.
  */
 export type Quota = (scale: number) => number;
 

@@ -119,7 +119,7 @@ export const SETTINGS = z.object({
     "maximum total size of the old values kept in the history; if members have different values, the leader's value applies",
   ),
   "max-store-bytes": form.bytes("1MiB").optional().describe(
-    "memory quota for the keys and values; by default a quarter of the container's or the server's memory beyond 300MiB. If members have different values, the leader's value applies",
+    "memory quota for the keys and values; by default a fifth of the container's or the server's memory beyond 300MiB. If members have different values, the leader's value applies",
   ),
   "etcd-max-request-bytes": form.bytes("1KiB", "10MiB").prefault("1.5MiB")
     .describe("maximum size of a request from an etcd client"),

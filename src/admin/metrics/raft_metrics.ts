@@ -166,7 +166,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "state_quota_bytes",
-    "Size of the state from which commands that grow it fail.",
+    "Size of the state at which new work is refused.",
     "maxStateBytes",
   ],
   [

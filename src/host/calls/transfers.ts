@@ -226,7 +226,7 @@ export class Transfers {
   }
 
   /**
-   * Starts a transfer if its target responds again. Rejects it if the target
+   * Starts a transfer that no longer has to wait. Rejects it if the target
    * has not responded for another election timeout.
    */
   #retryBegin(transfer: Transfer, now: number): void {

@@ -11,7 +11,7 @@ import type { Member } from "./member.ts";
 
 type Parts = Pick<
   Member<unknown, unknown, unknown, unknown>,
-  "context" | "feed" | "phase" | "problems" | "runner"
+  "context" | "feed" | "phase" | "runner"
 >;
 
 const POLL_MS = 20;

@@ -42,8 +42,8 @@ export class GracefulShutdown {
 
   /**
    * Waits up to one election timeout for pending proposals and for the tasks to
-   * be handed back, and up to two more for a
-   * leadership transfer, trying a second successor if necessary.
+   * be handed back, and up to two more for a leadership transfer, trying a
+   * second successor if necessary.
    */
   async prepare(): Promise<void> {
     const { clock, electionMs } = this.#context;
@@ -67,7 +67,7 @@ export class GracefulShutdown {
     // leader, which takes longer.
   }
 
-  /** Ends the wait if no proposal is pending or the deadline has passed. */
+  /** Ends the wait if no proposal or task is pending or the deadline has passed. */
   check(now: number): void {
     if (!this.#hasWrites || now >= this.#deadline) this.#endWait?.();
   }

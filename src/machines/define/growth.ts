@@ -33,7 +33,7 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 
 /**
  * Returns how many bytes more the writes of one transaction add than remove. They
- * are new work if they raise the number of rows, or that of timers without
+ * are new work if they raise the number of rows, or add timers without
  * changing a row.
  */
 export function measureGrowth(

@@ -67,7 +67,7 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
 } & PrefixIfOpen<Key>;
 
 /**
- * Reports a forgotten prefix before the second page needs it.
+ * Makes a missing prefix a type error. At run time, only page two would fail.
  *
  * @internal
  */

@@ -289,9 +289,7 @@ export class Table<
 
   /** Like {@linkcode Table.entries}, but yields only the rows. */
   values(range: KeyRange<Key> = {}): Generator<Row, void> {
-    return this.#select(range).scan((key) =>
-      this.#rows("read").get(key) as Row
-    );
+    return this.#select(range).scan((key, rows) => rows.get(key) as Row);
   }
 
   /** Iterates over all keys and rows. */

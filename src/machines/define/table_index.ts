@@ -109,7 +109,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     return this.#select(range).first(readEntry<Key, Row>);
   }
 
-  /** Returns the last result of {@linkcode TableIndex.entries}, in O(log n). */
+  /** Returns the last result of {@linkcode TableIndex.entries}, without scanning. */
   last(
     range: KeyRange<Present<Values>, string> = {},
   ): [key: Key, row: Row, position: string] | undefined {

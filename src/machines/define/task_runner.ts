@@ -34,7 +34,7 @@ import {
 import { encodeBriefly } from "./values.ts";
 import { runDetached } from "../../util/async_context.ts";
 
-/** Together, these limit what the host hashes at each call of `dueCommands`. */
+/** Together, these limit the results that the host hashes in `dueCommands`. */
 const MAX_SETTLEMENTS = 32;
 const MAX_RESULT_BYTES = 64 << 10;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
@@ -55,6 +55,7 @@ type Outcome = Omit<Settlement, "id" | "attempt">;
 /** An attempt that this member has begun, until its outcome is applied. */
 interface Run {
   readonly name: string;
+  readonly task: Task;
   readonly attempt: number;
   /** No other suspect starts before this time on the clock of `dueCommands`. */
   readonly aloneUntil: number;
@@ -95,7 +96,7 @@ export class TaskRunner {
   /** Lets tasks that start or end together share one call of `plan`. */
   #isCheckRequested = false;
 
-  /** @param hasRoom Returns true if the store accepts any result. */
+  /** @param hasRoom Returns true if the store has room for a result. */
   constructor(release: Release, hasRoom: () => boolean) {
     this.#release = release;
     this.#hasRoom = hasRoom;
@@ -228,7 +229,7 @@ export class TaskRunner {
       // checking on the leader, whose failure a quiesced group might not notice.
       wait(plan, task.timeoutMs);
       if (attemptTerm !== term || !isLeader) {
-        // A request cannot be withdrawn, so it must be followed to its excuse.
+        // A request cannot be withdrawn, so repeat it until it can be handed back.
         if (mayBegin || this.#open.has(id)) request(plan, id);
         continue;
       }
@@ -244,8 +245,9 @@ export class TaskRunner {
         ? task.timeoutMs
         : STAGGER_MS;
       plan.open.add(id);
-      this.#start(id, task, input, {
+      this.#start(id, input, {
         name,
+        task,
         attempt,
         aloneUntil: now + aloneMs,
         controller: new AbortController(),
@@ -279,7 +281,7 @@ export class TaskRunner {
   }
 
   #checkDeadline(run: Run, now: number, plan: Plan): void {
-    const { timeoutMs } = this.#release.tasks.get(run.name) as Task;
+    const { timeoutMs } = run.task;
     run.deadline ??= now + timeoutMs;
     if (now < run.deadline) return wait(plan, run.deadline - now);
     const error = `The task did not finish within ${timeoutMs} ms`;
@@ -297,7 +299,7 @@ export class TaskRunner {
    * Calls the functions one by one, and outside the host's turn. Together, those
    * that compute for a while would hold up the heartbeats.
    */
-  #start(id: string, task: Task, input: unknown, run: Run): void {
+  #start(id: string, input: unknown, run: Run): void {
     const host = this.#host as TaskHost;
     const review = () => {
       if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
@@ -308,7 +310,7 @@ export class TaskRunner {
       if (this.#runs.get(id) !== run) return;
       run.isStarted = true;
       review();
-      const outcome = await this.#perform(host, id, task, input, run);
+      const outcome = await this.#perform(host, id, input, run);
       run.outcome ??= outcome;
       review();
     };
@@ -320,9 +322,8 @@ export class TaskRunner {
   async #perform(
     { functions, group, maxEntryBytes }: TaskHost,
     id: string,
-    task: Task,
     raw: unknown,
-    { attempt, controller: { signal }, name }: Run,
+    { attempt, controller: { signal }, name, task }: Run,
   ): Promise<Outcome> {
     let fault: Outcome["fault"] = "input";
     let result: Outcome["result"];
@@ -351,7 +352,7 @@ function wait(plan: Plan, ms: number): void {
   plan.waitMs = Math.min(plan.waitMs, ms);
 }
 
-/** Requests an attempt, or else its settlement. */
+/** Requests an attempt, or its settlement if `end` is given. */
 function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
   plan.open.add(id);
   if (end === undefined) plan.requests.push({ name: ATTEMPT, input: id });

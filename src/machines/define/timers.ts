@@ -59,8 +59,8 @@ const MAX_INSPECTED = 32;
 const MAX_ATTEMPTS = 3;
 const HOUR_MS = 3_600_000;
 /**
- * From this many timers that have harmed a leader, each new one pauses all timers
- * of its name. Otherwise, a broken command would cost several failovers per timer.
+ * Once this many timers have harmed a leader, each culprit pauses all timers with
+ * its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const MAX_CULPRITS = 3;
 
@@ -275,10 +275,12 @@ export class Timers {
     serial: readonly number[],
     name: string,
     input: unknown,
-    ...mark: [wasInvalid?: true]
+    wasInvalid = false,
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
-    this.#put(id, [name, input, 0, undefined, now, 0, ...mark], now, dueAt);
+    const mark: [true?] = wasInvalid ? [true] : [];
+    const timer: Timer = [name, input, 0, undefined, now, dueAt - now, ...mark];
+    this.#put(id, timer, now, dueAt);
     return id;
   }
 
@@ -361,8 +363,8 @@ export class Timers {
       this.#finish(id, timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      const mark: [true?] = fault === "report" ? [true] : [];
-      this.add([now, now], [term, callId, 0], report, input, ...mark);
+      const wasInvalid = fault === "report";
+      this.add([now, now], [term, callId, 0], report, input, wasInvalid);
     } else if (fault === "input") {
       this.#setAttempts(id, [count - 1, 0]);
       this.#defer(id, timer, now, error);
@@ -471,7 +473,7 @@ export class Timers {
     // A successful retry of a culprit may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
     this.#setAside(id, timer, now, until, [
-      "others of its name harm the leader",
+      "others with this name have harmed a leader",
       0,
     ]);
     return undefined;
@@ -502,7 +504,7 @@ export class Timers {
   /**
    * Like `#strike`, for harm to the leader, which can pause the timer's name.
    *
-   * @param crash The term that the timer has ended, or 0.
+   * @param crash The term in which the timer crashed its leader, or 0.
    */
   #blame(
     id: string,
