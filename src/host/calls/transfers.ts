@@ -4,7 +4,9 @@
  * @module
  */
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import type { Message } from "../../core/message.ts";
 import type { MemberId } from "../../core/types.ts";
+import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import {
   PendingCall,
@@ -76,6 +78,21 @@ export class Transfers {
     });
     runner.internals.handBackTasks?.(done);
     return done;
+  }
+
+  /**
+   * Takes over a follower's request for a transfer, which the core would start
+   * before the tasks are handed back. Returns false if the core must handle it.
+   */
+  intercept(message: Message): boolean {
+    if (message.type !== "transferLeadership") return false;
+    const { clock, core, electionMs, runner } = this.#context;
+    const isCurrent = core.role === "leader" && message.term === core.term;
+    if (!isCurrent || !runner.internals.isWorking?.()) return false;
+    const wait = { deadline: clock.now() + 2 * electionMs, signal: undefined };
+    // The follower notices a failure by itself.
+    this.request(message.target, wait).catch(noop);
+    return true;
   }
 
   /** Address of the leader's host, or `null` if no leader is known. */

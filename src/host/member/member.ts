@@ -325,7 +325,7 @@ export class Member<C, R, Q, A> implements Participant {
     }
     this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
-    else this.#step(message, now);
+    else if (!this.transfers.intercept(message)) this.#step(message, now);
     if (message.type === "appendEntriesResponse" && message.reject) {
       this.#gate.appendRejected(message.from);
     }

@@ -130,9 +130,11 @@ function inspectTimer(
     return { kind, state, failures };
   }
   const attempts = readAttempts(store, id);
+  const [count, lastTerm, excuse] = attempts;
+  const isRunning = count > 0 && lastTerm >= term && excuse !== "storeFull";
   return {
     kind: "task",
-    state: attempts[0] > 0 && attempts[1] >= term ? "running" : state,
+    state: isRunning ? "running" : state,
     failures: failures + countCrashes(attempts, term),
   };
 }

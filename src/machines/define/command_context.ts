@@ -146,7 +146,9 @@ export class CallContext {
       );
     }
     const serial = [...entry, this.#timerCount++];
-    return this.#timers.add([now, dueAt], serial, name, raw);
+    const { report } = tasks.get(name) ?? {};
+    const origin = report === undefined ? undefined : { report };
+    return this.#timers.add([now, dueAt], serial, name, raw, origin);
   }
 
   #cancel(id: string): boolean {

@@ -60,7 +60,7 @@ import type { Store, Tables, Write } from "./store.ts";
 import { isOverLimit, WorkBudget } from "./work_budget.ts";
 import {
   abbreviate,
-  BRIEF_ERROR_LENGTH,
+  makeBrief,
   readAttempts,
   SETTLEMENT,
   type Settlement,
@@ -258,7 +258,7 @@ export class Fork implements MachineFork {
   /** Returns what a timer stores of its failure. */
   #toReason(error: unknown, { maxBytes }: Place): string {
     const reason = abbreviate(error, maxBytes);
-    return this.#isFull("new") ? reason.slice(0, BRIEF_ERROR_LENGTH) : reason;
+    return this.#isFull("new") ? makeBrief(reason) : reason;
   }
 
   /** Merges the effects of as many calls as time and space allow. */

@@ -21,8 +21,11 @@ import { FIELDS, isInternal, type Tables, type Write } from "./store.ts";
 import { RETRY_BYTES, type Timer, TIMERS } from "./timers.ts";
 
 /** The part of the reserve that each stage may use. */
-const STAGES = { new: 0, update: 0.4, timer: 0.8, result: 1 };
+const STAGES = { new: 0, mixed: 0.2, update: 0.4, result: 0.6, timer: 1 };
 export type Stage = keyof typeof STAGES;
+
+/** An update that adds more than this may be new work in disguise. */
+const MAX_UPDATE_BYTES = 1_024;
 
 /** Returns the size of the store at which a stage may no longer grow it. */
 export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
@@ -32,9 +35,9 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 }
 
 /**
- * Returns how many bytes more the writes of one transaction add than remove. They
- * are new work if they raise the number of rows, or add timers without
- * changing a row.
+ * Returns how many bytes more the writes of one transaction add than remove, and
+ * their stage if they come from a caller. Work that only adds rows or timers is
+ * new. If it also changes a row, it may be either, as with a counter or a lease.
  */
 export function measureGrowth(
   store: Tables,
@@ -42,8 +45,8 @@ export function measureGrowth(
 ): { bytes: number; stage: Stage } {
   /** Ranges may overlap each other, and the rows that are written after them. */
   const trimmed = new Map<string, RecordTree>();
-  let [bytes, timers] = [0, 0];
-  let rows: number | undefined;
+  let [bytes, rows, timers] = [0, 0, 0];
+  let changesRow = false;
   for (const [table, key, to, value] of writes) {
     let added: number;
     if (typeof to === "string") {
@@ -61,9 +64,13 @@ export function measureGrowth(
       added = Number(value !== undefined) - Number(old !== undefined);
     }
     if (table === TIMERS) timers += added;
-    else if (table !== FIELDS && !isInternal(table)) rows = (rows ?? 0) + added;
+    if (table === FIELDS || isInternal(table)) continue;
+    rows += added;
+    changesRow ||= added < 0 || added === 0 && value !== undefined;
   }
-  return { bytes, stage: (rows ?? timers) > 0 ? "new" : "update" };
+  if (!changesRow && (rows > 0 || timers > 0)) return { bytes, stage: "new" };
+  const isUpdate = rows <= 0 && bytes <= MAX_UPDATE_BYTES;
+  return { bytes, stage: isUpdate ? "update" : "mixed" };
 }
 
 function weigh(table: string, key: string, value?: Uint8Array): number {

@@ -125,9 +125,11 @@ export class MachineProblems {
     const { tasks } = this.#release;
     const setAside = [...listSetAside(store, tasks)];
     yield* setAside;
-    for (const [name, [id, reason]] of findFailedTimers(store)) {
+    for (const [name, [id, reason, failures]] of findFailedTimers(store)) {
       if (setAside.some(({ subject }) => subject === name)) continue;
-      const what = tasks.has(name)
+      const what = failures === 0
+        ? `a timer or task ${name} is waiting, and runs within a minute once the leader's release accepts it: deploy such a release`
+        : tasks.has(name)
         ? `a task ${name} has failed and is being retried: fix the cause`
         : `a timer of the command ${name} has failed and is being retried: fix the command`;
       yield {

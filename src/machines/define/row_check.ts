@@ -12,7 +12,7 @@ import type { Release } from "./release.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
 import type { Row } from "./records.ts";
 import { FIELDS, type Tables } from "./store.ts";
-import { type Timer, TIMERS } from "./timers.ts";
+import { findMissingName, type Timer, TIMERS } from "./timers.ts";
 import { describeRecord, Rows } from "./transaction.ts";
 import { encodeBriefly } from "./values.ts";
 
@@ -107,18 +107,21 @@ export function nameAfterUpgrade(
 }
 
 function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
-  const [name, input, , , , , wasInvalid] = decodeOwnCbor(row.value) as Timer;
+  const timer = decodeOwnCbor(row.value) as Timer;
+  const [name, input, , , , , origin] = timer;
+  const missing = findMissingName(timer, { commands, tasks });
   const refuse = (why: string) => {
     const [, id] = decodeKey(key) as [number, string];
     return new TypeError(
-      `The timer ${id} calls ${name}, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
+      `The timer ${id} calls ${
+        missing ?? name
+      }, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
     );
   };
-  const handler = commands.get(name) ?? tasks.get(name);
-  if (handler === undefined) throw refuse("this release lacks");
-  if (wasInvalid) return;
+  if (missing !== undefined) throw refuse("this release lacks");
+  if (origin?.wasInvalid) return;
   try {
-    handler.parse(input);
+    (commands.get(name) ?? tasks.get(name))?.parse(input);
   } catch (error) {
     throw refuse(`now refuses its input (${describeRefusal(error)})`);
   }

@@ -69,6 +69,11 @@ export class Selection {
     this.#limit = range.limit ?? Infinity;
     const intervals = hasMissingPart(range) ? [] : encode();
     this.#intervals = this.#reverse ? intervals.reverse() : intervals;
+    if (!index && mixesShapes(range)) {
+      throw new TypeError(
+        `${action}: the prefix is an array, so each bound must be one too`,
+      );
+    }
     if (!lacksPrefix(range, index)) return;
     throw new TypeError(
       `${action}: an open range over keys of several parts needs a prefix. Add the parts that it stays in, such as prefix: [tenant], or prefix: [] for all rows`,
@@ -195,4 +200,10 @@ function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
   return [from, to, after].some((bound) =>
     index ? bound !== undefined && index.on.length > 1 : Array.isArray(bound)
   );
+}
+
+/** Tuples sort last, so a key that is still JSON text would bound nothing. */
+function mixesShapes({ after, from, prefix, to }: AnyRange): boolean {
+  return Array.isArray(prefix) && prefix.length > 0 &&
+    [from, to, after].some((it) => it !== undefined && !Array.isArray(it));
 }

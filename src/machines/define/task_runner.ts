@@ -188,13 +188,11 @@ export class TaskRunner {
     for (const name of tasks.keys()) {
       for (const [dueAt, id] of scheduledTimers(store, name)) {
         const [count, , excuse] = readAttempts(store, id);
-        if (now < dueAt + LATE_MS) break;
         if (count > 0 && excuse !== "storeFull") continue;
-        const advice = excuse
-          ? "its result waits for room in the store"
-          : "raise its concurrency, or lower its timeoutMs";
-        const message =
-          `a task ${name} has been due for more than 5 minutes: ${advice}`;
+        if (count === 0 && now < dueAt + LATE_MS) break;
+        const message = excuse
+          ? `the result of a task ${name} waits for room in the store: delete data, add memory or raise limits.maxStateBytes`
+          : `a task ${name} has been due for more than 5 minutes: raise its concurrency, or lower its timeoutMs`;
         yield { code: "taskLate", subject: name, message };
         break;
       }
@@ -222,7 +220,12 @@ export class TaskRunner {
       const [count, attemptTerm, excuse] = attempts;
       const isSuspect = mayBegin &&
         countCrashes(attempts, term) >= SUSPECT_ATTEMPTS;
-      if (isSuspect && plan.hasSuspect) continue;
+      const isAside = isSuspect && isSetAside(store, [name, dueAt, id]);
+      if (isSuspect && plan.hasSuspect) {
+        // During the stagger, a substitute's crash would count against another name.
+        if (!isAside) free--;
+        continue;
+      }
       plan.hasSuspect ||= isSuspect;
       free--;
       // To a follower, a task is due until it is settled. The host then keeps
@@ -239,11 +242,7 @@ export class TaskRunner {
         if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
         continue;
       }
-      const aloneMs = !isSuspect
-        ? 0
-        : isSetAside(store, [name, dueAt, id])
-        ? task.timeoutMs
-        : STAGGER_MS;
+      const aloneMs = isAside ? task.timeoutMs : isSuspect ? STAGGER_MS : 0;
       plan.open.add(id);
       this.#start(id, input, {
         name,

@@ -50,7 +50,7 @@ const MOVE_BYTES = 700;
 const MAX_ID_LENGTH = 100;
 const MAX_ERROR_LENGTH = 500;
 /** Applies in a full store, where a failure must fit in `RETRY_BYTES`. */
-export const BRIEF_ERROR_LENGTH = 64;
+const BRIEF_ERROR_BYTES = 64;
 /** What a failure adds to a timer. No quota can refuse that, so it counts upfront. */
 export const RETRY_BYTES = 150;
 /** Keeps the list of problems cheap if thousands of timers fail. */
@@ -105,8 +105,7 @@ const afterOverLimit: Backoff = (retries) =>
 
 /**
  * The command of a timer, its raw input, how often it has failed, and why.
- * `waitMs` is its delay or its latest backoff. `wasInvalid` marks a report whose
- * input was rejected from the start, which no later release is to blame for.
+ * `waitMs` is its delay or its latest backoff.
  */
 export type Timer = readonly [
   name: string,
@@ -115,8 +114,16 @@ export type Timer = readonly [
   lastError: string | undefined,
   startedAt: number,
   waitMs: number,
-  wasInvalid?: true,
+  origin?: Origin,
 ];
+
+/** What later releases need to know about the one that created a timer. */
+interface Origin {
+  /** The command that expects the result of this task. */
+  readonly report?: string;
+  /** True if it already rejected the input of this report. */
+  readonly wasInvalid?: boolean;
+}
 
 /** The outcome of an attempt at a task. */
 export const SETTLEMENT = z.object({
@@ -158,18 +165,18 @@ export function* scheduledTimers(
 /** Returns the oldest timers that wait for a retry, one for each command. */
 export function findFailedTimers(
   store: Store,
-): Map<string, [id: string, error: string]> {
-  const found = new Map<string, [string, string]>();
+): Map<string, [id: string, error: string, failures: number]> {
+  const found = new Map<string, [string, string, number]>();
   let count = 0;
   for (const [key, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
     const id = String(decodeKey(key));
-    const [name, , , error] = readTimer(
+    const [name, , failures = 0, error] = readTimer(
       store,
       Number(decodeCbor(value)),
       id,
     );
     if (name !== undefined && error !== undefined && !found.has(name)) {
-      found.set(name, [id, error]);
+      found.set(name, [id, error, failures]);
     }
     if (++count === MAX_INSPECTED) break;
   }
@@ -249,6 +256,22 @@ export function abbreviate(error: unknown, maxBytes: number): string {
   return messageOf(error).slice(0, Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
 }
 
+/** Cuts a reason to what a full store can take. */
+export function makeBrief(reason: string): string {
+  const room = new Uint8Array(BRIEF_ERROR_BYTES);
+  return reason.slice(0, new TextEncoder().encodeInto(reason, room).read);
+}
+
+/** Returns the command or task that a timer needs, but the release lacks. */
+export function findMissingName(
+  [name, , , , , , { report } = {}]: Timer,
+  { commands, tasks }: Names,
+): string | undefined {
+  if (!commands.has(name) && !tasks.has(name)) return name;
+  const isServed = !report || tasks.get(name)?.report || commands.has(report);
+  return isServed ? undefined : report;
+}
+
 /** Prefixes the digit count as a letter, so that "a9" sorts before "b10". */
 function sortable(whole: number): string {
   const digits = String(whole);
@@ -275,11 +298,11 @@ export class Timers {
     serial: readonly number[],
     name: string,
     input: unknown,
-    wasInvalid = false,
+    origin?: Origin,
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
-    const mark: [true?] = wasInvalid ? [true] : [];
-    const timer: Timer = [name, input, 0, undefined, now, dueAt - now, ...mark];
+    const rest: [Origin?] = origin ? [origin] : [];
+    const timer: Timer = [name, input, 0, undefined, now, dueAt - now, ...rest];
     this.#put(id, timer, now, dueAt);
     return id;
   }
@@ -312,11 +335,11 @@ export class Timers {
    * Defers a due timer that this release cannot run, as after a rollback. Returns
    * false for any other.
    */
-  deferUnknown(id: string, now: number, { commands, tasks }: Names): boolean {
+  deferUnknown(id: string, now: number, names: Names): boolean {
     const timer = this.#findDue(id, now);
-    if (!timer || commands.has(timer[0]) || tasks.has(timer[0])) return false;
-    const reason = "the leader's release has no command or task with this name";
-    this.#defer(id, timer, now, reason);
+    const missing = timer && findMissingName(timer, names);
+    if (timer === undefined || missing === undefined) return false;
+    this.#defer(id, timer, now, `a leader's release lacked ${missing}`);
     return true;
   }
 
@@ -363,8 +386,8 @@ export class Timers {
       this.#finish(id, timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      const wasInvalid = fault === "report";
-      this.add([now, now], [term, callId, 0], report, input, wasInvalid);
+      const origin = fault === "report" ? { wasInvalid: true } : undefined;
+      this.add([now, now], [term, callId, 0], report, input, origin);
     } else if (fault === "input") {
       this.#setAttempts(id, [count - 1, 0]);
       this.#defer(id, timer, now, error);
@@ -583,8 +606,8 @@ export class Timers {
   }
 
   #put(id: string, timer: Timer, now: number, dueAt: number): void {
-    const [name, input, failures, error, startedAt, , ...mark] = timer;
-    const row = [name, input, failures, error, startedAt, dueAt - now, ...mark];
+    const [name, input, failures, error, startedAt, , ...rest] = timer;
+    const row = [name, input, failures, error, startedAt, dueAt - now, ...rest];
     this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), row);
     const [latest, ...cursor] = this.#clock();
     if (now <= latest) return;

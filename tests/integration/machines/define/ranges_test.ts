@@ -109,6 +109,12 @@ describe("A range", () => {
         const widened = { ...range, [name]: undefined };
         assertThrows(() => users.deleteRange(widened), TypeError, "missing");
       }
+      const unparsed = { prefix: ["bolt"], after: '["bolt",8]' };
+      assertThrows(
+        () => users.deleteRange(unparsed as never),
+        TypeError,
+        "array",
+      );
       assertEquals(users.size, 20);
     }));
 

@@ -76,6 +76,7 @@ function release(padding?: number) {
       },
     },
     queries: {
+      keys: ({ rows }) => [...rows.keys()],
       size: ({ rows }) => rows.size,
       length: { input: z.int(), run: ({ rows }, key) => rows.get(key)?.length },
     },
@@ -143,12 +144,22 @@ describe("the quota of a defined machine", () => {
           () => drawStep(random),
         );
         const before = recountBytes(model.machine);
-        const size = Number(model.ask("size"));
+        const keys = model.ask("keys") as number[];
+        const lengths = keys.map((key) => model.ask("length", key));
         const undo = await readAll(model.machine.snapshot());
         model.call("edit", steps);
-        const grows = recountBytes(model.machine) > before;
-        const inserts = Number(model.ask("size")) > size;
-        const fits = before < (inserts ? quota : 1.1 * quota) || !grows;
+        const growth = recountBytes(model.machine) - before;
+        const grows = growth > 0;
+        const inserts = Number(model.ask("size")) > keys.length;
+        const changesRow = keys.some((key, at) =>
+          model.ask("length", key) !== lengths[at]
+        );
+        const limit = inserts && !changesRow
+          ? 1
+          : inserts || growth > 1_024
+          ? 1.05
+          : 1.1;
+        const fits = before < limit * quota || !grows;
         seen.add(`${before < quota} ${grows} ${fits}`);
         assertEquals(isAccepted(leader, steps), fits, `seed ${seed}`);
         if (!fits) {
@@ -271,7 +282,7 @@ describe("the quota of a defined machine", () => {
         clock.now += 60_000;
         leader.runAllDue();
       }
-      assertAlmostEquals(bytesOf(leader) / quota, 1.2, 0.01);
+      assertAlmostEquals(bytesOf(leader) / quota, 1.25, 0.01);
     }));
 
   it("holds if it is full of timers, and all of them fail", () =>
@@ -280,7 +291,7 @@ describe("the quota of a defined machine", () => {
         state: {},
         commands: {
           start: { run: (_state, _input, ctx) => ctx.after(1, "fail") },
-          fail: { run: () => assert(false, "x".repeat(500)) },
+          fail: { run: () => assert(false, "錯".repeat(500)) },
         },
       }));
       setQuota(leader, 50_000);

@@ -276,7 +276,7 @@ describe("A task", () => {
       for (const id of ids.slice(0, -1)) worker.call("cancel", id);
       await worker.advance(60_000);
       const calls = worker.calls.filter((call) => call.startsWith("d"));
-      assertEquals(calls, ["d1", "d2"]);
+      assertEquals(calls, ["d1", "d2", "d3"]);
     }));
 
   it("is not repeated if its report fails or refuses the result", async () => {
@@ -340,12 +340,23 @@ describe("A task", () => {
       assertEquals(worker.events, ["ok"]);
     }));
 
-  it("counts no attempt under a release that lacks it or rejects its input", async () => {
-    for (const tasks of [{}, { ping: {} }, { send: { input: z.int() } }]) {
+  it("counts no attempt under a release that lacks it or its report, or rejects its input", async () => {
+    const withoutReport = defineMachine({
+      state: { rings: 0 },
+      commands: {},
+      tasks: { send: { input: z.string() } },
+    });
+    const others = [{}, { ping: {} }, { send: { input: z.int() } }];
+    for (
+      const release of [
+        withoutReport,
+        ...others.map((it) => withTasks(it)),
+      ]
+    ) {
       await withWorker((name) => name, async (worker) => {
         worker.start("a");
         for (let second = 0; second < 60; second++) {
-          if (second % 10 === 0) await worker.crash(withTasks(tasks));
+          if (second % 10 === 0) await worker.crash(release);
           await worker.advance(1_000);
         }
         assertMentions(worker.problems.join(), "timerFailed", "send");
@@ -387,6 +398,26 @@ describe("A task", () => {
       assertEquals(worker.events.length, 30);
       // Each crash has lost the two results that were waiting.
       assertEquals(worker.calls, new Array(30 + 4 * 2).fill("a1"));
+    }));
+
+  it("leaves room for the reports that its results turn into", () =>
+    withWorker(() => "x".repeat(1_900), async (worker) => {
+      worker.start(...new Array(100).fill("a"));
+      await worker.crash(defineMachine({
+        state: { rings: 0 },
+        tasks: { send: { input: z.string(), report: "sent" } },
+        commands: {
+          sent: {
+            input: z.string(),
+            run: (_, text, ctx) => void ctx.after(1_000, "ring", `${text}!`),
+          },
+          ring: { input: z.string(), run: (state) => state.rings++ },
+        },
+        queries: { rings: (state) => state.rings },
+      }));
+      hooksOf(worker.machine).limitState((it) => it * 50_000, () => 50_000);
+      for (let second = 0; second < 20; second++) await worker.advance(1_000);
+      assertEquals(worker.ask("rings"), 100);
     }));
 
   it("is listed as a problem if it waits for long, or the member has no worker", () =>
@@ -469,7 +500,9 @@ describe("member.work", () => {
         const ids = await world.value(leader.commands.start(["a", "b"]));
         let steps = random.below(6);
         await world.until("some steps have passed", () => steps-- <= 0);
-        if (random.chance(0.5)) await world.value(leader.transferLeadership());
+        const other = present(trio.members.find((it) => it !== leader));
+        const asked = [leader, other][random.below(3)];
+        if (asked) await world.value(asked.transferLeadership(other.id));
         else {
           await world.value(leader.stop());
           work(await trio.start(leader.id, newMailer));
