@@ -10,19 +10,13 @@ import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import { unfitError } from "../rsm/versions.ts";
-import { isObject } from "../util/is_object.ts";
+import { BACKUP } from "./backups.ts";
 
 const ACTION = "Cannot check the release";
 
 const ARGUMENTS = z.object({
   newMachine: callback(),
-  backup: z.custom(
-    (value) => isObject(value) && Symbol.asyncIterator in value,
-    {
-      error: "a stream of bytes, such as createReadStream(path)",
-      params: { isTypeError: true },
-    },
-  ),
+  backup: BACKUP,
 });
 
 const OPTIONS = z.strictObject({

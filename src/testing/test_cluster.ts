@@ -23,6 +23,7 @@ import {
 } from "../service/start_member.ts";
 import { SystemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
+import { BACKUP, restoreInMemory } from "./backups.ts";
 import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
@@ -50,6 +51,11 @@ export interface TestClusterOptions extends
    * @default {Date.now()}
    */
   readonly now?: Date | number | undefined;
+  /**
+   * A backup of one group to start from, such as `createReadStream(path)` or the
+   * `chunks()` of `member.backup()`. It has the effects of a real restore.
+   */
+  readonly backup?: AsyncIterable<Uint8Array> | undefined;
 }
 
 /**
@@ -169,6 +175,7 @@ export async function startTestCluster<NewMachine extends () => unknown>(
 type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
 
 const ACTION = "Cannot start a test cluster";
+const DEPLOYMENT = "balsa";
 /** A tenth of the default election timeout, so that tests fail over quickly. */
 const TIMING = { tickMs: 10, electionTicks: 10 };
 /** Number of polls before falling back to a timer, which is much slower. */
@@ -187,6 +194,7 @@ const OPTIONS = z.strictObject({
     z.transform((now) => isInstance(now, Date) ? now.getTime() : now),
     z._default(wholeNumber(0), () => Date.now()),
   ),
+  backup: z.optional(BACKUP),
   limits: passThrough<"limits">(),
   sessions: passThrough<"sessions">(),
   snapshots: passThrough<"snapshots">(),
@@ -230,8 +238,15 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   async start(newMachine: NewMachine): Promise<void> {
-    for (let id = 1; id <= this.#settings.size; id++) {
-      await this.#start(id, newMachine, new MemoryStorage());
+    const { backup, size } = this.#settings;
+    const members = Array.from({ length: size }, (_, at) => (
+      { id: at + 1, address: addressOf(at + 1) }
+    ));
+    const storages = backup
+      ? await restoreInMemory(backup, DEPLOYMENT, members)
+      : members.map(() => new MemoryStorage());
+    for (const [at, storage] of storages.entries()) {
+      await this.#start(at + 1, newMachine, storage);
     }
     await this.#catchUp();
   }
@@ -300,7 +315,7 @@ class Cluster<NewMachine extends () => unknown>
     newMachine: () => unknown,
     storage: MemoryStorage,
   ): Promise<void> {
-    const { now: _, size, ...options } = this.#settings;
+    const { backup: _backup, now: _now, size, ...options } = this.#settings;
     parseOptions(ACTION, NEW_MACHINE, { newMachine });
     const own = newMachine() as AnyMachine;
     checkMachine(ACTION, own);
@@ -316,6 +331,7 @@ class Cluster<NewMachine extends () => unknown>
     const machine = withVirtualGlobals(own, globals, { dueCommands });
     const group = await startCustomMember({
       ...options,
+      deployment: DEPLOYMENT,
       id,
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
       // A handler may call its member, whose deadlines are in real time.

@@ -17,24 +17,14 @@ import {
   type GroupId,
   type HardState,
   type MemberId,
-  type SnapshotMeta,
 } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
-import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
+import { createGroup, installSnapshot } from "../../src/rsm/restore_group.ts";
 import { streamEntries } from "./dump.ts";
 
 /** Approximate size of a batch of entries. */
 const BATCH_BYTES = 4 << 20;
-
-/**
- * Default number of revisions to skip, far more than can be lost: assigning
- * that many takes over 100 days at 100,000 per second. The state machine's
- * other counters advance equally, and all stay far below 2^53.
- */
-export const DEFAULT_SKIP = 1_000_000_000_000;
-/** Largest number of revisions to skip. */
-export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 
 /** Reports progress in bytes read or written. */
 export type ProgressListener = (doneBytes: number) => void;
@@ -124,63 +114,8 @@ export async function appendHostRecord(
   await storage.write([{ group, entries }]);
 }
 
-/** Creates a group with an empty log. */
-export async function createGroup(
-  storage: Pick<Storage, "write">,
-  { group, id, conf }: {
-    readonly group: number;
-    readonly id: MemberId;
-    readonly conf: ConfState;
-  },
-): Promise<void> {
-  const snapshot = { index: 0, term: 0, conf };
-  await storage.write([{
-    group,
-    create: { id, snapshot },
-    hardState: { term: 0, vote: null, commit: 0 },
-    entries: [],
-  }]);
-}
-
-/**
- * Creates the entry after `last`. It tells the state machine to skip `count`
- * revisions.
- */
-export function skipEntry(
-  last: Pick<Entry, "index" | "term">,
-  count: number,
-): Entry {
-  const data = encodeControlEntry({ type: "skip", count });
-  return { type: "command", term: last.term, index: last.index + 1, data };
-}
-
 /** Returns the ids of all current and earlier members, ascending. */
 export function usedMemberIds(conf: ConfState): MemberId[] {
   const ids = new Set([...allMembers(conf), ...conf.removed]);
   return [...ids].sort((a, b) => a - b);
-}
-
-/** Stores a snapshot and starts the group's log after it. */
-export async function installSnapshot(
-  storage: Pick<Storage, "write" | "snapshotWriter">,
-  { group, meta, chunks }: {
-    readonly group: number;
-    readonly meta: SnapshotMeta;
-    readonly chunks: AsyncIterable<Uint8Array>;
-  },
-  progress?: ProgressListener,
-): Promise<void> {
-  const writer = await storage.snapshotWriter(group, meta);
-  let done = 0;
-  try {
-    for await (const chunk of chunks) {
-      await writer.write(chunk);
-      done += chunk.length;
-      progress?.(done);
-    }
-    await writer.commit();
-  } finally {
-    await writer.abort();
-  }
-  await storage.write([{ group, snapshot: meta, entries: [] }]);
 }

@@ -37,12 +37,14 @@ import {
   TOMBSTONE_GROUP,
 } from "../../src/codec/host_records.ts";
 import {
-  appendHostRecord,
-  copyGroup,
   DEFAULT_SKIP,
   MAX_SKIP,
-  type ProgressListener,
   skipEntry,
+} from "../../src/rsm/restore_group.ts";
+import {
+  appendHostRecord,
+  copyGroup,
+  type ProgressListener,
   usedMemberIds,
 } from "./copy_group.ts";
 import {

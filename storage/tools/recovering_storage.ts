@@ -6,7 +6,7 @@
  */
 import fs from "node:fs";
 import * as z from "zod/mini";
-import { MAX_SKIP } from "./copy_group.ts";
+import { MAX_SKIP } from "../../src/rsm/restore_group.ts";
 import type { GroupId, MemberAddress, MemberId } from "../../src/core/types.ts";
 import {
   type OptionShape,

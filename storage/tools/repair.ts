@@ -20,13 +20,12 @@ import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
+import { DEFAULT_SKIP, skipEntry } from "../../src/rsm/restore_group.ts";
 import {
   appendHostRecord,
   copyGroup,
-  DEFAULT_SKIP,
   type GroupSource,
   type ProgressListener,
-  skipEntry,
 } from "./copy_group.ts";
 import { findLockHolder } from "./data_directory.ts";
 import { ToolError } from "./tool_error.ts";

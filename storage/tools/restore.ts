@@ -31,16 +31,13 @@ import {
   utf8Text,
   wholeNumber,
 } from "../../src/codec/options.ts";
-import type { Storage } from "../../src/contracts/storage.ts";
 import {
-  createGroup,
   DEFAULT_SKIP,
-  installSnapshot,
   MAX_SKIP,
-  type ProgressListener,
-  skipEntry,
-  usedMemberIds,
-} from "./copy_group.ts";
+  restoreGroup,
+  SKIP_STEP,
+} from "../../src/rsm/restore_group.ts";
+import { type ProgressListener, usedMemberIds } from "./copy_group.ts";
 import { ToolError } from "./tool_error.ts";
 import { placeDirectory, requireEmpty } from "./replace_directory.ts";
 
@@ -132,9 +129,6 @@ export interface RestoreOutcome extends CheckedBackup {
   readonly conf: ConfState;
 }
 
-/** `restore` rounds the number of skipped revisions up to a multiple of this. */
-const SKIP_STEP = 1_000_000_000;
-
 /**
  * Reads a whole backup and checks all data in it.
  *
@@ -214,43 +208,6 @@ export async function restore(
   });
   const conf = confFor(manifest, digest, options);
   return { ...checked, directory, storageId, conf };
-}
-
-/** Where and how a group is restored. */
-interface RestoreTarget {
-  readonly storage: Pick<Storage, "write" | "snapshotWriter">;
-  readonly group: GroupId;
-  readonly id: MemberId;
-  readonly conf: ConfState;
-  /** Revisions to skip, in units of `SKIP_STEP`. */
-  readonly steps: number;
-}
-
-async function restoreGroup(
-  reader: BackupReader,
-  { conf, group, id, steps, storage }: RestoreTarget,
-  progress: ProgressListener,
-): Promise<void> {
-  const { index, term } = reader.manifest;
-  // Derive the term from `skipRevisions`. Members restored with different
-  // values have different entries at this index, and Raft detects conflicts
-  // only by term.
-  const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
-  // All members start at the highest term that a skip entry can have, so that
-  // no skip entry can overwrite a later entry.
-  const firstTerm = term + MAX_SKIP / SKIP_STEP;
-  const chunks = reader.chunks();
-  if (index === 0) {
-    // A stale backup can contain a group that has applied nothing yet.
-    await createGroup(storage, { group, id, conf });
-    for await (const _ of chunks);
-  } else {
-    await createGroup(storage, { group, id, conf: EMPTY_CONF });
-    const meta = { index, term, conf };
-    await installSnapshot(storage, { group, meta, chunks }, progress);
-  }
-  const hardState = { term: firstTerm, vote: null, commit: index };
-  await storage.write([{ group, hardState, entries: [skip] }]);
 }
 
 /** Returns the initial configuration of a group. */

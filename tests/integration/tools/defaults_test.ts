@@ -145,7 +145,7 @@ describe("the defaults", () => {
     const help = present(SOURCES.get("src/cli/commands.ts"));
     const figures = help.match(/(?<= \()\d{2,}(?=[;)])/g)?.map(Number);
     assertEquals(figures, [
-      evaluate("DEFAULT_SKIP", "storage/tools/copy_group.ts"),
+      evaluate("DEFAULT_SKIP", "src/rsm/restore_group.ts"),
       evaluate("DEFAULT_ROWS", "src/cli/data_commands.ts"),
     ]);
   });

@@ -24,7 +24,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "different skip entries have the same index and term",
     tests: ["tests/integration/storage/tools/restore_test.ts"],
     patches: [{
-      file: "storage/tools/restore.ts",
+      file: "src/rsm/restore_group.ts",
       find: `{ index, term: term + steps }`,
       replace: `{ index, term: term + 1 }`,
     }],

@@ -1,0 +1,121 @@
+/**
+ * Writes the first records of a group that begins with existing data, for the
+ * recovery tools and the test cluster.
+ *
+ * @module
+ */
+import type { BackupReader } from "../codec/backup_format.ts";
+import type { Storage } from "../contracts/storage.ts";
+import {
+  type ConfState,
+  EMPTY_CONF,
+  type Entry,
+  type GroupId,
+  type MemberId,
+  type SnapshotMeta,
+} from "../core/types.ts";
+import { encodeControlEntry } from "./control_entries.ts";
+
+/**
+ * Default number of revisions to skip, far more than can be lost: assigning
+ * that many takes over 100 days at 100,000 per second. The state machine's
+ * other counters advance equally, and all stay far below 2^53.
+ */
+export const DEFAULT_SKIP = 1_000_000_000_000;
+/** Largest number of revisions to skip. */
+export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
+
+/** `restore` rounds the number of skipped revisions up to a multiple of this. */
+export const SKIP_STEP = 1_000_000_000;
+
+/** Where and how a group is restored. */
+interface RestoreTarget {
+  readonly storage: Pick<Storage, "write" | "snapshotWriter">;
+  readonly group: GroupId;
+  readonly id: MemberId;
+  readonly conf: ConfState;
+  /** Revisions to skip, in units of `SKIP_STEP`. */
+  readonly steps: number;
+}
+
+export async function restoreGroup(
+  reader: Pick<BackupReader, "chunks" | "manifest">,
+  { conf, group, id, steps, storage }: RestoreTarget,
+  progress?: (doneBytes: number) => void,
+): Promise<void> {
+  const { index, term } = reader.manifest;
+  // Derive the term from `skipRevisions`. Members restored with different
+  // values have different entries at this index, and Raft detects conflicts
+  // only by term.
+  const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
+  // All members start at the highest term that a skip entry can have, so that
+  // no skip entry can overwrite a later entry.
+  const firstTerm = term + MAX_SKIP / SKIP_STEP;
+  const chunks = reader.chunks();
+  if (index === 0) {
+    // A stale backup can contain a group that has applied nothing yet.
+    await createGroup(storage, { group, id, conf });
+    for await (const _ of chunks);
+  } else {
+    await createGroup(storage, { group, id, conf: EMPTY_CONF });
+    const meta = { index, term, conf };
+    await installSnapshot(storage, { group, meta, chunks }, progress);
+  }
+  const hardState = { term: firstTerm, vote: null, commit: index };
+  await storage.write([{ group, hardState, entries: [skip] }]);
+}
+
+/** Creates a group with an empty log. */
+export async function createGroup(
+  storage: Pick<Storage, "write">,
+  { group, id, conf }: {
+    readonly group: number;
+    readonly id: MemberId;
+    readonly conf: ConfState;
+  },
+): Promise<void> {
+  const snapshot = { index: 0, term: 0, conf };
+  await storage.write([{
+    group,
+    create: { id, snapshot },
+    hardState: { term: 0, vote: null, commit: 0 },
+    entries: [],
+  }]);
+}
+
+/**
+ * Creates the entry after `last`. It tells the state machine to skip `count`
+ * revisions.
+ */
+export function skipEntry(
+  last: Pick<Entry, "index" | "term">,
+  count: number,
+): Entry {
+  const data = encodeControlEntry({ type: "skip", count });
+  return { type: "command", term: last.term, index: last.index + 1, data };
+}
+
+/** Stores a snapshot and starts the group's log after it. */
+export async function installSnapshot(
+  storage: Pick<Storage, "write" | "snapshotWriter">,
+  { group, meta, chunks }: {
+    readonly group: number;
+    readonly meta: SnapshotMeta;
+    readonly chunks: AsyncIterable<Uint8Array>;
+  },
+  progress?: (doneBytes: number) => void,
+): Promise<void> {
+  const writer = await storage.snapshotWriter(group, meta);
+  let done = 0;
+  try {
+    for await (const chunk of chunks) {
+      await writer.write(chunk);
+      done += chunk.length;
+      progress?.(done);
+    }
+    await writer.commit();
+  } finally {
+    await writer.abort();
+  }
+  await storage.write([{ group, snapshot: meta, entries: [] }]);
+}
