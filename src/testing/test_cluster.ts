@@ -14,6 +14,7 @@ import type {
   ExtendedMachine,
 } from "../contracts/state_machine.ts";
 import type { MemberId } from "../core/types.ts";
+import type { MemberContext } from "../host/context/context.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { GroupOf, RaftGroup } from "../host/raft_group.ts";
 import { checkMachine } from "../host/settings.ts";
@@ -210,6 +211,8 @@ interface Instance {
   readonly machine: AnyMachine;
   readonly storage: MemoryStorage;
   readonly group: AnyGroup;
+  /** Much cheaper to poll than `status()`. */
+  readonly context: MemberContext;
   /** Returns what is due now, or `undefined` until the host has asked for it. */
   due(): DueCommands<unknown> | undefined;
 }
@@ -358,7 +361,9 @@ class Cluster<NewMachine extends () => unknown>
       LocalGroup.memberOf(group)?.checkTimeouts();
       return undefined;
     };
-    this.#instances[id - 1] = { newMachine, machine, storage, group, due };
+    const context = LocalGroup.memberOf(group)?.context as MemberContext;
+    const instance = { newMachine, machine, storage, group, context, due };
+    this.#instances[id - 1] = instance;
   }
 
   #getInstance(id: MemberId): Instance {
@@ -406,7 +411,7 @@ class Cluster<NewMachine extends () => unknown>
       const leader = this.#leader();
       if (leader === undefined) return undefined;
       // Other calls may keep the log growing, and a new leader may shorten it.
-      const { lastIndex } = leader.group.status();
+      const { lastIndex } = leader.context.core;
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
       return this.#reachedBy(leader).every(({ group }) => {
         const { appliedIndex, leader: known } = group.status();
@@ -421,12 +426,11 @@ class Cluster<NewMachine extends () => unknown>
   /** Returns the leader, once it has applied the entries of earlier terms. */
   #leader(): Instance | undefined {
     return this.#instances.find((start) => {
-      const { role, term } = start.group.status();
+      const { core, core: { role, term } } = start.context;
       if (role !== "leader") return false;
-      const core = LocalGroup.memberOf(start.group)?.core;
       const followers = this.#reachedBy(start)
-        .filter(({ group }) => group.status().term === term);
-      return core?.termAt(core.appliedIndex) === term &&
+        .filter(({ group }) => group.term === term);
+      return core.termAt(core.appliedIndex) === term &&
         this.#isMajority(followers);
     });
   }
@@ -443,7 +447,7 @@ class Cluster<NewMachine extends () => unknown>
 
   /** Returns `start` and the running members that it can reach. */
   #reachedBy(start: Instance): Instance[] {
-    const isRunning = ({ group }: Instance) => group.status().stopped === null;
+    const isRunning = ({ context }: Instance) => !context.isStopped;
     const own = addressOf(start.group.id);
     return this.#instances.filter((other) =>
       isRunning(start) && isRunning(other) &&
@@ -480,8 +484,8 @@ class Cluster<NewMachine extends () => unknown>
 
 function isAheadOf(leader: Instance): (other: Instance) => boolean {
   // Unlike the status, this index moves in the turn that calls `dueCommands`.
-  const applied = LocalGroup.memberOf(leader.group)?.core.appliedIndex ?? 0;
-  return ({ group }) => group.status().appliedIndex > applied;
+  const applied = leader.context.core.appliedIndex;
+  return ({ context }) => context.runner.appliedIndex > applied;
 }
 
 function addressOf(id: MemberId): string {

@@ -31,11 +31,14 @@ const WITH_HANDLERS: readonly PropertyKey[] = [
   "query",
 ];
 
+/** Hooks that read no clock, and are polled too often to replace the globals. */
+const GETTERS = ["isScanning", "isWorking", "stateBytes", "versions"];
+
 /**
  * Returns a machine that behaves like `machine`, but sees `globals`.
  *
  * @param overrides Replace methods of the machine, and also see `globals`.
- * @param internals Replace those of the machine. All hooks see `globals`.
+ * @param internals Replace those of the machine. Their hooks see `globals`.
  */
 export function withVirtualGlobals<Machine extends object>(
   machine: Machine,
@@ -56,7 +59,8 @@ export function withVirtualGlobals<Machine extends object>(
     };
   }
   for (const [name, hook] of Object.entries(hooks)) {
-    if (typeof hook === "function") hooks[name] = virtual(hook as Method);
+    if (typeof hook !== "function" || GETTERS.includes(name)) continue;
+    hooks[name] = virtual(hook as Method);
   }
   // Proxy a stand-in, because a proxy cannot replace the methods of a frozen
   // target. Methods are bound to the machine for the sake of its private
