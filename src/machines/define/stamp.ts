@@ -110,7 +110,11 @@ export function assertNoneAbandoned(
   if (isStamped(original, release) || isAccepted(original, release)) return;
   const declared = declaredNames(release);
   const [, previous, names] = readStamp(original);
-  const known = [...names, ...storedNames(original)];
+  // The new name of a renamed table cannot be that of another one too.
+  const renamed = [...release.steps]
+    .filter(([version]) => version > original.versions[0])
+    .flatMap(([, step]) => [...step.renamedTables.values()]);
+  const known = [...names, ...storedNames(original), ...label(renamed, [])];
   const added = declared.filter((name) => !known.includes(name));
   const gone = storedNames(migrated).filter((name) => !declared.includes(name));
   // Only an empty table can have been renamed without a migration.

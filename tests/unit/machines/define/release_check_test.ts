@@ -223,6 +223,17 @@ describe("the check of a release", () => {
     assertMentions(leader.check() ?? "", "table seats", "table places");
   });
 
+  it("does not take the target of $rename for the new name of other data", async () => {
+    const leader = filled();
+    await leader.restart(defineMachine({
+      state: { places: new Table() },
+      commands: REMIND,
+      version: 2,
+      migrations: { 2: { $rename: { seats: "places" } } },
+    }));
+    assertEquals(leader.check(), undefined);
+  });
+
   it("is repeated if a migration is changed after the switch", async () => {
     const withoutSchema = (migration: object) =>
       defineMachine({
