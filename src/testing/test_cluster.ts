@@ -280,6 +280,10 @@ class Cluster<NewMachine extends () => unknown>
 
   async stop(id?: MemberId): Promise<void> {
     if (id !== undefined) return await this.#getInstance(id).group.stop();
+    const leader = this.#leader();
+    if (leader?.context.runner.internals.isWorking?.()) {
+      await this.#handBackTasks(leader);
+    }
     // A leadership transfer would be futile, since the successor stops too.
     const isLeader = ({ group }: Instance) => group.status().role === "leader";
     const stops = this.#instances.map((start) => {
@@ -364,6 +368,15 @@ class Cluster<NewMachine extends () => unknown>
     const context = LocalGroup.memberOf(group)?.context as MemberContext;
     const instance = { newMachine, machine, storage, group, context, due };
     this.#instances[id - 1] = instance;
+  }
+
+  /** Otherwise, the next leader would count the stop as their crash. */
+  async #handBackTasks(leader: Instance): Promise<void> {
+    const { handBackTasks, isWorking } = leader.context.runner.internals;
+    handBackTasks?.(leader.group.closed.then(() => {}));
+    const isDone = () => !isWorking?.() || this.#leader() !== leader;
+    // The members must stop in any case.
+    await this.#until("stop", () => isDone() || undefined).catch(() => {});
   }
 
   #getInstance(id: MemberId): Instance {

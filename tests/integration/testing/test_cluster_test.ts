@@ -11,6 +11,7 @@ import { defineMachine, RaftError } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { withResolvers } from "../../../src/util/tasks.ts";
+import { until } from "../../support/waiting.ts";
 
 const MINUTE = 60_000;
 
@@ -151,6 +152,48 @@ describe("startTestCluster", () => {
     for (const id of [1, 2]) await cluster.restart(id);
     await cluster.advance(0);
     assertEquals(await cluster.member(1).queries.rings(), [5 * MINUTE]);
+  });
+
+  it("fires a timer after a quiesced group has lost its leader", async () => {
+    const tuning = { quiesceTicks: 25 };
+    const cluster = await start(newAlarm, { now: 0, tuning });
+    await cluster.member(1).commands.set({ inMs: MINUTE });
+    await until(() => cluster.members.every((it) => it.status().quiesced));
+    await cluster.crash((await cluster.leader()).id);
+    await cluster.advance(2 * MINUTE);
+    assertEquals(await (await cluster.leader()).queries.rings(), [MINUTE]);
+  });
+
+  it("starts from a backup, with its timers and a new history", async () => {
+    const old = await start(newAlarm, { now: 0, size: 1 });
+    await old.member(1).commands.set({ inMs: MINUTE });
+    const backup = (await old.member(1).backup()).chunks();
+    const { historyId } = old.member(1).status();
+    const cluster = await start(newAlarm, { backup, now: 5 * MINUTE })
+      .finally(() => old.stop());
+    await cluster.advance(0);
+    assertEquals(await cluster.member(3).queries.rings(), [5 * MINUTE]);
+    assertNotEquals(cluster.member(3).status().historyId, historyId);
+  });
+
+  it("does not count a stop of all members as a crash of a task", async () => {
+    const newSender = defineMachine({
+      state: {},
+      tasks: { send: {} },
+      commands: { add: { run: (_, __, ctx) => ctx.after(0, "send") } },
+    });
+    const cluster = await start(newSender, { size: 1 });
+    const nextAttempt = () =>
+      new Promise((resolve) =>
+        cluster.member(1).work({
+          send: (_, { attempt }) => new Promise(() => resolve(attempt)),
+        })
+      );
+    await cluster.member(1).commands.add();
+    assertEquals(await nextAttempt(), 1);
+    await cluster.stop();
+    await cluster.restart(1);
+    assertEquals(await nextAttempt(), 1);
   });
 
   it("restarts a member with another release, and keeps that release", async () => {
