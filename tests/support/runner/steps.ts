@@ -158,6 +158,12 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed}`],
   }),
   campaign({
+    name: "lives",
+    description: "Take services through 1,000 lives of faults and releases",
+    program: "tests/support/machines/life/main.ts",
+    runs: (seed) => [seedRange(seed, 1_000)],
+  }),
+  campaign({
     name: "operator",
     description: "Operate and kill members of the job queue at random",
     program: "tests/verify/examples/job_queue/main.ts",

@@ -1,0 +1,148 @@
+/** Deploys and rolls back releases of the office, one member at a time. */
+import { present } from "../../present.ts";
+import { type Deployment, IDS } from "./deployment.ts";
+import { eventually } from "./event_loop.ts";
+import type { Job, Jobs } from "./jobs.ts";
+import {
+  canRun,
+  defineOffice,
+  type Feature,
+  FEATURES,
+  migrateDoc,
+  type NewOffice,
+  type Release,
+} from "./office_machine.ts";
+import type { Entry } from "./ranges.ts";
+
+/** The part of the office that this module uses. */
+interface Office {
+  readonly site: Deployment<NewOffice>;
+  readonly jobs: Jobs;
+  readonly model: { docs: Entry[]; jobs: Map<number, Job>; migrations: number };
+}
+
+export class Releases {
+  readonly #office: Office;
+  /** The release that all members last had. */
+  #current: NewOffice;
+  #previous: NewOffice | undefined;
+  /** The release that only some members have yet. */
+  #next: NewOffice | undefined;
+
+  constructor(office: Office) {
+    this.#office = office;
+    this.#current = present(office.site.releases.get(1));
+  }
+
+  /** As the guide to upgrades asks, nothing schedules a name that is being removed. */
+  isRetiring(name: string): boolean {
+    return this.#next !== undefined && !canRun(this.#next.has, name);
+  }
+
+  /** Begins a rollout that adds or removes each of `changes`. */
+  async change(changes: readonly Feature[]): Promise<void> {
+    await this.complete();
+    const { has, version } = this.#current;
+    const features = FEATURES.filter((it) => has(it) !== changes.includes(it));
+    if (!await this.#begin({ version, features })) return;
+    for (const it of changes) {
+      this.#office.site.journal.count(`${it} ${has(it) ? "removed" : "added"}`);
+    }
+  }
+
+  /** Deploys the next version, and calls `meanwhile` between the members. */
+  async migrate(meanwhile: () => Promise<void>): Promise<void> {
+    await this.complete();
+    const { model, site } = this.#office;
+    const { features, version } = this.#current;
+    if (!await this.#begin({ version: version + 1, features })) return;
+    site.journal.reach(site.isFull ? "migration in a full store" : "migration");
+    // Without an old voter, the group would switch and leave the others outdated.
+    site.ambush &&= { ...site.ambush, target: 1 };
+    await meanwhile();
+    await this.proceed();
+    await meanwhile();
+    await this.proceed();
+    for (const entry of model.docs) entry[1] = migrateDoc(entry[1]);
+    model.migrations++;
+    this.#previous = undefined;
+  }
+
+  async deployFix(): Promise<void> {
+    await this.complete();
+    const { version } = this.#current;
+    await this.#begin({ version, features: FEATURES, isLenient: true });
+    await this.complete();
+  }
+
+  /** Upgrades the first member, and rolls it back if it refuses the release. */
+  async #begin(release: Release): Promise<boolean> {
+    const { model, site } = this.#office;
+    const [old, next] = [this.#current, defineOffice(release)];
+    site.journal.note("  release", release);
+    const problem = await this.#install(1, next);
+    if (problem === undefined) {
+      this.#next = next;
+      return true;
+    }
+    const data = ["table", "field"] as const;
+    const seemsRenamed = data.some((it) => !next.has(it)) &&
+      data.some((it) => !old.has(it) && next.has(it));
+    const strandsJobs = [...model.jobs.values()]
+      .some(({ name }) => !canRun(next.has, name));
+    const rule = "1: a release is refused only for its own faults";
+    site.journal.check(rule, seemsRenamed || strandsJobs, problem);
+    site.journal.reach("release refused");
+    await this.#require(1, old);
+    return false;
+  }
+
+  /** Returns the reason if the member refuses the release. */
+  async #install(id: number, release: NewOffice): Promise<string | undefined> {
+    const { jobs, site } = this.#office;
+    await site.heal();
+    jobs.noteReleases();
+    await site.restart(id, release);
+    jobs.noteReleases();
+    const member = site.cluster.member(id);
+    const problem = () => member.status().versions?.problem;
+    if (await eventually(() => member.status().ready || !!problem())) {
+      return problem();
+    }
+    throw new Error(`A member stays unready: ${member.explain().reasons}`);
+  }
+
+  async #require(id: number, release: NewOffice): Promise<void> {
+    const problem = await this.#install(id, release);
+    if (problem) throw new Error(`A running release is refused: ${problem}`);
+  }
+
+  /** Upgrades one more member. */
+  async proceed(): Promise<void> {
+    const { site } = this.#office;
+    const next = this.#next;
+    if (next === undefined) return;
+    const [id, ...rest] = IDS.filter((id) => site.releases.get(id) !== next);
+    await this.#require(present(id), next);
+    if (rest.length > 0) return;
+    [this.#previous, this.#current] = [this.#current, next];
+    this.#next = undefined;
+    await site.advance(0);
+  }
+
+  async complete(): Promise<void> {
+    await this.#office.site.heal();
+    while (this.#next !== undefined) await this.proceed();
+  }
+
+  /** Abandons the rollout, or else undoes the last one. Neither may be refused. */
+  async rollBack(): Promise<void> {
+    const isAbandoned = this.#next !== undefined;
+    this.#next = isAbandoned ? this.#current : this.#previous;
+    if (this.#next === undefined) return;
+    await this.complete();
+    this.#previous = undefined;
+    const { journal } = this.#office.site;
+    journal.reach(isAbandoned ? "rollout abandoned" : "rollback");
+  }
+}
