@@ -79,6 +79,8 @@ const TRANSPORT_OPTIONS = z.strictObject(
 interface Endpoint {
   readonly identity: TransportIdentity;
   readonly handler: TransportHandler;
+  /** Peers that were reported to the handler as connected. */
+  readonly connected: Map<string, Endpoint>;
   readonly protocol: { readonly min: number; readonly max: number };
   /** Number of bytes that wait for delivery to this endpoint. */
   queuedBytes: number;
@@ -173,11 +175,12 @@ export class MemoryNetwork {
    */
   block(from: string, to: string): void {
     this.#cut.add(`${from} ${to}`);
+    this.#reportSilence(from, to);
   }
 
   /** Returns true if the link from one address to another is blocked. */
   isBlocked(from: string, to: string): boolean {
-    return this.#cut.has(`${from} ${to}`);
+    return this.#cut.size > 0 && this.#cut.has(`${from} ${to}`);
   }
 
   /** Unblocks all links. */
@@ -212,6 +215,7 @@ export class MemoryNetwork {
       identity,
       handler,
       protocol,
+      connected: new Map(),
       queuedBytes: 0,
       isClosed: false,
     };
@@ -222,11 +226,33 @@ export class MemoryNetwork {
   #detach(endpoint: Endpoint): void {
     endpoint.isClosed = true;
     this.#endpoints.delete(endpoint.identity.address);
+    for (const other of this.#endpoints.keys()) {
+      this.#reportSilence(endpoint.identity.address, other);
+    }
     if (this.#endpoints.size > 0) return;
     this.#hop?.port1.close();
     this.#hop = undefined;
     this.#queue = [];
     this.#isScheduled = false;
+  }
+
+  /**
+   * Stands in for the pings of a real transport. A quiesced group sends nothing,
+   * and so would never notice a lost peer (H107).
+   */
+  #reportSilence(from: string, to: string): void {
+    const target = this.#endpoints.get(to);
+    // The next message that gets through reports the connection again.
+    if (!target?.connected.delete(from)) return;
+    this.#later(() => {
+      if (target.isClosed) return;
+      target.handler.peerState(from, {
+        type: "unreachable",
+        reason: "silent",
+        refused: false,
+        isOpen: true,
+      });
+    });
   }
 
   /** Returns the peer, or the reason why it cannot be reached. */
@@ -347,8 +373,6 @@ class MemoryTransport implements Transport {
   readonly #network: Access;
   #endpoint: Endpoint | undefined;
   #isClosed = false;
-  /** Peers that were reported to the handler as connected. */
-  readonly #connected = new Map<string, Endpoint>();
   readonly #closing = new AbortController();
   readonly #transfers = new Set<Promise<void>>();
 
@@ -438,12 +462,12 @@ class MemoryTransport implements Transport {
   #reach(endpoint: Endpoint, address: string): Endpoint | undefined {
     const found = this.#network.find(endpoint, address);
     if ("type" in found) {
-      this.#connected.delete(address);
+      endpoint.connected.delete(address);
       this.#reportState(endpoint, address, found);
       return undefined;
     }
-    if (this.#connected.get(address) !== found) {
-      this.#connected.set(address, found);
+    if (endpoint.connected.get(address) !== found) {
+      endpoint.connected.set(address, found);
       const { clientAddress = null, storageId = null } = found.identity;
       this.#reportState(endpoint, address, {
         type: "connected",

@@ -164,6 +164,16 @@ describe("startTestCluster", () => {
     assertEquals(await (await cluster.leader()).queries.rings(), [MINUTE]);
   });
 
+  it("lets a quiesced member notice that it is cut off", async () => {
+    const cluster = await start(newAlarm, { tuning: { quiesceTicks: 25 } });
+    await until(() => cluster.members.every((it) => it.status().quiesced));
+    cluster.network.partition([cluster.address(1)], [
+      cluster.address(2),
+      cluster.address(3),
+    ]);
+    await until(() => cluster.member(1).status().leader === null);
+  });
+
   it("starts from a backup, with its timers and a new history", async () => {
     const old = await start(newAlarm, { now: 0, size: 1 });
     await old.member(1).commands.set({ inMs: MINUTE });

@@ -120,6 +120,20 @@ describe("MemoryNetwork", () => {
     assertEquals(b.rounds, [1, 2, 3]);
   });
 
+  it("reports a silent peer without a message, and then its return", async () => {
+    const { network, a, heardByA, deliver } = await manual();
+    a.send("b", beat(1));
+    network.block("b", "a");
+    network.heal();
+    a.send("b", beat(2));
+    deliver();
+    assertEquals(heardByA.states.map(({ type }) => type), [
+      "connected",
+      "unreachable",
+      "connected",
+    ]);
+  });
+
   it("delivers no messages across a partition", async () => {
     const { network, a, b, heardByA, deliver } = await manual();
     network.partition(["a"], ["b"]);
