@@ -69,7 +69,7 @@ async function measureFeed(
   // Clients that parse the events would need more CPU time than the member.
   const follow = () => {
     const socket = createConnection(Number(port), hostname);
-    socket.write(`GET ${pathname}/watch HTTP/1.1\r\nhost: ${hostname}\r\n\r\n`);
+    socket.write(`GET ${pathname}/v1 HTTP/1.1\r\nhost: ${hostname}\r\n\r\n`);
     return socket.once("data", () => startedCount++)
       .on("data", (bytes) => finishedCount += Number(bytes.includes(LAST)));
   };

@@ -1,31 +1,18 @@
 /**
  * Reads and writes CBOR. Encodes entries and configurations for the storage and
- * the network. Apart from `wire.ts`, no other module imports cbor-x.
+ * the network.
  *
  * @module
  */
 import { addExtension, clearSource, Decoder } from "cbor-x/decode";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
-import {
-  CborWriter,
-  DEFAULT_RULES,
-  LONG_BIGINT_TAG,
-  NULL_PROTOTYPE_TAG,
-  RAW_TEXT_TAG,
-  type ValueRules,
-} from "./cbor_writer.ts";
+import { addPrivateTags, DECODER_OPTIONS } from "./cbor_tags.ts";
+import { CborWriter, DEFAULT_RULES, type ValueRules } from "./cbor_writer.ts";
 import { HISTORY_ID } from "./history_id.ts";
 import { parseConfChange } from "./schema.ts";
-import { copyBytes, toHex } from "../util/bytes.ts";
-import { fromCodeUnits } from "../util/utf8_text.ts";
+import { copyBytes } from "../util/bytes.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 import { checkSize } from "./value_size.ts";
-
-const OPTIONS = {
-  useRecords: false,
-  mapsAsObjects: true,
-  int64AsNumber: true,
-} as const;
 
 let decoders: { viewing: Decoder; copying: Decoder } | undefined;
 
@@ -35,39 +22,11 @@ let decoders: { viewing: Decoder; copying: Decoder } | undefined;
  */
 function getDecoders(): { viewing: Decoder; copying: Decoder } {
   if (decoders !== undefined) return decoders;
-  addDecoding(RAW_TEXT_TAG, rawText);
-  addDecoding(LONG_BIGINT_TAG, longBigint);
-  addDecoding(NULL_PROTOTYPE_TAG, (it) => Object.setPrototypeOf(it, null));
+  addPrivateTags(addExtension);
   return decoders = {
-    viewing: new Decoder(OPTIONS),
-    copying: new Decoder({ ...OPTIONS, copyBuffers: true }),
+    viewing: new Decoder(DECODER_OPTIONS),
+    copying: new Decoder({ ...DECODER_OPTIONS, copyBuffers: true }),
   };
-}
-
-/**
- * Registers only a decoder for a tag. The types also require `Class` and
- * `encode`, but those would affect every cbor-x encoder in the process.
- */
-function addDecoding(
-  tag: number,
-  decode: (content: never) => unknown,
-): void {
-  addExtension({ tag, decode } as Parameters<typeof addExtension>[0]);
-}
-
-/** Decodes a sign byte, followed by the content of a standard bigint. */
-function longBigint(bytes: Uint8Array): bigint {
-  const value = BigInt(`0x0${toHex(bytes.subarray(1))}`);
-  return bytes[0] === 0 ? value : -1n - value;
-}
-
-/** Decodes text that was written as UTF-16 code units. */
-function rawText(bytes: Uint8Array): string {
-  const { buffer, byteLength, byteOffset } = bytes;
-  const view = new DataView(buffer, byteOffset, byteLength);
-  const units = new Uint16Array(byteLength >> 1);
-  for (let at = 0; at < units.length; at++) units[at] = view.getUint16(2 * at);
-  return fromCodeUnits(units);
 }
 
 /** These limits allow the largest membership change that the schema accepts. */

@@ -17,7 +17,11 @@ const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
 /** Requires a time zone, so that all members read the same instant. */
 const DATE = /^[+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]{5,18}(?:Z|[+-]\d\d:\d\d))?$/;
 /** Parsing a bigint takes more than linear time. */
-const INPUT_LIMITS = { depth: MAX_DEPTH, bigint: /^-?\d{1,10000}$/ };
+const INPUT_LIMITS = {
+  depth: MAX_DEPTH,
+  bigint: /^-?\d{1,10000}$/,
+  keys: Infinity,
+};
 type Limits = typeof INPUT_LIMITS;
 const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
 
@@ -72,15 +76,21 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
 /**
  * Takes a result of `JSON.parse`, which may be untrusted.
  *
+ * @param maxKeys Limits each `Set` and `Map`. Keys with colliding hashes take
+ * quadratic time, and no runtime randomizes the hashes of all types.
  * @throws {Error} For a malformed tag, the key `__proto__`, or deep nesting.
  */
-export function fromJson(json: unknown): unknown {
-  return revive(json, 0, INPUT_LIMITS);
+export function fromJson(json: unknown, maxKeys = Infinity): unknown {
+  return revive(json, 0, { ...INPUT_LIMITS, keys: maxKeys });
 }
 
 /** Reads whatever {@linkcode toJson} wrote, without the limits on input. */
 export function fromOwnJson(json: unknown): unknown {
-  return revive(json, 0, { depth: Infinity, bigint: /^-?\d+$/ });
+  return revive(json, 0, {
+    depth: Infinity,
+    bigint: /^-?\d+$/,
+    keys: Infinity,
+  });
 }
 
 function revive(json: unknown, depth: number, limits: Limits): unknown {
@@ -104,6 +114,11 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
 function parseTag(tag: string, content: unknown, limits: Limits): unknown {
   if (tag === "$undefined") return undefined;
   if (Array.isArray(content)) {
+    if (content.length > limits.keys) {
+      throw new RangeError(
+        `Found a ${tag} of ${content.length} items, expected at most ${limits.keys}. Send an array instead`,
+      );
+    }
     if (tag === "$set") return new Set(content);
     const isPair = (it: unknown) => Array.isArray(it) && it.length === 2;
     if (tag === "$map" && content.every(isPair)) return new Map(content);

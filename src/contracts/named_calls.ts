@@ -57,6 +57,15 @@ export interface Subscriber {
   unsubscribe?: () => void;
 }
 
+/** A query, with what the host adds for live queries and remote callers. */
+export interface HostQuery extends NamedCall {
+  readonly subscriber?: Subscriber;
+  /** See `Attempt.isFailover`. */
+  readonly isFailover?: boolean | undefined;
+  /** Makes the `value` of the reply the answer's CBOR, which saves a second encoding. */
+  readonly wantsCbor?: boolean;
+}
+
 /** What a function of `member.work` gets besides the input of its task. */
 export interface TaskContext {
   /**

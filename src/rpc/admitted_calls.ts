@@ -7,7 +7,7 @@ import { type CallOutcome, isOmitted } from "../codec/batch.ts";
 import { sha256 } from "../codec/checksum.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type { NamedCall, Reply } from "../contracts/named_calls.ts";
+import type { HostQuery, NamedCall, Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { MemberContext } from "../host/context/context.ts";
 import type { Committed } from "../host/options.ts";
@@ -64,9 +64,9 @@ export class AdmittedCalls {
   }
 
   async run(
-    type: "command" | "query",
     admissions: readonly Admission[],
-    { consistency, once, timeoutMs: asked = Infinity, isFailover }: Fields,
+    { consistency, hints, once, timeoutMs: asked = Infinity, type }: Fields,
+    wantsCbor: boolean,
   ): Promise<ResponseBody & { readonly results: Results }> {
     const timeoutMs = Math.min(asked, TIMEOUT_MS);
     const run = <T>(operation: Operation) =>
@@ -76,7 +76,16 @@ export class AdmittedCalls {
     const pending = type === "query"
       ? readAll(
         run,
-        isFailover ? calls.map((it) => it && { ...it, isFailover }) : calls,
+        calls.map((it) =>
+          it &&
+          {
+            name: it.name,
+            input: it.input,
+            caller: it.caller,
+            isFailover: hints?.isFailover,
+            wantsCbor,
+          }
+        ),
         { consistency },
       )
       : proposeAll(run, calls, once);
@@ -120,7 +129,7 @@ export class AdmittedCalls {
 
 function readAll(
   run: Run,
-  calls: readonly (AdmittedCall | null)[],
+  calls: readonly (HostQuery | null)[],
   options: Pick<Fields, "consistency">,
 ): (Promise<Result | null> | null)[] {
   let bytesLeft = MAX_SHARED_BYTES;
@@ -129,7 +138,9 @@ function readAll(
       const bytes = calls.length === 1 ? 0 : checkSize(reply, Infinity);
       if (bytes > bytesLeft) return null;
       bytesLeft -= bytes;
-      return describeOutcome(reply);
+      return query.wantsCbor && reply.error === undefined
+        ? { cbor: reply.value as Uint8Array }
+        : describeOutcome(reply);
     })
   );
 }
@@ -156,7 +167,7 @@ function proposeAll(
     const receipt = receipts.get(caller) ?? run<Committed<CallOutcome[]>>({
       type: "commands",
       calls: calls.map((it) => it?.caller === caller ? it : null),
-      client: nameReceipt(caller, once.nonce),
+      client: digestJson([caller, once.nonce]),
       // The session table refuses a wrong index without recording it.
       afterIndex: once.afterIndex,
     });
@@ -169,7 +180,7 @@ function proposeAll(
   });
 }
 
-function nameReceipt(caller: string, nonce: string): string {
-  const digest = sha256(utf8.encode(JSON.stringify([caller, nonce])));
+export function digestJson(json: unknown): string {
+  const digest = sha256(utf8.encode(JSON.stringify(json)));
   return toBase64(digest.subarray(0, 15));
 }

@@ -16,35 +16,37 @@ import {
   type RaftErrorCode,
 } from "../contracts/errors.ts";
 import { parseJson } from "../host/body_reader.ts";
-import type { ReadOptions } from "../host/options.ts";
 import {
   MAX_SHARED_CALLS,
-  type Once,
+  MAX_SHARED_LENGTH,
+  type RequestBody,
   type ResponseBody,
   type Result,
   type SentCall,
 } from "./protocol.ts";
 
 /** The body of a request. Inputs are still JSON, see {@linkcode reviveInput}. */
-export interface Fields
-  extends
-    Omit<SentCall, "name">,
-    Pick<ReadOptions, "consistency" | "timeoutMs"> {
-  /** Replaces `input` and `idempotencyKey` in a shared request. */
-  readonly calls?: readonly (SentCall | null)[];
-  readonly once?: Once | undefined;
-  /** See `Attempt.isFailover`. */
-  readonly isFailover?: boolean | undefined;
+export interface Fields extends RequestBody {
+  /** True if the call was the body itself, as its result will be. */
+  readonly isSingle?: true;
 }
 
 type Explanation = Pick<RaftError, "code" | "issues" | "message">;
 
 const ACTION = "Cannot read the request";
-const INPUT = { input: z.optional(z.unknown()) };
-const KEYED_INPUT = { ...INPUT, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
+/** Room for what a request has besides its calls. */
+const ENVELOPE_LENGTH = 1_000;
+/** Even if all their hashes collide, this many keys take about a millisecond. */
+const MAX_KEYS = 1_000;
+
+const CALL = { name: z.string(), input: z.optional(z.unknown()) };
+const KEYED_CALL = { ...CALL, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
+const HINTS = {
+  hints: z.optional(z.object({ isFailover: z.optional(z.boolean()) })),
+};
 const WAIT = {
+  ...HINTS,
   timeoutMs: z.optional(z.number().check(z.positive())),
-  isFailover: z.optional(z.boolean()),
 };
 const READ = {
   ...WAIT,
@@ -55,22 +57,22 @@ const ONCE = z.union([
   z.literal("prepare"),
 ]);
 const SINGLE = {
-  command: z.strictObject({ ...KEYED_INPUT, ...WAIT, once: z.optional(ONCE) }),
-  query: z.strictObject({ ...INPUT, ...READ }),
+  command: z.strictObject({ ...KEYED_CALL, ...WAIT }),
+  query: z.strictObject({ ...CALL, ...READ }),
 };
-const SHARED = {
-  command: z.strictObject({ calls: listOf(KEYED_INPUT), ...WAIT, once: ONCE }),
-  query: z.strictObject({ calls: listOf(INPUT), ...READ }),
-};
+const SHARED = z.discriminatedUnion("type", [
+  z.strictObject({ ...listOf("command", KEYED_CALL), ...WAIT, once: ONCE }),
+  z.strictObject({ ...listOf("query", CALL), ...READ }),
+  z.strictObject({
+    ...listOf("live", { ...CALL, seen: z.optional(text(32)) }),
+    ...HINTS,
+  }),
+]);
 
-const LIVE = z.strictObject({
-  calls: listOf({ ...INPUT, seen: z.optional(text(32)) }),
-});
-
-function listOf<Shape extends typeof INPUT>(shape: Shape) {
-  const call = z.strictObject({ name: z.string(), ...shape });
-  return z.array(z.nullable(call))
+function listOf<Shape extends typeof CALL>(type: Fields["type"], shape: Shape) {
+  const calls = z.array(z.nullable(z.strictObject(shape)))
     .check(z.minLength(1), z.maxLength(MAX_SHARED_CALLS));
+  return { type: z.literal(type), calls };
 }
 
 /** The messages of other errors can contain addresses, paths or stored data. */
@@ -92,42 +94,68 @@ export function checkContentType({ headers }: Request): void {
   throw invalid("expected the content type application/json");
 }
 
-/** @throws {RaftError} If the body is too large or malformed. */
+/**
+ * @param isQuery Tells the type of a single call.
+ * @throws {RaftError} If the body is too large or malformed.
+ */
 export function parseFields(
   { headers }: Request,
   body: string,
-  type: "command" | "query" | "live",
-  isShared = false,
+  isQuery: (name: string) => boolean,
 ): Fields {
-  const json = parseJson(body);
-  const schema: z.ZodMiniType<Fields> = type === "live"
-    ? LIVE
-    : (isShared ? SHARED : SINGLE)[type];
-  let fields: Fields;
-  try {
-    fields = schema.safeParse(json).data ??
-      parseOptions(`expected { "input": … }`, schema, json);
-  } catch (error) {
-    throw invalid(messageOf(error));
-  }
+  const json = Object(parseJson(body));
+  const fields = "calls" in json
+    ? parseShared(json, body.length)
+    : parseSingle(json, isQuery(json.name) ? "query" : "command");
   const idempotencyKey = headers.get(KEY_HEADER.name);
-  if (idempotencyKey === null || type !== "command") return fields;
+  if (idempotencyKey === null || fields.type !== "command") return fields;
+  const [call] = fields.calls;
   // In the client's `headers`, one key would apply to all of its calls.
-  if (fields.idempotencyKey ?? fields.once) {
+  if (!call || !fields.isSingle || call.idempotencyKey !== undefined) {
     throw invalid(
       "the body already identifies the call, expected no Idempotency-Key header",
     );
   }
   if (z.validate(IDEMPOTENCY_KEY, idempotencyKey)) {
-    return { ...fields, idempotencyKey };
+    return { ...fields, calls: [{ ...call, idempotencyKey }] };
   }
   throw invalid("expected a non-empty Idempotency-Key header");
+}
+
+function parseSingle(json: unknown, type: keyof typeof SINGLE): Fields {
+  const { idempotencyKey, input, name, ...options } = parse<SentCall>(
+    SINGLE[type],
+    json,
+  );
+  const calls = [{ name, input, idempotencyKey }];
+  return { ...options, type, calls, isSingle: true };
+}
+
+function parseShared(json: unknown, length: number): Fields {
+  const fields = parse<RequestBody>(SHARED, json);
+  const mayBeLarge = fields.calls.length === 1 && fields.type !== "live";
+  if (mayBeLarge || length <= MAX_SHARED_LENGTH + ENVELOPE_LENGTH) {
+    return fields;
+  }
+  throw new RaftError(
+    "tooLarge",
+    `${ACTION}: its calls have more than ${MAX_SHARED_LENGTH} characters`,
+  );
+}
+
+function parse<T>(schema: z.ZodMiniType<T>, json: unknown): T {
+  try {
+    return schema.safeParse(json).data ??
+      parseOptions(`expected { "name": …, "input": … }`, schema, json);
+  } catch (error) {
+    throw invalid(messageOf(error));
+  }
 }
 
 /** Returns a new copy. Tags are costly, so a denied request should not get here. */
 export function reviveInput(json: unknown): unknown {
   try {
-    return fromJson(json);
+    return fromJson(json, MAX_KEYS);
   } catch (error) {
     throw invalid(messageOf(error));
   }

@@ -3,11 +3,19 @@
  *
  * @module
  */
+import { decodeResponse } from "../codec/client_cbor.ts";
 import { fromOwnJson } from "../codec/json.ts";
 import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import { joinBytes } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
+import { isPlainObject } from "../util/realm.ts";
 import type { Attempt, Failure } from "./failover.ts";
-import { LENGTH_HEADER, type ResponseBody, type Result } from "./protocol.ts";
+import {
+  CBOR_TYPE,
+  LENGTH_HEADER,
+  type ResponseBody,
+  type Result,
+} from "./protocol.ts";
 
 /** Options of `connect`. */
 export interface ConnectOptions {
@@ -83,10 +91,40 @@ export async function request(
   return await fetch(url, init);
 }
 
+/** Returns `{}` for anything but a refusal, or a result for each of `count` calls. */
 export async function readBody(
   response: Response,
-  { onProgress, signal }: Attempt,
+  attempt: Attempt,
+  count: number,
 ): Promise<ResponseBody> {
+  const bytes = await download(response, attempt);
+  const isCbor = response.headers.get("content-type")?.startsWith(CBOR_TYPE);
+  try {
+    const body = isCbor
+      ? decodeResponse(bytes) as ResponseBody
+      : parseBody(new TextDecoder().decode(bytes));
+    const { error, index = 0, results } = body;
+    if (results === undefined) return error ? { error } : {};
+    if (results.length !== count || !Number.isSafeInteger(index)) return {};
+    return { ...body, results: results.map(readResult) };
+  } catch {
+    return {};
+  }
+}
+
+function readResult(result: Result | null): Result | null {
+  if (result === null) return null;
+  const { cbor, error } = result;
+  const isValid = isPlainObject(result) &&
+    (error === undefined || typeof error.message === "string");
+  if (!isValid) throw new TypeError("Found a malformed result");
+  return cbor === undefined ? result : { value: decodeResponse(cbor) };
+}
+
+async function download(
+  response: Response,
+  { onProgress, signal }: Attempt,
+): Promise<Uint8Array> {
   onProgress(0);
   const { headers } = response;
   const length = Number(
@@ -94,16 +132,16 @@ export async function readBody(
   );
   // Streams are slow, and some platforms have none.
   if (length <= SMALL_BYTES || !response.body?.getReader) {
-    return parseBody(await response.text());
+    return new Uint8Array(await response.arrayBuffer());
   }
   const reader = response.body.getReader();
-  const decoder = new TextDecoder();
-  let [text, received] = ["", 0];
+  const chunks: Uint8Array[] = [];
+  let received = 0;
   while (!signal.aborted) {
     const { done, value } = await reader.read();
-    if (done) return parseBody(text);
+    if (done) return joinBytes(chunks);
     onProgress((received += value.length) / length || 0);
-    text += decoder.decode(value, { stream: true });
+    chunks.push(value);
   }
   // A custom `fetch` may ignore the signal.
   await reader.cancel();
@@ -119,17 +157,24 @@ export function parseBody(text: string): ResponseBody {
   }
 }
 
-/** Returns the member's error, or else derives one from the HTTP status. */
+/**
+ * Returns the member's error, or else derives one from the HTTP status.
+ *
+ * @param isFromMember True if even an unknown code cannot be a middleware's.
+ */
 export function toFailure(
   { clock }: HttpContext,
   address: string,
   { headers, status }: Response,
   { error }: Result,
+  isFromMember = false,
 ): Failure<RaftError> {
   const code = error?.code as RaftErrorCode;
   const { issues, message, outcome } = error ?? {};
   const sent = new RaftError(code, `${message}`, { issues, outcome });
-  if (typeof sent.httpStatus === "number") return { error: sent };
+  if (typeof sent.httpStatus === "number" || isFromMember && error) {
+    return { error: sent };
+  }
   const known = PROXY_CODES[status];
   const hint = known !== undefined
     ? "from a proxy or middleware"

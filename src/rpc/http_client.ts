@@ -90,11 +90,11 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const sessions = new SessionSource(http.clock);
   const createCaller = (type: RequestContext["type"]) => {
     const queue = new CallQueue({ type, http, failover, sessions });
-    const outcome = type === "commands" ? "notAppended" : undefined;
+    const outcome = type === "command" ? "notAppended" : undefined;
     return (call: NamedCall, options: ReadOptions) =>
       enqueue(http, queue, call, options, outcome);
   };
-  const [command, query] = [createCaller("commands"), createCaller("queries")];
+  const [command, query] = [createCaller("command"), createCaller("query")];
   const live = new LiveClient(http);
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
@@ -161,8 +161,6 @@ async function enqueue(
 
 function copyCall(call: NamedCall): SentCall {
   checkSize(call, MAX_BODY_BYTES);
-  // A name with a lone surrogate has no route.
-  encodeURIComponent(call.name);
   return toJson(call) as SentCall;
 }
 

@@ -98,8 +98,8 @@ async function* listen(
     const given = await inTime(headers());
     const url = address + path;
     const response = await inTime(request(context, url, given, signal, body));
-    const fail = (text: string) =>
-      toFailure(context, address, response, parseBody(text));
+    const fail = (text: string, isFromMember = false) =>
+      toFailure(context, address, response, parseBody(text), isFromMember);
     const type = response.headers.get("content-type");
     if (!type?.startsWith("text/event-stream") || response.body === null) {
       return fail(await inTime(response.text()));
@@ -114,7 +114,7 @@ async function* listen(
       parser.feed(decoder.decode(value, { stream: true }));
       turn.isBusy = messages.length === 0;
       for (const message of messages.splice(0)) {
-        if (message.event === "failure") return fail(message.data);
+        if (message.event === "failure") return fail(message.data, true);
         yield message;
       }
     }

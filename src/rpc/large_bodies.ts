@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { encodeCbor } from "../codec/cbor.ts";
 import { sha256 } from "../codec/checksum.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -11,7 +12,7 @@ import type { HostEngine } from "../host/engine/turns.ts";
 import { toBase64 } from "../util/bytes.ts";
 import { noop } from "../util/tasks.ts";
 import { encodeBody, respond } from "./bodies.ts";
-import { LENGTH_HEADER, type ResponseBody } from "./protocol.ts";
+import { CBOR_TYPE, LENGTH_HEADER, type ResponseBody } from "./protocol.ts";
 
 /** A socket buffers as much anyway. Also the size of one write. */
 const SMALL_BYTES = 64 << 10;
@@ -55,20 +56,29 @@ export class LargeBodies {
   }
 
   /** @throws {RaftError} As {@linkcode encode} does. */
-  respond(status: number, body: ResponseBody, caller: string): Response {
-    const text = this.encode(body, caller);
-    if (text.length <= SMALL_BYTES) return respond(status, text);
-    const bytes = utf8.encode(text);
-    const length = { [LENGTH_HEADER]: `${bytes.length}` };
-    return respond(status, this.#stream(bytes, caller), length);
+  respond(
+    status: number,
+    body: ResponseBody,
+    caller: string,
+    isCbor: boolean,
+  ): Response {
+    const bytes = this.encode(body, caller, isCbor);
+    const headers: Record<string, string> = isCbor
+      ? { "content-type": CBOR_TYPE }
+      : {};
+    if (bytes.length <= SMALL_BYTES) {
+      return respond(status, bytes as BodyInit, headers);
+    }
+    headers[LENGTH_HEADER] = `${bytes.length}`;
+    return respond(status, this.#stream(bytes, caller), headers);
   }
 
   /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
-  encode(body: ResponseBody, caller: string): string {
+  encode(body: ResponseBody, caller: string, isCbor = false): Uint8Array {
     if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();
     }
-    return encodeBody(body);
+    return isCbor ? encodeCbor(body) : utf8.encode(encodeBody(body));
   }
 
   /** Counts a large part of a response until it has been read or cancelled. */

@@ -42,7 +42,7 @@ export function streamResults(
   admissions.forEach((it, at) => isAdmitted(it) && admitted.set(at, it));
   const unanswered = new Set(admitted.keys());
   const encode = async (result: Result, at: number) => {
-    const json = utf8.encode(large.encode(result, caller));
+    const json = large.encode(result, caller);
     const digest = await large.digest(json, caller);
     // Until a whole event arrives, the client keeps trying other members, whose
     // downloads would compete on a slow link.

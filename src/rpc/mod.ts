@@ -20,10 +20,10 @@
  *   authorize: () => "anyone",
  * });
  *
- * const response = await app.request("/commands/add", {
+ * const response = await app.request("/v1", {
  *   method: "POST",
  *   headers: { "content-type": "application/json" },
- *   body: JSON.stringify({ input: 5 }),
+ *   body: JSON.stringify({ name: "add", input: 5 }),
  * });
  * assert.equal((await response.json()).value, 5);
  * await cluster.stop();
@@ -32,9 +32,12 @@
  * @module
  */
 import { type Context, Hono } from "hono";
+import { RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { respondToError } from "./bodies.ts";
 import { NodeConnections } from "./node_connections.ts";
 import { describeRoutes } from "./openapi.ts";
+import { ROUTE } from "./protocol.ts";
 import { type RpcOptions, RpcServer } from "./server.ts";
 
 export type { RpcCall, RpcOptions } from "./server.ts";
@@ -50,15 +53,10 @@ type HonoApp = Hono;
  * Creates a Hono app that serves a member's commands, queries and change feed
  * to `connect` and other HTTP clients. Mount it on every member.
  *
- * - `POST /commands/NAME` and `POST /queries/NAME` take `{ input }` as JSON of
- *   up to 1 MiB, and respond with `{ value }` or `{ error }`.
- * - `POST /live` streams the results of queries as they change.
- * - `GET /watch` streams the change feed as server-sent events.
+ * - `POST /v1` takes `{ name, input }` as JSON of up to 1 MiB, and responds with
+ *   `{ value }` or `{ error }`. It also takes several calls, and live queries.
+ * - `GET /v1` streams the change feed as server-sent events.
  * - `GET /openapi.json` describes the exposed calls, and needs no credentials.
- *
- * `connect` also sends calls together, to `/commands/$batch` and
- * `/queries/$batch`. Middleware for one call's route does not see those, so
- * access rules belong in `authorize`.
  *
  * The app has no CORS headers or per-caller rate limits, so add middleware if
  * you need them. See `docs/guides/clients.md`.
@@ -117,13 +115,14 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
     c.env?.incoming?.push === undefined
       ? respond(c)
       : connections.serve(c.env.incoming, () => respond(c));
-  const call = (type: "command" | "query") =>
-    serve(({ req }) => server.call(req.raw, type, req.param("name") ?? ""));
   return new Hono()
-    .post("/commands/:name", call("command"))
-    .post("/queries/:name", call("query"))
-    .post("/live", serve(({ req }) => server.live(req.raw)))
-    .get("/watch", serve(({ req }) => server.watch(req.raw)))
+    .post(ROUTE, serve(({ req }) => server.call(req.raw)))
+    .get(ROUTE, serve(({ req }) => server.watch(req.raw)))
+    .on(
+      ["GET", "POST"],
+      "/:version{v[0-9]+}",
+      serve(() => server.runBeforeAuthorization(refuseVersion)),
+    )
     .get(
       "/openapi.json",
       serve((c) =>
@@ -134,4 +133,14 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
         })
       ),
     );
+}
+
+/** As for an unknown name, a client asks each member once, and then gives up. */
+function refuseVersion(): Response {
+  const message =
+    `Cannot serve this version of the protocol: the member supports only ${ROUTE}. Reload or update the client, or upgrade the members`;
+  return respondToError(
+    new RaftError("unknownCommand", message),
+    "notAppended",
+  );
 }

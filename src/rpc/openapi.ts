@@ -6,7 +6,7 @@
 import { $ZodType, toJSONSchema } from "zod/v4/core";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { type Schema, toParser } from "../contracts/state_machine.ts";
-import { MAX_SHARED_CALLS } from "./protocol.ts";
+import { MAX_SHARED_CALLS, ROUTE } from "./protocol.ts";
 import type { Exposed } from "./server.ts";
 
 const STRING = { type: "string" };
@@ -35,6 +35,7 @@ const ERROR = json(
 );
 const EVENTS = { content: { "text/event-stream": {} } };
 const WATCH = {
+  operationId: "watch",
   parameters: [{ name: "after", in: "query", schema: STRING }],
   responses: {
     200: { description: "The feed", ...EVENTS },
@@ -43,14 +44,10 @@ const WATCH = {
 };
 
 export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
-  const paths: Record<string, object> = {};
   const schemas: Record<string, unknown> = {};
-  const live: object[] = [];
+  const [bodies, queries]: [object[], object[]] = [[], []];
   for (const [name, { schema, type }] of exposed) {
-    if (type === "watch") {
-      paths["/watch"] = { get: WATCH };
-      continue;
-    }
+    if (type === "watch") continue;
     const id = name.replace(/\W/g, (it) => `-${it.charCodeAt(0)}-`);
     const $ref = `#/components/schemas/${id}`;
     // The references of a recursive schema start at its own root.
@@ -60,43 +57,54 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
         `"$ref":"${$ref}`,
       ),
     );
-    const required = schema && isRequired(schema) ? ["input"] : [];
-    const input = schema ? { input: { $ref } } : {};
+    const required = schema && isRequired(schema)
+      ? ["name", "input"]
+      : ["name"];
+    const call = { name: { const: name }, ...schema && { input: { $ref } } };
+    bodies.push({
+      title: name,
+      description: `A ${type}`,
+      ...object(call, required),
+    });
     if (type === "query") {
-      const fields = { name: { const: name }, ...input, seen: STRING };
-      live.push(object(fields, ["name", ...required]));
+      queries.push(object({ ...call, seen: STRING }, required));
     }
-    const post = {
-      operationId: name,
-      parameters: type === "command" ? [KEY_HEADER] : [],
-      requestBody: {
-        required: true,
-        ...json(
-          "The call",
-          object(input, required),
-        ),
-      },
-      responses: {
-        200: json("The result", object({ value: {} }, [])),
-        default: ERROR,
-      },
-    };
-    const folder = type === "command" ? "commands" : "queries";
-    paths[`/${folder}/${encodeURIComponent(name)}`] = { post };
   }
-  if (live.length > 0) paths["/live"] = { post: describeLive(live) };
+  if (queries.length > 0) bodies.push(describeLive(queries));
+  const route = {
+    ...bodies.length > 0 && { post: describeCalls(bodies) },
+    ...exposed.has("$watch") && { get: WATCH },
+  };
   const info = { title: "Remote calls", version: "1" };
-  return { openapi: "3.1.0", info, paths, components: { schemas } };
+  return {
+    openapi: "3.1.0",
+    info,
+    paths: { [ROUTE]: route },
+    components: { schemas },
+  };
+}
+
+function describeCalls(oneOf: readonly object[]): object {
+  const { content } = json("", object({ value: {} }, []));
+  return {
+    operationId: "call",
+    parameters: [KEY_HEADER],
+    requestBody: { required: true, ...json("The call", { oneOf }) },
+    responses: {
+      200: {
+        description: "The result, or those of the live queries",
+        content: { ...content, ...EVENTS.content },
+      },
+      default: ERROR,
+    },
+  };
 }
 
 function describeLive(oneOf: readonly object[]): object {
   const calls = { type: "array", items: { oneOf }, maxItems: MAX_SHARED_CALLS };
   return {
-    requestBody: { required: true, ...json("The queries", object({ calls })) },
-    responses: {
-      200: { description: "Their results", ...EVENTS },
-      default: ERROR,
-    },
+    title: "Live queries",
+    ...object({ type: { const: "live" }, calls }),
   };
 }
 
@@ -135,6 +143,6 @@ function object(
   return { type: "object", properties, required };
 }
 
-function json(description: string, schema: object): object {
+function json(description: string, schema: object) {
   return { description, content: { "application/json": { schema } } };
 }

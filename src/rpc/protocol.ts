@@ -1,8 +1,17 @@
 /**
  * What `connect` and `rpcApp` agree on.
  *
- * A call that travels alone goes to the route with its name. Several calls go to
- * `SHARED_ROUTE`, and get one result each.
+ * All calls go to one route, whose path is only the version. A request is JSON with
+ * one call or a list of `calls`. Its response is JSON, or CBOR if it accepts that.
+ *
+ * **Compatibility.** Tabs outlive deployments, so within a version:
+ *
+ * - A member refuses a field that it does not know, except inside `hints`. A new
+ *   field goes there if ignoring it is safe. Any other is sent only by the calls
+ *   that need it.
+ * - A client ignores the fields and events that it does not know. It passes an
+ *   unknown error code on to its caller, and does not retry.
+ * - Nothing is removed or changes its meaning. That takes a new version.
  *
  * The commands of a request share a *receipt*: a session of the group, named
  * after the request's nonce. The first copy of the request to commit decides,
@@ -13,13 +22,14 @@
 import type { InputIssue, ProposalOutcome } from "../contracts/errors.ts";
 import type { LogIndex } from "../core/types.ts";
 
-export const SHARED_ROUTE = "$batch";
+export const ROUTE = "/v1";
+export const CBOR_TYPE = "application/cbor";
 /** Equals `MAX_BATCH_CALLS`, whose module the client must not import. */
 export const MAX_SHARED_CALLS = 100;
 export const MAX_BODY_BYTES: number = 1 << 20;
 /**
  * Limits the JSON of the calls that share a request, in UTF-16 code units. A
- * member has to parse it before it can authorize anything.
+ * stream holds its calls for a minute.
  */
 export const MAX_SHARED_LENGTH = 15_000;
 /** The size of a large response. Compression removes `Content-Length`. */
@@ -43,8 +53,21 @@ export type Once =
   | "prepare"
   | { readonly nonce: string; readonly afterIndex: LogIndex };
 
+export interface RequestBody {
+  readonly type: "command" | "query" | "live";
+  /** `null` keeps the position of a call that the client has withdrawn. */
+  readonly calls: readonly (SentCall | null)[];
+  readonly once?: Once | undefined;
+  readonly consistency?: "linearizable" | "lease" | "stale" | undefined;
+  readonly timeoutMs?: number | undefined;
+  /** See `Attempt.isFailover`. */
+  readonly hints?: { readonly isFailover?: boolean | undefined } | undefined;
+}
+
 export interface Result {
   readonly value?: unknown;
+  /** May replace `value` in a CBOR response. */
+  readonly cbor?: Uint8Array;
   readonly error?: {
     readonly code: string | number;
     readonly message: string;
@@ -58,7 +81,7 @@ export interface Result {
   };
 }
 
-/** The result of a call that travels alone is the body itself. */
+/** Without `calls`, and if the whole request fails, the body itself is the result. */
 export interface ResponseBody extends Result {
   /** `null` means that the call needs a new request, and had no effect in this one. */
   readonly results?: readonly (Result | null)[];
@@ -70,7 +93,7 @@ export interface ResponseBody extends Result {
   readonly isLeader?: boolean;
 }
 
-/** An event of `POST /live`. An error is the last one of its query. */
+/** An event of a `live` request. An error is the last one of its query. */
 export interface LiveMessage {
   /** The position of the query in the request. */
   readonly at: number;

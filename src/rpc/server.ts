@@ -7,7 +7,11 @@
 import * as z from "zod/mini";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { callback, parseOptions } from "../codec/options.ts";
-import { isRaftError, RaftError } from "../contracts/errors.ts";
+import {
+  isRaftError,
+  type ProposalOutcome,
+  RaftError,
+} from "../contracts/errors.ts";
 import { type CallNames, MAX_CALLER_LENGTH } from "../contracts/named_calls.ts";
 import {
   describeRefusal,
@@ -21,7 +25,12 @@ import type { MemberContext } from "../host/context/context.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { within } from "../util/timers.ts";
-import { type Admission, AdmittedCalls, isAdmitted } from "./admitted_calls.ts";
+import {
+  type Admission,
+  AdmittedCalls,
+  digestJson,
+  isAdmitted,
+} from "./admitted_calls.ts";
 import {
   checkContentType,
   describeError,
@@ -38,11 +47,12 @@ import { type FeedMember, type FeedPipe, RemoteFeeds } from "./feeds.ts";
 import { LargeBodies } from "./large_bodies.ts";
 import { streamResults } from "./live_results.ts";
 import {
+  CBOR_TYPE,
   isBuiltInName,
   MAX_BODY_BYTES,
-  MAX_SHARED_LENGTH,
+  type ResponseBody,
   type Result,
-  SHARED_ROUTE,
+  type SentCall,
   TIMEOUT_MS,
 } from "./protocol.ts";
 
@@ -55,11 +65,16 @@ export interface RpcCall<Name extends string = string> {
   /** One of the names in `expose`. */
   readonly name: Name | "$watch";
   /**
-   * The input as the handler will see it. The first access parses the body and
-   * runs the schema, and fails the call if the input is wrong. So check the
-   * credentials first.
+   * The input as the handler will see it. The first access runs the schema, and
+   * fails the call if the input is wrong. So check the credentials first.
    */
   readonly input: unknown;
+  /**
+   * Identifies a live query or a feed, and is `undefined` for other calls. A stream
+   * is authorized again whenever its connection is replaced, so a rate limiter
+   * should count each id once. It is a digest of the name and the input.
+   */
+  readonly streamId: string | undefined;
 }
 
 /** Options of `rpcApp`. */
@@ -96,11 +111,6 @@ const OPTIONS = z.strictObject({
 });
 
 const BODY_LIMITS = { maxBytes: MAX_BODY_BYTES, timeoutMs: TIMEOUT_MS };
-/** A code unit takes up to three bytes. */
-const SHARED_BODY_LIMITS = {
-  ...BODY_LIMITS,
-  maxBytes: 3 * MAX_SHARED_LENGTH + 1_000,
-};
 /** For all incomplete bodies together. */
 const MAX_UPLOAD_BYTES = 32 << 20;
 
@@ -149,45 +159,52 @@ export class RpcServer {
   }
 
   /** Rejects if `authorize` throws, which the application's `onError` handles. */
-  async call(
-    request: Request,
-    type: "command" | "query",
-    name: string,
-  ): Promise<Response> {
-    const { budget } = this.#context.engine;
-    const isShared = name === SHARED_ROUTE;
-    let hasStarted = false;
+  async call(request: Request, pipe?: FeedPipe): Promise<Response> {
+    let outcome: ProposalOutcome | undefined = "notAppended";
     let release: (() => void) | undefined;
     try {
       // This comes first, because an unread body costs the connection.
-      const limits = isShared ? SHARED_BODY_LIMITS : BODY_LIMITS;
-      const text = await this.#bodies.text(request, limits);
+      const text = await this.#bodies.text(request, BODY_LIMITS);
       checkContentType(request);
       release = this.#large.holdRequest(text);
-      // A single call that is denied is parsed only if `authorize` asks.
-      let parsed: Fields | undefined;
-      const parse = () => parsed ??= parseFields(request, text, type, isShared);
-      const admissions = isShared
-        ? await this.#admitAll(request, type, parse)
-        : [
-          await this.runBeforeAuthorization(() =>
-            this.#admitCall(request, type, name, parse)
-          ),
-        ];
+      const isQuery = (name: string) =>
+        this.exposed.get(name)?.type === "query";
+      const fields = await this.runBeforeAuthorization(() =>
+        parseFields(request, text, isQuery)
+      );
+      const admissions = await this.#admitAll(request, fields);
       const caller = admissions.find(isAdmitted)?.caller;
-      hasStarted = caller !== undefined;
-      const { results, ...shared } = hasStarted
-        ? await budget.run(() => this.#calls.run(type, admissions, parse()))
-        : { results: admissions.map((it) => isAdmitted(it) ? null : it) };
-      const first = results.find((it) => it !== null) ?? NOT_RUN;
-      const body = isShared ? { ...shared, results } : { ...shared, ...first };
-      const status = isShared && "isLeader" in body ? 200 : toStatus(first);
-      if (caller === undefined) return respond(status, encodeBody(body));
-      return await budget.run(() => this.#large.respond(status, body, caller));
+      if (caller === undefined) {
+        const results = admissions as (Result | null)[];
+        const [status, body] = shapeResponse(fields, { results });
+        return respond(status, encodeBody(body));
+      }
+      outcome = fields.type === "command" ? "unknown" : undefined;
+      if (fields.type === "live") {
+        // The constructor has checked the class.
+        const group = this.#member.group as LocalGroup;
+        const live = {
+          admissions,
+          caller,
+          calls: fields.calls,
+          length: text.length,
+        };
+        const content = streamResults(group, this.#large, live);
+        return RemoteFeeds.of(this.#context.engine)
+          .open(this.#member, request, caller, content, pipe);
+      }
+      const { budget } = this.#context.engine;
+      const isCbor = request.headers.get("accept") === CBOR_TYPE;
+      const served = await budget.run(() =>
+        this.#calls.run(admissions, fields, isCbor)
+      );
+      const [status, body] = shapeResponse(fields, served);
+      return await budget.run(() =>
+        this.#large.respond(status, body, caller, isCbor)
+      );
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      const outcome = hasStarted ? "unknown" : "notAppended";
-      return respondToError(error, type === "command" ? outcome : undefined);
+      return respondToError(error, outcome);
     } finally {
       release?.();
     }
@@ -202,7 +219,7 @@ export class RpcServer {
   async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
     try {
       const caller = await this.runBeforeAuthorization(() =>
-        this.#admit(request, "watch", WATCH)
+        this.#admit(request, { type: "watch" }, { name: WATCH })
       );
       return RemoteFeeds.of(this.#context.engine)
         .watch(this.#member, request, caller, pipe);
@@ -212,44 +229,9 @@ export class RpcServer {
     }
   }
 
-  /** Like {@linkcode watch}, for the live queries in the request's body. */
-  async live(request: Request, pipe?: FeedPipe): Promise<Response> {
-    try {
-      const text = await this.#bodies.text(request, SHARED_BODY_LIMITS);
-      checkContentType(request);
-      let parsed: Fields | undefined;
-      const parse = () => parsed ??= parseFields(request, text, "live");
-      const admissions = await this.#admitAll(request, "query", parse);
-      const caller = admissions.find(isAdmitted)?.caller;
-      if (caller === undefined) {
-        const first = admissions.find((it): it is Result => it !== null);
-        if (first === undefined) throw invalid("expected a query");
-        return respond(toStatus(first), encodeBody(first));
-      }
-      // The constructor has checked the class.
-      const group = this.#member.group as LocalGroup;
-      const content = streamResults(group, this.#large, {
-        admissions,
-        caller,
-        calls: parse().calls ?? [],
-        length: text.length,
-      });
-      return RemoteFeeds.of(this.#context.engine)
-        .open(this.#member, request, caller, content, pipe);
-    } catch (error) {
-      if (!isRaftError(error)) throw error;
-      return respondToError(error);
-    }
-  }
-
-  async #admitAll(
-    request: Request,
-    type: "command" | "query",
-    parse: () => Fields,
-  ): Promise<Admission[]> {
+  async #admitAll(request: Request, fields: Fields): Promise<Admission[]> {
     const { clock, engine: { budget } } = this.#context;
-    const fields = await this.runBeforeAuthorization(parse);
-    const { calls = [], isFailover, timeoutMs = Infinity } = fields;
+    const { calls, timeoutMs = Infinity } = fields;
     const admissions = calls.map((call): Admission => call && NOT_AUTHORIZED);
     const pending: Promise<void>[] = [];
     const thrown: unknown[] = [];
@@ -257,12 +239,7 @@ export class RpcServer {
     for (const [at, call] of calls.entries()) {
       if (call === null) continue;
       const start = () => {
-        const admitting = this.#admitCall(
-          request,
-          type,
-          call.name,
-          () => ({ ...call, isFailover }),
-        );
+        const admitting = this.#admitCall(request, fields, call);
         pending.push(admitting.then((admission) => {
           admissions[at] = admission;
           hasCaller ||= isAdmitted(admission);
@@ -275,8 +252,9 @@ export class RpcServer {
     }
     // One slow call must not use up the time of the others.
     const patienceMs = Math.min(timeoutMs, TIMEOUT_MS) / 3;
-    await within(Promise.all(pending), patienceMs, { clock })
-      .catch(() => Promise.race(pending));
+    if (pending.length === 1) await pending[0];
+    else {await within(Promise.all(pending), patienceMs, { clock })
+        .catch(() => Promise.race(pending));}
     // Otherwise, the client resends only these calls, and `onError` runs then.
     if (thrown.length > 0 && thrown.length === pending.length) throw thrown[0];
     return [...admissions];
@@ -284,14 +262,13 @@ export class RpcServer {
 
   async #admitCall(
     request: Request,
-    type: "command" | "query",
-    name: string,
-    parse: () => Fields,
+    fields: Fields,
+    call: SentCall,
   ): Promise<Admission> {
+    const { idempotencyKey, input: json, name } = call;
     try {
-      const caller = await this.#admit(request, type, name, parse);
+      const caller = await this.#admit(request, fields, call);
       return await this.#context.engine.budget.run(() => {
-        const { idempotencyKey, input: json } = parse();
         if (json !== undefined && !this.exposed.get(name)?.schema) {
           throw invalid(`${name} has no input schema, so it takes no input`);
         }
@@ -299,7 +276,7 @@ export class RpcServer {
       });
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      if (type === "query") return describeError(error);
+      if (fields.type !== "command") return describeError(error);
       // An earlier call with the key may have succeeded. `connect` sends its
       // keys in the body, and sets `unknown` itself.
       const hasKey = request.headers.has(KEY_HEADER.name);
@@ -310,17 +287,21 @@ export class RpcServer {
   /** Returns the identity of the caller. */
   async #admit(
     request: Request,
-    type: RpcCall["type"],
-    name: string,
-    parse?: () => Fields,
+    { hints, isSingle, type: asked }: Pick<Fields, "hints" | "isSingle"> & {
+      type: Fields["type"] | "watch";
+    },
+    { input: json, name }: SentCall,
   ): Promise<string> {
+    const type = asked === "live" ? "query" : asked;
     const exposed = this.exposed.get(name);
     if (exposed?.type !== type) {
       throw new RaftError(
         "unknownCommand",
         type === "watch"
           ? `Cannot watch: add "${WATCH}" to the expose option of rpcApp`
-          : `Cannot call ${name}: rpcApp exposes no ${type} with this name`,
+          : `Cannot call ${name}: rpcApp exposes no ${
+            isSingle ? "call" : type
+          } with this name`,
       );
     }
     const { schema } = exposed;
@@ -331,14 +312,15 @@ export class RpcServer {
       request,
       type,
       name,
+      streamId: asked === "live" || asked === "watch"
+        ? digestJson([name, json])
+        : undefined,
       get input() {
         if (schema === undefined) return undefined;
-        // An interruption by the guard could break the schema of all requests.
-        const { input: json, isFailover } = parse?.() ?? {};
         return parsed ??= guardCall?.(
           name,
           () => previewInput(schema, json),
-          context.isSuspect(isFailover),
+          context.isSuspect(hints?.isFailover),
         );
       },
     });
@@ -353,6 +335,18 @@ export class RpcServer {
     }
     return caller;
   }
+}
+
+/** Several calls that a member has served have the status 200, whatever their results. */
+function shapeResponse(
+  { isSingle, type }: Fields,
+  body: ResponseBody,
+): [status: number, body: ResponseBody] {
+  const { isLeader, results = [] } = body;
+  const first = results.find((it) => it !== null) ?? NOT_RUN;
+  if (isSingle || type === "live") return [toStatus(first), first];
+  const isServed = isLeader !== undefined;
+  return [isServed && results.length > 1 ? 200 : toStatus(first), body];
 }
 
 /** The leader parses its own copy, so that no transform is applied twice. */
@@ -379,8 +373,7 @@ function resolveName(
       `expected one of ${[...commands, ...queries, WATCH].join(", ")}`,
     );
   }
-  // URLs resolve dot segments, and cannot encode a lone surrogate.
-  if (isBuiltInName(name) || /^\.{0,2}$|\p{Surrogate}/u.test(name)) {
+  if (isBuiltInName(name)) {
     throw refuse("which no client can call. Rename it");
   }
   if (schema === "unchecked") {

@@ -29,11 +29,13 @@ import {
   toFailure,
 } from "./http.ts";
 import {
+  CBOR_TYPE,
   type Once,
+  type RequestBody,
   type ResponseBody,
   type Result,
+  ROUTE,
   type SentCall,
-  SHARED_ROUTE,
 } from "./protocol.ts";
 import { runDetached, type RunInContext } from "../util/async_context.ts";
 
@@ -53,7 +55,7 @@ export interface RemoteCall extends Wait {
 }
 
 export interface RequestContext {
-  readonly type: "commands" | "queries";
+  readonly type: "command" | "query";
   readonly http: HttpContext;
   readonly failover: Failover;
   readonly sessions: SessionSource;
@@ -73,7 +75,6 @@ export class SharedRequest {
   readonly #first: RemoteCall;
   /** A removed call leaves a `null`, because the receipt is indexed by position. */
   readonly #calls: (RemoteCall | null)[];
-  readonly #path: string;
   #once: Once | undefined;
   /** The attempts that might have run a command. */
   #sentCount = 0;
@@ -82,9 +83,6 @@ export class SharedRequest {
     this.#context = context;
     this.#first = calls.find((call) => call !== null) as RemoteCall;
     this.#calls = [...calls];
-    const { name } = this.#first.sent;
-    const route = calls.length > 1 ? SHARED_ROUTE : encodeURIComponent(name);
-    this.#path = `/${context.type}/${route}`;
   }
 
   /** Settles or hands back every call. Never rejects. */
@@ -100,7 +98,7 @@ export class SharedRequest {
     };
     for (const signal of signals) addOnAbort(signal, onAbort);
     try {
-      if (type === "commands" && this.#sentCount === 0) {
+      if (type === "command" && this.#sentCount === 0) {
         this.#once = "prepare";
         const afterIndex = sessions.recentIndex ??
           await this.#exchange("prepare", ending?.signal);
@@ -153,12 +151,12 @@ export class SharedRequest {
     const sentAt = http.clock.now();
     const response = await request(
       http,
-      address + this.#path,
-      this.#first.headers,
+      address + ROUTE,
+      { ...this.#first.headers, accept: CBOR_TYPE },
       signal,
       this.#encode(attempt, isBrief),
     );
-    const body = await readBody(response, attempt);
+    const body = await readBody(response, attempt, this.#calls.length);
     // A late response to `prepare` must not be taken for a result.
     signal.throwIfAborted();
     const { indexMs = 0, isLeader } = body;
@@ -171,13 +169,14 @@ export class SharedRequest {
       leader: isLeader ? address : undefined,
     };
     const isBusy = response.status === 429 || response.status > 500;
-    if (isBrief && (body.results !== undefined || !isBusy)) {
+    // The status of several results is only that of the first.
+    if (isBrief && (!isBusy || (body.results?.length ?? 0) > 1)) {
       // A refusal may only mean that `authorize` needs the input.
       return index === undefined ? await this.#attempt(attempt) : served;
     }
     const failures = this.#settle(
       body,
-      (result) => toFailure(http, address, response, result),
+      (result) => toFailure(http, address, response, result, result !== body),
     );
     const [failure] = failures.values();
     // One admitted call is enough to prepare the request.
@@ -211,14 +210,17 @@ export class SharedRequest {
     const calls = this.#calls.map((call) =>
       call && (isBrief ? { name: call.sent.name } : call.sent)
     );
-    const own = calls.length > 1 ? { calls } : { ...calls[0], name: undefined };
-    return JSON.stringify({
-      ...own,
+    const hints = isFailover ? { isFailover } : undefined;
+    const [{ type }, once] = [this.#context, this.#once];
+    const body: RequestBody = {
+      type,
+      calls,
       timeoutMs,
       consistency,
-      once: this.#once,
-      ...isFailover && { isFailover },
-    });
+      once,
+      hints,
+    };
+    return JSON.stringify(body);
   }
 
   /** Returns why each remaining call needs another attempt, by position. */
@@ -296,9 +298,8 @@ export function withKeyOutcome(call: SentCall, error: unknown): unknown {
 function listResults(
   body: ResponseBody,
 ): readonly (Result | null | undefined)[] {
-  const { isLeader, results } = body;
-  if (isLeader !== undefined) return results ?? [body];
-  if (!Array.isArray(results)) return [];
+  const { isLeader, results = [] } = body;
+  if (isLeader !== undefined) return results;
   return results.map((it) => it && !isReply(it) ? it : undefined);
 }
 

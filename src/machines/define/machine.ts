@@ -13,9 +13,9 @@ import {
   setInternals,
 } from "../../contracts/machine_internals.ts";
 import type {
+  HostQuery,
   NamedCall,
   Reply,
-  Subscriber,
 } from "../../contracts/named_calls.ts";
 import type {
   CommittedCommand,
@@ -64,7 +64,7 @@ import { isOverLimit, WorkBudget } from "./work_budget.ts";
 import { TimerPlanner } from "./timer_planner.ts";
 import { measureRetries } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
-import { containsBytes } from "./values.ts";
+import { containsBytes, copyAsCbor, copyValue } from "./values.ts";
 import { MachineProblems } from "./problems.ts";
 import { TooLargeError } from "../../codec/value_size.ts";
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
@@ -261,9 +261,10 @@ export class TableMachine
     const call = parseCall(query);
     const { guard, unpinned } = this.#own.view;
     if (unpinned.size > 0) unpinned.clear();
-    const { subscriber } = query as { subscriber?: Subscriber };
+    const { subscriber, wantsCbor } = query as HostQuery;
+    const copyAnswer = wantsCbor ? copyAsCbor : copyValue;
     const reads = subscriber && new ReadSet();
-    const answer = () => this.#answer(call, at, reads?.add);
+    const answer = () => this.#answer(call, at, reads?.add, copyAnswer);
     const reply = guard.run(call.name, answer);
     if (subscriber && reads) this.#subscriptions.add(subscriber, reads);
     if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
@@ -274,6 +275,7 @@ export class TableMachine
     call: NamedCall,
     at: { readonly cursor: string },
     onRead: RangeListener | undefined,
+    copyAnswer: typeof copyValue,
   ): Reply {
     const { release, store, view, problems } = this.#own;
     if (call.name === LIST_TABLES) {
@@ -303,7 +305,13 @@ export class TableMachine
     try {
       const value = view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, ctx));
-        return budget.copyOutput(answer, "the answer", MAX_ANSWER_BYTES);
+        return budget.copyOutput(
+          answer,
+          "the answer",
+          MAX_ANSWER_BYTES,
+          Infinity,
+          copyAnswer,
+        );
       }, budget);
       problems.handlerReturned(call.name, budget);
       return { value };

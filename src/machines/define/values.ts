@@ -128,6 +128,15 @@ export function copyValue(
   return decodeOwnCbor(encodeBriefly(value, () => name, limit));
 }
 
+/** Like {@linkcode copyValue}, but leaves the decoding to the receiver. */
+export function copyAsCbor(
+  value: unknown,
+  name: string,
+  limit: SizeLimit,
+): Uint8Array {
+  return encodeBriefly(value, () => name, limit).slice();
+}
+
 /** Returns true if decoded data has byte fields, which may be views of its source. */
 export function containsBytes(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;

@@ -120,12 +120,13 @@ export class WorkBudget {
     name: string,
     maxBytes: number,
     maxValues = Infinity,
+    copy = copyValue,
   ): unknown {
     // Encoding cannot be interrupted, so it begins only if the call can pay for it.
     const affordable = (MAX_STEPS - this.#steps) / PRICE.output;
     const meter = new SizeMeter(maxBytes, Math.min(maxValues, affordable));
     try {
-      return copyValue(value, name, meter);
+      return copy(value, name, meter);
     } finally {
       const bytes = meter.bytes > maxBytes ? 0 : meter.bytes;
       const values = Math.min(meter.values, maxValues);

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { encodeCbor } from "../../codec/cbor.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import {
   internalsOf,
@@ -260,7 +261,10 @@ export class WatchedMachine
     const { query } = tracked;
     const reporter = this.#reporter;
     const compared = (answer: unknown): unknown => {
-      if (tracked.isRemote) return { value: { ...tracked, readAt } };
+      if (tracked.isRemote) {
+        const value = { ...tracked, readAt };
+        return { value: Object(given).wantsCbor ? encodeCbor(value) : value };
+      }
       const { machines } = this.#group;
       // During a replay, the state of the machine is newer than `readAt`, so
       // the answer cannot be compared. A defined query may read the clock.

@@ -1,0 +1,45 @@
+/**
+ * Sets up a build of cbor-x to read what `CborWriter` writes.
+ *
+ * @module
+ */
+import { toHex } from "../util/bytes.ts";
+import { fromCodeUnits } from "../util/utf8_text.ts";
+import {
+  LONG_BIGINT_TAG,
+  NULL_PROTOTYPE_TAG,
+  RAW_TEXT_TAG,
+} from "./cbor_writer.ts";
+
+export const DECODER_OPTIONS = {
+  useRecords: false,
+  mapsAsObjects: true,
+  int64AsNumber: true,
+} as const;
+
+/**
+ * Registers only decoders. The types also require `Class` and `encode`, but those
+ * would affect every cbor-x encoder in the process.
+ */
+export function addPrivateTags(addExtension: (extension: never) => void): void {
+  const add = (tag: number, decode: (content: never) => unknown) =>
+    addExtension({ tag, decode } as never);
+  add(RAW_TEXT_TAG, rawText);
+  add(LONG_BIGINT_TAG, longBigint);
+  add(NULL_PROTOTYPE_TAG, (it) => Object.setPrototypeOf(it, null));
+}
+
+/** Decodes a sign byte, followed by the content of a standard bigint. */
+function longBigint(bytes: Uint8Array): bigint {
+  const value = BigInt(`0x0${toHex(bytes.subarray(1))}`);
+  return bytes[0] === 0 ? value : -1n - value;
+}
+
+/** Decodes text that was written as UTF-16 code units. */
+function rawText(bytes: Uint8Array): string {
+  const { buffer, byteLength, byteOffset } = bytes;
+  const view = new DataView(buffer, byteOffset, byteLength);
+  const units = new Uint16Array(byteLength >> 1);
+  for (let at = 0; at < units.length; at++) units[at] = view.getUint16(2 * at);
+  return fromCodeUnits(units);
+}

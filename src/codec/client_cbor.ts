@@ -1,0 +1,30 @@
+/**
+ * Decodes responses. It uses the build of cbor-x that does not probe for `eval`,
+ * which a page's Content Security Policy would report. That build also has its own
+ * state, so a malformed response cannot affect a member in the same process.
+ *
+ * @module
+ */
+import { addExtension, Decoder } from "cbor-x/decode-no-eval";
+import { addPrivateTags, DECODER_OPTIONS } from "./cbor_tags.ts";
+
+const EMPTY_MAP = [0xd9, 0x01, 0x03, 0xa0];
+
+let decoder: Decoder | undefined;
+
+/** @throws {Error} If `bytes` is not exactly one CBOR item. */
+export function decodeResponse(bytes: Uint8Array): unknown {
+  const current = decoder ?? createDecoder();
+  // A decoder that fails may be left in the middle of a `Map`, see `resetCbor`.
+  decoder = undefined;
+  const value = current.decode(bytes);
+  decoder = current;
+  return value;
+}
+
+function createDecoder(): Decoder {
+  addPrivateTags(addExtension);
+  const created = new Decoder({ ...DECODER_OPTIONS, copyBuffers: true });
+  created.decode(new Uint8Array(EMPTY_MAP));
+  return created;
+}
