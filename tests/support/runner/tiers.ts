@@ -51,6 +51,7 @@ const RUNTIME_DEPENDENT = [
     "machines/define/round_trip",
     "rpc/fragmentation",
     "rpc/live",
+    "rpc/protocol",
     "rpc/sockets",
     "service",
     "sqlite/async_context",
