@@ -109,7 +109,8 @@ export class Office extends Service {
       .command(tenant, (it, options) => it.promote(undefined, options));
     const docs = this.docsOf(tenant);
     for (const doc of docs) if (doc.id < 100) doc.rank = (doc.rank + 1) % 10;
-    journal.equal("an index counts all rows", value, docs.length);
+    const low = docs.filter(({ rank }) => rank < 5);
+    journal.equal("an index sees edits in place", value, low.length);
     // A deposed leader may have run the handler too.
     if (ambush || missing) return;
     journal.equal("3: edits in place take one run", runs.promote, 1);

@@ -107,7 +107,7 @@ const JOB_ACTIONS = {
   interruptTask: action(1, {
     tenant,
     behavior: fc.constantFrom("waitsBriefly", "outlastsThreeLeaders"),
-    kind: fc.constantFrom("shutdown", ...FAULTS),
+    kind: fc.constantFrom("shutdown", "shutdown", "shutdown", ...FAULTS),
     times: fc.constantFrom(1, 3),
   }, async (it, { kind, times, ...order }) => {
     await it.site.heal();

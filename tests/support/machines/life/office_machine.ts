@@ -128,8 +128,12 @@ function docCommands(has: Has) {
       run({ docs }: State, _: unknown, { caller = "" }: Caller) {
         runs.promote++;
         const rows = [...docs.values({ prefix: [caller], to: [caller, 100] })];
+        docs.index("byToken").count();
         for (const doc of rows) doc.rank = (doc.rank + 1) % 10;
-        return docs.index("byToken").count({ prefix: [caller] });
+        return docs.index("byRank").count({
+          prefix: [caller],
+          to: [caller, 5],
+        });
       },
     },
     erase: {
