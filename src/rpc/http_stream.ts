@@ -98,10 +98,11 @@ async function* listen(
     const given = await inTime(headers());
     const url = address + path;
     const response = await inTime(request(context, url, given, signal, body));
-    const fail = (text: string, isFromMember = false) =>
-      toFailure(context, address, response, parseBody(text), isFromMember);
     const type = response.headers.get("content-type");
-    if (!type?.startsWith("text/event-stream") || response.body === null) {
+    const isStream = type?.startsWith("text/event-stream");
+    const fail = (text: string) =>
+      toFailure(context, address, response, parseBody(text), isStream);
+    if (!isStream || response.body === null) {
       return fail(await inTime(response.text()));
     }
     reader = response.body.getReader();
@@ -114,7 +115,7 @@ async function* listen(
       parser.feed(decoder.decode(value, { stream: true }));
       turn.isBusy = messages.length === 0;
       for (const message of messages.splice(0)) {
-        if (message.event === "failure") return fail(message.data, true);
+        if (message.event === "failure") return fail(message.data);
         yield message;
       }
     }

@@ -17,6 +17,7 @@ const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
   "src/admin/options.ts": ["src/admin/app.ts"],
   "src/contracts/state_machine.ts": ["src/rsm/machine_runner.ts"],
   "src/host/options.ts": ["src/host/settings.ts", "src/host/calls/reads.ts"],
+  "src/machines/define/keys.ts": ["src/machines/define/selection.ts"],
   "src/machines/define/types.ts": ["src/machines/define/release.ts"],
   "src/machines/kv/queries.ts": ["src/machines/kv/machine.ts"],
   "src/simulator/base/workload.ts": ["src/simulator/world/releases.ts"],

@@ -142,7 +142,7 @@ describe("a task in a named group", () => {
       ]);
     }));
 
-  it("costs one attempt and no entries when its leader shuts down", () =>
+  it("costs no attempt and one entry when its leader shuts down", () =>
     withHosts(3, async (hosts) => {
       const { member, members, untilAttempt } = await startMailer(hosts);
       await member.commands.mail(0);
@@ -150,9 +150,9 @@ describe("a task in a named group", () => {
       const before = leader.status().lastIndex;
       await Promise.all([leader.commands.mail(HOUR_MS), leader.stop()]);
       const { attempt, host } = await untilAttempt(2);
-      assertEquals(attempt, 2);
-      // The pending write, the successor's first entry, and its attempt.
-      assertEquals(members[host - 1]?.status().lastIndex, before + 3);
+      assertEquals(attempt, 1);
+      // The pending write, the hand-back, the successor's first entry, and its attempt.
+      assertEquals(members[host - 1]?.status().lastIndex, before + 4);
     }));
 
   it("is aborted when the group is deleted", () =>
