@@ -73,9 +73,10 @@ describe("wide values", () => {
         },
       });
       const headers = { "content-type": "application/json" };
-      const init = { method: "POST", headers, body: '{"input":[]}' };
+      const body = JSON.stringify({ name: "take", input: [] });
+      const init = { method: "POST", headers, body };
       const responses = await world.value(
-        Promise.all(times(10, () => app.request("/commands/take", init))),
+        Promise.all(times(10, () => app.request("/v1", init))),
       );
       assertEquals(responses.map(({ status }) => status), times(10, () => 403));
       assertEquals(mostCount, 1);

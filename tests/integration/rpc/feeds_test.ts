@@ -85,7 +85,7 @@ async function start(
     rpcApp(member, { expose: ["$watch"], authorize: () => `${callerCount++}` })
   );
   const open = async (count: number, chunkCount?: number, after?: string) => {
-    const path = after === undefined ? "/watch" : `/watch?after=${after}`;
+    const path = after === undefined ? "/v1" : `/v1?after=${after}`;
     const sockets = await Promise.all(Array.from(
       { length: count },
       async (_, at) => new Socket(await present(apps[at % 2]).request(path)),

@@ -76,10 +76,13 @@ for (const framing of FRAMINGS) {
 
     it("does not run a command whose body is cut short", () =>
       withRelay(async (address) => {
-        const head = ["POST /commands/add", "content-type: application/json"];
+        const head = ["POST /v1", "content-type: application/json"];
         for (const size of [10, 20_000]) {
           // The part that arrives is valid JSON.
-          const body = JSON.stringify({ input: multibyteText(size) });
+          const body = JSON.stringify({
+            name: "add",
+            input: multibyteText(size),
+          });
           await sendCutShort(address, framing, head, body);
         }
         assertEquals(await connectTo(address).commands.add("whole"), 1);
@@ -87,8 +90,9 @@ for (const framing of FRAMINGS) {
 
     it("refuses a body that ends within a character", () =>
       withRelay(async (address) => {
-        const body = new Uint8Array(Buffer.from('{"input":""}€')).slice(0, -1);
-        const response = await fetch(`http://${address}/commands/add`, {
+        const whole = Buffer.from('{"name":"add","input":""}€');
+        const body = new Uint8Array(whole).slice(0, -1);
+        const response = await fetch(`http://${address}/v1`, {
           method: "POST",
           headers: JSON_TYPE,
           ...framed(framing, body),

@@ -17,10 +17,10 @@ import { sleep } from "../../support/waiting.ts";
 const QUIESCING = { tuning: { quiesceTicks: 20 } };
 
 function post({ apps }: LiveWorld, calls: unknown, user = "ada") {
-  return present(apps[0]).request("/live", {
+  return present(apps[0]).request("/v1", {
     method: "POST",
     headers: { user, "content-type": "application/json" },
-    body: JSON.stringify({ calls }),
+    body: JSON.stringify({ type: "live", calls }),
   });
 }
 
@@ -212,10 +212,10 @@ describe("client.live", () => {
     const held = [];
     for (let n = 0; n < 16; n++) {
       held.push(
-        await present(apps[0]).request("/queries/padded", {
+        await present(apps[0]).request("/v1", {
           method: "POST",
           headers: { user: "ada", "content-type": "application/json" },
-          body: JSON.stringify({ input: MAX_HELD_BYTES / 32 }),
+          body: JSON.stringify({ name: "padded", input: MAX_HELD_BYTES / 32 }),
         }),
       );
     }
@@ -302,7 +302,7 @@ describe("A hidden tab", () => {
   });
 });
 
-describe("POST /live", () => {
+describe("A request for live queries", () => {
   test("holds one result for a reader that has stalled", async (world) => {
     const calls = Array(50).fill({ name: "padded", input: 10_000 });
     const { body } = await post(world, calls);
@@ -350,10 +350,10 @@ describe("POST /live", () => {
   });
 
   test("counts a large request as several readers", async (world) => {
-    const calls = [{ name: "inbox", input: "x".repeat(43_000) }];
+    const calls = [{ name: "inbox", input: "x".repeat(15_000) }];
     const held = [];
     while (held.at(-1)?.status !== 503) held.push(await post(world, calls));
-    assertEquals(held.length - 1, Math.floor(MAX_READERS / 2 / 11));
+    assertEquals(held.length - 1, Math.floor(MAX_READERS / 2 / 4));
     held.push(await post(world, calls, "bob"));
     assertEquals(held.at(-1)?.status, 200);
     for (const { body } of held) await body?.cancel();

@@ -53,13 +53,13 @@ async function start(world: World, authorized: Promise<void> | void) {
     await app.request(path, { headers: HEADERS });
   let count = 0;
   const post = async (
-    path: string,
+    name: string,
     input: unknown,
     user = `user ${++count}`,
   ) => {
-    const body = JSON.stringify({ input });
+    const body = JSON.stringify({ name, input });
     const init = { method: "POST", headers: { ...HEADERS, user }, body };
-    return await app.request(`/rpc/${path}`, init);
+    return await app.request("/rpc/v1", init);
   };
   return { app, get, post };
 }
@@ -69,16 +69,18 @@ describe("large responses", () => {
     withWorld(1, async (world) => {
       const { post } = await start(world);
       const ask = async (user: string) =>
-        (await world.value(post("queries/text", LARGE, user))).status;
+        (await world.value(post("text", LARGE, user))).status;
       while (await ask("eve") === 200);
       assertEquals(await ask("ada"), 200);
     }));
 
-  for (const path of ["queries/text", "commands/make"]) {
-    it(`of ${path} share a limit, and only stalled ones make room`, () =>
+  for (
+    const [type, name] of [["query", "text"], ["command", "make"]] as const
+  ) {
+    it(`to a ${type} share a limit, and only stalled ones make room`, () =>
       withWorld(1, async (world) => {
         const { post } = await start(world);
-        const ask = (length: number) => world.value(post(path, length));
+        const ask = (length: number) => world.value(post(name, length));
         const held: Response[] = [];
         while (held.length < FITTING) held.push(await ask(LARGE));
         assertEquals(
@@ -111,7 +113,7 @@ it("Large requests share a limit until their calls end", () =>
     const authorized = withResolvers();
     const { post } = await start(world, authorized.promise);
     const send = async (length: number) =>
-      (await post("queries/length", "x".repeat(length))).status;
+      (await post("length", "x".repeat(length))).status;
     const waiting = [];
     while (waiting.length < FITTING) {
       waiting.push(send(LARGE));

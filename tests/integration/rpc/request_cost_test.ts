@@ -16,7 +16,7 @@ import { RawClient } from "../../support/raw_client.ts";
 import { times } from "../../support/shapes.ts";
 import { sleep } from "../../support/waiting.ts";
 
-const ROUTES = ["/rpc/commands/take", "/admin/data/call", "/own"];
+const ROUTES = ["/rpc/v1", "/admin/data/call", "/own"];
 const TOKEN = "operator-token";
 const newMachine = defineMachine({
   state: {},
@@ -69,10 +69,8 @@ function withRoutes(test: (post: Post) => Promise<void>): Promise<void> {
   });
 }
 
-function toBody(route: string, input: string): string {
-  return `{${
-    route.startsWith("/admin") ? '"name":"take",' : ""
-  }"input":${input}}`;
+function toBody(input: string, name = "take"): string {
+  return `{"name":"${name}","input":${input}}`;
 }
 
 /** Returns a body that counts the chunks that were read from it. */
@@ -118,7 +116,7 @@ describe("a request", () => {
       withRoutes(async (post) => {
         const longest = await longestParsed(async () => {
           for (const input of costly) {
-            assertEquals(await post(route, toBody(route, input)), 413);
+            assertEquals(await post(route, toBody(input)), 413);
           }
         });
         assert(longest < 1_000);
@@ -126,8 +124,7 @@ describe("a request", () => {
 
     it(`to ${route} succeeds in one-byte chunks, and in packets at once`, () =>
       withRoutes(async (post) => {
-        const text = (length: number) =>
-          toBody(route, `"é${"x".repeat(length)}"`);
+        const text = (length: number) => toBody(`"é${"x".repeat(length)}"`);
         assertEquals(await post(route, inChunks(text(500), 1).stream), 200);
         const start = Date.now();
         assertEquals(await post(route, inChunks(text(2e5), 536).stream), 200);
@@ -136,7 +133,7 @@ describe("a request", () => {
 
     it(`to ${route} shares a rate of tiny chunks with all others`, () =>
       withRoutes(async (post) => {
-        const text = toBody(route, `"${"x".repeat(200)}"`);
+        const text = toBody(`"${"x".repeat(200)}"`);
         const bodies = times(5, () => inChunks(text, 1));
         const posts = bodies.map(({ stream }) => post(route, stream));
         await sleep(100);
@@ -148,25 +145,24 @@ describe("a request", () => {
 
   it("is refused instead of queueing behind a crowd of tiny chunks", () =>
     withRoutes(async (post) => {
-      const route = "/rpc/commands/take";
+      const route = "/rpc/v1";
       const statuses = await Promise.all(
         times(
           300,
-          () => post(route, inChunks(" ".repeat(24), 1).stream, "wrong"),
+          () => post(route, inChunks(toBody("0"), 1).stream, "wrong"),
         ),
       );
       assertEquals(new Set(statuses), new Set([403, 503]));
     }));
 
-  it("without credentials is not parsed", () =>
+  it("without credentials has no tag revived, and is not read by the admin API", () =>
     withRoutes(async (post) => {
-      const input = JSON.stringify(times(5_000, () => 0));
-      const longest = await longestParsed(async () => {
-        assertEquals(await post("/rpc/commands/take", input, "wrong"), 403);
-        assertEquals(await post("/rpc/commands/other", input, "wrong"), 404);
-      });
-      assert(longest < 1_000);
-      const body = inChunks(input, 1);
+      // Reviving this tag fails the call.
+      const input = '{"$bigint":"x"}';
+      assertEquals(await post("/rpc/v1", toBody(input)), 400);
+      assertEquals(await post("/rpc/v1", toBody(input), "wrong"), 403);
+      assertEquals(await post("/rpc/v1", toBody(input, "other"), "wrong"), 404);
+      const body = inChunks(toBody(input), 1);
       assertEquals(await post("/admin/data/call", body.stream, "wrong"), 401);
       assertEquals(body.count, 0);
     }));
@@ -175,7 +171,7 @@ describe("a request", () => {
     withRoutes(async (post) => {
       const bodies = times(2, () => inChunks(" ".repeat(480_000), 1));
       const statuses = await Promise.all(
-        bodies.map(({ stream }) => post("/rpc/commands/take", stream, "wrong")),
+        bodies.map(({ stream }) => post("/rpc/v1", stream, "wrong")),
       );
       assertEquals(statuses, [503, 503]);
       for (const { count } of bodies) assert(count < 2_000, `${count} chunks`);

@@ -34,6 +34,7 @@ import {
   type newCounter,
   OPTIONS,
 } from "../../support/rpc/machine.ts";
+import { typeOf } from "../../support/rpc/requests.ts";
 import {
   failure,
   headers,
@@ -63,9 +64,9 @@ describe("rpcApp", () => {
   it("refuses to expose a name that no client can call", async () => {
     const names = [
       ...Object.getOwnPropertyNames(Object.prototype),
-      ...["then", "toJSON", "", ".", "..", "a\ud800"],
+      ...["then", "toJSON"],
     ].filter((name) => name !== "__proto__");
-    const odd = ["a/b", "...", "%2e", "?", "#", " ", "\\", "é😀"];
+    const odd = ["", "..", "a/b", "%2e", "?", " ", "\\", "é😀", "a\ud800"];
     const commands = Object.fromEntries(
       [...names, ...odd].map((name) => [name, { run: () => name }]),
     );
@@ -85,9 +86,15 @@ describe("rpcApp", () => {
   });
 
   test("serves only what is exposed and authorized", async ({ client, member, post }) => {
-    for (const name of ["reset", "total", "$repair", "$watch", "__proto__"]) {
-      assertEquals((await post(`commands/${name}`, {})).status, 404);
+    for (const name of ["reset", "$repair", "$watch", "__proto__"]) {
+      assertEquals((await post({ name })).status, 404);
     }
+    const once = { nonce: "n", afterIndex: 1 };
+    const mistyped = [
+      { type: "command", calls: [{ name: "total" }], once },
+      { type: "query", calls: [{ name: "add", input: 1 }] },
+    ];
+    for (const body of mistyped) assertEquals((await post(body)).status, 404);
     for (const identity of [true, "", {}, 1, undefined, "x".repeat(257)]) {
       const app = rpcApp(member, {
         expose: ["add"],
@@ -104,39 +111,38 @@ describe("rpcApp", () => {
 
   test("says how to expose the feed", async ({ member }) => {
     const app = rpcApp(member, { ...OPTIONS, expose: ["add"] });
-    const { error } = await (await app.request("/watch", { headers })).json();
+    const { error } = await (await app.request("/v1", { headers })).json();
     assertMentions(error.message, '"$watch"', "expose");
   });
 
   test("refuses hostile bodies", async ({ member, post }) => {
+    const call = { name: "add", input: 1 };
+    const list = { type: "command", calls: [call] };
     const bodies: [unknown, number][] = [
       ["{", 400],
       ["null", 400],
       ["[".repeat(1_000) + "]".repeat(1_000), 400],
-      [`{"__proto__":{"input":1}}`, 400],
-      [{ input: "1" }, 400],
-      [{ input: 1, caller: "bob" }, 400],
-      [{ input: 1, once: { nonce: "n" } }, 400],
-      [{ input: 1, once: { nonce: "n", afterIndex: 2 ** 52 } }, 409],
+      [`{"name":"add","__proto__":{"input":1}}`, 400],
+      [{ ...call, input: "1" }, 400],
+      [{ ...call, caller: "bob" }, 400],
+      [{ ...list, once: { nonce: "n" } }, 400],
+      [{ ...list, once: { nonce: "n", afterIndex: 2 ** 52 } }, 409],
       [" ".repeat(2 << 20), 413],
-      [{ input: ["\\", ...Array(10_000).fill(0)] }, 413],
-      [{ input: '",'.repeat(30_000) }, 400],
+      [{ ...call, input: ["\\", ...Array(10_000).fill(0)] }, 413],
+      [{ ...call, input: '",'.repeat(30_000) }, 400],
       [new ReadableStream(), 503],
     ];
     for (const [body, status] of bodies) {
-      assertEquals((await post("commands/add", body)).status, status);
+      assertEquals((await post(body)).status, status);
     }
     for (
       const more of [{ "content-type": "text/plain;application/json" }, {
         "idempotency-key": "",
       }]
     ) {
-      assertEquals(
-        (await post("commands/add", { input: 1 }, more)).status,
-        400,
-      );
+      assertEquals((await post(call, more)).status, 400);
     }
-    assertEquals((await post("queries/at", { input: 1 })).status, 400);
+    assertEquals((await post({ name: "at", input: 1 })).status, 400);
     assertEquals(await member.queries.total(), 0);
   });
 
@@ -144,14 +150,10 @@ describe("rpcApp", () => {
     const chunk = new Uint8Array(1 << 20);
     const stalled = Array.from(
       { length: 32 },
-      () =>
-        post(
-          "commands/add",
-          new ReadableStream({ start: (it) => it.enqueue(chunk) }),
-        ),
+      () => post(new ReadableStream({ start: (it) => it.enqueue(chunk) })),
     );
     await sleep(1_000);
-    assertEquals((await post("commands/add", { input: 1 })).value, 1);
+    assertEquals((await post({ name: "add", input: 1 })).value, 1);
     assertEquals(
       (await Promise.all(stalled)).map(({ error }) => error.code),
       ["overloaded", ...Array(31).fill("timeout")],
@@ -173,16 +175,20 @@ describe("rpcApp", () => {
   });
 
   test("keeps the nonces and keys of callers apart", async ({ client, post }) => {
-    const body = { input: 1, once: { nonce: "n", afterIndex: 1 } };
+    const body = {
+      type: "command",
+      calls: [{ name: "add", input: 1 }],
+      once: { nonce: "n", afterIndex: 1 },
+    };
     for (const [user, total] of [["ada", 1], ["bob", 2], ["ada", 1]]) {
-      assertEquals((await post("commands/add", body, { user })).value, total);
+      assertEquals((await post(body, { user })).results, [{ value: total }]);
     }
     const { add } = client().commands;
     assertEquals(await add(1, { idempotencyKey: "k" }), 3);
     for (const [user, total] of [["ada", 3], ["bob", 4]]) {
       const more = { user, "idempotency-key": "k" };
       assertEquals(
-        (await post("commands/add", { input: 1 }, more)).value,
+        (await post({ name: "add", input: 1 }, more)).value,
         total,
       );
     }
@@ -194,7 +200,7 @@ describe("rpcApp", () => {
 
   test("reveals neither bugs nor the cluster", async ({ members, post }) => {
     for (const [name, input] of [["fail", true], ["greet", ""]]) {
-      const bug = await post(`commands/${name}`, { input });
+      const bug = await post({ name, input });
       assert(bug.status === 500 && !JSON.stringify(bug).includes("secret"));
     }
     assertEquals(
@@ -204,7 +210,8 @@ describe("rpcApp", () => {
       2,
     );
     await Promise.all(members.slice(1).map((it) => it.stop()));
-    const { error, status } = await post("commands/add", {
+    const { error, status } = await post({
+      name: "add",
       input: 1,
       timeoutMs: 1e12,
     });
@@ -217,11 +224,16 @@ describe("rpcApp", () => {
   test("describes the exposed calls", async ({ fetch }) => {
     const { components, paths, servers } =
       await (await fetch(`${URLS[0]}/openapi.json`)).json();
-    assertEquals(Object.keys(paths).length, OPTIONS.expose.length + 1);
-    const { schema } =
-      paths["/live"].post.requestBody.content["application/json"];
+    assertEquals(Object.keys(paths), ["/v1"]);
+    assertEquals(Object.keys(paths["/v1"]), ["post", "get"]);
+    const { oneOf } =
+      paths["/v1"].post.requestBody.content["application/json"].schema;
+    const { "Live queries": live, ...calls } = Object.fromEntries(
+      oneOf.map((it: { title: string }) => [it.title, it]),
+    );
+    assertEquals([...Object.keys(calls), "$watch"], [...OPTIONS.expose]);
     assertEquals(
-      schema.properties.calls.items.oneOf.map(
+      live.properties.calls.items.oneOf.map(
         ({ required }: { required: string[] }) => required,
       ),
       [["name", "input"], ["name"], ["name"]],
@@ -231,15 +243,13 @@ describe("rpcApp", () => {
       add: { type: "integer" },
       echo: { required: ["$date"] },
     });
-    const required = ["/commands/add", "/queries/total"].map((path) =>
-      paths[path].post.requestBody.content["application/json"].schema.required
-    );
-    assertEquals(required, [["input"], []]);
+    assertEquals(calls.add.required, ["name", "input"]);
+    assertEquals(calls.total.required, ["name"]);
   });
 
   test("limits the readers, and drops those that have stalled", async ({ fetch }) => {
     const watch = (user: string) =>
-      fetch(`${URLS[0]}/watch`, { headers: { user } });
+      fetch(`${URLS[0]}/v1`, { headers: { user } });
     for (let count = 0; count < MAX_READERS / 2; count++) {
       assertEquals((await watch("ada")).status, 200);
     }
@@ -252,7 +262,7 @@ describe("rpcApp", () => {
   });
 
   test("drops a stalled reader when its member stops", async ({ fetch, member }) => {
-    const { body } = await fetch(`${URLS[0]}/watch`);
+    const { body } = await fetch(`${URLS[0]}/v1`);
     const reader = present(body ?? undefined).getReader();
     await reader.read();
     await member.commands.add(1);
@@ -395,9 +405,14 @@ describe("A client", () => {
     ] as const;
     for (const [status, body, expected] of cases) {
       const { commands, queries } = client({
-        fetch: (url) =>
-          url.includes("/queries/")
-            ? Response.json({ isLeader: true, index: 1, indexMs: 60_000 })
+        fetch: (_, init) =>
+          typeOf(init) === "query"
+            ? Response.json({
+              isLeader: true,
+              index: 1,
+              indexMs: 60_000,
+              results: [{}],
+            })
             : new Response(body, { status }),
       });
       await queries.total();
@@ -461,7 +476,7 @@ describe("a plain request that times out", () => {
     if (member.status().role !== "leader") await member.transferLeadership(1);
     await member.commands.add(1);
     network.partition(...HOSTS.map((host) => [host]));
-    const { error } = await post("commands/add", { input: 1, timeoutMs: 100 });
+    const { error } = await post({ name: "add", input: 1, timeoutMs: 100 });
     assertObjectMatch(error, { code: "timeout", outcome: "unknown" });
     network.heal();
     assertEquals(await member.commands.add(0), 2);

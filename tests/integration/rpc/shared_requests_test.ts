@@ -10,6 +10,7 @@ import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
 import { present } from "../../support/present.ts";
 import { OPTIONS } from "../../support/rpc/machine.ts";
+import { typeOf } from "../../support/rpc/requests.ts";
 import { failure, test, URLS, type World } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -173,11 +174,9 @@ describe("The calls of a turn", () => {
       return users.at(-1);
     };
     serve(world, () => ({ authorize }));
-    const body = { calls: Array(100).fill({ name: "total" }) };
-    const flood = range(5).map(() =>
-      world.post("queries/$batch", body, { user: "" })
-    );
-    await world.post("queries/$batch", body);
+    const body = { type: "query", calls: Array(100).fill({ name: "total" }) };
+    const flood = range(5).map(() => world.post(body, { user: "" }));
+    await world.post(body);
     await Promise.all(flood);
     // All six requests take turns, so nobody waits for a stranger's hundred calls.
     assert(users.indexOf("ada") < 100);
@@ -256,7 +255,8 @@ describe("The calls of a turn", () => {
       const { commands, queries } = sharing({
         async fetch(url, init) {
           const response = await fetch(url, init);
-          if (url.endsWith("/queries/$batch")) {
+          const { calls, type } = JSON.parse(`${init.body}`);
+          if (type === "query" && calls.length > 1) {
             longest = Math.max(longest, (await response.clone().text()).length);
           }
           return response;
@@ -286,23 +286,24 @@ describe("The calls of a turn", () => {
   test("are refused together only if the request is malformed", async ({ post }) => {
     const call = { name: "add", input: 1 };
     const once = { nonce: "n", afterIndex: 1 };
-    const bodies: [unknown, number][] = [
+    const large = { name: "greet", input: "x".repeat(20_000) };
+    const bodies: [object, number][] = [
       [{ calls: [call] }, 400],
       [{ calls: [], once }, 400],
       [{ calls: Array(101).fill(call), once }, 400],
       [{ calls: [{ ...call, caller: "bob" }], once }, 400],
-      [{ calls: [{ name: "greet", input: "x".repeat(50_000) }], once }, 413],
+      [{ calls: [call, large], once }, 413],
       [{ calls: [{ name: "$batch" }, { name: "$repair" }], once }, 404],
       [{ calls: [null], once }, 422],
       [{ calls: [null, call], once }, 200],
       // The receipt has no outcome at these positions.
       [{ calls: [call, null, call], once }, 200],
+      [{ calls: [call], once }, 422],
     ];
     for (const [body, status] of bodies) {
-      assertEquals((await post("commands/$batch", body)).status, status);
+      assertEquals((await post({ type: "command", ...body })).status, status);
     }
-    assertEquals((await post("commands/add", { input: 1, once })).status, 422);
-    assertEquals((await post("queries/total", {})).value, 1);
+    assertEquals((await post({ name: "total" })).value, 1);
   });
 });
 
@@ -313,7 +314,7 @@ describe("A keyed command", () => {
       const held: (() => Promise<unknown>)[] = [];
       const { commands, queries } = client({
         fetch: (url, init) =>
-          url.includes("/commands/") && held.length === 0
+          typeOf(init) === "command" && held.length === 0
             ? new Promise(() =>
               held.push(() => fetch(url, { ...init, signal: null }))
             )
@@ -346,7 +347,7 @@ describe("A keyed command", () => {
         assertEquals(await failure(retry), `${code} unknown`);
       }
       const key = { "idempotency-key": "k" };
-      const { error } = await world.post("commands/add", { input }, key);
+      const { error } = await world.post({ name: "add", input }, key);
       assertEquals([error.code, error.outcome], [code, "unknown"]);
     }
   });
@@ -387,7 +388,8 @@ describe("An input that fails its schema", () => {
 describe("A slow upload", () => {
   test("is read as long as it keeps up a minimum rate", async ({ post }) => {
     const upload = async (chunkBytes: number) => {
-      let rest = new TextEncoder().encode(`{"input":"${"x".repeat(300_000)}"}`);
+      const call = { name: "greet", input: "x".repeat(300_000) };
+      let rest = new TextEncoder().encode(JSON.stringify(call));
       const body = new ReadableStream({
         async pull(stream) {
           await sleep(1_000);
@@ -396,7 +398,7 @@ describe("A slow upload", () => {
           if (rest.length === 0) stream.close();
         },
       });
-      return (await post("commands/greet", body)).error?.code;
+      return (await post(body)).error?.code;
     };
     assertEquals([await upload(10_000), await upload(100)], [
       undefined,

@@ -11,6 +11,7 @@ import { withVirtualTime } from "../host/virtual_time.ts";
 import { present } from "../present.ts";
 import { withTimeout } from "../waiting.ts";
 import { newInbox, runs } from "./inbox.ts";
+import { typeOf } from "./requests.ts";
 import { HOSTS, position, URLS } from "./world.ts";
 
 const EXPOSE = ["put", "inbox", "padded", "caller", "$watch"] as const;
@@ -55,7 +56,7 @@ async function start(options: object) {
     const at = position(url);
     const path = url.replace("/rpc", "");
     const response = await present(apps[at]).request(path, init);
-    if (!/\/live|\/watch/.test(url)) return response;
+    if (!["live", "watch"].includes(typeOf(init))) return response;
     const stream = { at, signal: present(init.signal ?? undefined), bytes: 0 };
     streams.push(stream);
     const counter = new TransformStream<Uint8Array, Uint8Array>({

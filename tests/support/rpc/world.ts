@@ -61,7 +61,7 @@ async function start(options: object) {
       headers: options.headers ?? headers,
       sharing: "task",
     }) as ClientFor<typeof newCounter>;
-  const post = async (path: string, body: unknown, more = {}) => {
+  const post = async (body: unknown, more = {}) => {
     const isRaw = typeof body === "string" || body instanceof ReadableStream;
     const init = {
       method: "POST",
@@ -69,7 +69,7 @@ async function start(options: object) {
       body: isRaw ? body : JSON.stringify(body),
       duplex: "half",
     };
-    const response = await fetch(`${URLS[0]}/${path}`, init);
+    const response = await fetch(`${URLS[0]}/v1`, init);
     return { status: response.status, ...await response.json() };
   };
   return {

@@ -2,17 +2,19 @@
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
 import type { ClientFor, RaftError } from "../../../src/rpc/client.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import { CBOR_TYPE } from "../../../src/rpc/protocol.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { sleep } from "../../../src/util/timers.ts";
 import { scaled } from "../../support/effort.ts";
 import { ManualClock } from "../../support/host/manual_clock.ts";
 import { present } from "../../support/present.ts";
 import type { newCounter } from "../../support/rpc/machine.ts";
+import { typeOf } from "../../support/rpc/requests.ts";
 
 interface Exchange {
-  readonly url: string;
   readonly init: RequestInit;
   readonly timeoutMs: number;
   readonly wait: (ms: number) => Promise<void>;
@@ -70,11 +72,10 @@ class World {
         const signal = present(init.signal ?? undefined);
         this.asked.push({ member, at: this.clock.now(), signal });
         return present(this.members[member])({
-          url,
           init,
           timeoutMs: JSON.parse(`${init.body ?? "{}"}`).timeoutMs,
           wait: (ms) => sleep(ms, { clock: this.clock, signal }),
-          serve: (bytes, rate) => this.#serve(url, signal, bytes, rate),
+          serve: (bytes, rate) => this.#serve(init, signal, bytes, rate),
         });
       },
     }) as ClientFor<typeof newCounter>;
@@ -93,16 +94,18 @@ class World {
   }
 
   /** Concurrent downloads share the link. */
-  #serve(url: string, signal: AbortSignal, bytes = 1, rate = Infinity) {
-    if (url.endsWith("/watch")) {
+  #serve(init: RequestInit, signal: AbortSignal, bytes = 1, rate = Infinity) {
+    if (typeOf(init) === "watch") {
       return new Response(rate === Infinity ? "id: 1\ndata: 1\n\n" : "", {
         headers: { "content-type": "text/event-stream" },
       });
     }
     const value = "x".repeat(bytes);
-    const body = { isLeader: false, index: 1, indexMs: 60_000, value };
-    if (rate === Infinity) return Response.json(body);
-    let rest = new TextEncoder().encode(JSON.stringify(body));
+    const results = JSON.parse(`${init.body}`).calls.map(() => ({ value }));
+    const body = { isLeader: false, index: 1, indexMs: 60_000, results };
+    const headers = { "content-type": CBOR_TYPE };
+    let rest = new Uint8Array(encodeCbor(body));
+    if (rate === Infinity) return new Response(rest, { headers });
     this.#downloadCount++;
     signal.addEventListener("abort", () => this.#downloadCount--);
     return new Response(
@@ -117,7 +120,7 @@ class World {
           stream.close();
         },
       }),
-      { headers: { "balsa-length": `${rest.length}` } },
+      { headers: { ...headers, "balsa-length": `${rest.length}` } },
     );
   }
 }

@@ -244,10 +244,10 @@ describe("the guard", () => {
         expose: ["walk"],
         authorize: ({ input }) => `caller ${input}`,
       });
-      const response = await app.request("/queries/walk", {
+      const response = await app.request("/v1", {
         method: "POST",
         headers: { "content-type": "application/json" },
-        body: JSON.stringify({ input: -1 }),
+        body: JSON.stringify({ name: "walk", input: -1 }),
       });
       assertMentions(await response.text(), "tooSlow");
       assertCode(await member.commands.step(0).catch((it) => it), "tooSlow");
@@ -328,18 +328,13 @@ describe("a call is guarded", () => {
         authorize: ({ input }) => `caller ${input}`,
       });
       // Both run their schema for `authorize`, but only the query runs its handler here.
-      for (
-        const [path, count] of [["/queries/walk", 2], [
-          "/commands/step",
-          1,
-        ]] as const
-      ) {
+      for (const [name, count] of [["walk", 2], ["step", 1]] as const) {
         for (const isFailover of [false, true]) {
           const limits = observe(machines);
-          await world.value(Promise.resolve(app.request(path, {
+          await world.value(Promise.resolve(app.request("/v1", {
             method: "POST",
             headers: { "content-type": "application/json" },
-            body: JSON.stringify({ input: 1, isFailover }),
+            body: JSON.stringify({ name, input: 1, hints: { isFailover } }),
           })));
           assertEquals(limits, Array(isFailover ? count : 0).fill(2_000));
         }
@@ -412,11 +407,11 @@ describe("the schemas that all callers share run outside the guard", () => {
         expose: ["step", "walk"],
         authorize: ({ input }) => `caller ${input}`,
       });
-      for (const path of ["/commands/step", "/queries/walk"]) {
-        const response = await app.request(path, {
+      for (const name of ["step", "walk"]) {
+        const response = await app.request("/v1", {
           method: "POST",
           headers: { "content-type": "application/json" },
-          body: JSON.stringify({ input: 1, timeoutMs: "soon" }),
+          body: JSON.stringify({ name, input: 1, timeoutMs: "soon" }),
         });
         assertMentions(await response.text(), "invalidCommand", "timeoutMs");
       }
