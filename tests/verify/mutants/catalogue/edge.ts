@@ -69,8 +69,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
       file: "src/rpc/admitted_calls.ts",
-      find: `[caller, nonce]`,
-      replace: `[nonce]`,
+      find: `[caller, once.nonce]`,
+      replace: `[once.nonce]`,
     }],
   },
   {
@@ -102,8 +102,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/admitted_calls.ts",
-      find: `{ consistency, once, `,
-      replace: `{ consistency = "stale", once, `,
+      find: `{ consistency, hints, `,
+      replace: `{ consistency = "stale", hints, `,
     }],
   },
   {
@@ -197,11 +197,11 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/server.ts",
-      find: `this.#calls.run(type, admissions, parse())`,
+      find: `this.#calls.run(admissions, fields, isCbor)`,
       replace: `this.#calls.run(
-          type,
           admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
-          parse(),
+          fields,
+          isCbor,
         )`,
     }],
   },
