@@ -225,7 +225,7 @@ describe("The asynchronous context", () => {
       connect<typeof newSpy>(url, {
         headers,
         fetch(url, init) {
-          const { calls, input = calls[0].input } = JSON.parse(`${init.body}`);
+          const [{ input }] = JSON.parse(`${init.body}`).calls;
           callers.see("customFetch", input);
           callers.see("headers", new Headers(init.headers).get("user"));
           return serve(url, init);
@@ -234,8 +234,9 @@ describe("The asynchronous context", () => {
     ];
     const { fetch } = globalThis;
     Reflect.set(globalThis, "fetch", (url: string, init: RequestInit) => {
-      const { calls, input } = JSON.parse(`${init.body}`);
-      callers.see(calls ? "sharedFetch" : "singleFetch", input);
+      const { calls, type } = JSON.parse(`${init.body}`);
+      if (type === "live" || calls.length > 1) callers.see("sharedFetch");
+      else callers.see("singleFetch", calls[0].input);
       return serve(url, init);
     });
     try {
