@@ -133,6 +133,9 @@ function parseSingle(json: unknown, type: keyof typeof SINGLE): Fields {
 
 function parseShared(json: unknown, length: number): Fields {
   const fields = parse<RequestBody>(SHARED, json);
+  if (fields.type === "live" && fields.calls.every((call) => call === null)) {
+    throw invalid("expected a query");
+  }
   const mayBeLarge = fields.calls.length === 1 && fields.type !== "live";
   if (mayBeLarge || length <= MAX_SHARED_LENGTH + ENVELOPE_LENGTH) {
     return fields;
