@@ -313,7 +313,7 @@ export class RpcServer {
       type,
       name,
       streamId: asked === "live" || asked === "watch"
-        ? digestJson([name, json])
+        ? identifyStream(name, json)
         : undefined,
       get input() {
         if (schema === undefined) return undefined;
@@ -347,6 +347,15 @@ function shapeResponse(
   if (isSingle || type === "live") return [toStatus(first), first];
   const isServed = isLeader !== undefined;
   return [isServed && results.length > 1 ? 200 : toStatus(first), body];
+}
+
+function identifyStream(name: string, json: unknown): string {
+  try {
+    return digestJson([name, json]);
+  } catch {
+    // On Node, `JSON.stringify` is recursive, but `JSON.parse` is not.
+    throw invalid("the input is nested too deeply");
+  }
 }
 
 /** The leader parses its own copy, so that no transform is applied twice. */

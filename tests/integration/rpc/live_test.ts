@@ -359,6 +359,16 @@ describe("A request for live queries", () => {
     for (const { body } of held) await body?.cancel();
   });
 
+  test("refuses an input that is too deep to serialize", async ({ apps }) => {
+    const input = "[".repeat(7_900) + "]".repeat(7_900);
+    const { status } = await present(apps[0]).request("/v1", {
+      method: "POST",
+      headers: { user: "ada", "content-type": "application/json" },
+      body: `{"type":"live","calls":[{"name":"inbox","input":${input}}]}`,
+    });
+    assertEquals(status, 400);
+  });
+
   test("refuses malformed requests", async (world) => {
     const call = { name: "caller" };
     const many = Array(101).fill(call);
