@@ -318,27 +318,27 @@ function listOptions(
 ): (readonly string[])[] {
   const within = (part: z.core.$ZodType, ...names: string[]) =>
     listOptions(part, [...path, ...names], given);
-  if (schema instanceof z.ZodMiniObject) {
-    return Object.entries<z.core.$ZodType>(schema.shape).flatMap((
-      [name, option],
-    ) => [[...path, name], ...within(option, name)]);
+  // With `instanceof`, every bundle would contain all of these classes.
+  const { def } = (schema as z.core.$ZodTypes)._zod;
+  switch (def.type) {
+    case "object":
+      return Object.entries<z.core.$ZodType>(def.shape).flatMap((
+        [name, option],
+      ) => [[...path, name], ...within(option, name)]);
+    case "record": {
+      const key = given[path.length];
+      const isGiven = path.every((name, at) => name === given[at]);
+      return isGiven && typeof key === "string"
+        ? within(def.valueType, key)
+        : [];
+    }
+    case "pipe":
+      return [def.in, def.out].flatMap((side) => within(side));
+    case "union":
+      return def.options.flatMap((option) => within(option));
+    case "array":
+      return within(def.element);
+    default:
+      return "innerType" in def ? within(def.innerType) : [];
   }
-  if (schema instanceof z.ZodMiniRecord) {
-    const key = given[path.length];
-    const isGiven = path.every((name, at) => name === given[at]);
-    return isGiven && typeof key === "string"
-      ? within(schema.def.valueType, key)
-      : [];
-  }
-  if (schema instanceof z.ZodMiniPipe) {
-    return [schema.def.in, schema.def.out].flatMap((side) => within(side));
-  }
-  if (schema instanceof z.ZodMiniUnion) {
-    return schema.def.options.flatMap((option) => within(option));
-  }
-  if (schema instanceof z.ZodMiniArray) return within(schema.def.element);
-  const wraps = schema instanceof z.ZodMiniOptional ||
-    schema instanceof z.ZodMiniDefault || schema instanceof z.ZodMiniPrefault ||
-    schema instanceof z.ZodMiniReadonly;
-  return wraps ? within(schema.def.innerType) : [];
 }
