@@ -473,7 +473,8 @@ describe("A program", () => {
 
   it("loads no server code if it imports the client", () => {
     const loaded = [...loadedBy(graph, "src/rpc/client.ts")];
-    const shared = /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource)/;
+    const shared =
+      /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource|cbor-x)/;
     assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
       "src/host/calls/call_options.ts",
       "src/host/calls/proposal_errors.ts",
@@ -530,12 +531,13 @@ describe("A program", () => {
 describe("Imports of third-party packages", () => {
   before(load);
 
-  it("include cbor-x only in cbor.ts and wire.ts of src/codec", () => {
+  it("include cbor-x only in three files of src/codec", () => {
     const doors = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
       .map(({ from }) => from);
     assertEquals([...new Set(doors)].sort(), [
       "src/codec/cbor.ts",
+      "src/codec/client_cbor.ts",
       "src/codec/wire.ts",
     ]);
   });
