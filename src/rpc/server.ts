@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { callback, parseOptions } from "../codec/options.ts";
+import { checkSize } from "../codec/value_size.ts";
 import {
   isRaftError,
   type ProposalOutcome,
@@ -252,9 +253,10 @@ export class RpcServer {
     }
     // One slow call must not use up the time of the others.
     const patienceMs = Math.min(timeoutMs, TIMEOUT_MS) / 3;
-    if (pending.length === 1) await pending[0];
-    else {await within(Promise.all(pending), patienceMs, { clock })
-        .catch(() => Promise.race(pending));}
+    await (pending.length === 1
+      ? pending[0]
+      : within(Promise.all(pending), patienceMs, { clock })
+        .catch(() => Promise.race(pending)));
     // Otherwise, the client resends only these calls, and `onError` runs then.
     if (thrown.length > 0 && thrown.length === pending.length) throw thrown[0];
     return [...admissions];
@@ -351,11 +353,12 @@ function shapeResponse(
 
 function identifyStream(name: string, json: unknown): string {
   try {
-    return digestJson([name, json]);
+    // `JSON.stringify` is slow for deep nesting, and may overflow the stack.
+    checkSize(json, Infinity);
   } catch {
-    // On Node, `JSON.stringify` is recursive, but `JSON.parse` is not.
     throw invalid("the input is nested too deeply");
   }
+  return digestJson([name, json]);
 }
 
 /** The leader parses its own copy, so that no transform is applied twice. */
