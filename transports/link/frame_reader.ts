@@ -96,6 +96,12 @@ export class FrameReader {
     return this.#headerLength > 0;
   }
 
+  /** Declared length of the incomplete frame. 0 if none is known. */
+  get pendingBytes(): number {
+    const hasHeader = this.#headerLength === FRAME_HEADER_BYTES;
+    return hasHeader ? readLength(this.#header, 0) : 0;
+  }
+
   /**
    * Returns true if the current frame has arrived at an average of less than
    * `leastBytes` per call, after a grace period. Call it at regular intervals.

@@ -17,6 +17,8 @@ import {
   MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
 import { type Hello, IDLE, RECEIVING } from "../../src/codec/wire_control.ts";
+import { LinkBreaks } from "../../src/contracts/link_breaks.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
 import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
@@ -97,6 +99,8 @@ interface Connection {
    * in `#listening`.
    */
   silentSweeps: number;
+  /** True once a whole frame has followed the hello. */
+  hasDelivered: boolean;
   /** True while a pong is being written. */
   isResponding: boolean;
   /** The pong owed for pings that arrived during the current write. */
@@ -121,12 +125,15 @@ export class Inbound {
   readonly #listening = new Set<Connection>();
   readonly #acceptor: SecretAcceptor;
   readonly #sweeper: Ticker;
+  /** Connections that ended without a frame, or within one of a given size. */
+  readonly #breaks: LinkBreaks;
   #closed = false;
 
   constructor(context: InboundContext) {
     this.#context = context;
     this.#acceptor = new SecretAcceptor(context.secretChannels);
     const { clock, keepaliveMs, maxMissedPings } = context.config;
+    this.#breaks = new LinkBreaks("from", clock);
     this.#sweeper = new Ticker({
       clock,
       tickMs: keepaliveMs * maxMissedPings,
@@ -160,6 +167,7 @@ export class Inbound {
       reader: new FrameReader(channel, { maxBytes, budget }),
       address: undefined,
       silentSweeps: 0,
+      hasDelivered: false,
       isResponding: false,
       nextPong: undefined,
       respondedAtMs: config.clock.now(),
@@ -170,6 +178,12 @@ export class Inbound {
     this.#halfOpen.add(connection);
     this.scheduleSweeps();
     tasks.start(this.#serve(connection));
+  }
+
+  problems(): Problem[] {
+    return this.#breaks.problems((bytes) =>
+      bytes === 0 ? "any message" : `a message of ${bytes} bytes`
+    );
   }
 
   /** Reports a refused connection or frame. */
@@ -368,6 +382,10 @@ export class Inbound {
       await this.#receive(connection, hello);
     } finally {
       this.#listening.delete(connection);
+      const { hasDelivered, reader: { pendingBytes } } = connection;
+      if (pendingBytes > 0 || !hasDelivered) {
+        this.#breaks.add(hello.address, pendingBytes);
+      }
       const hasOther = [...this.#listening].some(({ address }) =>
         address === hello.address
       );
@@ -385,9 +403,24 @@ export class Inbound {
         connection.silentSweeps = 0;
         this.#confirm(connection);
       } else {
+        this.#noteProgress(connection, hello, frame);
         this.#handleFrame(connection, hello, frame);
       }
     }
+  }
+
+  /**
+   * Small frames prove nothing about a large one that was cut off. Half its size
+   * is enough, because a retry may be batched differently.
+   */
+  #noteProgress(
+    connection: Connection,
+    { address }: Hello,
+    frame: Frame,
+  ): void {
+    connection.hasDelivered = true;
+    const cutBytes = this.#breaks.stuckAt(address) ?? Infinity;
+    if (2 * frame.body.length >= cutBytes) this.#breaks.clear(address);
   }
 
   #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {

@@ -111,9 +111,9 @@ export class LinkTransport implements Transport {
     return this.#sockets.credentials?.status;
   }
 
-  /** Returns the problems of this host's certificates and secrets. */
+  /** Returns the problems of this host's links, certificates and secrets. */
   problems(): Problem[] {
-    const problems: Problem[] = [];
+    const problems = this.#started?.inbound.problems() ?? [];
     const { credentials } = this;
     if (this.#secretFailure !== undefined) {
       problems.push({ code: "secretUnreadable", message: this.#secretFailure });

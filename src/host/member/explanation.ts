@@ -17,6 +17,7 @@ import type { SnapshotProgress } from "../context/announcer.ts";
 import { type Conflict, describeConflict } from "../context/conflicts.ts";
 import type { Peers } from "../context/peers.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import { isLinkStalled, LINK_STALLED } from "../../contracts/link_breaks.ts";
 import { describeOutdated } from "./problems.ts";
 import { isUnfit } from "../../rsm/versions.ts";
 
@@ -29,7 +30,7 @@ const SILENT_MS = 3_000;
 const ELECTING = "no member is leader: an election is in progress";
 
 /** These problems come first, because they can cause all other reasons. */
-const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed"];
+const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed", LINK_STALLED];
 
 /** What a member knows in addition to its status. */
 export interface Observations {
@@ -115,13 +116,9 @@ function explainProgress(
   reasons.push(...describeTransfer(status));
   reasons.push(...describeLostLogs(members));
   reasons.push(...describeVersions(status, observations));
-  const { commitIndex, lastIndex } = status;
-  if (leads && hasQuorum && lastIndex > commitIndex) {
-    reasons.push(
-      `${
-        lastIndex - commitIndex
-      } log entries wait until a quorum has stored them`,
-    );
+  const waiting = status.lastIndex - status.commitIndex;
+  if (leads && hasQuorum && waiting > 0) {
+    reasons.push(`${waiting} log entries wait until a quorum has stored them`);
   }
   reasons.push(...describeLagging(status, observations));
   reasons.push(...describeOwnWork(status, observations));
@@ -134,7 +131,33 @@ function explainProgress(
   if (!ready && !isExplained) {
     reasons.push(`member ${self} lacks entries that the leader has committed`);
   }
-  return { serving: ready && hasQuorum && !isWitness, reasons };
+  const canWrite = hasQuorum && !isCutOff(status, silent, observations);
+  return { serving: ready && canWrite && !isWitness, reasons };
+}
+
+/** Returns true if stalled links keep this member from completing writes. */
+function isCutOff(
+  { conf, id: self, leader, members }: GroupStatus,
+  silent: readonly MemberStatus[],
+  observations: Observations,
+): boolean {
+  if (leader !== self) {
+    return members.some((one) =>
+      one.id === leader && isStalled("from", one, observations)
+    );
+  }
+  const stalled = members.filter((one) => isStalled("to", one, observations));
+  const lost = [...silent, ...stalled];
+  return !hasMajority(conf.voters, lost) ||
+    !hasMajority(conf.votersOutgoing, lost);
+}
+
+function isStalled(
+  direction: "to" | "from",
+  { address, id }: MemberStatus,
+  { peers, problems }: Observations,
+): boolean {
+  return isLinkStalled(problems, direction, peers.addressOf(id) ?? address);
 }
 
 function describeLostQuorum(
@@ -248,9 +271,11 @@ function describeLostLogs(members: readonly MemberStatus[]): string[] {
  */
 function describeLagging(
   { lastIndex, members }: GroupStatus,
-  { isAlive }: Observations,
+  observations: Observations,
 ): string[] {
+  const { isAlive } = observations;
   return members
+    .filter((one) => !isStalled("to", one, observations))
     .filter(({ id, lagging, lostLog, state }) =>
       lagging && !lostLog && state !== "snapshot" && isAlive(id)
     )

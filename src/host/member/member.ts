@@ -67,6 +67,7 @@ import type { DivergenceRecord } from "./divergence.ts";
 import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
 import { findProblems } from "./problems.ts";
+import { StalledLinks } from "./stalled_links.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
@@ -130,6 +131,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #freshness: Freshness;
   readonly #activation: VersionActivation;
   readonly #timeouts: Timeouts;
+  readonly #stalledLinks: StalledLinks;
   readonly #release: ReleaseChecks;
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
@@ -201,6 +203,8 @@ export class Member<C, R, Q, A> implements Participant {
     });
     this.problems.add(() => findProblems(context, this));
     this.problems.add(() => context.pace.problems());
+    this.#stalledLinks = new StalledLinks(context);
+    this.problems.add(() => this.#stalledLinks.problems());
   }
 
   get isStopped(): boolean {
@@ -430,10 +434,11 @@ export class Member<C, R, Q, A> implements Participant {
       if (this.core.absent.includes(id)) this.checkAbsentMembers();
       return;
     }
+    const hasEnded = state.type === "unreachable" && state.refused;
+    this.#stalledLinks.broke(id, address, hasEnded);
     this.peers.unreachable(id);
     this.context.inTurn(() => {
       this.core.reportUnreachable(id);
-      const hasEnded = state.type === "unreachable" && state.refused;
       if (hasEnded) this.core.suspectLeader(id);
       this.proposals.peerLost(id, this.context.clock.now(), hasEnded);
     });
