@@ -33,6 +33,7 @@ import { SCHEMA } from "../codec/user_schema.ts";
 import { MAX_MESSAGE_ENTRIES } from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
+import { hasWildcardHost } from "../util/websocket_url.ts";
 import { numberedByAddress, withIds, witnessesIn } from "./initial_members.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
@@ -107,7 +108,9 @@ export const HOST_RECOVERY: OptionShape<
 export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
   deployment: NAME,
   address: z.optional(NAME),
-  clientAddress: z.optional(NAME),
+  clientAddress: z.optional(
+    z.pipe(NAME, z.transform((it) => hasWildcardHost(it) ? undefined : it)),
+  ),
   storage: withMethods<Storage>(
     "open",
     "write",

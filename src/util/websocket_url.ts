@@ -10,6 +10,12 @@
  */
 export const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 
+/** Returns true if the host of a URL or of `HOST:PORT` is a wildcard. */
+export function hasWildcardHost(address: string): boolean {
+  const url = `http://${address.replace(/^\w+:\/\//, "")}`;
+  return URL.canParse(url) && WILDCARDS.includes(new URL(url).hostname);
+}
+
 /** Returns true for a `ws:` or `wss:` URL without credentials that peers can dial. */
 export function isWebSocketUrl(text: string): boolean {
   if (!/^wss?:\/\/[^\s#]+$/.test(text) || !URL.canParse(text)) return false;
