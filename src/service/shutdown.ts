@@ -26,16 +26,22 @@ import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
+import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
 
 /** Options of {@linkcode shutDownOnSignal}. */
 export interface ShutdownOptions {
   /**
-   * Closes your server. It returns a promise that resolves when the running
-   * requests have finished, or the server of `node:http` itself:
+   * Your server of `node:http`, such as the result of `serve` from
+   * `@hono/node-server`. Its responses get `Connection: close` as soon as the
+   * shutdown begins, and it is closed after `drainMs`.
+   */
+  readonly server?: { close(): unknown } | undefined;
+  /**
+   * Closes anything else after `drainMs`, such as another kind of server. It
+   * returns a promise that resolves when the running requests have finished:
    *
-   * - Deno: `() => server.shutdown()`
-   * - Bun: `() => server.stop()`
-   * - `node:http`: `() => server.close()`
+   * - `Deno.serve`: `() => server.shutdown()`
+   * - `Bun.serve`: `() => server.stop()`
    */
   readonly close?: (() => unknown) | undefined;
   /**
@@ -89,8 +95,6 @@ const STOP_MS = 10_000;
 const LAST_RESPONSES_MS = 1_000;
 /** How long a removed host waits for groups that have no leader. */
 const REMOVAL_MS = 60_000;
-/** Interval for closing idle `node:http` connections. */
-const IDLE_MS = 100;
 /** The maximum timer delay. Longer ones overflow and fire immediately. */
 const MAX_MS = 2 ** 31 - 1;
 
@@ -98,6 +102,9 @@ const ACTION = "Cannot prepare the shutdown";
 
 const OPTIONS = z.strictObject(
   {
+    server: z.optional(
+      withMethods<NodeServer>("close", "once", "prependListener"),
+    ),
     close: z.optional(callback<() => unknown>()),
     drainMs: z._default(wholeNumber(0, MAX_MS), 1_000),
     graceMs: z._default(wholeNumber(0, MAX_MS), 5_000),
@@ -116,12 +123,12 @@ type Settings = z.output<typeof OPTIONS>;
  * fails, and then exits the process with an {@linkcode ExitCode}.
  *
  * 1. `status().ready` turns false, but calls keep working for `drainMs`.
- * 2. `close` is called, and running requests and tasks get `graceMs` to finish.
+ * 2. The server closes, and running requests and tasks get `graceMs` to finish.
  * 3. A leader transfers its leadership, the member stops, and the process exits,
  *    all within 12 s.
  *
  * A second signal ends the process immediately. If your program calls `stop()`
- * itself, or `bun --hot` reloads it, only `close` is called and the process
+ * itself, or `bun --hot` reloads it, only the server closes and the process
  * keeps running.
  *
  * See `docs/deployment/production.md`.
@@ -133,7 +140,7 @@ type Settings = z.output<typeof OPTIONS>;
  * before its catalog has started. A host that was removed from the catalog
  * waits until no group needs it, but gives up after a minute if its groups have
  * no leader.
- * @param options Set `close` to a function that closes your HTTP server.
+ * @param options Set `server` or `close`, so that your HTTP server closes.
  * @returns The exit code, if the process keeps running. The promise never
  * rejects, so you need not await it.
  * @throws {TypeError | RangeError} Synchronously, if an argument is invalid.
@@ -153,9 +160,7 @@ type Settings = z.output<typeof OPTIONS>;
  *   directory: mkdtempSync(`${tmpdir()}/balsa-`),
  * });
  * const server = createServer((_, response) => response.end("Hello")).listen(0);
- * const done = shutDownOnSignal(member, {
- *   close: () => new Promise((resolve) => server.close(resolve)),
- * });
+ * const done = shutDownOnSignal(member, { server });
  *
  * // Only to end this example. A service runs until it gets a signal.
  * await member.stop();
@@ -176,6 +181,7 @@ class Shutdown {
   readonly #target: Target;
   readonly #settings: Settings;
   readonly #log: Log;
+  readonly #drain: ServerDrain | undefined;
   /** Aborts at the end, to cancel the timers and the subscription. */
   readonly #done = new AbortController();
   /** Resolves with the reason, or with `null` if the program has called `stop`. */
@@ -188,6 +194,7 @@ class Shutdown {
     this.#target = target;
     this.#settings = settings;
     this.#log = logOf(target);
+    this.#drain = settings.server && new ServerDrain(settings.server);
     this.#begun = new Promise((resolve) => this.#begin = resolve);
     this.#ignoreSignals = onStopRequest((signal) => this.#begin(signal));
   }
@@ -204,9 +211,10 @@ class Shutdown {
       const line = `${this.#log.subject} is stopping: ${reason}`;
       this.#log.write("info", "shutdown", line);
       this.#target.drain();
+      this.#drain?.begin();
       await sleep(drainMs);
     }
-    const closing = this.#close();
+    const closing = Promise.all([this.#closeServer(), this.#close()]);
     const tasks = reason === null
       ? []
       : listMembers(this.#target).map(drainTasks);
@@ -288,11 +296,19 @@ class Shutdown {
     this.#begin(`${what}; a restart ${isFinal ? "does not" : "can"} help`);
   }
 
+  async #closeServer(): Promise<void> {
+    this.#settings.server?.close();
+    await this.#drain?.closed(this.#done.signal);
+  }
+
   async #close(): Promise<void> {
     try {
       // No `await` here: a server without connections closes in the next tick.
       const result = this.#settings.close?.();
-      await (isNodeServer(result) ? closed(result, this.#done.signal) : result);
+      // The `close` of `node:http` returns the server instead of a promise.
+      await (isNodeServer(result)
+        ? new ServerDrain(result).closed(this.#done.signal)
+        : result);
     } catch (error) {
       this.#report(`cannot close its server: ${messageOf(error)}`);
     }
@@ -355,38 +371,5 @@ async function handOver(member: AnyGroup): Promise<boolean> {
     const line = `${log.subject} could not transfer the leadership`;
     log.write("warn", "transfer", `${line}: ${messageOf(error)}`);
     return false;
-  }
-}
-
-/** A server of `node:http`, `node:http2` or `node:net`. */
-interface NodeServer {
-  once(event: "close", listener: () => void): void;
-  prependListener(
-    event: "request",
-    listener: (
-      request: { readonly httpVersionMajor: number },
-      response: { setHeader(name: string, value: string): void },
-    ) => void,
-  ): void;
-  closeIdleConnections?(): void;
-}
-
-function isNodeServer(value: unknown): value is NodeServer {
-  return isObject(value) && "listening" in value && "prependListener" in value;
-}
-
-/**
- * Waits for a server whose `close` was called. On its own, such a server would
- * keep serving its open connections for as long as they are busy.
- */
-async function closed(server: NodeServer, signal: AbortSignal): Promise<void> {
-  const isClosed = new Promise<void>((resolve) => server.once("close", resolve))
-    .then(() => true);
-  server.prependListener("request", ({ httpVersionMajor }, response) => {
-    if (httpVersionMajor === 1) response.setHeader("connection", "close");
-  });
-  while (!await Promise.race([isClosed, sleep(IDLE_MS, { signal })])) {
-    if (signal.aborted) return;
-    server.closeIdleConnections?.();
   }
 }
