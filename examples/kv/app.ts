@@ -87,6 +87,10 @@ const checkRequest: MiddlewareHandler = (c, next) => {
   } catch {
     throw new Refusal(400, "badRequest", "Expected percent-encoded UTF-8");
   }
+  // A resumed upload would replace the value with its tail (RFC 9110, 14.5).
+  if (c.req.header("content-range") !== undefined) {
+    throw new Refusal(400, "badRequest", "Content-Range is not supported");
+  }
   return next();
 };
 

@@ -25,10 +25,13 @@ export async function serve(settings: Settings): Promise<void> {
   let app = startingApp;
   const handle = getRequestListener(
     (request) => app.fetch(request),
-    { errorHandler: respondToUnreadable },
+    // HAProxy's health checks have no Host header, so they need a default.
+    { hostname: "localhost", errorHandler: respondToUnreadable },
   );
   const server = createServer((request, response) => {
     limitChunks(request);
+    // A cache could otherwise serve an old value, or an old 404.
+    response.setHeader("cache-control", "no-store");
     // A pipelined request gets the socket, and may run, after the previous one.
     if (response.socket !== null) handle(request, response);
     else response.once("socket", () => handle(request, response));
@@ -50,10 +53,8 @@ export async function serve(settings: Settings): Promise<void> {
   shutDownOnSignal(host, {
     signal: settings.exitWithStdin ? endOfStdin() : undefined,
     drainMs: settings.drain,
-    close() {
-      closing.abort(); // Open watches would keep the server from closing.
-      return server.close();
-    },
+    server,
+    close: () => closing.abort(), // Watches would keep the server from closing.
   });
 
   // A catalog is a Raft group that lists other groups, so that each host knows

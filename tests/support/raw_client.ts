@@ -65,6 +65,18 @@ export class RawClient {
     this.#socket.resume();
   }
 
+  /** Sends a request, and returns as much of its response as arrives. */
+  async ask(request: string): Promise<string> {
+    const start = this.#text.length;
+    const response = () => this.#text.slice(start);
+    this.send(request);
+    while (!isWhole(response()) && !this.#socket.destroyed) {
+      const more = new Promise((resolve) => this.#socket.once("data", resolve));
+      await Promise.race([more, this.closed]);
+    }
+    return response();
+  }
+
   /** Waits until the received text equals `text`. */
   async received(text: string): Promise<void> {
     while (this.#text !== text) {

@@ -97,7 +97,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/verify\/conformance\/main_test/,
   /^tests\/e2e\/simulator\//,
   /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|explore\/|hostile\/|machines\/threads_test|simulator\/)/,
-  /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example))_test/,
+  /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example|proxy))_test/,
   /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|http\/|server\/))/,
 ];
 

@@ -1,0 +1,99 @@
+/** Tests what proxies, caches and load balancers need from the example. */
+import { assertEquals, assertMatch } from "@std/assert";
+import { after, before, describe, it } from "node:test";
+import { balsa } from "../../../support/cli/run.ts";
+import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
+import { buildProgram } from "../../../support/e2e/examples/kv/program.ts";
+import {
+  assertAnswersProbe,
+  assertDrains,
+  assertNotCached,
+  CLOSE,
+  targetOf,
+} from "../../../support/e2e/proxy_requests.ts";
+import { RUNTIMES } from "../../../support/e2e/runtimes.ts";
+import { RawClient } from "../../../support/raw_client.ts";
+
+for (const runtime of RUNTIMES) {
+  describe(`examples/kv behind a proxy, on ${runtime}`, () => {
+    let cluster: KvCluster;
+
+    async function ask(id: number, path: string, init?: RequestInit) {
+      const url = cluster.url(id) + path;
+      const response = await fetch(url, { ...init, redirect: "manual" });
+      const { headers, status } = response;
+      return { headers, status, text: await response.text() };
+    }
+
+    // Both members listen on all interfaces, but only member 2 has --advertise.
+    before(async () => {
+      const programs = [buildProgram(runtime)];
+      cluster = await KvCluster.create({ programs, size: 2 });
+      await Promise.all(cluster.ids.map((id) =>
+        cluster.launch(id, [
+          ...cluster.serveArguments(id),
+          ...["--insecure", `--http=0.0.0.0:${cluster.port(id, "http")}`],
+          ...id === 2 ? ["--advertise=kv-2.example:80"] : [],
+        ]).line(/^ready/)
+      ));
+      await cluster.caughtUp();
+    });
+    after(() => cluster.close());
+
+    it("refuses a partial PUT, and keeps the value", async () => {
+      await ask(1, "/kv/a", { method: "PUT", body: "foobar" });
+      const headers = { "content-range": "bytes 3-5/6" };
+      const init = { method: "PUT", body: "bar", headers };
+      for (const path of ["/kv/a", "/cluster/1?key=a&value=bar"]) {
+        assertEquals((await ask(1, path, init)).status, 400);
+      }
+      assertEquals((await ask(1, "/kv/a")).text, "foobar");
+    });
+
+    it("lets no cache store a value, its absence or a health check", async () => {
+      const reads = ["/kv/a", "/kv/missing", "/kv", "/cluster/1?key=a"];
+      for (const path of [...reads, "/healthz", "/readyz"]) {
+        await assertNotCached(cluster.url(1) + path);
+      }
+    });
+
+    it("answers health checks without a Host header", async () => {
+      for (const path of ["/healthz", "/livez", "/readyz"]) {
+        await assertAnswersProbe(cluster.url(1) + path);
+      }
+    });
+
+    it("redirects to an advertised address, but never to a wildcard", async () => {
+      const path = "/kv/a?forward=no";
+      const askFollowerOf = async (leader: number) => {
+        const endpoint = `--endpoint=${cluster.url(1)}`;
+        const { code, err } = await balsa("transfer", `${leader}`, endpoint);
+        assertEquals(code, 0, err);
+        await cluster.caughtUp();
+        return await ask(3 - leader, path, { method: "PUT" });
+      };
+      const refusal = await askFollowerOf(1);
+      assertEquals(refusal.headers.get("location"), null);
+      assertMatch(refusal.text, /"notLeader".*"notAppended"/);
+      const { headers } = await askFollowerOf(2);
+      assertEquals(headers.get("location"), `http://kv-2.example:80${path}`);
+    });
+
+    it("announces the end of every busy connection, and fails no request", async () => {
+      const url = `${cluster.url(1)}/kv/a`;
+      // This request begins before the signal, and ends after it.
+      const slow = new RawClient(targetOf(url)).send(
+        "PUT /kv/b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\na",
+      );
+      const [{ code }, response] = await assertDrains(url, () =>
+        Promise.all([
+          cluster.end(1, "SIGTERM"),
+          cluster.process(1).line(/is stopping/, "err")
+            .then(() => slow.send("b").answer),
+        ]), "PUT");
+      assertMatch(response, /^HTTP\/1\.1 200 /);
+      assertMatch(response, CLOSE);
+      assertEquals(code, 0);
+    });
+  });
+}
