@@ -18,6 +18,7 @@ export default {
   async fetch(request: Request, env: object): Promise<Response> {
     const { commands, queries } = counter.connect(env);
     const total = request.method === "POST" ? commands.add(1) : queries.total();
-    return Response.json(await total);
+    const headers = { "cache-control": "no-store" };
+    return Response.json(await total, { headers });
   },
 };

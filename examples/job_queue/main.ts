@@ -86,13 +86,18 @@ app.use(except(
   refuseForeignPages([hostname, ...urls.map((url) => url.hostname)]),
 ));
 app.route("/rpc", rpc);
+app.use((c, next) => {
+  c.header("cache-control", "no-store"); // A deployment can change all of these.
+  return next();
+});
 app.get("/", (c) => c.html(page));
 app.get(
   "/page.js",
   (c) => c.body(script.default, 200, { "content-type": "text/javascript" }),
 );
-app.get("/origins", (c) => c.json(origins));
+// HTTP_URL may be unreachable for a browser, as 0.0.0.0 is.
+app.get("/origins", (c) => c.json(env.PUBLIC_URLS ? origins : []));
 
 const server = serve({ fetch: app.fetch, hostname, port: Number(port || 80) });
 console.log(`Member ${queue.id}: ${env.HTTP_URL}, dashboard at /admin`);
-shutDownOnSignal(queue, { close: () => server.close(), drainMs: env.DRAIN_MS });
+shutDownOnSignal(queue, { server, drainMs: env.DRAIN_MS });

@@ -56,6 +56,10 @@ app.route(
 );
 app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
 app.use(bodyLimit({ maxSize: 16_384 }));
+app.use((c, next) => {
+  c.header("cache-control", "no-store"); // A cache would serve old stock levels.
+  return next();
+});
 
 app.get("/products", async (c) => c.json(await orm.select().from(products)));
 app.post("/products", async (c) => {
@@ -120,7 +124,4 @@ const server = serve(
   { fetch: app.fetch, hostname, port: Number(port || 80) },
   () => console.log(`The dashboard is at ${env.HTTP_URL}/admin`),
 );
-shutDownOnSignal(db.group, {
-  close: () => server.close(),
-  drainMs: env.DRAIN_MS,
-});
+shutDownOnSignal(db.group, { server, drainMs: env.DRAIN_MS });

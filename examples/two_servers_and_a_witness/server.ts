@@ -9,6 +9,7 @@ import {
   WebSocketTransport,
 } from "@balsa/raft/transports/websocket";
 import { Hono } from "hono";
+import { except } from "hono/combine";
 import * as z from "zod";
 import { clusterOf } from "./cluster.ts";
 
@@ -38,6 +39,12 @@ const counter = startMember({
 
 const app = new Hono();
 app.use(refuseForeignPages(env.ADDRESS ? [new URL(env.ADDRESS).hostname] : []));
+app.use(except("/raft", async (c, next) => {
+  await next();
+  c.header("cache-control", "no-store");
+  // Let a proxy give up its connections before the process exits.
+  if ((await counter).status().draining) c.header("connection", "close");
+}));
 app.get("/", async (c) => c.json(await (await counter).queries.total()));
 app.post("/", async (c) => c.json(await (await counter).commands.add(1)));
 app.get("/explain", async (c) => c.json((await counter).explain()));
@@ -64,7 +71,13 @@ if ("Deno" in globalThis) {
   app.get("/raft", (c) => c.body(null, server.upgrade(c.req.raw) ? 200 : 426));
   const server = Reflect.get(globalThis, "Bun").serve({
     ...listen,
-    fetch: app.fetch,
+    // Without a Host header, as in HAProxy's health checks, the URL is relative.
+    fetch: (request: Request) =>
+      app.fetch(
+        request.url.startsWith("/")
+          ? new Request(`http://localhost${request.url}`, request)
+          : request,
+      ),
     websocket: bunHandler(transport),
     idleTimeout: 30,
   });

@@ -10,6 +10,11 @@ import { askAsForeignHost } from "../../support/e2e/foreign_host.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
+import {
+  assertAnswersProbe,
+  assertDrains,
+  assertNotCached,
+} from "../../support/e2e/proxy_requests.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";
 import {
   callTutorial,
@@ -164,6 +169,14 @@ describe(`the program in ${TUTORIAL}`, () => {
     await assertClientWorks();
     start(leader);
     await ready(leader);
+  });
+
+  it("works behind a proxy", async () => {
+    await assertAnswersProbe(`${origin(1)}/admin/readyz`);
+    await assertNotCached(`${origin(1)}/admin/readyz`);
+    await assertDrains(`${origin(1)}/admin/livez`, () => stop(1, "SIGTERM"));
+    start(1);
+    await ready(1);
   });
 
   it("serves the dashboard, and protects its data with the token", async () => {

@@ -8,6 +8,11 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
+import {
+  assertAnswersProbe,
+  assertDrains,
+  assertNotCached,
+} from "../../support/e2e/proxy_requests.ts";
 import { commandFor, type Runtime } from "../../support/e2e/runtimes.ts";
 import { Workerd } from "./workerd.ts";
 
@@ -41,8 +46,8 @@ class Server {
     this.#child.onLine("err", console.error);
   }
 
-  async kill(): Promise<void> {
-    await this.#child?.signal("SIGKILL");
+  async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
+    await this.#child?.signal(signal);
   }
 
   /** Returns `undefined` if the request fails. */
@@ -157,6 +162,17 @@ describe("two servers and a witness in a Durable Object", () => {
     assert(!explanation.serving);
     leader.start();
     await untilHealthy();
+  });
+
+  it("work behind a proxy", async () => {
+    for (const [server, port] of [[deno, denoPort], [bun, bunPort]] as const) {
+      await untilHealthy();
+      const url = `http://127.0.0.1:${port}/`;
+      await assertAnswersProbe(`${url}status`);
+      await assertNotCached(url);
+      await assertDrains(url, () => server.kill("SIGTERM"));
+      server.start();
+    }
   });
 
   it("readmit a server that has lost its disk", async () => {

@@ -6,6 +6,11 @@ import { bundle } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
+import {
+  assertAnswersProbe,
+  assertDrains,
+  assertNotCached,
+} from "../../support/e2e/proxy_requests.ts";
 import { commandFor, SQLITE_RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { until } from "../../support/waiting.ts";
 
@@ -37,7 +42,6 @@ describe("examples/sqlite", () => {
         RAFT_SECRET: "only-for-members-on-this-host-0123",
         ADMIN_TOKEN: "local-token",
         DATA_DIRECTORY: `${directory}/${at}`,
-        DRAIN_MS: "0",
       };
       const command = commandFor(runtime, `${directory}/main.mjs`);
       return new TestProcess(command, { env });
@@ -91,8 +95,14 @@ describe("examples/sqlite", () => {
     ));
     assertSales(results, unknownCount);
 
-    for (const server of servers) {
-      const { code, err } = await server.signal("SIGTERM");
+    await assertNotCached(`http://${addresses[0]}/products`);
+    for (const [at, server] of servers.entries()) {
+      const url = `http://${addresses[at]}/admin/livez`;
+      await assertAnswersProbe(url);
+      const { code, err } = await assertDrains(
+        url,
+        () => server.signal("SIGTERM"),
+      );
       assertEquals(code, 0, err);
     }
     await start();
