@@ -45,7 +45,7 @@ export function preparePeers(): string {
 function missing(problem: string): Error {
   const libraries = Object.values(PACKAGES).join(" ");
   return new Error(
-    `Cannot measure the peers: ${problem}\nOn Debian 12, run: apt install etcd-server golang-go ${libraries}`,
+    `Cannot measure the peers: ${problem}\nOn Debian 12, run: apt install etcd-server golang-go ${libraries}\nThen upgrade hashicorp/raft to 1.5, as bench/RESULTS.md describes`,
   );
 }
 

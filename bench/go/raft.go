@@ -58,6 +58,8 @@ func startRaft(directory string) (members []*raft.Raft) {
 		config.LocalID = raft.ServerID(fmt.Sprint(id))
 		// The highest value that is allowed. The default would limit batches to 64.
 		config.MaxAppendEntries = 1024
+		// Without it, batches stay small when there are few cores.
+		config.BatchApplyCh = true
 		config.LogOutput = io.Discard
 		transport := must(raft.NewTCPTransport("127.0.0.1:0", nil, 3, timeout, io.Discard))
 		store := must(raftboltdb.NewBoltStore(filepath.Join(directory, fmt.Sprint(id))))
