@@ -5,9 +5,8 @@
  * @module
  */
 import { join } from "node:path";
-import process from "node:process";
 import { freePorts } from "../tests/support/ports.ts";
-import { type LoadFigures, summarizeLoad } from "./load.ts";
+import { type LoadFigures, measureCalls } from "./load.ts";
 import { type Sample, START_SAMPLE } from "./sample_machines.ts";
 
 interface LibraryLoad {
@@ -32,26 +31,6 @@ export async function measureCommands(load: LibraryLoad): Promise<LoadFigures> {
   await leader.prepare?.();
 
   const callers = Array.from({ length: load.inFlight }, leader.newCaller);
-  const run = async (calls: number, endAt: number) => {
-    const took: number[] = [];
-    await Promise.all(callers.map(async (call) => {
-      for (let last = performance.now(); last < endAt && took.length < calls;) {
-        await call();
-        const now = performance.now();
-        took.push(now - last);
-        last = now;
-      }
-    }));
-    return took;
-  };
-  await run(load.warmupCalls, Infinity);
-
-  const before = process.cpuUsage();
-  const startedAt = performance.now();
-  const took = await run(Infinity, startedAt + 1_000 * load.seconds);
-  const seconds = (performance.now() - startedAt) / 1_000;
-  const { system, user } = process.cpuUsage(before);
-  return summarizeLoad({ failures: 0, took }, seconds, [
-    (system + user) / 1_000,
-  ]);
+  await measureCalls(callers, { count: load.warmupCalls });
+  return await measureCalls(callers, { seconds: load.seconds });
 }

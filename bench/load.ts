@@ -1,9 +1,11 @@
 /**
  * The load generator for HTTP. It keeps a number of requests in flight and needs
- * little CPU time itself. It runs in a separate process.
+ * little CPU time itself. It runs in a separate process. `measureCalls` does the same
+ * for functions.
  *
  * @module
  */
+import process from "node:process";
 import { sleep } from "../src/util/timers.ts";
 import { processorMs } from "../tests/support/processes.ts";
 import { Connection, KEY_LENGTH, type Kind } from "./requests.ts";
@@ -149,8 +151,37 @@ class Client {
   }
 }
 
+/**
+ * Lets each caller make one call after the other until a limit is reached. The
+ * CPU time is that of this process.
+ */
+export async function measureCalls(
+  callers: readonly (() => Promise<unknown>)[],
+  { count = Infinity, seconds = Infinity }: {
+    count?: number;
+    seconds?: number;
+  },
+): Promise<LoadFigures> {
+  const took: number[] = [];
+  const before = process.cpuUsage();
+  const startedAt = performance.now();
+  const endAt = startedAt + 1_000 * seconds;
+  await Promise.all(callers.map(async (call) => {
+    for (let last = performance.now(); last < endAt && count-- > 0;) {
+      await call();
+      const now = performance.now();
+      took.push(now - last);
+      last = now;
+    }
+  }));
+  const elapsed = (performance.now() - startedAt) / 1_000;
+  const { system, user } = process.cpuUsage(before);
+  const cpuMs = (system + user) / 1_000;
+  return summarizeLoad({ failures: 0, took }, elapsed, [cpuMs]);
+}
+
 /** Returns the results of a run from the durations of its requests. */
-export function summarizeLoad(
+function summarizeLoad(
   { failures, took }: Pick<Run, "failures" | "took">,
   seconds: number,
   cpuMs: readonly number[],

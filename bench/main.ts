@@ -7,7 +7,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { constants, tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
@@ -19,6 +19,7 @@ import { measureGroups } from "./groups.ts";
 import { measureLibrary, measureMachines } from "./library.ts";
 import { describeMachine } from "./machine.ts";
 import { measureFailover, measureMemory } from "./members.ts";
+import { measurePostgres } from "./postgres.ts";
 import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
 import { measureRpc } from "./rpc.ts";
@@ -27,14 +28,15 @@ import { type Context, measureServers } from "./servers.ts";
 import { measureSqlite } from "./sqlite.ts";
 import { measureLargeSqlite } from "./sqlite_large.ts";
 import { formatTable, type Table } from "./stats.ts";
+import { measureWorkers } from "./workers.ts";
 import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
-  ...["library", "machines", "rows", "rpc", "groups"] as const,
+  ...["library", "machines", "rows", "rpc", "groups", "workers"] as const,
   ...["server", "memory", "failover", "runtimes", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
-const MORE = ["distant", "sqlite", "sqlite-large"] as const;
+const MORE = ["postgres", "distant", "sqlite", "sqlite-large"] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
 const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
@@ -43,11 +45,13 @@ const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
   rows: measureRows,
   rpc: measureRpc,
   groups: measureGroups,
+  workers: measureWorkers,
   server: measureServers,
   memory: measureMemory,
   failover: measureFailover,
   runtimes: measureRuntimes,
   secret: measureSecret,
+  postgres: measurePostgres,
   distant: measureDistant,
   sqlite: measureSqlite,
   "sqlite-large": measureLargeSqlite,
@@ -132,12 +136,14 @@ async function main(): Promise<void> {
     return;
   }
   const directory = await mkdtemp(join(data, "balsa-bench-"));
-  process.once("SIGINT", () => {
-    killAll();
-    // The processes may still write until they have ended.
-    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
-    process.exit(130);
-  });
+  for (const name of ["SIGHUP", "SIGINT", "SIGTERM"] as const) {
+    process.once(name, () => {
+      killAll();
+      // The processes may still write until they have ended.
+      rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+      process.exit(128 + constants.signals[name]);
+    });
+  }
   try {
     const runtime = prepareRuntime(given.runtime, directory);
     const context: Context = {

@@ -53,9 +53,17 @@ export async function serveMember(
     memory: usedBytes,
     ...actions,
   };
+  await serveActions(all, reply);
+}
+
+/** Answers requests, and exits when standard input ends. */
+export async function serveActions(
+  actions: Actions,
+  reply: (result: unknown) => void,
+): Promise<void> {
   for await (const line of createInterface({ input: process.stdin })) {
     const { action, input } = REQUEST.parse(JSON.parse(line));
-    const run = all[action];
+    const run = actions[action];
     if (run === undefined) throw new Error(`There is no action "${action}"`);
     reply(await run(input) ?? null);
   }

@@ -76,11 +76,18 @@ export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
  * `entry.ts`, `node:sqlite` would keep all benchmarks from starting on Node 20.
  */
 export function withSqlite(runtime: Runtime): Runtime {
-  const bench = runtime.programs.bench.with(
-    -1,
-    bundleOf("bench/sqlite_entry.ts"),
-  );
-  if (runtime.name === "node") bench[0] = findNode24();
+  const node = runtime.name === "node" ? findNode24() : undefined;
+  return withEntry(runtime, "bench/sqlite_entry.ts", node);
+}
+
+/** Returns a runtime that runs a bundle of `source` instead of `entry.ts`. */
+export function withEntry(
+  runtime: Runtime,
+  source: string,
+  executable?: string,
+): Runtime {
+  const bench = runtime.programs.bench.with(-1, bundleOf(source));
+  if (executable !== undefined) bench[0] = executable;
   return { ...runtime, programs: { ...runtime.programs, bench } };
 }
 
@@ -112,14 +119,18 @@ export class Child {
   readonly #lines: AsyncIterator<string>;
   readonly #exited: Promise<void>;
 
-  /** Starts a command. `name` is for messages. */
-  constructor(name: string, [file = "", ...args]: readonly string[]) {
+  /** Starts a command. `name` is for messages, and `killSignal` for `killAll`. */
+  constructor(
+    name: string,
+    [file = "", ...args]: readonly string[],
+    killSignal: NodeJS.Signals = "SIGKILL",
+  ) {
     this.#name = name;
     const child = spawn(file, args, { cwd: ROOT });
     // If the process has ended, `line` reports it.
     child.stdin.on("error", () => {});
     this.#process = child;
-    children.add(child);
+    children.set(child, killSignal);
     this.#exited = new Promise((resolve) => {
       child.once("close", () => {
         children.delete(child);
@@ -137,6 +148,11 @@ export class Child {
   /** Process id, for measuring CPU time. */
   get pid(): number {
     return this.#process.pid ?? this.#fail("it has no process id");
+  }
+
+  /** @throws {Error} With the process's last messages, if it has ended. */
+  assertRunning(): void {
+    if (!children.has(this.#process)) this.#fail("it has ended");
   }
 
   /**
@@ -179,11 +195,11 @@ export class Child {
   }
 }
 
-const children = new Set<ChildProcess>();
+const children = new Map<ChildProcess, NodeJS.Signals>();
 
 /** Kills all processes that are still running. */
 export function killAll(): void {
-  for (const child of children) signal(child, "SIGKILL");
+  for (const [child, name] of children) signal(child, name);
 }
 
 /** Returns the resident memory of a process on Linux. */
