@@ -59,7 +59,8 @@ export type RaftErrorCode =
   /**
    * The leader runs a release that does not know the command, so the call had
    * no effect. Try again when the rolling upgrade has reached the leader.
-   * A remote call also fails with this code if `rpcApp` does not expose it, and
+   * A remote call also fails with this code if `rpcApp` does not expose it
+   * or lacks the client's protocol version, and
    * its `outcome` may then be `unknown`.
    */
   | "unknownCommand"

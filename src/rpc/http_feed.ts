@@ -10,7 +10,7 @@ import { sleep } from "../util/timers.ts";
 import { backoffMs } from "./failover.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { openStream, spreadOut } from "./http_stream.ts";
-import { ROUTE, TIMEOUT_MS } from "./protocol.ts";
+import { TIMEOUT_MS } from "./protocol.ts";
 import { takeTurn, untilVisible } from "./stream_turns.ts";
 
 export async function* follow<E>(
@@ -31,7 +31,7 @@ export async function* follow<E>(
       ? ""
       : `?${new URLSearchParams({ after })}`;
     const messages = openStream(context, failover, {
-      path: ROUTE + query,
+      search: query,
       headers: () => readHeaders(context),
       deadline: hasConnected ? Infinity : clock.now() + TIMEOUT_MS,
       signal: turn.signal,

@@ -32,7 +32,6 @@ import {
   MAX_SHARED_CALLS,
   MAX_SHARED_LENGTH,
   type Result,
-  ROUTE,
   type SentCall,
   TIMEOUT_MS,
 } from "./protocol.ts";
@@ -217,7 +216,6 @@ class SharedStream {
     this.#onChange = () => unanswered.size === 0 && outdated.abort();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
     const messages = openStream(this.#http, this.#failover, {
-      path: ROUTE,
       body: JSON.stringify({ type: "live", calls }),
       headers: () => Promise.resolve(this.#headers),
       deadline: this.#http.clock.now() + TIMEOUT_MS,

@@ -20,15 +20,15 @@ import {
   request,
   toFailure,
 } from "./http.ts";
-import { PING_MS } from "./protocol.ts";
+import { PING_MS, ROUTE } from "./protocol.ts";
 import type { Turn } from "./stream_turns.ts";
 
 /** The messages of one connection, and why it has ended. */
 type Connection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
 
 export interface StreamRequest {
-  /** Includes the query string. */
-  readonly path: string;
+  /** A query string. */
+  readonly search?: string;
   readonly body?: string;
   readonly headers: () => Promise<HeaderRecord>;
   /** For the first message. */
@@ -81,7 +81,7 @@ export async function* openStream(
 async function* listen(
   context: HttpContext,
   { address, signal: overtaken }: Attempt,
-  { body, headers, path, signal: ended, turn }: StreamRequest,
+  { body, headers, search = "", signal: ended, turn }: StreamRequest,
 ): Connection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, overtaken, ended);
@@ -96,7 +96,7 @@ async function* listen(
   });
   try {
     const given = await inTime(headers());
-    const url = address + path;
+    const url = address + ROUTE + search;
     const response = await inTime(request(context, url, given, signal, body));
     const type = response.headers.get("content-type");
     const isStream = type?.startsWith("text/event-stream");

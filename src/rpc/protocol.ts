@@ -2,7 +2,8 @@
  * What `connect` and `rpcApp` agree on.
  *
  * All calls go to one route, whose path is only the version. A request is JSON with
- * one call or a list of `calls`. Its response is JSON, or CBOR if it accepts that.
+ * one call or a list of `calls`. Served calls get CBOR if `Accept` is exactly
+ * `CBOR_TYPE`. Refusals and streams are always JSON.
  *
  * **Compatibility.** Tabs outlive deployments, so within a version:
  *
@@ -81,7 +82,7 @@ export interface Result {
   };
 }
 
-/** Without `calls`, and if the whole request fails, the body itself is the result. */
+/** Without `calls`, or if the whole request fails, the body itself is the result. */
 export interface ResponseBody extends Result {
   /** `null` means that the call needs a new request, and had no effect in this one. */
   readonly results?: readonly (Result | null)[];

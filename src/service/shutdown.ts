@@ -214,7 +214,13 @@ class Shutdown {
       this.#drain?.begin();
       await sleep(drainMs);
     }
-    const closing = Promise.all([this.#closeServer(), this.#close()]);
+    const closing = Promise.all(
+      [this.#closeServer(), this.#close()].map((it) =>
+        it.catch((error) =>
+          this.#report(`cannot close its server: ${messageOf(error)}`)
+        )
+      ),
+    );
     const tasks = reason === null
       ? []
       : listMembers(this.#target).map(drainTasks);
@@ -302,16 +308,12 @@ class Shutdown {
   }
 
   async #close(): Promise<void> {
-    try {
-      // No `await` here: a server without connections closes in the next tick.
-      const result = this.#settings.close?.();
-      // The `close` of `node:http` returns the server instead of a promise.
-      await (isNodeServer(result)
-        ? new ServerDrain(result).closed(this.#done.signal)
-        : result);
-    } catch (error) {
-      this.#report(`cannot close its server: ${messageOf(error)}`);
-    }
+    // No `await` here: a server without connections closes in the next tick.
+    const result = this.#settings.close?.();
+    // The `close` of `node:http` returns the server instead of a promise.
+    await (isNodeServer(result)
+      ? new ServerDrain(result).closed(this.#done.signal)
+      : result);
   }
 
   async #stop(): Promise<void> {
