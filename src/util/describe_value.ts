@@ -19,6 +19,8 @@ export function closestTo(
   let closest: string | undefined;
   let fewest = MAX_EDIT_DISTANCE + 1;
   for (const one of known) {
+    // The name may come from a request, and a megabyte would take seconds.
+    if (name.length > one.length + MAX_EDIT_DISTANCE) continue;
     const wrong = editDistance(name.toLowerCase(), one.toLowerCase());
     // Most letters must be right. Otherwise, short words would count as
     // misspellings of each other, such as "node" and "role".
