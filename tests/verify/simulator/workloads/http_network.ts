@@ -11,6 +11,7 @@
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import type { FeedPipe } from "../../../../src/rpc/feeds.ts";
+import { CBOR_TYPE, type RequestBody } from "../../../../src/rpc/protocol.ts";
 import { RpcServer } from "../../../../src/rpc/server.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
@@ -59,20 +60,31 @@ export class HttpNetwork {
   readonly fetch = (url: string, init: RequestInit): Promise<Response> =>
     new Promise((resolve, reject) => {
       const { time, world } = this.#group;
-      const attempt = this.#traffic.sent(url, init);
-      const isServed = () => !world.isCalm || url.endsWith("/live");
+      const body: RequestBody | undefined = init.body
+        ? JSON.parse(`${init.body}`)
+        : undefined;
+      const isLive = body?.type === "live";
+      const attempt = body && !isLive
+        ? this.#traffic.sent(body, init.signal)
+        : undefined;
+      const isServed = () => !world.isCalm || isLive;
       const receive = async (response: Response) => {
         const { headers, status } = response;
         if (attempt === undefined && response.ok) return resolve(response);
-        const text = await response.text();
-        attempt?.ended(text);
-        resolve(new Response(text, { status, headers: sized(headers, text) }));
+        const bytes = new Uint8Array(await response.arrayBuffer());
+        // A member that has served a call responds in CBOR.
+        attempt?.ended(
+          headers.get("content-type") === CBOR_TYPE ? bytes : undefined,
+        );
+        resolve(
+          new Response(bytes, { status, headers: sized(headers, bytes) }),
+        );
       };
       const reset = () => {
         if (url.startsWith(BALANCER)) {
           return void receive(new Response("Bad Gateway", { status: 502 }));
         }
-        attempt?.ended("");
+        attempt?.ended();
         reject(new TypeError("Connection reset"));
       };
       const send = () => {
@@ -89,7 +101,7 @@ export class HttpNetwork {
             .run(() => {
               attempt?.arrived();
               return isServed()
-                ? this.#serve(member, url, init)
+                ? this.#serve(member, url, init, attempt === undefined)
                 : Promise.resolve(undefined);
             })
             .then(respond, (error) => {
@@ -157,25 +169,21 @@ export class HttpNetwork {
     member: SimMember,
     url: string,
     { signal, ...init }: RequestInit,
+    isStream: boolean,
   ): Promise<Response | undefined> {
     const server = this.#serverOf(member);
     if (server === undefined) return undefined;
-    const [, route, name = ""] = new URL(url).pathname.split("/");
-    if (route === "watch" && signal) {
-      const request = new Request(url, init);
-      return await server.watch(request, this.#openPipe(member, signal));
+    const pipe = isStream && signal
+      ? this.#openPipe(member, signal)
+      : undefined;
+    if (init.body === undefined) {
+      return await server.watch(new Request(url, init), pipe);
     }
-    const headers = sized(init.headers, `${init.body}`);
-    if (route === "live" && signal) {
-      const request = new Request(url, { ...init, headers });
-      return await server.live(request, this.#openPipe(member, signal));
-    }
-    const type = route === "commands" ? "command" : "query";
-    return await server.call(
-      new Request(url, { ...init, headers }),
-      type,
-      name,
+    const headers = sized(
+      init.headers,
+      new TextEncoder().encode(`${init.body}`),
     );
+    return await server.call(new Request(url, { ...init, headers }), pipe);
   }
 
   /** Servers differ in what they admit, and so do the copies of a request. */
@@ -249,8 +257,8 @@ export function toUrl({ id }: SimMember): string {
 }
 
 /** A body without a length is read as a stream, whose chunks runtimes choose. */
-function sized(given: RequestInit["headers"], body: string): Headers {
+function sized(given: RequestInit["headers"], body: Uint8Array): Headers {
   const headers = new Headers(given);
-  headers.set("content-length", `${new TextEncoder().encode(body).length}`);
+  headers.set("content-length", `${body.length}`);
   return headers;
 }

@@ -4,10 +4,13 @@
  *
  * @module
  */
+import { decodeResponse } from "../../../../src/codec/client_cbor.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
-import type { Fields } from "../../../../src/rpc/bodies.ts";
-import { parseBody } from "../../../../src/rpc/http.ts";
-import type { Result } from "../../../../src/rpc/protocol.ts";
+import type {
+  RequestBody,
+  ResponseBody,
+  Result,
+} from "../../../../src/rpc/protocol.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { RemoteMark } from "../marks.ts";
 import type { RemoteChecks, RemoteCommand } from "./remote_checks.ts";
@@ -16,8 +19,8 @@ import type { RemoteChecks, RemoteCommand } from "./remote_checks.ts";
 interface ObservedAttempt {
   /** Reports that a copy has reached a member. */
   arrived(): void;
-  /** Reports a response, or a reset with an empty text. */
-  ended(text: string): void;
+  /** Reports a reset or a response, with its body if that is CBOR. */
+  ended(cbor?: Uint8Array): void;
 }
 
 interface Attempt {
@@ -38,13 +41,13 @@ export class RemoteTraffic {
     this.#marks = marks;
   }
 
-  /** Returns `undefined` for the request of a stream. */
-  sent(url: string, init: RequestInit): ObservedAttempt | undefined {
-    if (init.body === undefined || url.endsWith("/live")) return undefined;
-    const fields: Fields = JSON.parse(`${init.body}`);
-    const { calls = [fields], once } = fields;
-    const isQuery = url.includes("/queries/");
-    const attempt = { signal: init.signal, hasEnded: false };
+  /** Reports a request with commands or queries. */
+  sent(
+    { calls, once, type }: RequestBody,
+    signal: Attempt["signal"],
+  ): ObservedAttempt {
+    const isQuery = type === "query";
+    const attempt = { signal, hasEnded: false };
     let commands: RemoteCommand[] = [];
     let earlier: Attempt[] = [];
     if (typeof once === "object") {
@@ -65,10 +68,11 @@ export class RemoteTraffic {
           this.#marks.hit("remoteKeyArrivedAfterBug");
         }
       },
-      ended: (text) => {
+      ended: (cbor) => {
         if (!isOpen(attempt)) return;
         attempt.hasEnded = true;
-        const { index, results = [] } = parseBody(text);
+        if (cbor === undefined) return;
+        const { index, results = [] } = decodeResponse(cbor) as ResponseBody;
         if (index === undefined) return;
         this.#queriedIndex = isQuery ? index : undefined;
         this.#countRefusals(results);
