@@ -38,18 +38,20 @@ const VALUES = [
 
 const ATTACKS: Record<string, (target: Target) => Promise<unknown>> = {
   "malformed fields": sendMalformed,
-  "tags without credentials": (it) => flood(it, `{"$set":[]}`, 80_000, {}),
-  "300,000 wrong items": (it) => flood(it, "{}", 300_000, MALLORY),
-  "wrong items within the limit": (it) => flood(it, "{}", 4_990, MALLORY),
+  "tags without credentials": (it) => flood(it, `{"$set":[]}`, 3_300, {}, 403),
+  "80,000 tags without credentials": (it) =>
+    flood(it, `{"$set":[]}`, 80_000, {}, 413),
+  "300,000 wrong items": (it) => flood(it, "{}", 300_000, MALLORY, 413),
+  "wrong items within the limit": (it) => flood(it, "{}", 4_990, MALLORY, 400),
   "unfinished bodies": ({ rpc }) =>
     holdSockets(
       rpc,
       800,
-      "POST /commands/echo HTTP/1.1\r\nhost: a\r\ncontent-length: 1000001\r\n\r\n" +
+      "POST /v1 HTTP/1.1\r\nhost: a\r\ncontent-length: 1000001\r\n\r\n" +
         " ".repeat(1e6),
     ),
   "unread feeds": ({ rpc }) =>
-    holdSockets(rpc, 300, "GET /watch HTTP/1.1\r\nhost: a\r\nuser: m\r\n\r\n"),
+    holdSockets(rpc, 300, "GET /v1 HTTP/1.1\r\nhost: a\r\nuser: m\r\n\r\n"),
 };
 
 /** Returns the violations. */
@@ -153,17 +155,22 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
     const row = `"table":${or('"rows"')},"key":${any()},"etag":${or('""')}`;
     const call = () => or(`{"name":${or('"echo"')},"input":${any()}}`);
     const list = or(`[${call()},null,${call()}]`);
-    const calls: [string, string?][] = [
-      ["/commands/$batch", `{"calls":${list},"once":${or(once)}}`],
-      ["/queries/$batch", `{"calls":${list},"timeoutMs":${any()}}`],
-      ["/commands/echo", `{"input":${any()},"once":${or(once)}}`],
-      ["/commands/order", `{"input":${any()},"idempotencyKey":${any()}}`],
-      ["/queries/cursor", `{"consistency":${any()},"timeoutMs":${any()}}`],
-      [`/watch?after=${inUrl()}`],
+    const hints = or(`{"isFailover":${or("true")},"later":${any()}}`);
+    const read = `{"name":${or('"cursor"')}}`;
+    const bodies = [
+      `{"type":${or('"command"')},"calls":${list},"once":${or(once)}}`,
+      `{"type":"query","calls":${list},"timeoutMs":${any()}}`,
+      `{"type":"query","calls":[${read},${call()}],"hints":${hints}}`,
+      `{"type":"command","calls":[${call()}],"once":${or(once)}}`,
+      call(),
+      `{"name":"order","input":${any()},"idempotencyKey":${any()}}`,
+      `{"name":"cursor","consistency":${any()},"timeoutMs":${any()}}`,
     ];
-    for (const [path, body] of calls) {
-      await expectStatus(/^[24]/, MALLORY, rpc + path, body);
+    const accept = round % 2 ? "application/cbor" : "application/json";
+    for (const body of bodies) {
+      await expectStatus(/^[24]/, { ...MALLORY, accept }, `${rpc}/v1`, body);
     }
+    await expectStatus(/^[24]/, MALLORY, `${rpc}/v1?after=${inUrl()}`);
     const operations: [string, string?][] = [
       [`/data/rows?table=rows&key=${inUrl()}`],
       [`/data/rows?table=rows&prefix=${inUrl()}`],
@@ -179,8 +186,8 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
       await expectStatus(/^40[13]/, bearer(READ_TOKEN), admin + path, body);
     }
   }
-  for (const path of ["/commands/$repair", "/queries/$scan"]) {
-    await expectStatus(/404/, MALLORY, rpc + path, "{}");
+  for (const name of ["$repair", "$scan", "$watch"]) {
+    await expectStatus(/404/, MALLORY, `${rpc}/v1`, `{"name":"${name}"}`);
   }
 }
 
@@ -189,10 +196,11 @@ function flood(
   item: string,
   count: number,
   headers: object,
+  status: number,
 ): Promise<unknown> {
-  const body = `{"input":[${Array(count).fill(item)}]}`;
-  const send = () =>
-    expectStatus(/^4|503/, headers, `${rpc}/commands/order`, body);
+  const expected = new RegExp(`${status}|503`);
+  const body = `{"name":"order","input":[${Array(count).fill(item)}]}`;
+  const send = () => expectStatus(expected, headers, `${rpc}/v1`, body);
   return Promise.all(Array.from({ length: 50 }, send));
 }
 

@@ -6,6 +6,8 @@
  */
 import { once } from "node:events";
 import { createConnection, type Socket } from "node:net";
+import { decodeResponse } from "../../../src/codec/client_cbor.ts";
+import { CBOR_TYPE, type Result, ROUTE } from "../../../src/rpc/protocol.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import { present } from "../../support/present.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
@@ -28,7 +30,7 @@ export interface Target {
 /** How many requests ended with `ok`, or with each error code. */
 export type Outcomes = Record<string, number>;
 
-type Headers = Readonly<Record<string, string>>;
+export type Headers = Readonly<Record<string, string>>;
 
 export const TOKEN = "the-token-of-a-cluster-under-overload";
 export const OPERATOR: Headers = { authorization: `Bearer ${TOKEN}` };
@@ -111,24 +113,20 @@ export class Attacker {
     this.outcomes[outcome] = (this.outcomes[outcome] ?? 0) + times;
   }
 
-  command(
+  /** Calls a command or query. */
+  call(
     name: string,
     input?: unknown,
     fields = {},
     to = this.leader,
   ): Promise<string> {
-    const body = JSON.stringify({ input, ...fields });
-    return this.send(`${to.rpc}/commands/${name}`, MALLORY, body);
+    const body = JSON.stringify({ name, input, ...fields });
+    return this.send(to.rpc + ROUTE, MALLORY, body);
   }
 
-  query(
-    name: string,
-    input?: unknown,
-    fields = {},
-    to = this.leader,
-  ): Promise<string> {
-    const body = JSON.stringify({ input, ...fields });
-    return this.send(`${to.rpc}/queries/${name}`, MALLORY, body);
+  /** Sends any body to `rpcApp`. */
+  post(headers: Headers, body: string): Promise<string> {
+    return this.send(this.leader.rpc + ROUTE, headers, body);
   }
 
   operate(path: string, body?: string): Promise<string> {
@@ -139,8 +137,7 @@ export class Attacker {
   async send(url: string, headers: Headers, body?: string): Promise<string> {
     const outcome = await post(url, headers, body).then(async (response) => {
       if (!response.ok) {
-        return /"code":"(\w+)"/.exec(await response.text())?.[1] ??
-          `status ${response.status}`;
+        return await readCode(response) ?? `status ${response.status}`;
       }
       await response.body?.pipeTo(new WritableStream());
       return "ok";
@@ -150,8 +147,8 @@ export class Attacker {
   }
 
   async cursor(): Promise<string> {
-    const url = `${this.leader.rpc}/queries/cursor`;
-    return (await (await post(url, MALLORY, "{}")).json()).value;
+    const url = this.leader.rpc + ROUTE;
+    return (await (await post(url, MALLORY, '{"name":"cursor"}')).json()).value;
   }
 
   callLocally(calls: LocalCalls, to = this.leader): Promise<void> {
@@ -196,16 +193,16 @@ export class Attacker {
 
   /** Opens feeds on the leader, each with an identity of its own. */
   openFeeds(count: number, after: string): Promise<Socket[]> {
-    const path = `/watch?after=${encodeURIComponent(after)}`;
+    const path = `${ROUTE}?after=${encodeURIComponent(after)}`;
     const textOf = (at: number) => requestText(path, { user: `reader${at}` });
     return this.open(this.leader.rpc, count, textOf);
   }
 
   /** Like {@linkcode openFeeds}, for live queries. */
   openLive(count: number, calls: readonly object[]): Promise<Socket[]> {
-    const body = JSON.stringify({ calls });
+    const body = JSON.stringify({ type: "live", calls });
     const textOf = (at: number) =>
-      requestText("/live", { user: `reader${at}` }, body);
+      requestText(ROUTE, { user: `reader${at}` }, body);
     return this.open(this.leader.rpc, count, textOf);
   }
 
@@ -233,6 +230,14 @@ function post(url: string, headers: Headers, body?: string): Promise<Response> {
     ...body !== undefined && { method: "POST", body },
     headers: { "content-type": "application/json", ...headers },
   });
+}
+
+async function readCode(response: Response): Promise<string | undefined> {
+  if (response.headers.get("content-type") !== CBOR_TYPE) {
+    return /"code":"(\w+)"/.exec(await response.text())?.[1];
+  }
+  const bytes = new Uint8Array(await response.arrayBuffer());
+  return (decodeResponse(bytes) as Result).error?.code.toString();
 }
 
 function receive(socket: Socket, text: string): Promise<string> {

@@ -4,17 +4,21 @@
  *
  * @module
  */
+import { MAX_BODY_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
+import { present } from "../../support/present.ts";
 import { sleep } from "../../support/waiting.ts";
 import {
   ANONYMOUS,
   atOnce,
   type Attacker,
+  type Headers,
   MALLORY,
   OPERATOR,
   requestText,
   sustain,
   SUSTAIN_MS,
 } from "./attacker.ts";
+import type { Shape } from "./machine.ts";
 
 export interface Load {
   run(attacker: Attacker): Promise<unknown>;
@@ -69,12 +73,46 @@ function excessiveInput(it: Attacker, bytes: number): string {
   ])();
 }
 
+/** Bodies of 1 MiB, with their bulk in each part that is read before `authorize`. */
+function largestBodies(): string[] {
+  const keys = (count: number) =>
+    Array.from(
+      { length: count },
+      (_, at) => `"${`${at}`.padStart(1e6 / count - 5, "k")}":0`,
+    );
+  return [
+    `{"name":"accept","input":{${keys(9_900)}}}`,
+    // V8 hashes only the length of such long keys.
+    `{"name":"accept","input":{${keys(60)}}}`,
+    `{"name":"accept","input":"${"\\u00e9".repeat(170_000)}"}`,
+    `{"name":"accept","input":${listOf(300_000, "{}")}}`,
+    `{"name":"accept","hints":{${keys(9_900)}}}`,
+    `{"name":"accept",${keys(9_900)}}`,
+    `{"name":"accept",${keys(1)}}`,
+    `{"name":"${"n".repeat(1e6)}"}`,
+    `{"type":"query","calls":[${keys(4_900).map((key) => `{${key}}`)}]}`,
+    `{"type":"live","calls":[{"name":"inspect","input":{${keys(9_900)}}}]}`,
+  ].map((body) => body.padEnd(MAX_BODY_BYTES));
+}
+
+/** The largest `Set` that `rpcApp` accepts. In V8, its items share one bucket. */
+function collidingSet(): string {
+  const items: number[] = [];
+  for (let item = 0; items.length < 1_000; item++) {
+    // This is V8's `ComputeUnseededHash`.
+    let hash = ~item + (item << 15);
+    hash = Math.imul(hash ^ hash >>> 12, 5);
+    hash = Math.imul(hash ^ hash >>> 4, 2_057);
+    if (((hash ^ hash >>> 16) & 1_023) === 0) items.push(item);
+  }
+  return `{"$set":[${items}]}`;
+}
+
 /** Sends the inputs to a command and a query that accept anything. */
-function sendInputs(it: Attacker, headers: typeof MALLORY, inputs: string[]) {
+function sendInputs(it: Attacker, headers: Headers, inputs: string[]) {
   return sustain(it.about(24), () => {
-    const path = it.pick(["/commands/accept", "/queries/inspect"]);
-    const body = `{"input":${it.pick(inputs)}}`;
-    return it.send(it.leader.rpc + path, headers, body);
+    const name = it.pick(["accept", "inspect"]);
+    return it.post(headers, `{"name":"${name}","input":${it.pick(inputs)}}`);
   });
 }
 
@@ -114,7 +152,7 @@ async function startFeeds(it: Attacker, count: number) {
 async function fill(it: Attacker, count: number, bytes?: number) {
   const step = bytes === undefined ? 2_000 : Math.ceil(1e6 / bytes);
   for (let from = 0; from < count; from += step) {
-    await it.command("fill", { from, count: step, bytes });
+    await it.call("fill", { from, count: step, bytes });
   }
 }
 
@@ -123,14 +161,14 @@ function requireOk(outcome: string, action: string): void {
 }
 
 async function emitLastEvent(it: Attacker): Promise<void> {
-  requireOk(await it.command("announce", LAST_EVENT), "emit the last event");
+  requireOk(await it.call("announce", LAST_EVENT), "emit the last event");
 }
 
 /** Schedules timers, and waits for another one that is due just after them. */
 async function fireTimers(it: Attacker, timers: object, commands = 1) {
   const feeds = await it.openFeeds(1, await it.cursor());
   await atOnce(commands, async () => {
-    requireOk(await it.command("schedule", timers), "schedule timers");
+    requireOk(await it.call("schedule", timers), "schedule timers");
   });
   await it.receive(feeds, "fired");
 }
@@ -146,46 +184,88 @@ async function approachLimit(
   }
 }
 
+/** A member copies and encodes an answer differently for each format. */
+function answerLoads(format: "json" | "cbor"): Record<string, Load> {
+  const headers = { ...MALLORY, accept: `application/${format}` };
+  const ask = (it: Attacker, body: object) =>
+    it.post(headers, JSON.stringify(body));
+  const list = (input: Shape) => ({ name: "list", input });
+  return {
+    [`answers:many-${format}`]: {
+      async run(it) {
+        await fill(it, 10_000);
+        const calls = [
+          { name: "scan", input: 10_000 },
+          list({ count: 1, bytes: 4e6 }),
+        ];
+        await atOnce(
+          it.about(40),
+          () => ask(it, { consistency: it.pick(LEVELS), ...it.pick(calls) }),
+        );
+      },
+    },
+    [`answers:shared-${format}`]: {
+      run(it) {
+        const calls = Array(100).fill(list({ count: 1, bytes: 1e6 }));
+        return atOnce(it.about(6), () => ask(it, { type: "query", calls }));
+      },
+    },
+    [`answers:wide-${format}`]: {
+      expects: ["ok", "tooLarge|tooSlow"],
+      run: (it) =>
+        atOnce(5, (at) => ask(it, list({ count: it.about(10_000 << at) }))),
+    },
+    [`answers:unread-${format}`]: {
+      expects: ["opened"],
+      async run(it) {
+        const body = JSON.stringify(list({ count: 1, bytes: 6e6 }));
+        const text = requestText(ROUTE, headers, body);
+        await it.open(it.leader.rpc, it.about(200), () => text);
+        await sleep(2 * SUSTAIN_MS);
+      },
+    },
+  };
+}
+
 const NEAR_LIMIT = { expects: ["ok", "tooLarge"], problem: "callNearLimit" };
 
 /** `group:part` also runs when only the group is named. */
 export const LOADS: Readonly<Record<string, Load>> = {
   "commands:cheap": {
-    run: (it) => sustain(it.about(256), () => it.command("add")),
+    run: (it) => sustain(it.about(256), () => it.call("add")),
   },
   "commands:keyed": {
     run: (it) =>
       sustain(it.about(128), () => {
         const idempotencyKey = `${it.about(2_000)}`;
-        return it.command("produce", { count: 200 }, { idempotencyKey });
+        return it.call("produce", { count: 200 }, { idempotencyKey });
       }),
   },
   "commands:slow": {
     run: (it) =>
       Promise.all([
-        atOnce(it.about(50), () => it.command("work", 20)),
-        atOnce(6, () => it.command("work", 150)),
+        atOnce(it.about(50), () => it.call("work", 20)),
+        atOnce(6, () => it.call("work", 150)),
       ]),
   },
   "commands:forwarded": {
     run: (it) =>
       sustain(
         it.about(200),
-        () =>
-          it.command("work", it.pick([0, 1, 10]), {}, it.pick(it.followers)),
+        () => it.call("work", it.pick([0, 1, 10]), {}, it.pick(it.followers)),
       ),
   },
   "commands:failing": {
     expects: ["no", "internal"],
     problem: "handlerBug",
     run: (it) =>
-      sustain(128, () => it.command("fail", it.pick(["refusal", "bug"]))),
+      sustain(128, () => it.call("fail", it.pick(["refusal", "bug"]))),
   },
   "commands:effects": {
     run: (it) =>
       atOnce(it.about(24), () => {
         const shape = it.pick([{ count: 2_000 }, { count: 2, bytes: 1e6 }]);
-        return it.command("fill", { from: 0, ...shape });
+        return it.call("fill", { from: 0, ...shape });
       }),
   },
   "commands:results": {
@@ -193,7 +273,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       atOnce(it.about(24), () => {
         const shape = it.pick([{ count: 10_000 }, { count: 1, bytes: 2e6 }]);
         const to = it.pick(it.members);
-        return it.command("produce", shape, {}, to);
+        return it.call("produce", shape, {}, to);
       }),
   },
   "limit:indexes": {
@@ -201,14 +281,14 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       const count = await approachLimit(
         8_000,
-        (count) => it.command("post", { from: 0, count }),
+        (count) => it.call("post", { from: 0, count }),
       );
       await atOnce(
         2,
-        (at) => it.command("post", { from: (at + 1) * count, count }),
+        (at) => it.call("post", { from: (at + 1) * count, count }),
       );
-      await approachLimit(9_000, (count) => it.command("upvote", count));
-      await approachLimit(20_000, (count) => it.command("unpost", count));
+      await approachLimit(9_000, (count) => it.call("upvote", count));
+      await approachLimit(20_000, (count) => it.call("unpost", count));
     },
   },
   "limit:rows": {
@@ -216,14 +296,14 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       await approachLimit(
         38_000,
-        (count) => it.command("fill", { from: 0, count }),
+        (count) => it.call("fill", { from: 0, count }),
       );
       await fill(it, 36_000);
       const count = await approachLimit(
         36_000,
-        (count) => it.query("scan", count),
+        (count) => it.call("scan", count),
       );
-      await atOnce(4, () => it.query("scan", count, STALE));
+      await atOnce(4, () => it.call("scan", count, STALE));
     },
   },
   "limit:events": {
@@ -231,9 +311,9 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       const count = await approachLimit(
         28_000,
-        (count) => it.command("publish", { count }),
+        (count) => it.call("publish", { count }),
       );
-      await atOnce(4, () => it.command("publish", { count }));
+      await atOnce(4, () => it.call("publish", { count }));
     },
   },
   "timers:many": {
@@ -257,56 +337,24 @@ export const LOADS: Readonly<Record<string, Load>> = {
       sustain(it.about(256), () => {
         const to = it.pick([it.leader, ...it.members]);
         const consistency = it.pick(LEVELS);
-        return it.query("note", undefined, { consistency }, to);
+        return it.call("note", undefined, { consistency }, to);
       }),
   },
   "queries:stale": {
-    run: (it) => atOnce(it.about(100), () => it.query("think", 20, STALE)),
+    run: (it) => atOnce(it.about(100), () => it.call("think", 20, STALE)),
   },
   "queries:lease": {
     run: (it) =>
       atOnce(
         it.about(40),
-        () => it.query("think", 40, { consistency: "lease" }),
+        () => it.call("think", 40, { consistency: "lease" }),
       ),
   },
   "queries:linearizable": {
-    run: (it) => atOnce(it.about(8), () => it.query("think", 150)),
+    run: (it) => atOnce(it.about(8), () => it.call("think", 150)),
   },
-  "answers:many": {
-    async run(it) {
-      await fill(it, 10_000);
-      await atOnce(it.about(40), () => {
-        const fields = { consistency: it.pick(LEVELS) };
-        return it.pick([
-          () => it.query("scan", 10_000, fields),
-          () => it.query("list", { count: 1, bytes: 4e6 }, fields),
-        ])();
-      });
-    },
-  },
-  "answers:shared": {
-    run(it) {
-      const call = { name: "list", input: { count: 1, bytes: 1e6 } };
-      const body = JSON.stringify({ calls: Array(100).fill(call) });
-      const url = `${it.leader.rpc}/queries/$batch`;
-      return atOnce(it.about(6), () => it.send(url, MALLORY, body));
-    },
-  },
-  "answers:wide": {
-    expects: ["ok", "tooLarge|tooSlow"],
-    run: (it) =>
-      atOnce(5, (at) => it.query("list", { count: it.about(10_000 << at) })),
-  },
-  "answers:unread": {
-    expects: ["opened"],
-    async run(it) {
-      const body = JSON.stringify({ input: { count: 1, bytes: 6e6 } });
-      const text = requestText("/queries/list", MALLORY, body);
-      await it.open(it.leader.rpc, it.about(200), () => text);
-      await sleep(2 * SUSTAIN_MS);
-    },
-  },
+  ...answerLoads("json"),
+  ...answerLoads("cbor"),
   "local:commands": {
     run: (it) =>
       Promise.all(
@@ -357,7 +405,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     expects: ["ok", "received"],
     async run(it) {
       const feeds = await startFeeds(it, it.about(500));
-      await it.command("publish", { count: it.about(200) });
+      await it.call("publish", { count: it.about(200) });
       await emitLastEvent(it);
       await it.receive(feeds, LAST_EVENT);
     },
@@ -366,7 +414,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     expects: ["ok", "received"],
     async run(it) {
       const feeds = await startFeeds(it, it.about(2_000));
-      await it.command("publish", { count: 1, bytes: 1e6 });
+      await it.call("publish", { count: 1, bytes: 1e6 });
       await sleep(2 * SUSTAIN_MS);
       await it.dropFeeds(feeds);
     },
@@ -377,7 +425,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       const cursors = [];
       for (let round = 0; round < 20; round++) {
         cursors.push(await it.cursor());
-        await it.command("publish", { count: it.about(200) });
+        await it.call("publish", { count: it.about(200) });
       }
       await emitLastEvent(it);
       await Promise.all(cursors.map(async (after) => {
@@ -389,8 +437,8 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       const after = await it.cursor();
       const watchers = it.watchLocally(it.about(1_000), after, LAST_EVENT);
-      await it.command("publish", { count: it.about(200) });
-      await it.command("publish", { count: 1, bytes: 1e6 });
+      await it.call("publish", { count: it.about(200) });
+      await it.call("publish", { count: 1, bytes: 1e6 });
       await emitLastEvent(it);
       await watchers;
     },
@@ -402,7 +450,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
       const streams = await it.openLive(it.about(1_000), calls);
       await it.receive(streams, "digest");
       for (let round = 1; round <= 2; round++) {
-        await it.command("fill", { from: 0, count: 20, bytes: 100 + round });
+        await it.call("fill", { from: 0, count: 20, bytes: 100 + round });
         await it.receive(streams, "x".repeat(100 + round));
       }
     },
@@ -426,6 +474,9 @@ export const LOADS: Readonly<Record<string, Load>> = {
     run: (it) =>
       sendInputs(it, MALLORY, Array.from(Array(20), () => costlyInput(it))),
   },
+  "inputs:colliding": {
+    run: (it) => sendInputs(it, MALLORY, [listOf(9, collidingSet())]),
+  },
   "inputs:excessive": {
     expects: [REFUSED],
     run: (it) =>
@@ -440,17 +491,17 @@ export const LOADS: Readonly<Record<string, Load>> = {
     run: (it) =>
       atOnce(
         it.about(50),
-        () => it.command("importOrders", Array(4_900).fill({})),
+        () => it.call("importOrders", Array(4_900).fill({})),
       ),
   },
   "inputs:chunks": {
     expects: ["opened"],
-    run: (it) => sendTinyChunks(it, it.leader.rpc, "/commands/add", MALLORY),
+    run: (it) => sendTinyChunks(it, it.leader.rpc, ROUTE, MALLORY),
   },
   "inputs:unfinished": {
     expects: ["opened"],
     async run(it) {
-      const text = requestText("/commands/accept", MALLORY, " ".repeat(1e6));
+      const text = requestText(ROUTE, MALLORY, " ".repeat(1e6));
       const bytes = new TextEncoder().encode(text.slice(0, -1));
       await it.open(it.leader.rpc, it.about(800), () => bytes);
       await sleep(SUSTAIN_MS);
@@ -460,10 +511,10 @@ export const LOADS: Readonly<Record<string, Load>> = {
     expects: ["opened"],
     // Complete requests pile up behind slow queries.
     async run(it) {
-      const body = JSON.stringify({ input: "x".repeat(1e6) });
-      const text = requestText("/queries/inspect", MALLORY, body);
+      const body = JSON.stringify({ name: "inspect", input: "x".repeat(1e6) });
+      const text = requestText(ROUTE, MALLORY, body);
       const bytes = new TextEncoder().encode(text);
-      const slow = atOnce(80, () => it.query("think", 20));
+      const slow = atOnce(80, () => it.call("think", 20));
       await it.open(it.leader.rpc, it.about(800), () => bytes);
       await slow;
     },
@@ -473,20 +524,29 @@ export const LOADS: Readonly<Record<string, Load>> = {
     run: (it) =>
       sendInputs(it, ANONYMOUS, Array.from(Array(20), () => costlyInput(it))),
   },
+  "anonymous:large": {
+    expects: ["forbidden", "invalidCommand", "tooLarge", "unknownCommand"],
+    run(it) {
+      const bodies = largestBodies();
+      return sustain(
+        it.about(24),
+        (caller) => it.post(ANONYMOUS, present(bodies[caller % bodies.length])),
+      );
+    },
+  },
   "anonymous:shared": {
     expects: ["forbidden"],
     run(it) {
       const calls = Array(100).fill({ name: "accept" });
-      const body = JSON.stringify({ calls, once: "prepare" });
-      const url = `${it.leader.rpc}/commands/$batch`;
-      return sustain(it.about(400), () => it.send(url, ANONYMOUS, body));
+      const body = JSON.stringify({ type: "command", calls, once: "prepare" });
+      return sustain(it.about(400), () => it.post(ANONYMOUS, body));
     },
   },
   "anonymous:chunks": {
     expects: ["opened"],
     run: (it) =>
       Promise.all([
-        sendTinyChunks(it, it.leader.rpc, "/commands/add", ANONYMOUS),
+        sendTinyChunks(it, it.leader.rpc, ROUTE, ANONYMOUS),
         sendTinyChunks(it, it.leader.admin, "/data/call", ANONYMOUS),
       ]),
   },
@@ -495,7 +555,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     run(it) {
       const { admin, rpc } = it.leader;
       const urls = [
-        ...["/openapi.json", "/watch"].map((path) => rpc + path),
+        ...["/openapi.json", ROUTE].map((path) => rpc + path),
         ...["/", "/openapi.json", "/readyz", "/data"].map((it) => admin + it),
       ];
       return sustain(it.about(150), () => it.send(it.pick(urls), ANONYMOUS));
@@ -513,8 +573,8 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "pipelined:calls": {
     expects: ["received|disconnected"],
     run(it) {
-      const body = JSON.stringify(STALE);
-      const text = requestText("/queries/note", MALLORY, body);
+      const body = JSON.stringify({ name: "note", ...STALE });
+      const text = requestText(ROUTE, MALLORY, body);
       return pipeline(it, it.leader.rpc, text);
     },
   },
@@ -549,7 +609,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "admin:tables": {
     async run(it) {
       await fill(it, 10_000);
-      await it.command("fill", { from: 0, count: 4, bytes: 1e6 });
+      await it.call("fill", { from: 0, count: 4, bytes: 1e6 });
       await sustain(it.about(50), () => {
         const key = it.pick(["", "&key=1", "&after=", "&prefix=5"]);
         return it.operate(`/data/rows?table=rows&limit=100000${key}`);
@@ -590,11 +650,11 @@ export const LOADS: Readonly<Record<string, Load>> = {
       await fill(it, it.about(20_000), 1_000);
       await sustain(it.about(16), () => {
         const rows = { from: it.about(1e6), count: 100, bytes: 1_000 };
-        return it.command("fill", rows, {}, it.pick(it.members));
+        return it.call("fill", rows, {}, it.pick(it.members));
       });
       requireOk(await it.operate("/backup"), "back up a full store");
-      requireOk(await it.command("clear"), "clear a full store");
-      requireOk(await it.command("fill", { from: 0, count: 9 }), "write again");
+      requireOk(await it.call("clear"), "clear a full store");
+      requireOk(await it.call("fill", { from: 0, count: 9 }), "write again");
     },
   },
   "runaway:query": {
@@ -604,7 +664,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     // Like a client that fails over.
     async run(it) {
       for (const to of it.members) {
-        await it.query("search", 0, { consistency: it.pick(LEVELS) }, to);
+        await it.call("search", 0, { consistency: it.pick(LEVELS) }, to);
       }
     },
   },
@@ -613,13 +673,13 @@ export const LOADS: Readonly<Record<string, Load>> = {
     // The handler blocks the leader for longer than the election timeout.
     expects: ["tooSlow|leadershipLost"],
     problem: STOPPED,
-    run: (it) => it.command("loop", 0, {}, it.pick(it.members)),
+    run: (it) => it.call("loop", 0, {}, it.pick(it.members)),
   },
   "runaway:timer": {
     isRunaway: true,
     problem: STOPPED,
     async run(it) {
-      await it.command("schedule", { count: 1, name: "loop", input: 0 });
+      await it.call("schedule", { count: 1, name: "loop", input: 0 });
       await sleep(3 * SUSTAIN_MS);
     },
   },
