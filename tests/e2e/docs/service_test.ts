@@ -18,7 +18,6 @@ import {
 import { commandFor } from "../../support/e2e/runtimes.ts";
 import {
   callTutorial,
-  parseAnswer,
   tutorialClient,
   tutorialFile,
   tutorialSettings,
@@ -77,9 +76,9 @@ describe(`the program in ${TUTORIAL}`, () => {
   }
 
   const create = (id: number, slug: string, url: string) =>
-    callTutorial(origin(id), "commands/create", { slug, url });
+    callTutorial(origin(id), "create", { slug, url });
   const get = (id: number, slug: string) =>
-    callTutorial(origin(id), "queries/get", slug);
+    callTutorial(origin(id), "get", slug);
 
   async function assertServes(id: number, link: object): Promise<void> {
     assertEquals(await get(id, "raft"), { value: link });
@@ -95,7 +94,7 @@ describe(`the program in ${TUTORIAL}`, () => {
       const script = `curl --noproxy '*' ${args}`
         .replace(/:800(\d)/, (_, id) => `:${ports[id - 1]}`);
       const { stdout } = spawnSync("sh", ["-c", script], { encoding: "utf8" });
-      assertEquals(parseAnswer(stdout), parseAnswer(expected), script);
+      assertEquals(stdout, expected, script);
     }
   }
 
@@ -191,7 +190,7 @@ describe(`the program in ${TUTORIAL}`, () => {
       method: "POST",
       headers: { origin: "http://evil.example" },
     };
-    assertEquals((await ask(1, "/rpc/commands/create", forged))[0], 403);
+    assertEquals((await ask(1, "/rpc/v1", forged))[0], 403);
   });
 
   it("survives a crash, and replaces a member that has lost its disk", async () => {

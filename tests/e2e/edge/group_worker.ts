@@ -149,7 +149,7 @@ export class Member extends group.Member {
         await old.read({ name: "total" }).catch(({ code }) => code),
       );
     }
-    if (pathname === "/live") {
+    if (pathname === "/v1") {
       const member = await this.member() as GroupOf<NewCounter>;
       this.#rpc ??= rpcApp(member, {
         expose: ["total"],

@@ -129,14 +129,14 @@ describe(`the program in ${PAGE}`, () => {
 
   it("mails a link, and delivers the event of the user who has its token", async () => {
     await follow("call set");
-    await follow("commands/logIn");
+    await follow('"name":"logIn"');
     await until(() => mails.length > 0, { what: "get the link", ...PATIENCE });
     assertMatch(present(mails[0]), /^To ada@example\.com: /);
 
     for (const TOKEN of ["", "acme/ada", token().replace(/[^.]+$/, "")]) {
-      assertMatch(await follow("commands/publish", { TOKEN }), /"forbidden"/);
+      assertMatch(await follow('"name":"publish"', { TOKEN }), /"forbidden"/);
     }
-    await follow("commands/publish", { TOKEN: token() });
+    await follow('"name":"publish"', { TOKEN: token() });
 
     await until(() => received.length > 0, { what: "deliver", ...PATIENCE });
     assertEquals(received[0], "/acme order 17 is paid");

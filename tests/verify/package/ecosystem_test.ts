@@ -132,10 +132,10 @@ describe("the tutorial", () => {
 
       for (const runtime of RUNTIMES) run(cwd, `${runtime} client.ts`);
       const create = (url: string) =>
-        callTutorial(url, "commands/create", { slug: "raft", url: LINK });
+        callTutorial(url, "create", { slug: "raft", url: LINK });
       assertEquals(await create(present(urls[0])), {});
       for (const url of urls) {
-        const { value } = await callTutorial(url, "queries/get", "raft");
+        const { value } = await callTutorial(url, "get", "raft");
         assertEquals(value, { url: LINK });
         assertEquals((await create(url)).error?.code, "taken");
         for (const path of ["/admin", "/admin/", "/admin/openapi.json"]) {

@@ -40,11 +40,12 @@ async function withTabs(setUp: string, use: (it: Tabs) => Promise<void>) {
   });
   let [openCount, feedCount] = [0, 0];
   const app = new Hono()
-    .on(["GET", "POST"], ["/rpc/watch", "/rpc/live"], async (c, next) => {
+    .use("/rpc/v1", async (c, next) => {
       await next();
+      if (c.res.headers.get("content-type") !== "text/event-stream") return;
       const { readable, writable } = new TransformStream();
       openCount++;
-      if (c.req.url.endsWith("/watch")) feedCount++;
+      if (c.req.method === "GET" && !c.req.query("after")) feedCount++;
       c.res.body?.pipeTo(writable).catch(() => {}).then(() => openCount--);
       c.res = new Response(readable, c.res);
     })

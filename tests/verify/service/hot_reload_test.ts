@@ -114,11 +114,11 @@ describe("bun --hot", () => {
     await load("first");
     const url = "https://example.com";
     const link = { slug: "a", url };
-    assertEquals(await callTutorial(origin, "commands/create", link), {});
+    assertEquals(await callTutorial(origin, "create", link), {});
     for (const version of ["second", "third"]) {
       await save(version);
       await load(version);
-      const { value } = await callTutorial(origin, "queries/get", "a");
+      const { value } = await callTutorial(origin, "get", "a");
       assertEquals(value, { url });
     }
   });

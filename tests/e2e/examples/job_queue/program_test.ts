@@ -15,12 +15,12 @@ import { SOURCE } from "../../../support/e2e/examples/job_queue/servers.ts";
 const file = bundleOf(SOURCE);
 const programs = RUNTIMES.map((runtime) => commandFor(runtime, file));
 
-/** Sends a GET request, or a POST request if there is input. */
-async function ask(url: string, input?: unknown, origin?: string) {
+/** Sends a GET request, or a POST request if there is a call. */
+async function ask(url: string, call?: object, origin?: string) {
   const response = await fetch(url, {
     headers: { "content-type": "application/json", ...origin && { origin } },
-    ...input !== undefined &&
-      { method: "POST", body: JSON.stringify({ input }) },
+    ...call &&
+      { method: "POST", body: JSON.stringify(call) },
   });
   return { status: response.status, text: await response.text() };
 }
@@ -45,16 +45,15 @@ describe("the job queue server", () => {
         assertMatch((await ask(url)).text, /<h1>Job queue/);
         assertMatch((await ask(`${url}/page.js`)).text, /idempotencyKey/);
 
-        const status = async (path: string, input?: unknown, origin?: string) =>
-          (await ask(url + path, input, origin)).status;
-        const claimFrom = (origin: string) =>
-          status("/rpc/commands/claim", {}, origin);
+        const status = async (name: string, input: unknown, origin?: string) =>
+          (await ask(`${url}/rpc/v1`, { name, input }, origin)).status;
+        const claimFrom = (origin: string) => status("claim", {}, origin);
         assertEquals(await claimFrom(servers.url(1)), 200);
         assertEquals(await claimFrom("http://evil.example"), 403);
-        assertEquals(await askAsForeignHost(`${url}/rpc/watch`), 403);
-        assertEquals(await status("/rpc/commands/add", { body: 7 }), 400);
-        assertEquals(await status("/rpc/commands/expire", id), 404);
-        assertEquals(await status("/admin/members"), 401);
+        assertEquals(await askAsForeignHost(`${url}/rpc/v1`), 403);
+        assertEquals(await status("add", { body: 7 }), 400);
+        assertEquals(await status("expire", id), 404);
+        assertEquals((await ask(`${url}/admin/members`)).status, 401);
       }
       for (const server of servers.members) {
         assertEquals((await servers.end(server.id, "SIGTERM")).code, 0);
@@ -67,10 +66,8 @@ describe("the job queue server", () => {
       const name = server.address.replace("127.0.0.1", "localhost");
       Object.assign(servers.env, { MEMBERS: name, EXPECT: "1" });
       await operator.grow([server]);
-      assertEquals(
-        (await ask(`${server.url}/rpc/commands/add`, { body: "a" })).status,
-        200,
-      );
+      const call = { name: "add", input: { body: "a" } };
+      assertEquals((await ask(`${server.url}/rpc/v1`, call)).status, 200);
     }));
 
   it("reports a dead letter to ALERT_URL, and retries after an error", () =>

@@ -27,30 +27,22 @@ export function tutorialClient(ports: readonly number[]): string {
     .replace(/:800(\d)/g, (_, id) => `:${ports[id - 1]}`);
 }
 
-/** The body of a response from `rpcApp`, without its hints for `connect`. */
+/** The body of a response from `rpcApp`. */
 export interface Answer {
   readonly value?: unknown;
   readonly error?: { readonly code: string; readonly outcome?: string };
 }
 
-/** Parses a response, and drops the hints, which differ from run to run. */
-export function parseAnswer(json: string): Answer {
-  const { isLeader: _, index: _index, indexMs: _ms, ...answer } = JSON.parse(
-    json,
-  );
-  return answer;
-}
-
-/** Makes a call such as `queries/get` on the member at `origin`. */
+/** Calls a command or query on the member at `origin`. */
 export async function callTutorial(
   origin: string,
-  call: string,
+  name: string,
   input: unknown,
 ): Promise<Answer> {
-  const response = await fetch(`${origin}/rpc/${call}`, {
+  const response = await fetch(`${origin}/rpc/v1`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ input }),
+    body: JSON.stringify({ name, input }),
   });
-  return parseAnswer(await response.text());
+  return await response.json();
 }

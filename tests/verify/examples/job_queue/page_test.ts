@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { type ClientFor, connect } from "@balsa/raft/client";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import type { Page } from "playwright-core";
+import type { Page, Request } from "playwright-core";
 import type { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { present } from "../../../support/present.ts";
 import { NEEDS_BROWSER, useBrowser } from "../../../support/e2e/browser.ts";
@@ -19,17 +19,21 @@ interface Tab {
   readonly shown: number[];
 }
 
+function isLive(request: Request): boolean {
+  return request.postDataJSON()?.type === "live";
+}
+
 /** Opens the page at `url`, and makes `liveUrl` serve its live queries at first. */
 async function openTab(url: string, liveUrl: string): Promise<Tab> {
   const page = await open("about:blank");
   const tab: Tab = { page, streams: [], shown: [] };
   page.on("response", (response) => {
-    const { origin, pathname } = new URL(response.url());
-    if (pathname === "/rpc/live" && response.ok()) tab.streams.push(origin);
+    const { origin } = new URL(response.url());
+    if (isLive(response.request()) && response.ok()) tab.streams.push(origin);
   });
   await page.route(
-    ({ origin, pathname }) => pathname === "/rpc/live" && origin !== liveUrl,
-    (route) => route.abort(),
+    ({ origin }) => origin !== liveUrl,
+    (route) => isLive(route.request()) ? route.abort() : route.continue(),
   );
   await page.goto(url);
   await see(page, "#ready", "0");
@@ -51,8 +55,10 @@ function capture(page: Page, name: string): Promise<unknown> {
 
 /** The job is added, but the page sees a failure, and its user tries again. */
 async function addAfterFailure(page: Page, queue: ClientFor<typeof newQueue>) {
-  await page.route("**/commands/add", async (route) => {
-    const { idempotencyKey, input } = route.request().postDataJSON();
+  await page.route("**/rpc/v1", async (route) => {
+    const call = route.request().postDataJSON()?.calls[0];
+    if (call?.name !== "add") return await route.continue();
+    const { idempotencyKey, input } = call;
     await queue.commands.add(input, { idempotencyKey });
     await route.fulfill({ status: 403 });
   });

@@ -83,7 +83,7 @@ export class Clients {
 
   /** Reads until it succeeds, and leaves this out of the history. */
   read<T>(query: string, input?: unknown): Promise<T> {
-    const send = () => this.#send<T>(`queries/${query}`, input);
+    const send = () => this.#send<T>(query, input);
     return this.#servers.until(`read ${query}`, send);
   }
 
@@ -116,7 +116,7 @@ export class Clients {
   async #add(): Promise<void> {
     const call: Call = { type: "add", body: `job-${++this.#jobs}` };
     const body = { body: call.body, maxAttempts: 1 };
-    const added = await this.#send<number>("commands/add", body, call);
+    const added = await this.#send<number>("add", body, call);
     if (added !== undefined) call.result = added;
   }
 
@@ -124,14 +124,14 @@ export class Clients {
     const job = await this.#claim(VISIBILITY_MS);
     if (!job) return;
     const call: Call = { type: "ack", id: job.id };
-    const refusal = await this.#send<object | null>("commands/ack", job, call);
+    const refusal = await this.#send<object | null>("ack", job, call);
     if (refusal !== undefined) call.result = refusal === null;
   }
 
   async #claim(visibilityMs: number): Promise<Claim | null | undefined> {
     const call: Call = { type: "claim" };
     const job = await this.#send<Claim | null>(
-      "commands/claim",
+      "claim",
       { visibilityMs },
       call,
     );
@@ -141,26 +141,26 @@ export class Clients {
 
   async #stats(): Promise<Stats | undefined> {
     const call: Call = { type: "stats" };
-    const stats = await this.#send<Stats>("queries/stats", undefined, call);
+    const stats = await this.#send<Stats>("stats", undefined, call);
     if (stats !== undefined) call.result = stats;
     return stats;
   }
 
   /** Returns the value or refusal, `null` for neither, or `undefined` after a failure. */
   async #send<T>(
-    path: string,
+    name: string,
     input: unknown,
     call?: Call,
   ): Promise<T | undefined> {
     const server = await this.#choose();
     if (server === undefined) return undefined;
     const begun = call && this.history.begin(call);
-    const what = `${path} on server ${server.id}`;
+    const what = `${name} on server ${server.id}`;
     try {
       const { body: text, status } = await this.#exchange(
         server,
-        `/rpc/${path}`,
-        { input },
+        "/rpc/v1",
+        { name, input },
       );
       if (status < 300 || status === 422 && call?.type === "ack") {
         begun?.returned();
