@@ -10,9 +10,9 @@ import {
   checkOptions,
   numberWhere,
 } from "../../codec/options.ts";
-import type { RecordTree } from "../tree/record_tree.ts";
+import { Cursor, type RecordTree } from "../tree/record_tree.ts";
 import { type Index, isMissing, rowKeyOf } from "./indexes.ts";
-import { type AnyRange, type Bounds, successor } from "./keys.ts";
+import type { AnyRange, Bounds } from "./keys.ts";
 import type { Rows } from "./transaction.ts";
 
 const ROW_COUNT = numberWhere(
@@ -105,7 +105,8 @@ export class Selection {
     const rows = this.#rows();
     const tree = this.#lookUp(rows, 1);
     for (const bounds of this.#narrow(rows, tree).toReversed()) {
-      const entry = rows.seek(bounds, !this.#reverse, this.#index?.id, tree);
+      const cursor = new Cursor(bounds, !this.#reverse);
+      const entry = rows.advance(cursor, this.#index?.id, tree);
       if (entry !== undefined) return read(this.#keyOf(entry), rows, entry);
     }
     return undefined;
@@ -122,15 +123,13 @@ export class Selection {
       this.#offset,
     );
     let count = 0;
-    for (let bounds of intervals) {
+    for (const bounds of intervals) {
+      const cursor = new Cursor(bounds, reverse);
       while (count < limit) {
         // The handler may have returned since the previous row.
         if (count > 0) rows = this.#rows();
-        const entry = rows.seek(bounds, reverse, index?.id, tree);
+        const entry = rows.advance(cursor, index?.id, tree);
         if (entry === undefined) break;
-        bounds = reverse
-          ? { from: bounds.from, to: entry }
-          : { from: successor(entry), to: bounds.to };
         const key = this.#keyOf(entry);
         if (index && count > 0 && rows.hasLeft(index, key, this.#intervals)) {
           continue;

@@ -9,7 +9,7 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { weighCbor } from "../../codec/cbor_scan.ts";
 import { Slab } from "../../codec/slab.ts";
 import { isSameBytes } from "../../util/bytes.ts";
-import { RecordTree } from "../tree/record_tree.ts";
+import { Cursor, RecordTree } from "../tree/record_tree.ts";
 import { measureRecord } from "../tree/records.ts";
 import { type Copy, DELETED, IndexOverlay } from "./index_overlay.ts";
 import {
@@ -19,13 +19,7 @@ import {
   isAligned,
   listRow,
 } from "./indexes.ts";
-import {
-  type Bounds,
-  decodeKey,
-  only,
-  successor,
-  type TableKey,
-} from "./keys.ts";
+import { type Bounds, decodeKey, only, type TableKey } from "./keys.ts";
 import { RowError, type RowValidator } from "./row_schema.ts";
 import { putRecord, type Row, versionOf } from "./records.ts";
 import { FIELDS, isInternal, type Tables, type Write } from "./store.ts";
@@ -281,26 +275,24 @@ export class Rows {
 
   /** Returns the lowest key within the bounds. */
   first(bounds: Bounds): string | undefined {
-    return this.seek(bounds);
+    return this.advance(new Cursor(bounds));
   }
 
   /** What lies beyond the entry that is found does not count as read. */
-  seek(
-    { from, to }: Bounds,
-    reverse = false,
+  advance(
+    cursor: Cursor,
     space: string = this.#name,
     tree: RecordTree = this.#ordered(),
   ): string | undefined {
-    const entry = reverse ? tree.last(to) : tree.first(from);
-    const isFound = entry !== undefined && entry[0] >= from && entry[0] < to;
-    const { length } = isFound ? entry[0] : from;
+    let { from, to } = cursor;
+    const entry = tree.advance(cursor);
     // An index entry still has to be traced to its row.
     if (space !== this.#name) this.#spend(PRICE.access);
-    this.#call?.budget?.spendSeek(2 * length);
-    if (isFound && !reverse) to = successor(entry[0]);
-    else if (isFound) from = entry[0];
+    this.#call?.budget?.spendSeek(2 * (entry ?? from).length);
+    if (entry !== undefined && cursor.reverse) from = cursor.to;
+    else if (entry !== undefined) to = cursor.from;
     this.#options.onRead?.(space, { from, to });
-    return isFound ? entry[0] : undefined;
+    return entry;
   }
 
   /**

@@ -8,7 +8,6 @@
  * @module
  */
 import {
-  compareKey,
   isLong,
   type KeyData,
   measureAt,
@@ -16,6 +15,7 @@ import {
   readHash,
   readKey,
   recordLength,
+  searchKey,
   StoredValue,
   writeRecord,
 } from "./records.ts";
@@ -61,6 +61,28 @@ export interface TreeCapture {
   readonly size: number;
   /** The entries from a key on, ascending. Default: all. */
   entries(from?: string): Iterable<KeyEntry>;
+}
+
+/** The state of a scan; see {@linkcode RecordTree.advance}. */
+export class Cursor {
+  /** The range `[from, to)` is still to be visited. */
+  from: string;
+  to: string;
+  readonly reverse: boolean;
+  /** Where the last step has ended. It is valid in a tree with the same stamp. */
+  place: Place | undefined;
+  stamp: object | undefined;
+
+  constructor({ from, to }: Pick<Cursor, "from" | "to">, reverse = false) {
+    this.from = from;
+    this.to = to;
+    this.reverse = reverse;
+  }
+}
+
+interface Place {
+  readonly page: Page;
+  rank: number;
 }
 
 /** The time between two captures or forks of a tree. */
@@ -116,7 +138,7 @@ class Page {
   }
 
   get(sortKey: string): StoredValue | undefined {
-    return this.#find(sortKey, this.rank(sortKey));
+    return this.#find(this.#search(sortKey));
   }
 
   /** Returns the entry at index `rank` in the order of the keys. */
@@ -125,14 +147,14 @@ class Page {
     return [readKey(this.#view, at), this.#read(at)];
   }
 
-  first(from: string): KeyEntry | undefined {
-    const rank = this.rank(from);
-    return rank < this.size ? this.entry(rank) : undefined;
+  keyAt(rank: number): string | undefined {
+    if (rank < 0 || rank >= this.size) return undefined;
+    return readKey(this.#view, this.#positions[rank] ?? 0);
   }
 
-  last(before: string): KeyEntry | undefined {
-    const rank = this.rank(before);
-    return rank > 0 ? this.entry(rank - 1) : undefined;
+  locate(bound: string, reverse: boolean): Place | undefined {
+    const rank = this.rank(bound) - (reverse ? 1 : 0);
+    return rank >= 0 && rank < this.size ? { page: this, rank } : undefined;
   }
 
   hashRange(from: string, to: string): number {
@@ -151,20 +173,8 @@ class Page {
 
   /** Number of keys below `sortKey`. */
   rank(sortKey: string): number {
-    let low = 0;
-    let high = this.#positions.length;
-    // Many clients write keys in ascending order, so check the last key first.
-    const last = this.#positions[high - 1];
-    if (last !== undefined && compareKey(this.#view, last, sortKey) < 0) {
-      return high;
-    }
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      const at = this.#positions[middle] ?? 0;
-      if (compareKey(this.#view, at, sortKey) < 0) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    const found = this.#search(sortKey);
+    return found < 0 ? ~found : found;
   }
 
   /**
@@ -176,8 +186,9 @@ class Page {
     value: Uint8Array,
     next: NextData,
   ): Written | undefined {
-    const index = this.rank(sortKey);
-    const before = this.#find(sortKey, index);
+    const found = this.#search(sortKey);
+    const index = found < 0 ? ~found : found;
+    const before = this.#find(found);
     const data = next(before);
     const length = newLength(sortKey, value, data);
     const hasRoom = this.#length + length <= this.#end;
@@ -203,10 +214,13 @@ class Page {
     return { before, after: this.#read(at) };
   }
 
-  /** Removes an existing key. */
-  delete(sortKey: string): void {
-    this.#remove(this.rank(sortKey));
+  delete(sortKey: string): StoredValue | undefined {
+    const found = this.#search(sortKey);
+    const before = this.#find(found);
+    if (before === undefined) return undefined;
+    this.#remove(found);
     if (this.#isWasteful) this.#reallocate();
+    return before;
   }
 
   deleteRange(from: string, to: string): void {
@@ -261,11 +275,13 @@ class Page {
     return new StoredValue(this.#view, at, this.#longValues?.get(at));
   }
 
-  #find(sortKey: string, index: number): StoredValue | undefined {
-    const at = this.#positions[index];
-    return at !== undefined && compareKey(this.#view, at, sortKey) === 0
-      ? this.#read(at)
-      : undefined;
+  #search(sortKey: string): number {
+    return searchKey(this.#view, this.#positions, sortKey);
+  }
+
+  /** @param found The result of `#search`. */
+  #find(found: number): StoredValue | undefined {
+    return found < 0 ? undefined : this.#read(this.#positions[found] ?? 0);
   }
 
   #remove(index: number, count = 1): void {
@@ -387,18 +403,13 @@ class Branch {
     }
   }
 
-  first(from: string): KeyEntry | undefined {
-    for (let at = this.#indexOf(from); at < this.#children.length; at++) {
-      const entry = this.#children[at]?.first(from);
-      if (entry !== undefined) return entry;
-    }
-    return undefined;
-  }
-
-  last(before: string): KeyEntry | undefined {
-    for (let at = this.#indexOf(before); at >= 0; at--) {
-      const entry = this.#children[at]?.last(before);
-      if (entry !== undefined) return entry;
+  /** Finds the lowest key from `bound` on, or in reverse, the highest below it. */
+  locate(bound: string, reverse: boolean): Place | undefined {
+    const { length } = this.#children;
+    const step = reverse ? -1 : 1;
+    for (let at = this.#indexOf(bound); at >= 0 && at < length; at += step) {
+      const place = this.#children[at]?.locate(bound, reverse);
+      if (place !== undefined) return place;
     }
     return undefined;
   }
@@ -451,15 +462,15 @@ class Branch {
     }
   }
 
-  /** Removes an existing key. */
-  delete(sortKey: string): void {
+  delete(sortKey: string): StoredValue | undefined {
     const index = this.#indexOf(sortKey);
     const child = this.#own(index);
-    child.delete(sortKey);
-    this.#size -= 1;
-    if (child.size > 0 || index === 0) return;
+    const before = child.delete(sortKey);
+    if (before !== undefined) this.#size -= 1;
+    if (child.size > 0 || index === 0) return before;
     this.#lows.splice(index, 1);
     this.#children.splice(index, 1);
+    return before;
   }
 
   /** Drops the children inside the range, and trims the two at its ends. */
@@ -525,6 +536,8 @@ export class RecordTree {
   /** Nodes of this generation are not shared with any fork or capture. */
   #generation: Generation = { tree: Symbol(), number: 0 };
   #root = new Branch(this.#generation, [""], [new Page(this.#generation)]);
+  /** Identifies this tree to cursors until its next write. */
+  #stamp: object | undefined;
 
   /** Number of keys. */
   get size(): number {
@@ -542,7 +555,7 @@ export class RecordTree {
    * O(log n).
    */
   put(sortKey: string, value: Uint8Array, next: NextData): Written {
-    this.#root = this.#root.own(this.#generation);
+    this.#beginWrite();
     const written = this.#root.put(sortKey, value, next);
     if (this.#root.isLong) {
       const [low, upper] = this.#root.split(sortKey);
@@ -553,17 +566,14 @@ export class RecordTree {
 
   /** Removes a key and returns its data. O(log n). */
   delete(sortKey: string): StoredValue | undefined {
-    const before = this.get(sortKey);
-    if (before === undefined) return undefined;
-    this.#root = this.#root.own(this.#generation);
-    this.#root.delete(sortKey);
-    return before;
+    this.#beginWrite();
+    return this.#root.delete(sortKey);
   }
 
   /** Removes the keys from `from` up to, but not including, `to`. */
   deleteRange(from: string, to: string): void {
     if (from >= to) return;
-    this.#root = this.#root.own(this.#generation);
+    this.#beginWrite();
     this.#root.deleteRange(from, to);
   }
 
@@ -579,12 +589,31 @@ export class RecordTree {
 
   /** Returns the entry with the lowest key that is at least `from`. O(log n). */
   first(from: string): KeyEntry | undefined {
-    return this.#root.first(from);
+    const place = this.#root.locate(from, false);
+    return place?.page.entry(place.rank);
   }
 
-  /** Returns the entry with the highest key below `before`. O(log n). */
-  last(before: string): KeyEntry | undefined {
-    return this.#root.last(before);
+  /**
+   * Takes the next key out of a cursor's range. Between two steps, the tree may
+   * change, and the cursor may move to another tree. Either costs a search, as does
+   * the end of a page. Any other step is O(1).
+   */
+  advance(cursor: Cursor): string | undefined {
+    const { from, reverse, to } = cursor;
+    const stamp = this.#stamp ??= {};
+    let place = cursor.stamp === stamp ? cursor.place : undefined;
+    let key = place?.page.keyAt(place.rank += reverse ? -1 : 1);
+    if (key === undefined) {
+      place = cursor.place = this.#root.locate(reverse ? to : from, reverse);
+      cursor.stamp = stamp;
+      key = place?.page.keyAt(place.rank);
+    }
+    if (key === undefined || (reverse ? key < from : key >= to)) {
+      return undefined;
+    }
+    if (reverse) cursor.to = key;
+    else cursor.from = `${key}\0`;
+    return key;
   }
 
   /**
@@ -619,6 +648,11 @@ export class RecordTree {
     fork.#generation = { ...fork.#generation, number: this.#generation.number };
     fork.#root = this.#root;
     return fork;
+  }
+
+  #beginWrite(): void {
+    this.#stamp = undefined;
+    this.#root = this.#root.own(this.#generation);
   }
 }
 

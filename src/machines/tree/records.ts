@@ -262,20 +262,63 @@ export function readKey(view: DataView<ArrayBuffer>, at: number): string {
   return String.fromCharCode.apply(null, units);
 }
 
+/** The start of the key that {@linkcode searchKey} looks for, four units to a word. */
+const sought = new Int32Array(32);
+
+/**
+ * Returns the index of a key among sorted records, or the complement (`~`) of the
+ * index that it would get. The keys of a page share long prefixes, and reading a
+ * string is slow, so this reads it once and compares words.
+ */
+export function searchKey(
+  view: DataView,
+  positions: readonly number[],
+  sortKey: string,
+): number {
+  const units = Math.min(sortKey.length & ~3, 4 * sought.length);
+  let unit = 0;
+  for (let word = 0; unit < units; unit++) {
+    const code = sortKey.charCodeAt(unit);
+    if (code > 0xff) break;
+    sought[unit >> 2] = word = word << 8 | code;
+  }
+  let low = 0;
+  let high = positions.length;
+  // Many clients write keys in ascending order, so check the last key first.
+  for (let next = high - 1; low < high; next = (low + high) >>> 1) {
+    const order = compareKey(view, positions[next] ?? 0, sortKey, unit >> 2);
+    if (order === 0) return next;
+    if (order < 0) low = next + 1;
+    else high = next;
+  }
+  return ~low;
+}
+
 /**
  * Compares the key of the record at position `at` with a sort key. Returns a
  * negative number if the record's key is lower, and 0 if both are equal.
+ *
+ * @param soughtWords How many words of `sought` belong to the sort key.
  */
-export function compareKey(
+function compareKey(
   view: DataView,
   at: number,
   sortKey: string,
+  soughtWords: number,
 ): number {
   const flags = view.getUint8(at);
   const length = view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN);
   const keyAt = at + recordBytes(flags, 0, 0);
+  const words = (flags & IS_WIDE) === 0
+    ? Math.min(soughtWords, length >> 2)
+    : 0;
+  for (let word = 0; word < words; word++) {
+    const own = view.getInt32(keyAt + 4 * word);
+    const other = sought[word] ?? 0;
+    if (own !== other) return own >>> 0 < other >>> 0 ? -1 : 1;
+  }
   const shorter = Math.min(length, sortKey.length);
-  for (let unit = 0; unit < shorter; unit++) {
+  for (let unit = 4 * words; unit < shorter; unit++) {
     const difference = unitAt(view, flags, keyAt, unit) -
       sortKey.charCodeAt(unit);
     if (difference !== 0) return difference;

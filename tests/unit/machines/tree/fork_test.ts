@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import {
+  Cursor,
   type KeyEntry,
   RecordTree,
   type TreeCapture,
@@ -69,15 +70,16 @@ class Family {
   }
 
   #probe({ model, tree }: Pair, from: number, to: number): void {
-    const numberOf = (entry?: KeyEntry) => entry && parseInt(entry[0]);
+    const numberOf = (key?: string) => key && parseInt(key);
+    const below = new Cursor({ from: "", to: this.#key(to) }, true);
     const hashes = keysIn(model, from, to).map((key) =>
       present(model.get(key))[1]
     );
     assertEquals({
       size: tree.size,
       rank: tree.rank(this.#key(to)),
-      first: numberOf(tree.first(this.#key(from))),
-      last: numberOf(tree.last(this.#key(to))),
+      first: numberOf(tree.first(this.#key(from))?.[0]),
+      last: numberOf(tree.advance(below)),
       hash: tree.hashRange(this.#key(from), this.#key(to)),
     }, {
       size: model.size,
