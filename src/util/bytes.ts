@@ -45,7 +45,15 @@ export function isSameBytes(
   right: Uint8Array | undefined,
 ): boolean {
   if (left === undefined || right === undefined) return left === right;
-  return left.length === right.length && compareBytes(left, right) === 0;
+  if (left.length !== right.length) return false;
+  // Comparing words pays for the two views only if there are enough of them.
+  if (left.length < 256) return compareBytes(left, right) === 0;
+  const [one, other] = [viewOf(left), viewOf(right)];
+  const last = left.length - 4;
+  for (let at = 0; at < last; at += 4) {
+    if (one.getInt32(at) !== other.getInt32(at)) return false;
+  }
+  return one.getInt32(last) === other.getInt32(last);
 }
 
 export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {

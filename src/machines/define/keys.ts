@@ -106,7 +106,7 @@ const float = new DataView(new ArrayBuffer(8));
 /** @throws {TypeError | RangeError} If `key` is not a {@linkcode TableKey}. */
 export function encodeKey(key: unknown): string {
   const sortKey = Array.isArray(key)
-    ? `t${Array.from(key, encodePart).join("")}`
+    ? `t${[...key].map(encodePart).join("")}`
     : encodePart(key);
   if (sortKey.length <= MAX_KEY_LENGTH + 2) return sortKey;
   throw new RangeError(
@@ -133,6 +133,7 @@ export function encodeStoredKey(key: unknown): string {
 
 /** The inverse of {@linkcode encodeKey}. */
 export function decodeKey(sortKey: string): TableKey {
+  if (sortKey[0] === "n") return decodeNumber(sortKey, 0);
   const isTuple = sortKey.startsWith("t");
   const parts: (number | string)[] = [];
   for (let at = isTuple ? 1 : 0; at < sortKey.length;) {
@@ -256,7 +257,12 @@ function encodeNumber(value: number): string {
   const flip = value < 0 ? -1 : 0;
   const high = float.getInt32(0) ^ (flip | SIGN);
   const low = float.getInt32(4) ^ flip;
-  return "n" + encodeWord(high) + encodeWord(low);
+  // deno-fmt-ignore
+  return String.fromCharCode(
+    0x6e, // "n"
+    high >>> 28, high >>> 21 & 127, high >>> 14 & 127, high >>> 7 & 127, high & 127,
+    low >>> 28, low >>> 21 & 127, low >>> 14 & 127, low >>> 7 & 127, low & 127,
+  );
 }
 
 function decodeNumber(sortKey: string, at: number): number {
@@ -265,16 +271,6 @@ function decodeNumber(sortKey: string, at: number): number {
   float.setInt32(0, high ^ (flip | SIGN));
   float.setInt32(4, decodeWord(sortKey, at + 6) ^ flip);
   return float.getFloat64(0);
-}
-
-function encodeWord(word: number): string {
-  return String.fromCharCode(
-    word >>> 28,
-    (word >>> 21) & 0x7f,
-    (word >>> 14) & 0x7f,
-    (word >>> 7) & 0x7f,
-    word & 0x7f,
-  );
 }
 
 function decodeWord(sortKey: string, start: number): number {

@@ -194,7 +194,9 @@ export function toIndexBounds(
   const encode = (values: unknown) => {
     if (values === undefined) return undefined;
     if (Array.isArray(values) && values.length <= on.length) {
-      return `t${Array.from(values, (it) => encodeValue(id, it)).join("")}`;
+      let bound = "t";
+      for (const value of values) bound += encodeValue(id, value);
+      return bound;
     }
     throw new TypeError(
       `${action}: each bound must be an array of at most ${on.length} values`,
@@ -209,12 +211,25 @@ export function toIndexBounds(
   });
 }
 
+function escapeUnit(code: number): string {
+  const unit = String.fromCharCode(code);
+  return /[\w.-]/.test(unit) ? unit : `~${code.toString(36)}~`;
+}
+
+/** Each row of a scan gets a position, and most digits of a number need escaping. */
+const ESCAPED_ASCII = Array.from(
+  { length: 128 },
+  (_, code) => escapeUnit(code),
+);
+
 /** Escapes an entry, so that it is safe in a URL or a header. */
 function formatPosition(entry: string): string {
-  return entry.replace(
-    /[^\w.-]/g,
-    (it) => `~${it.charCodeAt(0).toString(36)}~`,
-  );
+  let position = "";
+  for (let at = 0; at < entry.length; at++) {
+    const code = entry.charCodeAt(at);
+    position += ESCAPED_ASCII[code] ?? escapeUnit(code);
+  }
+  return position;
 }
 
 /** @throws {HandlerError} Not a bug, because a position comes from a caller. */

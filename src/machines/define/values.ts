@@ -68,7 +68,9 @@ function hasExtraProperties(value: object): boolean {
     if (isEqual !== undefined) return !isEqual(value, value.subarray());
   }
   const itemCount = isBytes || Array.isArray(value) ? value.length : 0;
-  return Object.values(value).length > itemCount;
+  // Listing keys is faster, unless it makes a string for the index of each item.
+  const list = itemCount === 0 ? Object.keys(value) : Object.values(value);
+  return list.length > itemCount;
 }
 
 /** A meter, or a byte limit that applies together with `MAX_VALUES`. */
