@@ -9,12 +9,14 @@
  * @module
  */
 import { HandlerError } from "../../contracts/named_calls.ts";
+import { getOrAdd } from "../../util/maps.ts";
 import type { RecordTree } from "../tree/record_tree.ts";
 import {
   type Index,
   type IndexSet,
   type Listing,
   listRow,
+  mustBeUnique,
   UNLISTED,
 } from "./indexes.ts";
 import type { Bounds } from "./keys.ts";
@@ -138,15 +140,35 @@ export class IndexOverlay {
    * @throws {HandlerError} `duplicate`. A remote caller sees the error, so it
    * names neither the values nor the other row.
    */
-  assertUnique(changed: readonly (readonly [Index, string, string])[]): void {
-    this.assertExact();
-    for (const key of this.#source.copies.keys()) this.#relist(key);
-    for (const [index, key, values] of changed) {
-      if (this.#set.findDuplicate(index, key, values) === undefined) continue;
+  assertUnique(changed: readonly (readonly [Index, values: string])[]): void {
+    const { budget, copies } = this.#source;
+    budget?.spend(PRICE.access * copies.size);
+    // Relisting the held rows would copy pages of every index, so these are compared
+    // with each other, and the entries only count for the remaining rows.
+    const isNotHeld = (key: string) => !copies.has(key);
+    const repeats = new Map<Index, Set<string>>();
+    for (const [index, values] of changed) {
+      const repeated = getOrAdd(repeats, index, () => this.#findRepeats(index));
+      const isUnique = !repeated.has(values) &&
+        this.#set.findDuplicate(index, values, isNotHeld) === undefined;
+      if (isUnique) continue;
       const message =
         `Another row has the same values in the index ${index.id}`;
       throw new HandlerError("duplicate", message, { index: index.name });
     }
+  }
+
+  /** Returns the duplicate values among the rows that the handler holds. */
+  #findRepeats(index: Index): Set<string> {
+    const [seen, repeated] = [new Set<string>(), new Set<string>()];
+    for (const [key, copy] of this.#source.copies) {
+      if (copy === DELETED) continue;
+      const [values] = listRow([index], key, copy.value);
+      if (values === undefined) continue;
+      if (seen.has(values) && mustBeUnique(values)) repeated.add(values);
+      seen.add(values);
+    }
+    return repeated;
   }
 
   /**

@@ -11,7 +11,7 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isInstance } from "../../util/realm.ts";
-import { RecordTree } from "../tree/record_tree.ts";
+import { Cursor, RecordTree } from "../tree/record_tree.ts";
 import { KEY_ONLY, measureAt, type StoredValue } from "../tree/records.ts";
 import {
   afterPrefix,
@@ -22,7 +22,6 @@ import {
   MAX_KEY_LENGTH,
   only,
   splitKey,
-  successor,
 } from "./keys.ts";
 import { putRecord, type Row } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
@@ -112,6 +111,11 @@ export function listRow(
       return undefined;
     }
   });
+}
+
+/** As in SQL, a row with a missing value has no duplicates. */
+export function mustBeUnique(values: string): boolean {
+  return !splitKey(values).includes(MISSING);
 }
 
 /** Returns the sort key of an entry's row. */
@@ -245,17 +249,20 @@ export class IndexSet {
     return [removals, range.to];
   }
 
-  /**
-   * Returns the key of another row with these values. As in SQL, a row with a
-   * missing value has no duplicates.
-   */
-  findDuplicate(index: Index, key: string, values: string): string | undefined {
+  /** Returns the key of a row with these values for which `isOther` is true. */
+  findDuplicate(
+    index: Index,
+    values: string,
+    isOther: (key: string) => boolean,
+  ): string | undefined {
     const entries = this.entriesOf(index);
-    let [other] = entries.first(values) ?? [];
-    if (other === values + key) [other] = entries.first(successor(other)) ?? [];
-    if (!other?.startsWith(values)) return undefined;
-    const hasMissing = splitKey(values).includes(MISSING);
-    return hasMissing ? undefined : other.slice(values.length);
+    const cursor = new Cursor({ from: values, to: values + ALL.to });
+    for (let entry; (entry = entries.advance(cursor)) !== undefined;) {
+      if (!mustBeUnique(values)) break;
+      const key = entry.slice(values.length);
+      if (isOther(key)) return key;
+    }
+    return undefined;
   }
 
   #count(sign: 1 | -1, record: StoredValue | undefined): void {

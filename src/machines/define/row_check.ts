@@ -74,7 +74,7 @@ export function checkIndexes(
     try {
       const values = encodeValues(index, key, row);
       const other = index.unique
-        ? set?.findDuplicate(index, key, values)
+        ? set?.findDuplicate(index, values, (other) => other !== key)
         : undefined;
       if (other === undefined) continue;
       throw new TypeError(

@@ -359,7 +359,7 @@ export class Rows {
     const budget = this.#call?.budget;
     const validate = this.#options.validators?.get(name);
     const indexes = this.#indexes;
-    const changed: [Index, key: string, values: string][] = [];
+    const changed: [Index, values: string][] = [];
     for (const { from, to } of this.#deletedRanges) {
       add([name, from, to]);
     }
@@ -392,7 +392,7 @@ export class Rows {
         const values = encodeValues(index, key, copy.value);
         budget?.spendEntry(key, values);
         const isNew = index.unique && values !== this.#storedValues(index, key);
-        if (isNew) changed.push([index, key, values]);
+        if (isNew) changed.push([index, values]);
       }
     }
     if (changed.length > 0) this.#getOverlay().assertUnique(changed);

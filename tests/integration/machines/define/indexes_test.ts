@@ -233,6 +233,23 @@ describe("An index", () => {
     });
   });
 
+  it("continues after a position with any characters", () => {
+    const leader = new Leader(release());
+    const texts = ["\0", " ", "a", "~", "~0~", "\x7f", "\x80", "€", "\ud800"];
+    run(
+      leader,
+      (mails) => texts.forEach((to, id) => mails.set(["a", id], mail(to))),
+    );
+    read(leader, (mails) => {
+      const index = mails.index("byTo");
+      const next = Array.from(index.entries(), ([, , after]) => {
+        assertEquals(encodeURIComponent(after), after);
+        return index.first({ prefix: [], after })?.[1].to;
+      });
+      assertEquals(next, [...texts.slice(1), undefined]);
+    });
+  });
+
   it("visits each row once, and skips those that have left the range", () => {
     const leader = new Leader(release());
     run(leader, fill(5));
@@ -447,6 +464,45 @@ describe("A unique index", () => {
       mails.deleteRange({ prefix: ["a"] });
       mails.set(["a", 9], mail("to0"));
     });
+  });
+
+  it("judges the final rows, whatever the handler has read or looked up before", () => {
+    const leader = new Leader(release());
+    const draw = drawFrom(90);
+    let stored = new Map<number, string | null>();
+    const outcomes = new Set<boolean>();
+    for (let left = scaled(600); left > 0; left--) {
+      const model = new Map(stored);
+      const steps = Array.from({ length: 1 + draw(6) }, (): Work => {
+        const [choice, id] = [draw(16), draw(6)];
+        const to = draw(5) === 0 ? null : `to${draw(5)}`;
+        if (choice < 2) return (mails) => mails.get(["a", id]);
+        if (choice < 5) return (mails) => mails.index("byTo").count();
+        if (choice < 6) {
+          model.clear();
+          return (mails) => mails.clear();
+        }
+        if (choice < 8) {
+          model.delete(id);
+          return (mails) => mails.delete(["a", id]);
+        }
+        const isEdit = choice < 12 && model.has(id);
+        model.set(id, to);
+        return isEdit
+          ? (mails) => present(mails.get(["a", id])).to = to
+          : (mails) => mails.set(["a", id], mail(to));
+      });
+      const call = () =>
+        run(leader, (mails) => steps.forEach((it) => it(mails)));
+      const values = [...model.values()].filter((to) => to !== null);
+      const isUnique = new Set(values).size === values.length;
+      outcomes.add(isUnique);
+      if (isUnique) {
+        call();
+        stored = model;
+      } else assertCode(assertThrows(call), "duplicate");
+    }
+    assertEquals(outcomes.size, 2);
   });
 
   it("sees a row that is not applied yet", () => {
