@@ -5,7 +5,7 @@
  * @module
  */
 import { addExtension, clearSource, Decoder } from "cbor-x/decode";
-import { type CborLimits, scanCbor } from "./cbor_scan.ts";
+import { type CborLimits, pickProperties, scanCbor } from "./cbor_scan.ts";
 import { addPrivateTags, DECODER_OPTIONS } from "./cbor_tags.ts";
 import { CborWriter, DEFAULT_RULES, type ValueRules } from "./cbor_writer.ts";
 import { HISTORY_ID } from "./history_id.ts";
@@ -122,6 +122,22 @@ export function decodeCbor(bytes: Uint8Array): unknown {
  */
 export function decodeOwnCbor(bytes: Uint8Array): unknown {
   return getDecoders().copying.decode(asInput(bytes));
+}
+
+/**
+ * Returns a function like {@linkcode decodeOwnCbor} that may leave out all properties
+ * of a plain object except `names`. It is only for CBOR that Balsa has written.
+ */
+export function createPicker(
+  names: readonly string[],
+): (bytes: Uint8Array) => unknown {
+  const keys = Array.from(new Set(names), (name) => encodeCbor(name));
+  return (bytes) => {
+    const length = pickProperties(bytes, keys, input);
+    if (length === 0) return decodeOwnCbor(bytes);
+    const picked = inputViews[length] ??= input.subarray(0, length);
+    return getDecoders().copying.decode(picked);
+  };
 }
 
 /** Returns a plain `Uint8Array`, because slices of a `Buffer` are `Buffer`s. */

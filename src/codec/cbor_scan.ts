@@ -134,6 +134,64 @@ export function weighCbor(bytes: Uint8Array): number {
   return weight;
 }
 
+/**
+ * Copies some properties of a plain object that Balsa has encoded into `target`, as
+ * an object of their own. Returns its length, or 0 if `bytes` is another kind of
+ * value, or if the properties do not fit.
+ *
+ * @param keys The encoded names of the properties.
+ */
+export function pickProperties(
+  bytes: Uint8Array,
+  keys: readonly Uint8Array[],
+  target: Uint8Array,
+): number {
+  const head = bytes[0] ?? 0;
+  // A head of one byte counts up to 23.
+  if (head >> 5 !== 5 || keys.length > 23) return 0;
+  let length = 1;
+  let count = 0;
+  for (let at = headBytes(head); at < bytes.length && count < keys.length;) {
+    const end = skipItems(bytes, at, 2);
+    if (hasKeyAt(bytes, at, keys)) {
+      if (length + end - at > target.length) return 0;
+      while (at < end) target[length++] = bytes[at++] ?? 0;
+      count++;
+    }
+    at = end;
+  }
+  target[0] = 5 << 5 | count;
+  return length;
+}
+
+function hasKeyAt(
+  bytes: Uint8Array,
+  at: number,
+  keys: readonly Uint8Array[],
+): boolean {
+  for (const key of keys) {
+    let same = 0;
+    while (same < key.length && key[same] === bytes[at + same]) same++;
+    if (same === key.length) return true;
+  }
+  return false;
+}
+
+/** Returns the end of `count` items that start at `at`. */
+function skipItems(bytes: Uint8Array, at: number, count: number): number {
+  for (; count > 0 && at < bytes.length; count--) {
+    const head = bytes[at] ?? 0;
+    const major = head >> 5;
+    const width = headBytes(head) || 1;
+    const value = width === 1 ? head & 31 : argument(bytes, at, width);
+    at += major === 2 || major === 3 ? width + value : width;
+    if (major === 4) count += value;
+    else if (major === 5) count += 2 * value;
+    else if (major === 6) count++;
+  }
+  return at;
+}
+
 /** cbor-x writes integers of 2^32 and above as floats, without loss. */
 function isWideInteger(bytes: Uint8Array, at: number): boolean {
   if (at + 8 > bytes.length) return false;

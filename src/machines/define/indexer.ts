@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { createPicker, decodeOwnCbor } from "../../codec/cbor.ts";
 import { type Guard, REQUIRED } from "./guard.ts";
 import {
   type Index,
@@ -81,6 +81,9 @@ export class Indexer {
     const release = this.#release;
     const rows = new Rows(table, new Store(), release);
     const isOld = (record: Row) => rows.pendingMigrations(record).length > 0;
+    const pick = createPicker(
+      indexes.flatMap(({ on }) => on).filter((at) => typeof at === "string"),
+    );
     const derive = (key: string, record: Row): Listing => {
       if (table === TIMERS) {
         const [name] = decodeOwnCbor(record.value) as Timer;
@@ -88,9 +91,7 @@ export class Indexer {
         return listRow(indexes, key, { queue });
       }
       const steps = rows.pendingMigrations(record);
-      if (steps.length === 0) {
-        return listRow(indexes, key, decodeOwnCbor(record.value));
-      }
+      if (steps.length === 0) return listRow(indexes, key, pick(record.value));
       const listing = this.#prepared.get(record.value);
       if (listing !== undefined) return listing;
       const convert = () =>
