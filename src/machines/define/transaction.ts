@@ -174,7 +174,8 @@ export class Rows {
 
   /** Returns the same object for the same key, so mutations accumulate. */
   get(key: string): unknown {
-    const copy = this.#copies.get(key);
+    // A query holds no rows, and even an empty map would hash the key.
+    const copy = this.#copies.size > 0 ? this.#copies.get(key) : undefined;
     if (copy !== undefined) {
       this.overlay?.noteAccess(key);
       return copy.value;
