@@ -76,8 +76,8 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
 /**
  * Takes a result of `JSON.parse`, which may be untrusted.
  *
- * @param maxKeys Limits each `Set` and `Map`. Keys with colliding hashes take
- * quadratic time, and no runtime randomizes the hashes of all types.
+ * @param maxKeys All `Set`s and `Map`s together may cost as much as one of this size.
+ * Keys with colliding hashes take quadratic time, and hashes are predictable.
  * @throws {Error} For a malformed tag, the key `__proto__`, or deep nesting.
  */
 export function fromJson(json: unknown, maxKeys = Infinity): unknown {
@@ -116,9 +116,12 @@ function parseTag(tag: string, content: unknown, limits: Limits): unknown {
   if (Array.isArray(content)) {
     if (content.length > limits.keys) {
       throw new RangeError(
-        `Found a ${tag} of ${content.length} items, expected at most ${limits.keys}. Send an array instead`,
+        `Found a ${tag} of ${content.length} items, expected at most ${
+          Math.floor(limits.keys)
+        }. Send an array instead`,
       );
     }
+    limits.keys = Math.sqrt(limits.keys ** 2 - content.length ** 2);
     if (tag === "$set") return new Set(content);
     const isPair = (it: unknown) => Array.isArray(it) && it.length === 2;
     if (tag === "$map" && content.every(isPair)) return new Map(content);
@@ -127,15 +130,25 @@ function parseTag(tag: string, content: unknown, limits: Limits): unknown {
       return BigInt(content);
     }
     if (tag === "$number" && NUMBER.test(content)) return Number(content);
-    if (tag === "$date" && DATE.test(content) && !isNaN(Date.parse(content))) {
-      return new Date(content);
-    }
+    if (tag === "$date") return parseDate(content);
     if (tag === "$bytes") {
       const text = atob(content);
       return new Uint8Array(text.length).map((_, at) => text.charCodeAt(at));
     }
   }
   throw new TypeError(`Found a malformed ${tag}`);
+}
+
+function parseDate(text: string): Date {
+  const [day = ""] = text.split("T", 1);
+  const date = new Date(DATE.test(text) ? text : NaN);
+  // `Date` would turn February 31 into a day in March.
+  if (!isNaN(+date) && new Date(day).getUTCDate() === Number(day.slice(-2))) {
+    return date;
+  }
+  throw new TypeError(
+    "Found a malformed $date, expected a date with a time zone, such as 2030-01-31T12:00:00Z",
+  );
 }
 
 function checkKey(key: string): string {

@@ -151,7 +151,7 @@ function proposeAll(
   once: Once | undefined,
 ): (Promise<Result | null> | null)[] {
   if (once === "prepare") {
-    const prepared = run({ type: "commitIndex" }).then(() => ({}));
+    const prepared = run({ type: "commitIndex" }).then(() => ({ value: null }));
     return calls.map((call) => call && prepared);
   }
   if (once === undefined) {

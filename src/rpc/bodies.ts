@@ -16,6 +16,7 @@ import {
   type RaftErrorCode,
 } from "../contracts/errors.ts";
 import { parseJson } from "../host/body_reader.ts";
+import { isPlainObject } from "../util/realm.ts";
 import {
   MAX_SHARED_CALLS,
   MAX_SHARED_LENGTH,
@@ -34,15 +35,21 @@ export interface Fields extends RequestBody {
 type Explanation = Pick<RaftError, "code" | "issues" | "message">;
 
 const ACTION = "Cannot read the request";
+const EXPECTED = `expected { "name": …, "input": … }`;
 /** Room for what a request has besides its calls. */
 const ENVELOPE_LENGTH = 1_000;
-/** Even if all their hashes collide, this many keys take about a millisecond. */
+/** Even if all their hashes collide, this many keys take only milliseconds. */
 const MAX_KEYS = 1_000;
 
 const CALL = { name: z.string(), input: z.optional(z.unknown()) };
 const KEYED_CALL = { ...CALL, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
 const HINTS = {
-  hints: z.optional(z.object({ isFailover: z.optional(z.boolean()) })),
+  hints: z.optional(
+    z.object({
+      isFailover: z.optional(z.boolean()),
+      isExact: z.optional(z.boolean()),
+    }),
+  ),
 };
 const WAIT = {
   ...HINTS,
@@ -103,10 +110,11 @@ export function parseFields(
   body: string,
   isQuery: (name: string) => boolean,
 ): Fields {
-  const json = Object(parseJson(body));
-  const fields = "calls" in json
+  const json = parseJson(body);
+  if (!isPlainObject(json)) throw invalid(EXPECTED);
+  const fields = "calls" in json || "type" in json
     ? parseShared(json, body.length)
-    : parseSingle(json, isQuery(json.name) ? "query" : "command");
+    : parseSingle(json, isQuery(json.name as string) ? "query" : "command");
   const idempotencyKey = headers.get(KEY_HEADER.name);
   if (idempotencyKey === null || fields.type !== "command") return fields;
   const [call] = fields.calls;
@@ -147,11 +155,15 @@ function parseShared(json: unknown, length: number): Fields {
 }
 
 function parse<T>(schema: z.ZodMiniType<T>, json: unknown): T {
+  const { data, error } = schema.safeParse(json);
   try {
-    return schema.safeParse(json).data ??
-      parseOptions(`expected { "name": …, "input": … }`, schema, json);
-  } catch (error) {
-    throw invalid(messageOf(error));
+    return data ?? parseOptions(EXPECTED, schema, json);
+  } catch (thrown) {
+    const refusal = invalid(messageOf(thrown));
+    // A later client's field. This code makes it ask the members that are upgraded.
+    const isLater = Object.is(schema, SHARED) &&
+      error?.issues.every(({ code }) => code === "unrecognized_keys");
+    throw isLater ? new RaftError("unknownCommand", refusal.message) : refusal;
   }
 }
 
@@ -211,8 +223,8 @@ export function respondToError(
   return respond(toStatus(result), encodeBody(result));
 }
 
-export function encodeBody(body: ResponseBody): string {
-  return JSON.stringify(toJson(body));
+export function encodeBody(body: ResponseBody, convert = toJson): string {
+  return JSON.stringify(convert(body));
 }
 
 export function respond(

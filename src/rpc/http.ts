@@ -15,6 +15,7 @@ import {
   LENGTH_HEADER,
   type ResponseBody,
   type Result,
+  ROUTE,
 } from "./protocol.ts";
 
 /** Options of `connect`. */
@@ -106,7 +107,12 @@ export async function readBody(
     const { error, index = 0, results } = body;
     if (results === undefined) return error ? { error } : {};
     if (results.length !== count || !Number.isSafeInteger(index)) return {};
-    return { ...body, results: results.map(readResult) };
+    // JSON omits a value that is `undefined`.
+    const read = (it: Result | null) =>
+      readResult(
+        !isCbor && isPlainObject(it) ? { value: undefined, ...it } : it,
+      );
+    return { ...body, results: results.map(read) };
   } catch {
     return {};
   }
@@ -115,8 +121,9 @@ export async function readBody(
 function readResult(result: Result | null): Result | null {
   if (result === null) return null;
   const { cbor, error } = result;
-  const isValid = isPlainObject(result) &&
-    (error === undefined || typeof error.message === "string");
+  const isValid = error === undefined
+    ? cbor !== undefined || "value" in result
+    : typeof error.message === "string";
   if (!isValid) throw new TypeError("Found a malformed result");
   return cbor === undefined ? result : { value: decodeResponse(cbor) };
 }
@@ -180,7 +187,7 @@ export function toFailure(
     ? "from a proxy or middleware"
     : status === 500
     ? "(did authorize throw?). See the server's log"
-    : "instead of a response of rpcApp";
+    : `instead of a response of rpcApp, after appending ${ROUTE}`;
   return {
     error: new RaftError(
       known ?? "unreachable",

@@ -216,7 +216,7 @@ class SharedStream {
     this.#onChange = () => unanswered.size === 0 && outdated.abort();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
     const messages = openStream(this.#http, this.#failover, {
-      body: JSON.stringify({ type: "live", calls }),
+      body: JSON.stringify({ type: "live", calls, hints: { isExact: true } }),
       headers: () => Promise.resolve(this.#headers),
       deadline: this.#http.clock.now() + TIMEOUT_MS,
       signal,

@@ -6,6 +6,7 @@
  */
 import { encodeCbor } from "../codec/cbor.ts";
 import { sha256 } from "../codec/checksum.ts";
+import { toExactJson, toJson } from "../codec/json.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { HostEngine } from "../host/engine/turns.ts";
@@ -62,7 +63,7 @@ export class LargeBodies {
     caller: string,
     isCbor: boolean,
   ): Response {
-    const bytes = this.encode(body, caller, isCbor);
+    const bytes = this.encode(body, caller, isCbor ? "cbor" : "json");
     const headers: Record<string, string> = isCbor
       ? { "content-type": CBOR_TYPE }
       : {};
@@ -74,11 +75,18 @@ export class LargeBodies {
   }
 
   /** @throws {RaftError} `overloaded`, before any time is spent on encoding. */
-  encode(body: ResponseBody, caller: string, isCbor = false): Uint8Array {
+  encode(
+    body: ResponseBody,
+    caller: string,
+    format: "cbor" | "json" | "exactJson",
+  ): Uint8Array {
     if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();
     }
-    return isCbor ? encodeCbor(body) : utf8.encode(encodeBody(body));
+    if (format === "cbor") return encodeCbor(body);
+    return utf8.encode(
+      encodeBody(body, format === "json" ? toJson : toExactJson),
+    );
   }
 
   /** Counts a large part of a response until it has been read or cancelled. */

@@ -12,16 +12,15 @@ import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
 import type { StreamContent } from "./feeds.ts";
 import type { LargeBodies } from "./large_bodies.ts";
-import type { Result, SentCall } from "./protocol.ts";
+import type { RequestBody, Result } from "./protocol.ts";
 
 /** A stream counts as one more reader for so many queries, or characters of input. */
 const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
-interface LiveRequest {
+interface LiveRequest extends RequestBody {
   readonly admissions: readonly Admission[];
-  readonly calls: readonly (SentCall | null)[];
   /** The identity whose share of the limits the stream uses. */
   readonly caller: string;
   /** Of the body. */
@@ -34,7 +33,7 @@ const utf8 = new TextEncoder();
 export function streamResults(
   member: LocalGroup,
   large: LargeBodies,
-  { admissions, caller, calls, length }: LiveRequest,
+  { admissions, caller, calls, hints, length }: LiveRequest,
 ): StreamContent {
   const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
@@ -42,7 +41,11 @@ export function streamResults(
   admissions.forEach((it, at) => isAdmitted(it) && admitted.set(at, it));
   const unanswered = new Set(admitted.keys());
   const encode = async (result: Result, at: number) => {
-    const json = large.encode(result, caller);
+    const json = large.encode(
+      result,
+      caller,
+      hints?.isExact ? "exactJson" : "json",
+    );
     const digest = await large.digest(json, caller);
     // Until a whole event arrives, the client keeps trying other members, whose
     // downloads would compete on a slow link.

@@ -33,6 +33,11 @@ const ERROR = json(
     }, ["code", "message"]),
   }),
 );
+const WAIT = { timeoutMs: { type: "number" } };
+const OPTIONS = {
+  command: WAIT,
+  query: { ...WAIT, consistency: { enum: ["linearizable", "lease", "stale"] } },
+};
 const EVENTS = { content: { "text/event-stream": {} } };
 const WATCH = {
   operationId: "watch",
@@ -64,7 +69,7 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
     bodies.push({
       title: name,
       description: `A ${type}`,
-      ...object(call, required),
+      ...object({ ...call, ...OPTIONS[type] }, required),
     });
     if (type === "query") {
       queries.push(object({ ...call, seen: STRING }, required));
@@ -85,16 +90,16 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
 }
 
 function describeCalls(oneOf: readonly object[]): object {
-  const { content } = json("", object({ value: {} }, []));
   return {
     operationId: "call",
     parameters: [KEY_HEADER],
     requestBody: { required: true, ...json("The call", { oneOf }) },
     responses: {
-      200: {
-        description: "The result, or those of the live queries",
-        content: { ...content, ...EVENTS.content },
-      },
+      // With a second content type, generated clients could not read `value`.
+      200: json(
+        "The result. Live queries get server-sent events instead",
+        object({ value: {} }, []),
+      ),
       default: ERROR,
     },
   };
@@ -143,6 +148,6 @@ function object(
   return { type: "object", properties, required };
 }
 
-function json(description: string, schema: object) {
+function json(description: string, schema: object): object {
   return { description, content: { "application/json": { schema } } };
 }

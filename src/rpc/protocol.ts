@@ -11,7 +11,8 @@
  *   field goes there if ignoring it is safe. Any other is sent only by the calls
  *   that need it.
  * - A client ignores the fields and events that it does not know. It passes an
- *   unknown error code on to its caller, and does not retry.
+ *   unknown error code on to its caller, and does not retry. Such a code may appear
+ *   only in `results` or in an event, because middleware can send any other body.
  * - Nothing is removed or changes its meaning. That takes a new version.
  *
  * The commands of a request share a *receipt*: a session of the group, named
@@ -61,8 +62,12 @@ export interface RequestBody {
   readonly once?: Once | undefined;
   readonly consistency?: "linearizable" | "lease" | "stale" | undefined;
   readonly timeoutMs?: number | undefined;
-  /** See `Attempt.isFailover`. */
-  readonly hints?: { readonly isFailover?: boolean | undefined } | undefined;
+  readonly hints?: {
+    /** See `Attempt.isFailover`. */
+    readonly isFailover?: boolean | undefined;
+    /** Keeps the `undefined` properties of live results, as CBOR does. */
+    readonly isExact?: boolean | undefined;
+  } | undefined;
 }
 
 export interface Result {

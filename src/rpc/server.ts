@@ -73,7 +73,7 @@ export interface RpcCall<Name extends string = string> {
   /**
    * Identifies a live query or a feed, and is `undefined` for other calls. A stream
    * is authorized again whenever its connection is replaced, so a rate limiter
-   * should count each id once. It is a digest of the name and the input.
+   * should charge in full only for a new id. It is a digest of the name and the input.
    */
   readonly streamId: string | undefined;
 }
@@ -184,12 +184,7 @@ export class RpcServer {
       if (fields.type === "live") {
         // The constructor has checked the class.
         const group = this.#member.group as LocalGroup;
-        const live = {
-          admissions,
-          caller,
-          calls: fields.calls,
-          length: text.length,
-        };
+        const live = { ...fields, admissions, caller, length: text.length };
         const content = streamResults(group, this.#large, live);
         return RemoteFeeds.of(this.#context.engine)
           .open(this.#member, request, caller, content, pipe);

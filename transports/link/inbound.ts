@@ -51,6 +51,9 @@ const PONG = encodeControlFrame("pong", 0);
 const IDLE_PONG = encodeControlFrame("pong", IDLE);
 const PROGRESS = encodeControlFrame("pong", RECEIVING);
 
+/** A frame of this size carries data, and not just heartbeats. */
+const PROGRESS_BYTES = 16 << 10;
+
 /** Number of periodic checks after which a silent connection is closed. */
 const MAX_SILENT_SWEEPS = 2;
 
@@ -420,7 +423,8 @@ export class Inbound {
   ): void {
     connection.hasDelivered = true;
     const cutBytes = this.#breaks.stuckAt(address) ?? Infinity;
-    if (2 * frame.body.length >= cutBytes) this.#breaks.clear(address);
+    const enough = Math.min(cutBytes / 2, PROGRESS_BYTES);
+    if (frame.body.length >= enough) this.#breaks.clear(address);
   }
 
   #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {

@@ -36,7 +36,9 @@ const newMachine = defineMachine({
       },
     },
   },
-  queries: { get: { input: z.unknown(), run: (_, input) => input } },
+  queries: {
+    get: { input: z.unknown(), run: (_, input) => input ?? { a: undefined } },
+  },
 });
 
 async function startApp() {
@@ -79,6 +81,8 @@ async function makeCalls(fetch: HttpContext["fetch"]): Promise<void> {
     }),
   ]);
   await fails(queries.get("secret"), { code: "forbidden" });
+  assertEquals(Object.keys(Object(await queries.get(null))), ["a"]);
+  assertEquals(Object.keys(Object(await first(live.get(null)))), ["a"]);
   assertEquals(await first(live.get(VALUE)), VALUE);
   assertEquals((await first(client.watch())).event, new Date(0));
 }
@@ -167,14 +171,16 @@ describe("Version 1 of the remote protocol", () => {
       await using served = await startApp();
       for (const { request, response } of [...golden.client, ...golden.curl]) {
         const { accept, body, path } = request;
-        const hints = isLater ? { later: 1 } : undefined;
+        const hints = isLater
+          ? { hints: { ...Object(body).hints, later: 1 } }
+          : {};
         const actual = await served.app.request(path, {
           headers: {
             accept: accept ?? "*/*",
             "content-type": "application/json",
           },
           ...body &&
-            { method: "POST", body: JSON.stringify({ ...body, hints }) },
+            { method: "POST", body: JSON.stringify({ ...body, ...hints }) },
         });
         const type = `${actual.headers.get("content-type")}`;
         assertEquals([actual.status, type], [response.status, response.type]);

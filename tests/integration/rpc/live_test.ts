@@ -372,9 +372,11 @@ describe("A request for live queries", () => {
   test("refuses malformed requests", async (world) => {
     const call = { name: "caller" };
     const many = Array(101).fill(call);
-    for (const calls of [[], [null], many, [{ ...call, caller: "eve" }], 5]) {
+    for (const calls of [[], [null], many, 5]) {
       assertEquals((await post(world, calls)).status, 400);
     }
-    assertEquals((await post(world, [{ name: "put" }])).status, 404);
+    for (const unknown of [{ name: "put" }, { ...call, caller: "eve" }]) {
+      assertEquals((await post(world, [unknown])).status, 404);
+    }
   });
 });

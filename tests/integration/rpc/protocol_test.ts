@@ -4,23 +4,12 @@ import { RaftError } from "../../../mod.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { test as testLive } from "../../support/rpc/live_world.ts";
-import {
-  failure,
-  headers,
-  test,
-  URLS,
-  type World,
-} from "../../support/rpc/world.ts";
+import { failure, test, URLS, type World } from "../../support/rpc/world.ts";
 
 const CBOR = { headers: { "content-type": "application/cbor" } };
 
 function first<T>(items: AsyncIterable<T>): Promise<IteratorResult<T>> {
   return items[Symbol.asyncIterator]().next();
-}
-
-async function post({ fetch }: World, body: object) {
-  const init = { method: "POST", headers, body: JSON.stringify(body) };
-  return await (await fetch(`${URLS[0]}/v1`, init)).json();
 }
 
 /** Returns a client whose responses pass through `proxy.damage`. */
@@ -59,17 +48,17 @@ describe("The remote protocol", () => {
     for (
       const [code, body] of [
         ["invalidCommand", { ...call, idempotency_key: "a" }],
-        ["invalidCommand", {
+        ["unknownCommand", {
           ...shared,
           calls: [{ ...call, idempotencykey: "a" }],
         }],
-        ["invalidCommand", { ...shared, calls: [call], idempotencyKey: "a" }],
-        ["invalidCommand", { ...shared, calls: [call], name: "total" }],
+        ["unknownCommand", { ...shared, calls: [call], idempotencyKey: "a" }],
+        ["unknownCommand", { ...shared, calls: [call], name: "total" }],
         ["unknownCommand", { type: "query", calls: [call] }],
         ["unknownCommand", { type: "live", calls: [call] }],
       ] as const
     ) {
-      const response = await post(world, body);
+      const response = await world.post(body);
       assertEquals((response.results?.[0] ?? response).error.code, code);
     }
     assertEquals(await world.member.queries.total(), 0);
@@ -80,9 +69,19 @@ describe("The remote protocol", () => {
     for (
       const input of [{ $set: keys }, [{ $map: keys.map((it) => [it, 0]) }]]
     ) {
-      const { error } = await post(world, { name: "add", input });
+      const { error } = await world.post({ name: "add", input });
       assertMentions(error.message, "at most 1000", "array");
     }
+    const input = new Array(9).fill({ $set: keys.slice(0, 600) });
+    const { error } = await world.post({ name: "add", input });
+    assertMentions(error.message, "$set of 600");
+  });
+
+  test("refuses a body that is no object, and a day that does not exist", async (world) => {
+    assertMentions((await world.post('"abc"')).error.message, "expected {");
+    const input = { $date: "2030-02-31T12:00:00Z" };
+    const { error } = await world.post({ name: "echo", input });
+    assertMentions(error.message, "malformed $date");
   });
 
   testLive(
@@ -122,9 +121,18 @@ describe("A client", () => {
     });
     const served = { isLeader: true, index: 1 };
     const cutMap = encodeCbor(new Map([["a", "b"]])).subarray(0, 3);
-    const results = [7, "a", [], { error: null }, { error: 7 }, { cbor: 7 }, {
-      cbor: cutMap,
-    }];
+    const results = [
+      7,
+      "a",
+      [],
+      {},
+      { error: null },
+      { error: 7 },
+      { cbor: 7 },
+      {
+        cbor: cutMap,
+      },
+    ];
     const bodies = [
       ...[null, 7, [], served, { results: [{ value: 1 }] }, {
         results: [null],

@@ -291,7 +291,7 @@ describe("The calls of a turn", () => {
       [{ calls: [call] }, 400],
       [{ calls: [], once }, 400],
       [{ calls: Array(101).fill(call), once }, 400],
-      [{ calls: [{ ...call, caller: "bob" }], once }, 400],
+      [{ calls: [{ ...call, caller: "bob" }], once }, 404],
       [{ calls: [call, large], once }, 413],
       [{ calls: [{ name: "$batch" }, { name: "$repair" }], once }, 404],
       [{ calls: [null], once }, 422],
