@@ -61,8 +61,9 @@ const queue = await startMember({
 }).catch(exitWithError);
 if (env.BACKUP_DIRECTORY) scheduleBackups(queue, { to: env.BACKUP_DIRECTORY });
 queue.work({
-  async alert(body, { signal }) {
-    if (env.ALERT_URL === undefined) return;
+  async alert(body, { attempt, signal }) {
+    // Alerts that are retried forever would fill the store.
+    if (env.ALERT_URL === undefined || attempt > 60) return;
     const reply = await fetch(env.ALERT_URL, { method: "POST", body, signal });
     await reply.body?.cancel();
     if (!reply.ok) throw new Error(`ALERT_URL responded with ${reply.status}`);

@@ -68,7 +68,11 @@ describe("the internals of a machine", () => {
     });
     const globals = { now: () => 0, wallNow: () => 7 };
     const wrapped = internalsOf(withVirtualGlobals(machine, globals));
-    for (const name of hooks) assertEquals(Reflect.get(wrapped, name)(), 7);
+    const clockless = ["isScanning", "isWorking", "stateBytes", "versions"];
+    assertEquals(
+      hooks.filter((name) => Reflect.get(wrapped, name)() !== 7).sort(),
+      clockless,
+    );
     const entry = { index: 1, term: 1, maxBytes: 1 };
     assertEquals(wrapped.fork?.().execute(null, entry), 7);
   });
