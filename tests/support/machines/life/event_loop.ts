@@ -10,6 +10,8 @@
  */
 import process from "node:process";
 import { setImmediate } from "node:timers";
+// Deno replaces `MessageChannel` when it loads this, as any CommonJS file makes it do.
+import "node:worker_threads";
 import { seededRandom } from "../../../../src/util/random.ts";
 import { ManualClock } from "../../host/manual_clock.ts";
 
