@@ -26,6 +26,8 @@ export class Releases {
   /** The release that all members last had. */
   #current: NewOffice;
   #previous: NewOffice | undefined;
+  /** What the last release with other demands than the current one demanded. */
+  #replaced = "";
   /** The release that only some members have yet. */
   #next: NewOffice | undefined;
 
@@ -48,6 +50,10 @@ export class Releases {
     for (const it of changes) {
       this.#office.site.journal.count(`${it} ${has(it) ? "removed" : "added"}`);
     }
+    if (describeDemands({ version, features }) !== this.#replaced) return;
+    // This is a rollback, so the release that it undoes must pass the check again.
+    await this.complete();
+    this.#previous = undefined;
   }
 
   /** Deploys the next version, and calls `meanwhile` between the members. */
@@ -125,6 +131,8 @@ export class Releases {
     const [id, ...rest] = IDS.filter((id) => site.releases.get(id) !== next);
     await this.#require(present(id), next);
     if (rest.length > 0) return;
+    const replaced = describeDemands(this.#current);
+    if (replaced !== describeDemands(next)) this.#replaced = replaced;
     [this.#previous, this.#current] = [this.#current, next];
     this.#next = undefined;
     await site.advance(0);
@@ -145,4 +153,11 @@ export class Releases {
     const { journal } = this.#office.site;
     journal.reach(isAbandoned ? "rollout abandoned" : "rollback");
   }
+}
+
+/** Queries and events demand nothing of the stored data. */
+function describeDemands({ features, version }: Release): string {
+  return `${version} ${
+    features.filter((it) => it !== "query" && it !== "event")
+  }`;
 }
