@@ -9,7 +9,9 @@ import { KvMachine } from "../../../../src/machines/kv/machine.ts";
 import { startCustomMember } from "../../../../src/service/start_member.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../../src/testing/mod.ts";
 import { FeedReader } from "../../../support/host/feeds.ts";
+import { Journal } from "../../../support/host/machines.ts";
 import { withVirtualTime } from "../../../support/host/virtual_time.ts";
+import { withWorld } from "../../../support/host/world.ts";
 import { present } from "../../../support/present.ts";
 import { newMigratedInbox } from "../../../support/rpc/inbox.ts";
 import { type LiveWorld, test } from "../../../support/rpc/live_world.ts";
@@ -172,3 +174,16 @@ describe("After a purge", () => {
       }
     }));
 });
+
+it("rejects a purge whose member fails in the turn that applies its entry", () =>
+  withWorld(1, async (world) => {
+    let isBroken = false;
+    const machine = Object.assign(new Journal(), {
+      dueCommands: () => void assert(!isBroken),
+    });
+    const member = await world.member(1, machine);
+    await world.value(member.propose("a"));
+    isBroken = true;
+    assert(await world.error(member.purge()) instanceof RaftError);
+    assertEquals(member.status().stopped?.code, "machineFailed");
+  }));
