@@ -475,7 +475,9 @@ export const LOADS: Readonly<Record<string, Load>> = {
       sendInputs(it, MALLORY, Array.from(Array(20), () => costlyInput(it))),
   },
   "inputs:colliding": {
-    run: (it) => sendInputs(it, MALLORY, [listOf(9, collidingSet())]),
+    expects: ["ok", "invalidCommand"],
+    run: (it) =>
+      sendInputs(it, MALLORY, [collidingSet(), listOf(9, collidingSet())]),
   },
   "inputs:excessive": {
     expects: [REFUSED],
