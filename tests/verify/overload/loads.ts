@@ -446,11 +446,14 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "live:many": {
     expects: ["ok", "received"],
     async run(it) {
+      // In a mixture, other loads would overwrite the rows from 0 on.
+      const rows = { from: -20, count: 20 };
+      await it.call("fill", { ...rows, bytes: 100 });
       const calls = [{ name: "scan", input: 20 }];
       const streams = await it.openLive(it.about(1_000), calls);
       await it.receive(streams, "digest");
       for (let round = 1; round <= 2; round++) {
-        await it.call("fill", { from: 0, count: 20, bytes: 100 + round });
+        await it.call("fill", { ...rows, bytes: 100 + round });
         await it.receive(streams, "x".repeat(100 + round));
       }
     },
