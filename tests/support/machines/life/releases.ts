@@ -46,12 +46,14 @@ export class Releases {
     await this.complete();
     const { has, version } = this.#current;
     const features = FEATURES.filter((it) => has(it) !== changes.includes(it));
+    const isRollback =
+      describeDemands({ version, features }) === this.#replaced;
     if (!await this.#begin({ version, features })) return;
     for (const it of changes) {
       this.#office.site.journal.count(`${it} ${has(it) ? "removed" : "added"}`);
     }
-    if (describeDemands({ version, features }) !== this.#replaced) return;
-    // This is a rollback, so the release that it undoes must pass the check again.
+    if (!isRollback) return;
+    // The release that a rollback undoes must pass the check again.
     await this.complete();
     this.#previous = undefined;
   }
@@ -87,13 +89,15 @@ export class Releases {
     const [old, next] = [this.#current, defineOffice(release)];
     site.journal.note("  release", release);
     const problem = await this.#install(1, next);
-    if (problem === undefined) {
-      this.#next = next;
-      return true;
-    }
     const data = ["table", "field"] as const;
     const seemsRenamed = data.some((it) => !next.has(it)) &&
       data.some((it) => !old.has(it) && next.has(it));
+    if (problem === undefined) {
+      this.#next = next;
+      // The first row in the dropped table would rightly refuse it halfway.
+      if (seemsRenamed) await this.complete();
+      return true;
+    }
     const strandsJobs = [...model.jobs.values()]
       .some(({ name }) => !canRun(next.has, name));
     const rule = "1: a release is refused only for its own faults";
