@@ -464,7 +464,7 @@ export class LocalGroup<
       const entry = encodeControlEntry({ type: "purge" });
       ({ index } = await this.#proposeEntry(entry, wait));
     }
-    // The turn that applied the entry may have ended in a failure.
+    // The member may have failed right after applying the entry.
     this.#assertNotStopped();
     await snapshots.purge(wait, () => purgeStorage(group));
     await dropHistory(this.#member, index, wait);

@@ -37,7 +37,8 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 /**
  * Returns how many bytes more the writes of one transaction add than remove, and
  * their stage if they come from a caller. Work that only adds rows or timers is
- * new. If it also changes a row, it may be either, as with a counter or a lease.
+ * new. An insert that also updates a row is ambiguous, and so gets its own stage:
+ * it may add a job and bump a counter, or claim a job and record a lease.
  */
 export function measureGrowth(
   store: Tables,

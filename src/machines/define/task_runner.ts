@@ -222,7 +222,8 @@ export class TaskRunner {
         countCrashes(attempts, term) >= SUSPECT_ATTEMPTS;
       const isAside = isSuspect && isSetAside(store, [name, dueAt, id]);
       if (isSuspect && plan.hasSuspect) {
-        // During the stagger, a substitute's crash would count against another name.
+        // Keep the slot free: if a new task crashed now, the running suspect
+        // would be blamed.
         if (!isAside) free--;
         continue;
       }

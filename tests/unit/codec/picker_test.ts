@@ -10,7 +10,7 @@ function pick(value: unknown, names: string[]): Record<string, unknown> {
 }
 
 describe("createPicker", () => {
-  it("leaves out the other properties, even if they contain the names", () => {
+  it("omits other properties, even if a requested name occurs inside them", () => {
     const row = { x: { a: 1 }, y: "a", ab: 2, a: 3, z: 4 };
     assertEquals(pick(row, ["a", "a", "missing"]), { a: 3 });
   });

@@ -151,7 +151,7 @@ export class Jobs {
 
   #checkAttempt(job: Job, { attempt, key }: TaskContext): void {
     const { crashes, interruptions, isFull, journal, now } = this.#office.site;
-    // A crash can cut an attempt before its call, and any stop can lose a failure.
+    // A crash may count an attempt that never ran, and a stop may lose a failed one.
     const most = 1 + job.failures + crashes - job.crashesBefore;
     const least = 1 + job.failures - (interruptions - job.interruptionsBefore);
     const details = { attempt, least, most, job };
