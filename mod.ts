@@ -166,13 +166,16 @@ export type {
   ReadonlyState,
   TaskDefinition,
 } from "./src/machines/define/types.ts";
-export { field } from "./src/machines/define/field.ts";
-export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
+export { field } from "./src/machines/define/state/field.ts";
+export {
+  type ReadonlyTable,
+  Table,
+} from "./src/machines/define/state/table.ts";
 export type {
   IndexDefinition,
   TableIndex,
-} from "./src/machines/define/table_index.ts";
-export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";
+} from "./src/machines/define/state/table_index.ts";
+export type { KeyRange, TableKey } from "./src/machines/define/store/keys.ts";
 export {
   HandlerBugError,
   HandlerError,

@@ -5,7 +5,7 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import process from "node:process";
-import { MetricsText } from "./metrics/text.ts";
+import { MetricsText } from "../metrics/text.ts";
 
 const METRICS: readonly (readonly [
   name: string,

@@ -25,6 +25,9 @@ import {
   withMethods,
 } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { findProblemList } from "../contracts/problem_list.ts";
+import type { Problem } from "../contracts/problems.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { CLOCK } from "../host/settings.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
@@ -36,9 +39,6 @@ import { sleep } from "../util/timers.ts";
 import { BackupHandover } from "./backup_handover.ts";
 import { backUpGroups } from "./group_backup.ts";
 import { HostView } from "./host_view.ts";
-import type { Problem } from "../contracts/problems.ts";
-import { findProblemList } from "../contracts/problem_list.ts";
-import { LocalGroup } from "../host/local_group.ts";
 
 /** A place for backups, such as a bucket. */
 export interface BackupStore {
@@ -412,7 +412,7 @@ async function openStore(to: Settings["to"]): Promise<BackupStore> {
   if (typeof to !== "string") return to;
   // Imported lazily, because edge runtimes have no file system.
   const { BackupDirectory } = await import(
-    "../../storage/tools/backup_directory.ts"
+    "../recovery/backup_directory.ts"
   );
   return new BackupDirectory(to);
 }

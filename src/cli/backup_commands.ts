@@ -5,14 +5,14 @@
  */
 import fs from "node:fs";
 import process from "node:process";
-import { exportSqlite } from "../../storage/tools/export_sqlite.ts";
-import { fetchBackup } from "../../storage/tools/fetch_backup.ts";
+import type { MemberAddress } from "../core/types.ts";
+import { exportSqlite } from "../recovery/export_sqlite.ts";
+import { fetchBackup } from "../recovery/fetch_backup.ts";
 import {
   type CheckedBackup,
   restore,
   verifyBackup,
-} from "../../storage/tools/restore.ts";
-import type { MemberAddress } from "../core/types.ts";
+} from "../recovery/restore.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 import { formatBytes, withBar } from "./output.ts";

@@ -4,14 +4,14 @@
  * @module
  */
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { dump } from "../../storage/tools/dump.ts";
+import { dump } from "../recovery/dump.ts";
 import {
   type GroupInspection,
   inspect,
   type Inspection,
   listDataFiles,
-} from "../../storage/tools/inspect.ts";
-import { type Verification, verify } from "../../storage/tools/verify.ts";
+} from "../recovery/inspect.ts";
+import { type Verification, verify } from "../recovery/verify.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { formatBytes, withBar } from "./output.ts";

@@ -10,13 +10,9 @@ import {
   type ForceOptions,
   type ForcePlan,
   planForceNewCluster,
-} from "../../storage/tools/force_new_cluster.ts";
-import {
-  planRepair,
-  repair,
-  type RepairPlan,
-} from "../../storage/tools/repair.ts";
-import { undoReplacement } from "../../storage/tools/replace_directory.ts";
+} from "../recovery/force_new_cluster.ts";
+import { planRepair, repair, type RepairPlan } from "../recovery/repair.ts";
+import { undoReplacement } from "../recovery/replace_directory.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";

@@ -4,8 +4,9 @@
  * @module
  */
 import { describeIoError } from "../../storage/common/errors.ts";
-import { ToolError } from "../../storage/tools/tool_error.ts";
 import { isRaftError } from "../contracts/errors.ts";
+import { ToolError } from "../recovery/tool_error.ts";
+import { isInstance } from "../util/realm.ts";
 import {
   runBackup,
   runExportSqlite,
@@ -16,7 +17,6 @@ import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError } from "./exit.ts";
 import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
 import { runForce, runRepair } from "./recovery_commands.ts";
-import { isInstance } from "../util/realm.ts";
 
 /** Names a command for {@linkcode runTool}. */
 export type ToolName = keyof typeof TOOLS;

@@ -24,7 +24,7 @@
  */
 import * as z from "zod/mini";
 import { callback, parseOptions, text, wholeNumber } from "../codec/options.ts";
-import { startMember } from "../service/mod.ts";
+import { startMember } from "../member/mod.ts";
 import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";

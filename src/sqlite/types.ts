@@ -6,7 +6,7 @@
 import type { DatabaseSync } from "node:sqlite";
 import type { ReadConsistency, WaitOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import type { ServerMemberOptions } from "../service/mod.ts";
+import type { ServerMemberOptions } from "../member/mod.ts";
 
 /** A value in a row. An integer is a `bigint` only if a number would round it. */
 export type SqlValue = null | number | bigint | string | Uint8Array;

@@ -9,6 +9,7 @@ import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
+import { findProblemList } from "../contracts/problem_list.ts";
 import type {
   DueCommands,
   ExtendedMachine,
@@ -21,15 +22,14 @@ import { checkMachine } from "../host/settings.ts";
 import {
   type MemberOptions,
   startCustomMember,
-} from "../service/start_member.ts";
+} from "../member/start_member.ts";
 import { SystemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
+import { DEFAULT_LOG } from "../util/log.ts";
+import { isInstance } from "../util/realm.ts";
 import { BACKUP, restoreInMemory } from "./backups.ts";
 import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
-import { findProblemList } from "../contracts/problem_list.ts";
-import { DEFAULT_LOG } from "../util/log.ts";
-import { isInstance } from "../util/realm.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 

@@ -11,8 +11,8 @@ import { code, table } from "./markdown.ts";
 const SOURCES = [
   "src/core/config.ts",
   "src/host/options.ts",
-  "src/service/mod.ts",
-  "src/service/start_member.ts",
+  "src/member/mod.ts",
+  "src/member/start_member.ts",
   "src/rsm/limits.ts",
 ];
 

@@ -6,9 +6,9 @@
  * @module
  */
 import { adminApp } from "../../src/admin/mod.ts";
-import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
 import { processMetrics } from "../../src/admin/process_metrics.ts";
 import { KvMachine } from "../../src/machines/kv/mod.ts";
+import { RaftMetrics } from "../../src/metrics/mod.ts";
 import { startTestCluster } from "../../src/testing/test_cluster.ts";
 
 export interface Sample {

@@ -3,13 +3,13 @@
  *
  * @module
  */
-import { readFile, readMachineBytes } from "../../../storage/tools/restore.ts";
 import { CATALOG_GROUP, Entries, groupOf } from "../../catalog/entries.ts";
 import { readBackup } from "../../codec/backup_set.ts";
 import { listTables, scanTable } from "../../machines/define/browse.ts";
 import { readSnapshot } from "../../machines/define/snapshot.ts";
-import type { Store } from "../../machines/define/store.ts";
+import type { Store } from "../../machines/define/store/store.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
+import { readFile, readMachineBytes } from "../../recovery/restore.ts";
 import { NUMBER } from "../host_view.ts";
 import type { TableSource } from "./pages.ts";
 

@@ -14,6 +14,8 @@ import {
   type StoredPage,
   type TableSize,
 } from "../../machines/define/browse.ts";
+import { computeEtag } from "../../machines/define/releases/repair.ts";
+import { toIndexBounds } from "../../machines/define/state/table_index.ts";
 import {
   ALL,
   type Bounds,
@@ -23,12 +25,10 @@ import {
   successor,
   type TableKey,
   toBounds,
-} from "../../machines/define/keys.ts";
-import { computeEtag } from "../../machines/define/repair.ts";
-import { type Row, versionOf } from "../../machines/define/records.ts";
-import { FIELDS } from "../../machines/define/store.ts";
-import { toIndexBounds } from "../../machines/define/table_index.ts";
-import { type Timer, TIMERS } from "../../machines/define/timers.ts";
+} from "../../machines/define/store/keys.ts";
+import { type Row, versionOf } from "../../machines/define/store/records.ts";
+import { FIELDS } from "../../machines/define/store/store.ts";
+import { type Timer, TIMERS } from "../../machines/define/timers/timers.ts";
 import { Problem } from "../problem.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
 

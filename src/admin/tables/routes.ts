@@ -20,7 +20,7 @@ import type { SqlOutput } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
 import { REPAIR } from "../../machines/define/calls.ts";
-import { RELEASE_ID } from "../../machines/define/fingerprint.ts";
+import { RELEASE_ID } from "../../machines/define/state/fingerprint.ts";
 import { logOf } from "../../util/log.ts";
 import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";

@@ -7,18 +7,18 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import type { Term } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
-import { type Index, rowKeyOf } from "./indexes.ts";
-import { type Bounds, decodeKey } from "./keys.ts";
-import type { Row } from "./records.ts";
-import type { Release } from "./release.ts";
-import { FIELDS, type Tables } from "./store.ts";
+import type { Release } from "./releases/release.ts";
+import { type Index, rowKeyOf } from "./store/indexes.ts";
+import { type Bounds, decodeKey } from "./store/keys.ts";
+import type { Row } from "./store/records.ts";
+import { FIELDS, type Tables } from "./store/store.ts";
 import {
   countCrashes,
   isSetAside,
   readAttempts,
   type Timer,
   TIMERS,
-} from "./timers.ts";
+} from "./timers/timers.ts";
 
 /** The query behind {@linkcode listTables}. */
 export const LIST_TABLES = "$tables";

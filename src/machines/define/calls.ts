@@ -4,6 +4,11 @@
  * @module
  */
 import { BATCH } from "../../codec/batch.ts";
+import {
+  checkSize,
+  classifyRefusal,
+  MAX_INPUT_VALUES,
+} from "../../codec/value_size.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import {
   HandlerError,
@@ -16,18 +21,13 @@ import {
   isSchemaBug,
   listIssues,
 } from "../../contracts/state_machine.ts";
-import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { isObject } from "../../util/is_object.ts";
 import { isInstance } from "../../util/realm.ts";
 import type { MachineProblems } from "./problems.ts";
-import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
-import type { Write } from "./store.ts";
-import {
-  checkSize,
-  classifyRefusal,
-  MAX_INPUT_VALUES,
-} from "../../codec/value_size.ts";
-import { copyValue } from "./values.ts";
+import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
+import type { Write } from "./store/store.ts";
+import { copyValue } from "./store/values.ts";
 
 /** What the log contains in place of a command. */
 export type Effect = readonly [

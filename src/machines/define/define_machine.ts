@@ -4,7 +4,7 @@
  * @module
  */
 import { TableMachine } from "./machine.ts";
-import { parseDefinition } from "./release.ts";
+import { parseDefinition } from "./releases/release.ts";
 import type {
   DefinedMachine,
   MachineDefinition,

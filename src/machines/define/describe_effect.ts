@@ -5,8 +5,8 @@
  */
 import { decodeCbor } from "../../codec/cbor.ts";
 import { parseEffect } from "./calls.ts";
-import { ALL, decodeKey, encodeKey } from "./keys.ts";
-import type { Write } from "./store.ts";
+import { ALL, decodeKey, encodeKey } from "./store/keys.ts";
+import type { Write } from "./store/store.ts";
 
 /**
  * Returns an effect with its keys and rows as the handler saw them. Returns the

@@ -20,10 +20,10 @@ import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
-import { decodeKey, encodeKey } from "./keys.ts";
-import type { Release } from "./release.ts";
-import type { Tables, Write } from "./store.ts";
-import { Transaction } from "./transaction.ts";
+import type { Release } from "./releases/release.ts";
+import { Transaction } from "./state/transaction.ts";
+import { decodeKey, encodeKey } from "./store/keys.ts";
+import type { Tables, Write } from "./store/store.ts";
 
 /** Maps the digest of a key to a {@linkcode FirstCall}. */
 export const KEYS = "$keys";

@@ -5,8 +5,10 @@
  *
  * @module
  */
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { formatCursor } from "../../codec/cursor.ts";
 import { deepCopy } from "../../codec/lent_copy.ts";
+import { TooLargeError } from "../../codec/value_size.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import {
   type ReaderBudget,
@@ -45,29 +47,31 @@ import {
   REPAIR,
   toErrorReply,
 } from "./calls.ts";
-import { Fork, type ForkSource } from "./fork.ts";
-import { findLimit } from "./growth.ts";
-import type { Guard } from "./guard.ts";
+import type { Guard } from "./guard/guard.ts";
+import { isOverLimit, WorkBudget } from "./guard/work_budget.ts";
 import { planExpiry } from "./idempotency.ts";
-import { Indexer } from "./indexer.ts";
-import { REMOVALS_PER_SLICE } from "./indexes.ts";
-import { assertReadable, upgrade } from "./migrations.ts";
-import type { Release } from "./release.ts";
-import { ReleaseCheck } from "./release_check.ts";
-import { requestPins } from "./repair.ts";
-import { captureSnapshot, readSnapshot } from "./snapshot.ts";
-import { StateView, withoutPromise } from "./state_view.ts";
-import { FIELDS, Store, type Write } from "./store.ts";
-import { type RangeListener, ReadSet, Subscriptions } from "./subscriptions.ts";
-import { TaskRunner } from "./task_runner.ts";
-import { isOverLimit, WorkBudget } from "./work_budget.ts";
-import { TimerPlanner } from "./timer_planner.ts";
-import { measureRetries } from "./timers.ts";
-import { Transaction } from "./transaction.ts";
-import { containsBytes, copyAsCbor, copyValue } from "./values.ts";
+import { Fork, type ForkSource } from "./leader/fork.ts";
+import { findLimit } from "./leader/growth.ts";
+import { TaskRunner } from "./leader/task_runner.ts";
+import { TimerPlanner } from "./leader/timer_planner.ts";
 import { MachineProblems } from "./problems.ts";
-import { TooLargeError } from "../../codec/value_size.ts";
-import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { Indexer } from "./releases/indexer.ts";
+import { assertReadable, upgrade } from "./releases/migrations.ts";
+import type { Release } from "./releases/release.ts";
+import { ReleaseCheck } from "./releases/release_check.ts";
+import { requestPins } from "./releases/repair.ts";
+import { captureSnapshot, readSnapshot } from "./snapshot.ts";
+import { StateView, withoutPromise } from "./state/state_view.ts";
+import { Transaction } from "./state/transaction.ts";
+import { REMOVALS_PER_SLICE } from "./store/indexes.ts";
+import { FIELDS, Store, type Write } from "./store/store.ts";
+import {
+  type RangeListener,
+  ReadSet,
+  Subscriptions,
+} from "./store/subscriptions.ts";
+import { containsBytes, copyAsCbor, copyValue } from "./store/values.ts";
+import { measureRetries } from "./timers/timers.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
 /** Copying an answer, and encoding it as JSON, cannot be interrupted. */

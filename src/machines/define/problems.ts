@@ -6,13 +6,13 @@
 import { messageOf, type RaftError } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import { isOverLimit, type WorkBudget } from "./guard/work_budget.ts";
 import { checkKeyCapacity } from "./idempotency.ts";
-import { decodeKey } from "./keys.ts";
-import type { Release } from "./release.ts";
-import { isStamped } from "./stamp.ts";
-import { FIELDS, type Store } from "./store.ts";
-import { findFailedTimers, listSetAside } from "./timers.ts";
-import { isOverLimit, type WorkBudget } from "./work_budget.ts";
+import type { Release } from "./releases/release.ts";
+import { isStamped } from "./releases/stamp.ts";
+import { decodeKey } from "./store/keys.ts";
+import { FIELDS, type Store } from "./store/store.ts";
+import { findFailedTimers, listSetAside } from "./timers/timers.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
 /** An incident leaves no trace in the state, so it is listed until it stops recurring. */

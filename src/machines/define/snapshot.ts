@@ -22,9 +22,9 @@ import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import { isInstance } from "../../util/realm.ts";
 import type { TreeCapture } from "../tree/record_tree.ts";
-import type { Indexer } from "./indexer.ts";
-import { versionOf } from "./records.ts";
-import { Store, type Write } from "./store.ts";
+import type { Indexer } from "./releases/indexer.ts";
+import { versionOf } from "./store/records.ts";
+import { Store, type Write } from "./store/store.ts";
 
 const FORMAT = ["tables", 1] as const;
 

@@ -15,7 +15,7 @@ import type {
   StateMachine,
 } from "../../contracts/state_machine.ts";
 import type { Term } from "../../core/types.ts";
-import type { ReadonlyTable, Table } from "./table.ts";
+import type { ReadonlyTable, Table } from "./state/table.ts";
 
 /**
  * What {@linkcode defineMachine} needs. The compiler infers all type

@@ -10,8 +10,8 @@ import {
   KEY_BYTES,
   KEYS,
 } from "../../machines/define/idempotency.ts";
-import { decodeKey } from "../../machines/define/keys.ts";
-import type { Write } from "../../machines/define/store.ts";
+import { decodeKey } from "../../machines/define/store/keys.ts";
+import type { Write } from "../../machines/define/store/store.ts";
 import { describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";

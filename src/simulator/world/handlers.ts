@@ -11,6 +11,7 @@ import {
   type MachineFork,
   type MachineInternals,
 } from "../../contracts/machine_internals.ts";
+import type { Problem } from "../../contracts/problems.ts";
 import type {
   CommittedCommand,
   MachineVersions,
@@ -22,28 +23,27 @@ import {
   parseEffect,
   REWIND,
 } from "../../machines/define/calls.ts";
-import { BATCH_MS } from "../../machines/define/fork.ts";
+import { BATCH_MS } from "../../machines/define/leader/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
-import { withoutPromise } from "../../machines/define/state_view.ts";
+import { withoutPromise } from "../../machines/define/state/state_view.ts";
 import { isUnfit } from "../../rsm/versions.ts";
-import { describeData } from "../../util/describe_data.ts";
-import { seededRandom } from "../../util/random.ts";
 import { withVirtualGlobals } from "../../testing/virtual_globals.ts";
+import { describeData } from "../../util/describe_data.ts";
+import { isRecord } from "../../util/is_object.ts";
+import { seededRandom } from "../../util/random.ts";
+import { isInstance } from "../../util/realm.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { Violation } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
+import { describeEntry } from "../checks/machine_checks.ts";
 import {
   keepFirst,
   removeTags,
   splitReply,
   type Untagged,
 } from "../checks/tagged_requests.ts";
-import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
-import type { Problem } from "../../contracts/problems.ts";
-import { isRecord } from "../../util/is_object.ts";
-import { isInstance } from "../../util/realm.ts";
 
 /** A quota that no run reaches. */
 export const AMPLE_QUOTA = 1 << 30;

@@ -5,7 +5,7 @@
  */
 import process from "node:process";
 import { internalsOf } from "../../../src/contracts/machine_internals.ts";
-import { startMember } from "../../../src/service/mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
 
 const [version, options = ""] = process.argv.slice(2);

@@ -1,10 +1,10 @@
 /** Runs the `balsa` program and tests its output and its exit codes. */
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { flip, makeLog } from "../../support/storage/tools/logs.ts";
-import { withSite } from "../../support/storage/tools/support.ts";
-import { denoServe } from "../../support/transports/http/mounted.ts";
 import { freeAddress } from "../../support/ports.ts";
+import { flip, makeLog } from "../../support/recovery/logs.ts";
+import { withSite } from "../../support/recovery/support.ts";
+import { denoServe } from "../../support/transports/http/mounted.ts";
 
 const decoder = new TextDecoder();
 

@@ -6,9 +6,9 @@
  */
 import process from "node:process";
 import { defineMachine } from "../../../mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
-import { serveCalls } from "../../support/e2e/rpc.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import type { StartOptions } from "../../support/e2e/machines/protocol.ts";
+import { serveCalls } from "../../support/e2e/rpc.ts";
 
 const machine = defineMachine({
   state: { isStarted: false, isFinished: false },

@@ -8,7 +8,7 @@
 import { once } from "node:events";
 import process from "node:process";
 import { defineMachine } from "../../../mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import {
   MemoryNetwork,
   MemoryStorage,

@@ -59,7 +59,7 @@ describe("A bundle", () => {
       `127.0.0.1:${port}`
     );
     await withBundle(
-      ["startMember", "src/service/mod.ts"],
+      ["startMember", "src/member/mod.ts"],
       (folder) =>
         `await using group = await startMember({
           ...options, members: ["${address}"], directory: "${folder}/data",

@@ -15,11 +15,11 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
-import { makeLog } from "../../support/storage/tools/logs.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
+import { makeLog } from "../../support/recovery/logs.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { TestProcess } from "../../support/e2e/process.ts";
 
 const IMPORTS = [...readEntryPoints().keys()]
   .filter((specifier) => specifier !== "@balsa/raft/cli");

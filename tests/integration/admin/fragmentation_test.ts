@@ -6,8 +6,9 @@ import { assert, assertEquals, assertGreater } from "@std/assert";
 import { adminApp } from "@balsa/raft/admin";
 import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import { fetchBackup, verifyBackup } from "@balsa/raft/tools";
+import { fetchBackup, verifyBackup } from "@balsa/raft/recovery";
 import { Hono } from "hono";
+import { TOKEN } from "../../support/admin/cluster.ts";
 import {
   drawSize,
   MAX_VALUE_BYTES,
@@ -21,7 +22,6 @@ import { Random } from "../../support/random.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { newTexts } from "../../support/texts_machine.ts";
 import { framed, FRAMINGS, sendCutShort } from "../../support/uploads.ts";
-import { TOKEN } from "../../support/admin/cluster.ts";
 
 const headers = { authorization: `Bearer ${TOKEN}` };
 

@@ -3,8 +3,9 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { type BackupStore, scheduleBackups } from "@balsa/raft/admin";
-import { verifyBackup } from "@balsa/raft/tools";
-import { BackupDirectory } from "../../../storage/tools/backup_directory.ts";
+import { verifyBackup } from "@balsa/raft/recovery";
+import { BackupDirectory } from "../../../src/recovery/backup_directory.ts";
+import { withHosts } from "../../support/catalog/hosts.ts";
 import {
   addressOf,
   lines,
@@ -12,7 +13,6 @@ import {
   withLoggedWorld,
   write,
 } from "../../support/host/world.ts";
-import { withHosts } from "../../support/catalog/hosts.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";

@@ -12,8 +12,15 @@ import { join } from "node:path";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { dump } from "../../../storage/tools/dump.ts";
-import { repair } from "../../../storage/tools/repair.ts";
+import { BALSA } from "../../../src/cli/commands.ts";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
+import {
+  hostRecordEntry,
+  TOMBSTONE_GROUP,
+} from "../../../src/codec/host_records.ts";
+import { dump } from "../../../src/recovery/dump.ts";
+import { repair } from "../../../src/recovery/repair.ts";
+import { balsa, runAs } from "../../support/cli/run.ts";
 import {
   CONF,
   ENTRY_COUNT,
@@ -22,21 +29,14 @@ import {
   keepSnapshot,
   makeLog,
   openLog,
-} from "../../support/storage/tools/logs.ts";
-import {
-  hostRecordEntry,
-  TOMBSTONE_GROUP,
-} from "../../../src/codec/host_records.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { balsa, runAs } from "../../support/cli/run.ts";
-import { BALSA } from "../../../src/cli/commands.ts";
-import { waitForIdle } from "../../support/storage/wal/steps.ts";
+} from "../../support/recovery/logs.ts";
 import {
   fingerprint,
   initialMembers,
   type Site,
   withSite,
-} from "../../support/storage/tools/support.ts";
+} from "../../support/recovery/support.ts";
+import { waitForIdle } from "../../support/storage/wal/steps.ts";
 
 async function logOn(site: Site): Promise<string> {
   const directory = site.path("log");

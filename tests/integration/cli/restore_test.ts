@@ -5,15 +5,15 @@ import { writeFile } from "node:fs/promises";
 import { describe, it } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
+import { balsa, type Ran } from "../../support/cli/run.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { freePorts } from "../../support/ports.ts";
 import {
   fill,
   initialMembers,
   type Site,
   withSite,
-} from "../../support/storage/tools/support.ts";
-import { assertMentions } from "../../support/messages.ts";
-import { freePorts } from "../../support/ports.ts";
-import { balsa, type Ran } from "../../support/cli/run.ts";
+} from "../../support/recovery/support.ts";
 
 /** Writes the file `backup`, which has the key `a0`. */
 async function backUp(site: Site): Promise<void> {

@@ -11,15 +11,15 @@ import { Hono } from "hono";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../mod.ts";
 import { toJson } from "../../../src/codec/json.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import {
   connect,
   HandlerBugError,
   HandlerError,
   RaftError,
 } from "../../../src/rpc/client.ts";
-import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MAX_READERS } from "../../../src/rpc/feeds.ts";
-import { startCustomMember } from "../../../src/service/start_member.ts";
+import { rpcApp } from "../../../src/rpc/mod.ts";
 import {
   MemoryNetwork,
   MemoryStorage,
@@ -28,7 +28,6 @@ import {
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
-import { sleep, withTimeout } from "../../support/waiting.ts";
 import {
   createExtreme,
   type newCounter,
@@ -43,6 +42,7 @@ import {
   test,
   URLS,
 } from "../../support/rpc/world.ts";
+import { sleep, withTimeout } from "../../support/waiting.ts";
 
 describe("rpcApp", () => {
   test("checks its options at startup", ({ member }) => {

@@ -48,7 +48,7 @@ const inMemory: readonly string[] = [
   "core",
   "rsm",
   "host",
-  "service",
+  "member",
   "machines",
   "storage/memory",
   "transports/memory",
@@ -69,13 +69,13 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
-  service: {
+  member: {
     code: [
       ...common,
       "host",
       "admin",
       "catalog",
-      "storage/tools",
+      "recovery",
       "storage/wal",
       "transports/tcp",
       "npm:zod",
@@ -86,12 +86,12 @@ const walls: Readonly<Record<string, Wall>> = {
     code: [...common, "host", "npm:eventsource-parser", "npm:hono", "npm:zod"],
     types: ["core"],
   },
-  edge: {
+  "durable_object": {
     code: [
       ...common,
       "host",
       "rpc",
-      "service",
+      "member",
       "storage/kv",
       "transports/link",
       "transports/websocket",
@@ -106,7 +106,7 @@ const walls: Readonly<Record<string, Wall>> = {
     code: [
       ...common,
       "host",
-      "service",
+      "member",
       "machines",
       "storage/node",
       "node:",
@@ -118,11 +118,13 @@ const walls: Readonly<Record<string, Wall>> = {
     code: [...common, "host", "machines", "npm:zod"],
     types: ["core"],
   },
+  metrics: { code: [...common, "npm:zod"], types: ["core"] },
   admin: {
     code: [
       ...common,
+      "metrics",
       "host",
-      "storage/tools",
+      "recovery",
       "transports/node",
       "catalog",
       "machines",
@@ -139,7 +141,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "admin",
       "root",
       "storage/common",
-      "storage/tools",
+      "recovery",
       "transports/node",
       "node:",
       "npm:@bomb.sh/tab",
@@ -158,7 +160,7 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   "storage/wal": { code: fileStorage, types: ["core"] },
   "storage/kv": { code: fileStorage, types: ["core"] },
-  "storage/tools": {
+  recovery: {
     code: [
       ...fileStorage,
       "core",
@@ -247,8 +249,8 @@ const privateRegistries: readonly string[] = [
   "src/admin/listener/listen.ts servedInTurn",
   "src/core/check_conf.ts VERIFIED",
   "src/host/settings.ts usedMachines",
-  "src/machines/define/table.ts bindings",
-  "src/machines/define/table.ts declaredSchemas",
+  "src/machines/define/state/table.ts bindings",
+  "src/machines/define/state/table.ts declaredSchemas",
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
   "src/util/aborts.ts watches",
@@ -458,7 +460,7 @@ describe("A program", () => {
 
   it("loads neither hono nor a node: module if it imports only machines/kv, metrics, testing or simulator", () => {
     const entries = [
-      "src/admin/metrics/mod.ts",
+      "src/metrics/mod.ts",
       "src/machines/kv/mod.ts",
       "src/simulator/mod.ts",
       "src/testing/mod.ts",
@@ -501,7 +503,7 @@ describe("A program", () => {
 
   it("loads no built-in storage or transport if it imports member and supplies its own", () => {
     const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
-    const loaded = [...loadedBy({ ...graph, imports }, "src/service/mod.ts")];
+    const loaded = [...loadedBy({ ...graph, imports }, "src/member/mod.ts")];
     assert(loaded.includes("src/host/raft_host.ts"));
     const parts = /^node:|^storage\/|^transports\//;
     assertEquals(loaded.filter((name) => parts.test(name)), []);

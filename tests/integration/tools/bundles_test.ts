@@ -47,7 +47,7 @@ const NOT_PORTABLE: readonly string[] = [
   "@balsa/raft/transports/http",
   "@balsa/raft/workers",
   "@balsa/raft/admin",
-  "@balsa/raft/tools",
+  "@balsa/raft/recovery",
   "@balsa/raft/cli",
 ];
 

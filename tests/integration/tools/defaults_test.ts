@@ -17,13 +17,15 @@ const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
   "src/admin/options.ts": ["src/admin/app.ts"],
   "src/contracts/state_machine.ts": ["src/rsm/machine_runner.ts"],
   "src/host/options.ts": ["src/host/settings.ts", "src/host/calls/reads.ts"],
-  "src/machines/define/keys.ts": ["src/machines/define/selection.ts"],
-  "src/machines/define/types.ts": ["src/machines/define/release.ts"],
+  "src/machines/define/store/keys.ts": [
+    "src/machines/define/state/selection.ts",
+  ],
+  "src/machines/define/types.ts": ["src/machines/define/releases/release.ts"],
   "src/machines/kv/queries.ts": ["src/machines/kv/machine.ts"],
   "src/simulator/base/workload.ts": ["src/simulator/world/releases.ts"],
   "src/sqlite/types.ts": ["src/sqlite/mod.ts"],
   "storage/kv/kv_storage.ts": ["storage/common/options.ts"],
-  "storage/tools/recovering_storage.ts": ["storage/tools/force_new_cluster.ts"],
+  "src/recovery/recovering_storage.ts": ["src/recovery/force_new_cluster.ts"],
   "storage/wal/options.ts": ["storage/common/options.ts"],
 };
 
@@ -121,7 +123,7 @@ describe("the defaults", () => {
     const long = evaluate("LONG_TIMEOUT_MS", "src/sqlite/database.ts");
     const expected = {
       "src/host/calls/named_calls.ts": [
-        option("retentionMs", "src/machines/define/release.ts"),
+        option("retentionMs", "src/machines/define/releases/release.ts"),
       ],
       "src/host/raft_group.ts": [
         evaluate("REQUEST_MS", "src/host/raft_host.ts"),

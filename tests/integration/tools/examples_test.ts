@@ -7,7 +7,7 @@ import { EXAMPLES } from "../../../tools/run_example.ts";
 /** The test that runs each example as a program. */
 const TESTS: Readonly<Record<string, string>> = {
   "counter.ts": "tests/e2e/examples/examples_test.ts",
-  "durable_objects": "tests/e2e/edge/group_test.ts",
+  "durable_objects": "tests/e2e/durable_object/group_test.ts",
   "etcd_copy.ts": "contrib/etcd/tests/verify/etcd/clients_test.ts",
   "groups.ts": "tests/e2e/examples/examples_test.ts",
   "job_queue": "tests/verify/examples/job_queue/life_test.ts",
@@ -15,7 +15,7 @@ const TESTS: Readonly<Record<string, string>> = {
   "leader_job.ts": "tests/e2e/examples/examples_test.ts",
   "simulation.ts": "tests/e2e/examples/examples_test.ts",
   "sqlite": "tests/verify/sqlite/example_test.ts",
-  "two_servers_and_a_witness": "tests/e2e/edge/witness_test.ts",
+  "two_servers_and_a_witness": "tests/e2e/durable_object/witness_test.ts",
 };
 
 // Running an example from this folder leaves its data directory here.

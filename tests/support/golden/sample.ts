@@ -12,12 +12,12 @@ import { assertEquals } from "@std/assert";
 import { RaftHost, type Storage } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
-import { restore } from "@balsa/raft/tools";
+import { restore } from "@balsa/raft/recovery";
 import { setChunks } from "../../../src/codec/backup_set.ts";
+import { MINOR_RELEASE } from "../../../src/codec/minor_release.ts";
+import { appendHostRecord } from "../../../src/recovery/copy_group.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { present } from "../present.ts";
-import { MINOR_RELEASE } from "../../../src/codec/minor_release.ts";
-import { appendHostRecord } from "../../../storage/tools/copy_group.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 
 /** Contains one folder per version. */

@@ -3,6 +3,7 @@ import { it } from "node:test";
 import { assertRejects } from "@std/assert";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import {
   type ClientFor,
   connect,
@@ -11,7 +12,6 @@ import {
 } from "../../../src/rpc/client.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { startCustomMember } from "../../../src/service/start_member.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { withVirtualTime } from "../host/virtual_time.ts";

@@ -23,10 +23,10 @@ const ETCD_TESTS = "contrib/etcd/tests";
 const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
-    "machines/define/guard",
-    "machines/define/inspect",
+    "machines/define/guard/guard",
+    "machines/define/state/inspect",
     "machines/define/realms",
-    "service",
+    "member",
     "smoke",
     "storage/common",
     "storage/kv/driver",
@@ -53,7 +53,7 @@ const RUNTIME_DEPENDENT = [
     "rpc/live",
     "rpc/protocol",
     "rpc/sockets",
-    "service",
+    "member",
     "sqlite/async_context",
     "sqlite/connection",
     "sqlite/existing",
@@ -61,8 +61,8 @@ const RUNTIME_DEPENDENT = [
     "sqlite/traps",
     "storage/kv/sqlite",
     "storage/node",
-    "storage/tools/fetch_with_ca",
-    "storage/tools/replace",
+    "recovery/fetch_with_ca",
+    "recovery/replace",
     "storage/wal/contract",
     "support",
     "transports/certificates",
@@ -107,7 +107,7 @@ const BATCH_FOLDER =
 
 /** Small batches that run the same code, and so compile it only once together. */
 const JOINED_BATCHES = [
-  ["catalog", "edge", "rpc", "service"],
+  ["catalog", "durable_object", "rpc", "member"],
   ["codec", "contracts", "core", "util"],
   ["host/calls", "host/engine", "host/snapshots"],
   ["machines/kv", "machines/tree", "rsm"],

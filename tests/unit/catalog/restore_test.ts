@@ -5,10 +5,7 @@ import { it } from "node:test";
 import { isRaftError } from "@balsa/raft";
 import { scheduleBackups } from "@balsa/raft/admin";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { restore } from "@balsa/raft/tools";
-import { present } from "../../support/present.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { restore } from "@balsa/raft/recovery";
 import {
   addressOf,
   has,
@@ -18,6 +15,9 @@ import {
   WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { present } from "../../support/present.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 
 function nextEvent(group: KvGroup, after?: string) {
   return group.watch({ after })[Symbol.asyncIterator]().next();

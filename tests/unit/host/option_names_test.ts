@@ -13,16 +13,16 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { RaftHost } from "../../../mod.ts";
-import { startCustomMember } from "../../../src/service/start_member.ts";
-import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../../src/core/types.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
-import { RaftMetrics } from "../../../src/admin/metrics/mod.ts";
+import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../../src/core/types.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
+import { RaftMetrics } from "../../../src/metrics/mod.ts";
+import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
+import { fetchBackup, restore } from "../../../src/recovery/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
 import { KvStorage } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
-import { fetchBackup, restore } from "../../../storage/tools/mod.ts";
-import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";

@@ -2,10 +2,6 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { bundleOf } from "../../../tools/programs.ts";
-import { exchange, RawClient } from "../../support/raw_client.ts";
-import { freePorts } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { sleep, until, withTimeout } from "../../support/waiting.ts";
 import { Connection } from "../../support/e2e/balancer.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import {
@@ -13,8 +9,12 @@ import {
   type Runtime,
   RUNTIMES,
 } from "../../support/e2e/runtimes.ts";
+import { freePorts } from "../../support/ports.ts";
+import { exchange, RawClient } from "../../support/raw_client.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { sleep, until, withTimeout } from "../../support/waiting.ts";
 
-const SERVICE = bundleOf("tests/support/e2e/service/program.ts");
+const SERVICE = bundleOf("tests/support/e2e/member/program.ts");
 const TOKEN = "the-token-of-the-listener-test";
 const LIMIT_MS = 60_000;
 const CLIENTS = 20;

@@ -1,10 +1,10 @@
 /** Recovery from disasters, with real processes. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { fetchBackup, restore, verifyBackup } from "@balsa/raft/tools";
-import { dump } from "../../../storage/tools/dump.ts";
-import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
-import { verify } from "../../../storage/tools/verify.ts";
+import { fetchBackup, restore, verifyBackup } from "@balsa/raft/recovery";
+import { dump } from "../../../src/recovery/dump.ts";
+import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
+import { verify } from "../../../src/recovery/verify.ts";
 import { type Acknowledged, type Drill, Load, withDrill } from "./drill.ts";
 
 const TRIO = [1, 2, 3] as const;

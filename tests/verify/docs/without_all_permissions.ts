@@ -1,7 +1,7 @@
 /** The `main.ts` that operations_test.ts runs with the documented permissions. */
 import { defineMachine } from "../../../mod.ts";
 import { adminApp } from "../../../src/admin/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 
 const newCounter = defineMachine({
   state: { total: 0 },

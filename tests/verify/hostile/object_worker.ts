@@ -1,6 +1,6 @@
 /** A witness in a Durable Object, which `object_member.ts` runs on workerd. */
-import { RaftMetrics } from "../../../src/admin/metrics/mod.ts";
-import { startCustomMember } from "../../../src/service/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
+import { RaftMetrics } from "../../../src/metrics/mod.ts";
 import {
   type DurableObjectStorage,
   useDurableObjectKv,

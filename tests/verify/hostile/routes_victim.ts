@@ -8,8 +8,8 @@ import process from "node:process";
 import { serve } from "@hono/node-server";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
 
 export const newShop = defineMachine({
   state: { total: 0, rows: new Table<string, number>() },

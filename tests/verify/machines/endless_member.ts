@@ -9,8 +9,8 @@ import { serve } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
 
 const input = z.object({ step: z.number(), end: z.number().default(10) });
 

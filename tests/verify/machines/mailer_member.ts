@@ -10,8 +10,8 @@ import { serve } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
 
 const Receipt = z.object({ to: z.string() });
 

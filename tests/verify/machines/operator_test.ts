@@ -8,14 +8,14 @@ import {
   Table,
 } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { balsa } from "../../support/cli/run.ts";
-import { freeAddress } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
 import { IDS, startCluster } from "../../support/e2e/machines/cluster.ts";
 import { Load } from "../../support/e2e/machines/load.ts";
 import { newQueue } from "../../support/e2e/machines/queue.ts";
+import { freeAddress } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 
 /** Runs a command that must succeed, and returns its output. */
 async function run(...args: string[]): Promise<string> {

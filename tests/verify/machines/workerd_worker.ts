@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startCustomMember } from "../../../src/service/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import {
   type DurableObjectStorage,
   useDurableObjectKv,

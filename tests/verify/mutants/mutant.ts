@@ -26,7 +26,7 @@ export interface Mutant {
   readonly what: string;
   /**
    * Test files that are likely to find the bug. Required unless the mutant
-   * patches `catalog`, `core`, `edge`, `rsm` or `sqlite` in `src`, where
+   * patches `catalog`, `core`, `durable_object`, `rsm` or `sqlite` in `src`, where
    * the default is the folder of the same name in `tests`.
    */
   readonly tests?: readonly string[] | undefined;

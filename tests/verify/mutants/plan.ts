@@ -49,7 +49,7 @@ const SIMULATED =
 const REAL_PARTS = /^(storage\/(common|wal)|transports\/link)\//;
 
 /** The folders in `src` whose mutants need not name their tests. */
-const TESTED_BY_FOLDER = /^src\/(catalog|core|edge|rsm|sqlite)\//;
+const TESTED_BY_FOLDER = /^src\/(catalog|core|durable_object|rsm|sqlite)\//;
 
 /** Returns the checks of each tier, the cheapest first. */
 export function planChecks(

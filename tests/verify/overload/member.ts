@@ -7,8 +7,8 @@
  */
 import process from "node:process";
 import { isRaftError } from "../../../mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
 import { serveCalls } from "../../support/e2e/rpc.ts";
 import { serveNatively } from "../../support/native_server.ts";
 import { itemsOf, newService, type Shape } from "./machine.ts";

@@ -2,9 +2,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Part } from "../../../src/codec/sqlite_format.ts";
-import { dump } from "../../../storage/tools/dump.ts";
-import { until } from "../../support/waiting.ts";
+import { dump } from "../../../src/recovery/dump.ts";
 import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
+import { until } from "../../support/waiting.ts";
 
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, value)";
 const INSERT = "INSERT INTO t (value) VALUES ('a small row')";

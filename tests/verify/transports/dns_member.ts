@@ -8,7 +8,7 @@
 import process from "node:process";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
-import { startMember } from "../../../src/service/mod.ts";
+import { startMember } from "../../../src/member/mod.ts";
 import { sleep } from "../../support/waiting.ts";
 
 /** What a member knows. */

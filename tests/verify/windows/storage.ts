@@ -15,13 +15,13 @@ import { startMember } from "@balsa/raft/member";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import * as z from "zod";
+import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
+import { repair } from "../../../src/recovery/repair.ts";
 import {
   nodeFileSystem,
   type WalFileSystem,
 } from "../../../storage/node/file_system.ts";
 import { lockDirectory } from "../../../storage/node/lock.ts";
-import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
-import { repair } from "../../../storage/tools/repair.ts";
 
 /** With this lease, an opening that waits for it never ends. */
 const ENDLESS_LEASE = { renewMs: 1_000, trustMs: 4_000, patienceMs: 2 ** 30 };

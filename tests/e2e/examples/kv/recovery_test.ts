@@ -3,12 +3,12 @@ import { assert, assertEquals } from "@std/assert";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
-import { restore } from "@balsa/raft/tools";
-import { forceNewCluster } from "../../../../storage/tools/force_new_cluster.ts";
-import { freePorts } from "../../../support/ports.ts";
-import type { TestProcess } from "../../../support/e2e/process.ts";
+import { restore } from "@balsa/raft/recovery";
+import { forceNewCluster } from "../../../../src/recovery/force_new_cluster.ts";
 import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
 import { startKv } from "../../../support/e2e/examples/kv/program.ts";
+import type { TestProcess } from "../../../support/e2e/process.ts";
+import { freePorts } from "../../../support/ports.ts";
 
 interface Written {
   readonly status: number;

@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { startCustomMember } from "../../../../src/service/start_member.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import {
   storageCases,
   type StorageUnderTest,

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
-import { createDurableClient } from "../../../../src/edge/durable_client.ts";
-import { serveCall } from "../../../../src/edge/encoding.ts";
+import { createDurableClient } from "../../../../src/durable_object/durable_client.ts";
+import { serveCall } from "../../../../src/durable_object/encoding.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
 import type { Call } from "../../../../src/rpc/calls.ts";
-import { present } from "../../../support/present.ts";
+import { Journal } from "../../../support/host/machines.ts";
 import {
   assertSheds,
   delay,
@@ -19,7 +19,7 @@ import {
   type TestMachine,
   withWorld,
 } from "../../../support/host/world.ts";
-import { Journal } from "../../../support/host/machines.ts";
+import { present } from "../../../support/present.ts";
 
 const limits = { timeoutMs: 4_000 };
 const LOAD = { costMs: 20, factor: 2, durationMs: 16_000 };

@@ -10,16 +10,16 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../../mod.ts";
-import { startCustomMember } from "../../../../src/service/start_member.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
+import { Echo } from "../../../support/host/machines.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import {
   assertSameData,
   plainData,
   plainSamples,
 } from "../../../support/plain_data.ts";
-import { Echo } from "../../../support/host/machines.ts";
 
 const RUNS = { seed: 20_261_218, numRuns: 1_000 };
 

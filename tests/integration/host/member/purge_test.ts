@@ -6,7 +6,7 @@ import { RaftError } from "@balsa/raft";
 import { formatCursor } from "../../../../src/codec/cursor.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import { KvMachine } from "../../../../src/machines/kv/machine.ts";
-import { startCustomMember } from "../../../../src/service/start_member.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../../src/testing/mod.ts";
 import { FeedReader } from "../../../support/host/feeds.ts";
 import { Journal } from "../../../support/host/machines.ts";

@@ -9,7 +9,7 @@ import { describe, it } from "node:test";
 import { runInNewContext, runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
-import type { TableKey } from "../../../../src/machines/define/keys.ts";
+import type { TableKey } from "../../../../src/machines/define/store/keys.ts";
 import { scaled } from "../../../support/effort.ts";
 import {
   accepting,

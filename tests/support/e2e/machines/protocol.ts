@@ -4,9 +4,9 @@
  * @module
  */
 import type { FeedItem, GroupEvent, GroupStatus } from "../../../../mod.ts";
-import type { ServerMemberOptions } from "../../../../src/service/mod.ts";
-import type { Claimed, QueueEvent } from "./queue.ts";
 import type { Problem } from "../../../../src/contracts/problems.ts";
+import type { ServerMemberOptions } from "../../../../src/member/mod.ts";
+import type { Claimed, QueueEvent } from "./queue.ts";
 
 /** A line of the bank's ledger. */
 export interface Booking {

@@ -14,7 +14,7 @@ import {
 import {
   type ServerMemberOptions,
   startMember,
-} from "../../../../src/service/mod.ts";
+} from "../../../../src/member/mod.ts";
 import type { Booking, Commands, Order, Queries, Release } from "./protocol.ts";
 import { newQueue } from "./queue.ts";
 

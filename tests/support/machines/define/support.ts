@@ -17,11 +17,11 @@ import type {
   NamedCall,
   Reply,
 } from "../../../../src/contracts/named_calls.ts";
-import type { ExtendedMachine } from "../../../../src/contracts/state_machine.ts";
 import { unwrapReply } from "../../../../src/contracts/named_calls.ts";
+import type { ExtendedMachine } from "../../../../src/contracts/state_machine.ts";
 import type { GroupOptions } from "../../../../src/host/options.ts";
 import { TableMachine } from "../../../../src/machines/define/machine.ts";
-import { copyValue } from "../../../../src/machines/define/values.ts";
+import { copyValue } from "../../../../src/machines/define/store/values.ts";
 import { joinBytes } from "../../../../src/util/bytes.ts";
 import {
   memberAt,

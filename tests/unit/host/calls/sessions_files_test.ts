@@ -3,13 +3,13 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import type { RaftGroup } from "../../../../src/host/raft_group.ts";
-import { startCustomMember } from "../../../../src/service/start_member.ts";
 import type {
   CommittedCommand,
   SnapshotSource,
   StateMachine,
 } from "../../../../src/contracts/state_machine.ts";
+import type { RaftGroup } from "../../../../src/host/raft_group.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import { WalStorage } from "../../../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

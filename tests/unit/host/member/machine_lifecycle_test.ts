@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { startMember } from "../../../../src/service/mod.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import type {
   CommittedCommand,
   SnapshotSource,
 } from "../../../../src/contracts/state_machine.ts";
+import { startMember } from "../../../../src/member/mod.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { codeAndOutcome } from "../../../support/host/outcomes.ts";

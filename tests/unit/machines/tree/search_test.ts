@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
-import { putRecord } from "../../../../src/machines/define/records.ts";
+import { putRecord } from "../../../../src/machines/define/store/records.ts";
 import {
   Cursor,
   RecordTree,

@@ -3,19 +3,19 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { type GroupOptions, RaftHost } from "../../../../mod.ts";
+import { TOMBSTONE_GROUP } from "../../../../src/codec/host_records.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import { startCustomMember } from "../../../../src/service/start_member.ts";
+import type {
+  OpenedStorage,
+  StorageIdentity,
+} from "../../../../src/contracts/storage.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import {
   append,
   commands,
   createGroup,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import type {
-  OpenedStorage,
-  StorageIdentity,
-} from "../../../../src/contracts/storage.ts";
-import { TOMBSTONE_GROUP } from "../../../../src/codec/host_records.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
 import { Journal } from "../../../support/host/machines.ts";

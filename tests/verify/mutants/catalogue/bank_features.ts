@@ -8,16 +8,19 @@ import type { Mutant } from "../mutant.ts";
 const DEFINE = "src/machines/define";
 const BANK_TEST = "tests/verify/simulator/bank_features_test.ts";
 const INDEX_TESTS = [
-  "tests/integration/machines/define/indexes_test.ts",
+  "tests/integration/machines/define/store/indexes_test.ts",
   BANK_TEST,
 ];
 const LIVE_TESTS = [
-  "tests/unit/machines/define/subscriptions_test.ts",
+  "tests/unit/machines/define/store/subscriptions_test.ts",
   "tests/integration/host/calls/live_queries_test.ts",
   "tests/integration/rpc/live_test.ts",
   BANK_TEST,
 ];
-const TASK_TESTS = ["tests/unit/machines/define/tasks_test.ts", BANK_TEST];
+const TASK_TESTS = [
+  "tests/unit/machines/define/leader/tasks_test.ts",
+  BANK_TEST,
+];
 
 /** All mutants of this file. */
 export const BANK_FEATURE_BUGS: readonly Mutant[] = [
@@ -28,7 +31,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
       "an index that starts with other values keeps the rows of a deleted range",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/indexes.ts`,
+      file: `${DEFINE}/store/indexes.ts`,
       find: `this.move(key, left, UNLISTED, onWrite);`,
       replace: ``,
     }],
@@ -39,7 +42,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a lookup does not see that the handler has edited a row in place",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/index_overlay.ts`,
+      file: `${DEFINE}/state/index_overlay.ts`,
       find: `if (!listed || this.#isEdited(listed))`,
       replace: `if (!listed)`,
     }],
@@ -50,7 +53,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a command can give an existing row the unique value of another one",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/transaction.ts`,
+      file: `${DEFINE}/state/transaction.ts`,
       find: `values !== this.#storedValues(index, key)`,
       replace: `!this.#storedValues(index, key)`,
     }],
@@ -61,7 +64,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a row that enters the range of an index wakes no live query",
     tests: LIVE_TESTS,
     patches: [{
-      file: `${DEFINE}/indexes.ts`,
+      file: `${DEFINE}/store/indexes.ts`,
       find: `onWrite?.(id, only(entry));`,
       replace: ``,
     }],
@@ -94,7 +97,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "running tasks do not count against the concurrency limit",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/task_runner.ts`,
+      file: `${DEFINE}/leader/task_runner.ts`,
       find: `task.concurrency - runs.length`,
       replace: `task.concurrency`,
     }],
@@ -105,7 +108,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a new leader continues the attempt of its predecessor",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/task_runner.ts`,
+      file: `${DEFINE}/leader/task_runner.ts`,
       find: `attemptTerm !== term || !isLeader`,
       replace: `count === 0 || !isLeader`,
     }],
@@ -116,7 +119,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a task whose function has thrown is not retried",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/timers.ts`,
+      file: `${DEFINE}/timers/timers.ts`,
       find: `this.#move(id, fail(timer, count, error), now, dueAt);`,
       replace: `this.remove(id);`,
     }],

@@ -6,9 +6,9 @@
 import type { Mutant } from "../mutant.ts";
 
 const BATCHES = "src/host/calls/batches.ts";
-const FORK = "src/machines/define/fork.ts";
+const FORK = "src/machines/define/leader/fork.ts";
 const SIZER = "src/host/calls/batch_sizer.ts";
-const STAGED = "src/machines/define/staged_store.ts";
+const STAGED = "src/machines/define/store/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];
 
 /** All mutants of this file. */
@@ -73,7 +73,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batch-load-ignored",
     hazard: "–",
     what: "batches grow until the leader cuts one",
-    tests: ["tests/integration/machines/define/batch_size_test.ts"],
+    tests: ["tests/integration/machines/define/leader/batch_size_test.ts"],
     patches: [{
       file: BATCHES,
       find: `completed(length, load)`,
@@ -84,7 +84,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batches-stay-small",
     hazard: "–",
     what: "batches stay small long after the calls have become cheap",
-    tests: ["tests/integration/machines/define/batch_size_test.ts"],
+    tests: ["tests/integration/machines/define/leader/batch_size_test.ts"],
     patches: [{ file: SIZER, find: `DECAY = 7 / 8`, replace: `DECAY = 1` }],
   },
   {
@@ -102,7 +102,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "returned-calls-go-last",
     hazard: "–",
     what: "newer calls overtake those that are resent",
-    tests: ["tests/unit/machines/define/batches_test.ts"],
+    tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
       file: BATCHES,
       find: `this.#returned.concat(this.#queue)`,
@@ -124,7 +124,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "expired-call-stays-in-batch",
     hazard: "H104",
     what: "a call that failed with notAppended is sent with its batch",
-    tests: ["tests/unit/machines/define/batches_test.ts"],
+    tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
       file: BATCHES,
       find: `isAwaited && !proposal.isNotAppended`,
@@ -146,7 +146,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batch-drops-range-delete",
     hazard: "–",
     what: "a range delete counts as a write to its first key",
-    tests: ["tests/unit/machines/define/batches_test.ts"],
+    tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
       file: FORK,
       find: `if (write.length === 3) return true;`,

@@ -13,7 +13,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "edge-retry-is-a-new-command",
     hazard: "§6.3",
     what: "each attempt of a write has a session of its own",
-    tests: ["tests/unit/edge/simulation_test.ts"],
+    tests: ["tests/unit/durable_object/simulation_test.ts"],
     patches: [{
       file: "src/rpc/calls.ts",
       find: `member.session(call.client)`,
@@ -24,7 +24,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "edge-forgets-unknown-outcome",
     hazard: "§6.3",
     what: "a refused retry hides an attempt that may have committed",
-    tests: ["tests/unit/edge/worker_test.ts"],
+    tests: ["tests/unit/durable_object/worker_test.ts"],
     patches: [{
       file: "src/rpc/failover.ts",
       find: `this.#mayHaveRun ||= `,
@@ -36,7 +36,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "H107",
     what: "an object hibernates without an alarm for its timers",
     patches: [{
-      file: "src/edge/alarm.ts",
+      file: "src/durable_object/alarm.ts",
       find: `isLate || isEarly`,
       replace: `isEarly`,
     }],
@@ -45,7 +45,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "edge-hibernates-during-a-task",
     hazard: "H107",
     what: "an object hibernates although one of its tasks is running",
-    tests: ["tests/unit/edge/simulation_test.ts"],
+    tests: ["tests/unit/durable_object/simulation_test.ts"],
     patches: [{
       file: "src/machines/define/machine.ts",
       find: `isPersistent = !this.#tasks.isBusy`,
@@ -57,7 +57,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "H107",
     what: "an object keeps waking although its machine has no work",
     patches: [{
-      file: "src/edge/alarm.ts",
+      file: "src/durable_object/alarm.ts",
       find: `isLate || isEarly && !isProvisional`,
       replace: `isLate`,
     }],

@@ -9,10 +9,10 @@ const EXECUTOR = "src/host/context/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
 const UPGRADES = "src/host/context/upgrades.ts";
 const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
-const FORK = "src/machines/define/fork.ts";
+const FORK = "src/machines/define/leader/fork.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
-const slowTests = ["tests/unit/machines/define/slow_handlers_test.ts"];
+const slowTests = ["tests/unit/machines/define/guard/slow_handlers_test.ts"];
 const tests = ["tests/unit/host/context/executor_test.ts"];
 
 /** All mutants of this file. */
@@ -148,7 +148,7 @@ export class Proposals`,
     what: "a timer that has failed once stays in the state after it has fired",
     tests: bankTests,
     patches: [{
-      file: "src/machines/define/timers.ts",
+      file: "src/machines/define/timers/timers.ts",
       find: `if (timer !== undefined) this.#finish(id, timer);`,
       replace: `if (timer?.[2] === 0) this.#finish(id, timer);`,
     }],
@@ -157,9 +157,9 @@ export class Proposals`,
     id: "rows-not-validated",
     hazard: "–",
     what: "a command stores a row that its schema refuses",
-    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/transaction.ts",
+      file: "src/machines/define/state/transaction.ts",
       find: `validate?.(key, copy.value);`,
       replace: `void validate;`,
     }],
@@ -168,9 +168,9 @@ export class Proposals`,
     id: "rename-staged-twice",
     hazard: "–",
     what: "the leader's view repeats the renames of an upgrade",
-    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/fork.ts",
+      file: "src/machines/define/leader/fork.ts",
       find: `writes.slice(this.#upgrade.length)`,
       replace: `writes`,
     }],
@@ -179,9 +179,9 @@ export class Proposals`,
     id: "spread-counts-as-naming",
     hazard: "–",
     what: "a migration may collect the rest of a row and forget it",
-    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/row_migration.ts",
+      file: "src/machines/define/releases/row_migration.ts",
       find: `isEnumerating = true;`,
       replace: `isEnumerating = false;`,
     }],
@@ -192,7 +192,7 @@ export class Proposals`,
     what: "a row that the new version has written is converted once more",
     tests: bankTests,
     patches: [{
-      file: "src/machines/define/transaction.ts",
+      file: "src/machines/define/state/transaction.ts",
       find: `version > written &&`,
       replace: `version >= written &&`,
     }],

@@ -117,7 +117,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     id: "feed-misses-new-history",
     hazard: "§6.3",
     what: "a watch from before a restore waits until the next event",
-    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
       file: "src/host/feed/feed.ts",
       find: `this.#hasNews ||= this.#context.historyId === null;`,
@@ -150,7 +150,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     id: "restore-keeps-history",
     hazard: "§6.3",
     what: "a restored group keeps the history id of its backup",
-    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
       file: RUNNER,
       find: `this.#historyId = null;`,

@@ -5,7 +5,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const QUOTA_TESTS = ["tests/unit/machines/define/quota_test.ts"];
+const QUOTA_TESTS = ["tests/unit/machines/define/leader/quota_test.ts"];
 
 /** All mutants of this file. */
 export const QUOTAS: readonly Mutant[] = [
@@ -15,7 +15,7 @@ export const QUOTAS: readonly Mutant[] = [
     what: "the rows of a deleted range still count",
     tests: QUOTA_TESTS,
     patches: [{
-      file: "src/machines/define/store.ts",
+      file: "src/machines/define/store/store.ts",
       find: `tree.measureRange(key, to)`,
       replace: `0`,
     }],
@@ -26,7 +26,7 @@ export const QUOTAS: readonly Mutant[] = [
     what: "the leader counts only the writes that it has applied",
     tests: QUOTA_TESTS,
     patches: [{
-      file: "src/machines/define/staged_store.ts",
+      file: "src/machines/define/store/staged_store.ts",
       find: `return this.#bytes >= bytes;`,
       replace: `return this.#applied.bytes >= bytes;`,
     }],
@@ -37,7 +37,7 @@ export const QUOTAS: readonly Mutant[] = [
     what: "a postponed timer grows a full store by the size of its failure",
     tests: QUOTA_TESTS,
     patches: [{
-      file: "src/machines/define/growth.ts",
+      file: "src/machines/define/leader/growth.ts",
       find: `return isInternal(table) ? 0 : measureRecord(key, value);`,
       replace: `return measureRecord(key, value);`,
     }],

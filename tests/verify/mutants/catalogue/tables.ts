@@ -9,11 +9,17 @@ const TREE = "src/machines/tree/record_tree.ts";
 const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/integration/machines/define/model_test.ts"];
-const HARM_TESTS = ["tests/unit/machines/define/harmful_handlers_test.ts"];
-const GUARD_TESTS = ["tests/unit/machines/define/guard_test.ts"];
-const TIMER_TESTS = ["tests/unit/machines/define/timers_test.ts"];
-const CHECK_TESTS = ["tests/unit/machines/define/release_check_test.ts"];
-const MIGRATION_TESTS = ["tests/unit/machines/define/migrations_test.ts"];
+const HARM_TESTS = [
+  "tests/unit/machines/define/guard/harmful_handlers_test.ts",
+];
+const GUARD_TESTS = ["tests/unit/machines/define/guard/guard_test.ts"];
+const TIMER_TESTS = ["tests/unit/machines/define/timers/timers_test.ts"];
+const CHECK_TESTS = [
+  "tests/unit/machines/define/releases/release_check_test.ts",
+];
+const MIGRATION_TESTS = [
+  "tests/unit/machines/define/releases/migrations_test.ts",
+];
 
 /** All mutants of this file. */
 export const TABLES: readonly Mutant[] = [
@@ -23,7 +29,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer from a clock that was ahead waits for that time",
     tests: TIMER_TESTS,
     patches: [{
-      file: "src/machines/define/timer_planner.ts",
+      file: "src/machines/define/leader/timer_planner.ts",
       find: `if (isRewindDue(store, now))`,
       replace: `if (false)`,
     }],
@@ -34,7 +40,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a clock that was briefly behind makes all timers fire early",
     tests: TIMER_TESTS,
     patches: [{
-      file: "src/machines/define/timers.ts",
+      file: "src/machines/define/timers/timers.ts",
       find: `now < deadline &&`,
       replace: `false &&`,
     }],
@@ -45,7 +51,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a stored array loses its extra properties",
     tests: ["tests/integration/machines/define/round_trip_test.ts"],
     patches: [{
-      file: "src/machines/define/values.ts",
+      file: "src/machines/define/store/values.ts",
       find: `.length > itemCount`,
       replace: `.length < 0`,
     }],
@@ -67,7 +73,7 @@ export const TABLES: readonly Mutant[] = [
     what: "an empty prefix deletes every row",
     tests: ["tests/unit/machines/define/handlers_test.ts"],
     patches: [{
-      file: "src/machines/define/keys.ts",
+      file: "src/machines/define/store/keys.ts",
       find: `prefix === "" || `,
       replace: ``,
     }],
@@ -101,7 +107,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a rebased fork lacks the first effect that is not applied yet",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/fork.ts`,
+      file: `${DEFINE}/leader/fork.ts`,
       find: `index > lastIndex);`,
       replace: `index > lastIndex + 1);`,
     }],
@@ -112,7 +118,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a row that a handler has changed survives its range delete",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/transaction.ts`,
+      file: `${DEFINE}/state/transaction.ts`,
       find: `if (key >= from && key < to)`,
       replace: `if (key > from && key < to)`,
     }],
@@ -123,7 +129,7 @@ export const TABLES: readonly Mutant[] = [
     what: "the checksum still contains the rows of a deleted range",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/store.ts`,
+      file: `${DEFINE}/store/store.ts`,
       find: `tree.hashRange(key, to)`,
       replace: `0`,
     }],
@@ -134,7 +140,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader fires a timer that only an earlier leader found due",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/timers.ts`,
+      file: `${DEFINE}/timers/timers.ts`,
       find: `!(dueAt <= now)`,
       replace: `Number.isNaN(dueAt + now)`,
     }],
@@ -145,7 +151,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer that crashes its leader runs on every successor",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/timer_planner.ts`,
+      file: `${DEFINE}/leader/timer_planner.ts`,
       find: `this.#electedAt = now;`,
       replace: `this.#electedAt = -now;`,
     }],
@@ -156,7 +162,7 @@ export const TABLES: readonly Mutant[] = [
     what: "the neighbours of a crashing timer are set aside with it",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/timer_planner.ts`,
+      file: `${DEFINE}/leader/timer_planner.ts`,
       find: `count > (name === FIRE ? 1 : 0)`,
       replace: `false`,
     }],
@@ -167,7 +173,7 @@ export const TABLES: readonly Mutant[] = [
     what: "each timer of a broken command costs several failovers",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/timers.ts`,
+      file: `${DEFINE}/timers/timers.ts`,
       find: `MAX_CULPRITS = 3`,
       replace: `MAX_CULPRITS = Infinity`,
     }],
@@ -178,7 +184,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a handler that catches `tooSlow` commits half of its work",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/state_view.ts`,
+      file: `${DEFINE}/state/state_view.ts`,
       find: `budget?.assertKept();`,
       replace: ``,
     }],
@@ -189,7 +195,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader keeps a staged store that an interruption has torn",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/fork.ts`,
+      file: `${DEFINE}/leader/fork.ts`,
       find: `this.#rebuild();`,
       replace: ``,
     }],
@@ -200,7 +206,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a call that runs again sees what its first attempt did to the input",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/fork.ts`,
+      file: `${DEFINE}/leader/fork.ts`,
       find: `({ calls } = decodeBatch(input));`,
       replace: `{}`,
     }],
@@ -211,7 +217,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a stop leaves the CBOR codec in the middle of a value",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/watchdog.ts`,
+      file: `${DEFINE}/guard/watchdog.ts`,
       find: `resetCbor();`,
       replace: ``,
     }],
@@ -222,7 +228,7 @@ export const TABLES: readonly Mutant[] = [
     what: "wall time alone fails a call on a starved host",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/guard.ts`,
+      file: `${DEFINE}/guard/guard.ts`,
       find: `cpuMs >= allowedCpuMs`,
       replace: `limitMs >= allowedCpuMs`,
     }],
@@ -233,7 +239,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a pause of the process fails a small handler",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/work_budget.ts`,
+      file: `${DEFINE}/guard/work_budget.ts`,
       find: `this.#elapsedMs - this.#longestGapMs`,
       replace: `this.#elapsedMs`,
     }],
@@ -266,7 +272,7 @@ export const TABLES: readonly Mutant[] = [
     what: "the writes of a timer's command are stored although it has thrown",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/fork.ts`,
+      file: `${DEFINE}/leader/fork.ts`,
       find: `try {
       let transaction: Transaction | undefined;
       const [, writes, events]`,
@@ -274,7 +280,7 @@ export const TABLES: readonly Mutant[] = [
     try {
       const [, writes, events]`,
     }, {
-      file: `${DEFINE}/fork.ts`,
+      file: `${DEFINE}/leader/fork.ts`,
       find: `[NO_VALUE, retry, []]`,
       replace: `[NO_VALUE, [...transaction?.writes() ?? [], ...retry], []]`,
     }],
@@ -286,7 +292,7 @@ export const TABLES: readonly Mutant[] = [
       "the rewrite for a new version skips the rows of the previous rewrite",
     tests: MIGRATION_TESTS,
     patches: [{
-      file: `${DEFINE}/migrations.ts`,
+      file: `${DEFINE}/releases/migrations.ts`,
       find: `oldest : version]);
   meta.delete(CURSOR_KEY);`,
       replace: `oldest : version]);`,
@@ -298,7 +304,7 @@ export const TABLES: readonly Mutant[] = [
     what: "rows that the old leader writes after the scan are not checked",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/release_check.ts`,
+      file: `${DEFINE}/releases/release_check.ts`,
       find:
         `if (write.length === 4 && needsCheck) this.#written.push([table, key]);`,
       replace: `void [key, needsCheck];`,
@@ -310,7 +316,7 @@ export const TABLES: readonly Mutant[] = [
     what: "repairing one bad row hides the others",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/findings.ts`,
+      file: `${DEFINE}/releases/findings.ts`,
       find: `write.length === 4 ? [table, key] : write`,
       replace: `write.length === 4 ? [table, key && "", "u"] : write`,
     }],
@@ -321,7 +327,7 @@ export const TABLES: readonly Mutant[] = [
     what: "the second attempt at a release skips the check",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/stamp.ts`,
+      file: `${DEFINE}/releases/stamp.ts`,
       find: `own === previous ? "" : current`,
       replace: `current`,
     }],
@@ -354,7 +360,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a migration also converts the rows that its own version has written",
     tests: MIGRATION_TESTS,
     patches: [{
-      file: `${DEFINE}/transaction.ts`,
+      file: `${DEFINE}/state/transaction.ts`,
       find: `version > written`,
       replace: `version >= written`,
     }],

@@ -23,7 +23,7 @@ import {
   FIELDS,
   META,
   type Write,
-} from "../../../../src/machines/define/store.ts";
+} from "../../../../src/machines/define/store/store.ts";
 import { isUnfit } from "../../../../src/rsm/versions.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
@@ -42,11 +42,11 @@ import {
   describeBoth,
   describeData,
 } from "../../../../src/util/describe_data.ts";
+import { isRecord } from "../../../../src/util/is_object.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import { seededRandom } from "../../../../src/util/random.ts";
 import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import { checkQuota } from "./quota_checks.ts";
-import { isRecord } from "../../../../src/util/is_object.ts";
 
 /** A committed effect, and the calls that have made it. */
 export interface LoggedEffect {

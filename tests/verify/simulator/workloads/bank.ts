@@ -13,7 +13,7 @@ import {
   type NamedCall,
 } from "../../../../src/contracts/named_calls.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
-import { Table } from "../../../../src/machines/define/table.ts";
+import { Table } from "../../../../src/machines/define/state/table.ts";
 import type {
   CommandContext,
   Migration,

@@ -7,9 +7,12 @@
 import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import type { Subscriber } from "../../../../src/contracts/named_calls.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
-import { decodeKey } from "../../../../src/machines/define/keys.ts";
 import type { TableMachine } from "../../../../src/machines/define/machine.ts";
-import { META, type Write } from "../../../../src/machines/define/store.ts";
+import { decodeKey } from "../../../../src/machines/define/store/keys.ts";
+import {
+  META,
+  type Write,
+} from "../../../../src/machines/define/store/store.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { Handlers } from "../../../../src/simulator/world/handlers.ts";

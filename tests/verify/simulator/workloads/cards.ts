@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { Table } from "../../../../src/machines/define/table.ts";
+import { Table } from "../../../../src/machines/define/state/table.ts";
 import { describeBoth } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 

@@ -4,10 +4,10 @@
  *
  * @module
  */
-import type { Guard } from "../../../../src/machines/define/guard.ts";
-import { MIGRATION } from "../../../../src/machines/define/migrations.ts";
-import { StagedStore } from "../../../../src/machines/define/staged_store.ts";
-import { Store } from "../../../../src/machines/define/store.ts";
+import type { Guard } from "../../../../src/machines/define/guard/guard.ts";
+import { MIGRATION } from "../../../../src/machines/define/releases/migrations.ts";
+import { StagedStore } from "../../../../src/machines/define/store/staged_store.ts";
+import { Store } from "../../../../src/machines/define/store/store.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { RunContext } from "../../../../src/simulator/world/context.ts";
 

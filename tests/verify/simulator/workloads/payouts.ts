@@ -6,7 +6,7 @@
  */
 import * as z from "zod/mini";
 import { HandlerError } from "../../../../src/contracts/named_calls.ts";
-import type { Table } from "../../../../src/machines/define/table.ts";
+import type { Table } from "../../../../src/machines/define/state/table.ts";
 import type { CommandContext } from "../../../../src/machines/define/types.ts";
 
 /** A longer backlog would only delay the recovery. */

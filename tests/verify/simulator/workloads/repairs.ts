@@ -17,11 +17,14 @@ import {
   type TableSize,
 } from "../../../../src/machines/define/browse.ts";
 import { REPAIR } from "../../../../src/machines/define/calls.ts";
-import { ALL, decodeKey } from "../../../../src/machines/define/keys.ts";
-import { computeEtag } from "../../../../src/machines/define/repair.ts";
-import { type Timer, TIMERS } from "../../../../src/machines/define/timers.ts";
-import type { SimGroup } from "../../../../src/simulator/world/group.ts";
+import { computeEtag } from "../../../../src/machines/define/releases/repair.ts";
+import { ALL, decodeKey } from "../../../../src/machines/define/store/keys.ts";
+import {
+  type Timer,
+  TIMERS,
+} from "../../../../src/machines/define/timers/timers.ts";
 import { Connections } from "../../../../src/simulator/workloads/connections.ts";
+import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 
 const MAX_THINK_MS = 1_000;
 

@@ -7,12 +7,12 @@ import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import type { TaskContext } from "../../../../src/contracts/named_calls.ts";
 import type { Term } from "../../../../src/core/types.ts";
 import { FIRE, REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
-import { decodeKey } from "../../../../src/machines/define/keys.ts";
+import { decodeKey } from "../../../../src/machines/define/store/keys.ts";
 import {
   type Settlement,
   type Timer,
   TIMERS,
-} from "../../../../src/machines/define/timers.ts";
+} from "../../../../src/machines/define/timers/timers.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";

@@ -1,5 +1,5 @@
 /** Tests the etcd port with requests and responses that arrive in pieces. */
-import { fetchWithCa } from "@balsa/raft/tools";
+import { fetchWithCa } from "@balsa/raft/recovery";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";

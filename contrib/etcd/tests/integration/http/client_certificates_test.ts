@@ -5,11 +5,10 @@ import {
   assertNotMatch,
   assertRejects,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/tools";
+import { fetchWithCa } from "@balsa/raft/recovery";
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
-import { listen } from "../../../http/listen.ts";
 import {
   CA,
   EXPIRED_CA,
@@ -18,12 +17,13 @@ import {
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
 import { START } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
-import { onOneMember } from "../../support/etcd/cluster.ts";
 import {
   EXPIRING,
   LATER,
   OWN,
 } from "../../../../../tests/support/transports/identities.ts";
+import { listen } from "../../../http/listen.ts";
+import { onOneMember } from "../../support/etcd/cluster.ts";
 import { withListener } from "../../support/ports.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };

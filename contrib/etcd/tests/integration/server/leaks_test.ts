@@ -6,7 +6,7 @@ import {
   KEY,
   SECRET,
   URLS,
-} from "../../../../../tests/support/service/leak_checks.ts";
+} from "../../../../../tests/support/member/leak_checks.ts";
 import { SETTINGS } from "../../../config/settings.ts";
 import { readSettings } from "../../../config/sources.ts";
 import { readCredentials } from "../../../server/credentials.ts";

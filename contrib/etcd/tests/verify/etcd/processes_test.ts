@@ -3,9 +3,9 @@ import { assertEquals } from "@std/assert";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { restore } from "@balsa/raft/tools";
-import { put, range, watch } from "../../support/etcd/client.ts";
+import { restore } from "@balsa/raft/recovery";
 import { EtcdCluster } from "../../support/e2e/cluster.ts";
+import { put, range, watch } from "../../support/etcd/client.ts";
 import { connect } from "./connect.ts";
 
 const HAS_LEADER = { hasleader: "true" };

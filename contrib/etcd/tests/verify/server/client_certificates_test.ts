@@ -5,7 +5,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/tools";
+import { fetchWithCa } from "@balsa/raft/recovery";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
@@ -15,11 +15,11 @@ import {
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
 import { balsa } from "../../../../../tests/support/cli/run.ts";
-import { present } from "../../../../../tests/support/present.ts";
+import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
+import { present } from "../../../../../tests/support/present.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
-import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 import { put } from "../../support/e2e/gateway.ts";
 import { startProgram } from "../../support/e2e/program.ts";
 

@@ -5,9 +5,9 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/tools";
+import { fetchWithCa } from "@balsa/raft/recovery";
+import type { FetchWithCaOptions } from "../../../../../src/recovery/fetch_with_ca.ts";
 import { balsa } from "../../../../../tests/support/cli/run.ts";
-import type { FetchWithCaOptions } from "../../../../../storage/tools/fetch_with_ca.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
@@ -17,10 +17,10 @@ import {
   HOSTS,
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
-import { freePorts } from "../../../../../tests/support/ports.ts";
-import { until } from "../../../../../tests/support/waiting.ts";
-import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
+import { freePorts } from "../../../../../tests/support/ports.ts";
+import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
+import { until } from "../../../../../tests/support/waiting.ts";
 import { call, etcdUrl, get, put } from "../../support/e2e/gateway.ts";
 import { startProgram } from "../../support/e2e/program.ts";
 

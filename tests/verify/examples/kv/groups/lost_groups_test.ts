@@ -1,17 +1,17 @@
 /** Tests data directories that have lost a group. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { inspect } from "../../../../../storage/tools/inspect.ts";
+import { inspect } from "../../../../../src/recovery/inspect.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { join } from "node:path";
 import { it } from "node:test";
-import { EMPTY_CONF } from "../../../../../src/core/types.ts";
 import { newestConf } from "../../../../../src/contracts/storage.ts";
+import { EMPTY_CONF } from "../../../../../src/core/types.ts";
 import { balsa } from "../../../../support/cli/run.ts";
-import { freePorts } from "../../../../support/ports.ts";
-import { sleep } from "../../../../support/waiting.ts";
-import { temporaryDirectory } from "../../../../support/temporary_directory.ts";
-import type { TestProcess } from "../../../../support/e2e/process.ts";
 import { startKv } from "../../../../support/e2e/examples/kv/program.ts";
+import type { TestProcess } from "../../../../support/e2e/process.ts";
+import { freePorts } from "../../../../support/ports.ts";
+import { temporaryDirectory } from "../../../../support/temporary_directory.ts";
+import { sleep } from "../../../../support/waiting.ts";
 
 async function request(url: string, init?: RequestInit): Promise<string> {
   const response = await fetch(url, init);

@@ -1,0 +1,353 @@
+/**
+ * Validates and normalizes the options of groups and witnesses.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  type LinkConfig,
+  resolveLinkOptions,
+} from "../../transports/link/options.ts";
+import type { WebSocketTransportOptions } from "../../transports/websocket/mod.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../codec/options.ts";
+import {
+  checkTaskFunctions,
+  internalsOf,
+} from "../contracts/machine_internals.ts";
+import type { TaskContext } from "../contracts/named_calls.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { MEMBER_OPTIONS, type MemberOptions } from "../member/start_member.ts";
+import type {
+  DurableGroupOptions,
+  DurableOptions,
+  DurableWitnessOptions,
+} from "./options.ts";
+import type { Namespace, ObjectState, Stub } from "./platform.ts";
+
+type AnyGroupOptions = DurableGroupOptions<unknown, unknown, unknown, unknown>;
+type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
+
+/** What the Worker and its objects know about a group. */
+export interface Settings {
+  /** The addresses in `members` that belong to objects of this Worker. */
+  readonly objects: readonly string[];
+  /** Returns the current secrets. `undefined` if only the Worker reaches the objects. */
+  readonly secrets: LinkConfig["secrets"];
+  readonly member: Omit<AnyMemberOptions, "machine" | "storage" | "transport">;
+  readonly transport: WebSocketTransportOptions;
+  /** See `registry.ts`. A witness needs none, as it cannot bootstrap alone. */
+  readonly registry?: ObjectRef;
+  readonly machine?: AnyGroupOptions["machine"];
+  /** Starts the worker of a member, if the machine has tasks. */
+  readonly startWork?: ((member: AnyGroup) => void) | undefined;
+  readonly whileLeading?:
+    | ((member: AnyGroup, signal: AbortSignal, term: number) => unknown)
+    | undefined;
+  /** Returns the object at an address, or `undefined` for a server. */
+  objectAt(address: string): ObjectRef | undefined;
+}
+
+interface ObjectRef {
+  readonly id: ObjectState["id"];
+  stub(): Stub;
+}
+
+/** Address prefix for objects that have no public URL. */
+const PRIVATE_URL = "ws://durable-object.invalid";
+const SOCKET_URL = /^wss?:\/\//;
+const HINTS = [
+  "wnam",
+  "enam",
+  "sam",
+  "weur",
+  "eeur",
+  "apac",
+  "oc",
+  "afr",
+  "me",
+];
+const OBJECT_NAME = new RegExp(`^(${HINTS.join("|")})(?:-\\d+)?$`);
+const MIB = 1 << 20;
+
+const COMMON = {
+  deployment: MEMBER_OPTIONS.deployment,
+  limits: MEMBER_OPTIONS.limits,
+  log: MEMBER_OPTIONS.log,
+  recovery: MEMBER_OPTIONS.recovery,
+  sessions: MEMBER_OPTIONS.sessions,
+  snapshots: MEMBER_OPTIONS.snapshots,
+  tuning: MEMBER_OPTIONS.tuning,
+
+  binding: z._default(text(), "MEMBER"),
+  // Validated by the transport, whose errors never reveal the value.
+  secret: z.optional(z.custom<DurableOptions["secret"]>()),
+} satisfies OptionShape<DurableOptions>;
+
+const GROUP = z.strictObject(
+  {
+    ...COMMON,
+    members: z.array(
+      z.string().check(
+        z.refine((it) => OBJECT_NAME.test(it) || SOCKET_URL.test(it), {
+          error: `a wss:// URL, or one of ${
+            HINTS.join(", ")
+          } with an optional number, as in "weur-2"`,
+        }),
+      ),
+    ).check(
+      z.refine(
+        (all) =>
+          all.some((it) => OBJECT_NAME.test(it)) &&
+          new Set(all).size === all.length,
+        {
+          error:
+            'distinct entries with at least one object, such as ["weur", "weur-2", "enam"]',
+        },
+      ),
+    ),
+    machine: z.custom<AnyGroupOptions["machine"]>(
+      (it) => typeof it === "function",
+      {
+        error:
+          "a function that creates one, because each object needs its own machine",
+        params: { isTypeError: true },
+      },
+    ),
+    url: z.optional(
+      z.string().check(
+        z.regex(/^wss?:\/\/[^?#]*[^?#/]$/, {
+          error: "a wss:// URL without a trailing slash",
+        }),
+      ),
+    ),
+    work: z.optional(z.custom<AnyGroupOptions["work"]>()),
+    whileLeading: z.optional(callback<AnyGroupOptions["whileLeading"]>()),
+  } satisfies OptionShape<AnyGroupOptions>,
+);
+
+const WITNESS = z.strictObject({
+  ...COMMON,
+  members: z.pipe(
+    z.array(z.any()),
+    MEMBER_OPTIONS.members as z.ZodMiniType<unknown, unknown[]>,
+  ),
+  address: z.optional(text()),
+  locationHint: z.optional(z.enum(HINTS)),
+});
+
+/** @throws {TypeError | RangeError} If an option or the binding is wrong. */
+export function groupSettings(options: DurableOptions, env: object): Settings {
+  const action = "Cannot configure a group of Durable Objects";
+  const { binding, machine, members, url, whileLeading, work } = parseOptions(
+    action,
+    GROUP,
+    options,
+  );
+  const server = members.find((it) => SOCKET_URL.test(it));
+  if (server !== undefined && url === undefined) {
+    throw new TypeError(
+      `${action}: url is missing, expected the URL at which ${server} reaches this Worker`,
+    );
+  }
+  const namespace = findNamespace(env, binding, action);
+  const prefix = `${url ?? PRIVATE_URL}/`;
+  const addressOf = (entry: string) =>
+    SOCKET_URL.test(entry) ? entry : prefix + entry;
+  // Send fewer heartbeats, because each message is billed.
+  const tuning = { heartbeatTicks: 2, ...withoutUndefined(options.tuning) };
+  return {
+    objects: members.filter((it) => OBJECT_NAME.test(it)).map(addressOf),
+    member: {
+      ...withDefaults({ ...options, tuning }, action),
+      members: members.map(addressOf),
+    },
+    ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
+    registry: toObjectRef(namespace, "registry", undefined),
+    machine,
+    startWork: toWorkStarter(machine(), work, action),
+    whileLeading,
+    objectAt(address) {
+      if (members.includes(address)) return undefined;
+      // Match by name only, because older members may have joined under a
+      // different `url`.
+      const name = address.slice(address.lastIndexOf("/") + 1);
+      const hint = OBJECT_NAME.exec(name)?.[1];
+      return hint === undefined
+        ? undefined
+        : toObjectRef(namespace, name, hint);
+    },
+  };
+}
+
+/** @throws {TypeError | RangeError} If an option or the binding is wrong. */
+export function witnessSettings(
+  options: DurableWitnessOptions,
+  env: object,
+): Settings {
+  const action = "Cannot configure a witness in a Durable Object";
+  const { address, binding, deployment, locationHint } = parseOptions(
+    action,
+    WITNESS,
+    options,
+  );
+  const { members } = options;
+  const [own, ...others] = members.filter((it) => typeof it !== "string")
+    .filter((it) =>
+      it.role === "witness" && it.address === (address ?? it.address)
+    );
+  if (own === undefined || others.length > 0) {
+    throw new RangeError(
+      `${action}: expected this Worker in members as { address, role: "witness" }, and in the option address if there are several witnesses`,
+    );
+  }
+  // A restored cluster has a new deployment name, and needs an empty witness.
+  const object = toObjectRef(
+    findNamespace(env, binding, action),
+    `${deployment} ${own.address}`,
+    locationHint,
+  );
+  return {
+    objects: [own.address],
+    member: { ...withDefaults(options, action), members, id: own.id },
+    ...publicAccess(options, action),
+    objectAt: (address) => address === own.address ? object : undefined,
+  };
+}
+
+/**
+ * Checks the option `work` at once. Inside an object, nobody would see
+ * `member.work` reject, and the tasks would never run.
+ */
+function toWorkStarter(
+  machine: object,
+  work: unknown,
+  action: string,
+): Settings["startWork"] {
+  const { taskNames = [] } = internalsOf(machine);
+  if (taskNames.length === 0 && work === undefined) return undefined;
+  checkTaskFunctions(action, internalsOf(machine), work);
+  return (member) => {
+    const functions = taskNames.map((name) => [
+      name,
+      (input: unknown, task: TaskContext) =>
+        Object(work)[name](input, { ...task, member }),
+    ]);
+    void member.work(Object.fromEntries(functions) as never);
+  };
+}
+
+/** The frame size stays at its default, because all hosts must agree on it. */
+const TRANSPORT: WebSocketTransportOptions = {
+  idleMs: 2_000,
+  keepaliveMs: 500,
+  // The other object may have to be started first.
+  dialTimeoutMs: 5_000,
+  maxQueueBytes: 16 * MIB,
+  maxReceiveBytes: 16 * MIB,
+  maxInbound: 128,
+};
+
+type Access = Pick<Settings, "secrets" | "transport">;
+
+const PRIVATE_ACCESS: Access = {
+  secrets: undefined,
+  transport: { ...TRANSPORT, insecure: true },
+};
+
+function publicAccess({ secret }: DurableOptions, action: string): Access {
+  if (secret !== undefined) {
+    const { secrets } = resolveLinkOptions({ secret });
+    return { secrets, transport: { ...TRANSPORT, secret } };
+  }
+  throw new TypeError(
+    `${action}: secret is missing, so anyone could change the data. Store it with \`wrangler secret put\`, and pass the options as a function of env`,
+  );
+}
+
+/** The defaults leave most of an object's memory to the state machine. */
+function withDefaults(
+  options: DurableOptions,
+  action: string,
+): Settings["member"] {
+  const {
+    deployment,
+    limits,
+    log,
+    recovery,
+    sessions,
+    snapshots,
+    tuning,
+  } = options;
+  if (tuning?.leaseReads === true) {
+    throw new RangeError(
+      `${action}: tuning.leaseReads is unsafe, because the clock of Workers can lag behind`,
+    );
+  }
+  return {
+    deployment,
+    log,
+    recovery,
+    limits: {
+      maxEntryBytes: MIB,
+      maxPendingCount: 4_096,
+      maxPendingBytes: 4 * MIB,
+      maxPendingReads: 4_096,
+      maxFeedBytes: MIB,
+      ...withoutUndefined(limits),
+    },
+    sessions: {
+      maxRetiredClients: 10_000,
+      maxResults: 16_384,
+      maxResultBytes: 4 * MIB,
+      ...withoutUndefined(sessions),
+    },
+    // After each hibernation, a member replays the log since its snapshot.
+    snapshots: {
+      entries: 1_000,
+      bytes: 4 * MIB,
+      trailing: 500,
+      ...withoutUndefined(snapshots),
+    },
+    tuning: {
+      maxInflightBytes: 2 * MIB,
+      maxUncommittedBytes: 4 * MIB,
+      maxCommittedBytes: MIB,
+      maxTailBytes: 2 * MIB,
+      ...withoutUndefined(tuning),
+    },
+  };
+}
+
+/** An explicit `undefined` must not fall back to the server default. */
+function withoutUndefined<T extends object>(options: T | undefined): T {
+  const given = Object.entries(options ?? {}).filter(([, it]) =>
+    it !== undefined
+  );
+  return Object.fromEntries(given) as T;
+}
+
+function findNamespace(
+  env: object,
+  binding: string,
+  action: string,
+): Namespace {
+  const namespace = Reflect.get(env, binding);
+  if (typeof namespace?.idFromName === "function") return namespace;
+  throw new TypeError(
+    `${action}: env.${binding} is not a Durable Object binding. Add it to durable_objects.bindings of the Worker, or set the option binding`,
+  );
+}
+
+function toObjectRef(
+  namespace: Namespace,
+  name: string,
+  locationHint: string | undefined,
+): ObjectRef {
+  const id = namespace.idFromName(name);
+  return { id, stub: () => namespace.get(id, { locationHint }) };
+}

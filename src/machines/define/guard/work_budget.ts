@@ -1,0 +1,212 @@
+/**
+ * Limits the work of one call, so that it cannot block its member for long.
+ *
+ * Work is counted in *steps*. The count depends only on the data and on what the
+ * handler does, never on the clock, the layout of a tree or what is staged, so a
+ * test sees the same limit as production. The wall clock is only a backstop for
+ * what steps miss: the application's own computation, and an overloaded host.
+ *
+ * @module
+ */
+import { weighCbor } from "../../../codec/cbor_scan.ts";
+import { SizeMeter } from "../../../codec/value_size.ts";
+import { isRaftError, RaftError } from "../../../contracts/errors.ts";
+import { copyValue } from "../store/values.ts";
+import type { Guard } from "./guard.ts";
+import { readRecentCpuMs } from "./watchdog.ts";
+
+/** The limit as users know it: the work of reading this many rows of 1 kB. */
+const MAX_ROWS = 50_000;
+const MAX_STEPS = 25 * MAX_ROWS;
+
+/**
+ * In steps, which take about 0.2 µs each. The price of a change includes applying
+ * it. Raising a price can break applications.
+ */
+export const PRICE = {
+  /** Any use of the state, including each row of a scan. */
+  access: 5,
+  /** A row that is written or deleted, or an event. */
+  write: 16,
+  /** A range that is deleted as a whole. */
+  range: 48,
+  /** Finding the row at an offset, which takes three descents of a tree. */
+  offset: 20,
+  /** An index entry that is added or removed. */
+  entry: 12,
+  /** Each character of a key, and each byte of an output. */
+  character: 1 / 32,
+  /** Each value in an answer, a result, an event or a timer's input. */
+  output: 8,
+  /** Each held row or deleted range that an operation passes over. */
+  pass: 1 / 8,
+  /** Changing an index after a scan of it, which copies its pages. */
+  fork: 192,
+} as const;
+
+const STEPS_PER_READING = 32;
+/** A call that has used less CPU time is not to blame for a paused process. */
+const MIN_CPU_MS = 25;
+
+const SPLIT_ADVICE =
+  "Split the work: read or delete one page of rows with { limit, after }, and continue in another call. A command can schedule that with ctx.after()";
+
+/** Returns true if a call has failed for its size or its time. */
+export function isOverLimit(error: unknown): error is RaftError {
+  return isRaftError(error, "tooLarge") || isRaftError(error, "tooSlow");
+}
+
+export class WorkBudget {
+  readonly #name: string;
+  readonly #guard: Guard;
+  #steps = 0;
+  #checkAt = STEPS_PER_READING;
+  #lookupCount = 0;
+  #readCount = 0;
+  #writeCount = 0;
+  #outputCount = 0;
+  /** Describes a value that has more than half of its own limit. */
+  #largeValue: string | undefined;
+  readonly #startedAt: number = 0;
+  readonly #startCpuMs: number = 0;
+  #elapsedMs = 0;
+  #longestGapMs = 0;
+  #error: RaftError | undefined;
+
+  constructor(name: string, guard: Guard) {
+    this.#name = name;
+    this.#guard = guard;
+    if (guard.backstopMs === Infinity) return;
+    this.#startedAt = performance.now();
+    this.#startCpuMs = readRecentCpuMs(this.#startedAt);
+  }
+
+  /** @throws {RaftError} `tooLarge` or `tooSlow`, as do the other methods. */
+  spend(steps: number): void {
+    this.#steps += steps;
+    if (this.#steps <= this.#checkAt) return;
+    this.#error ??= this.#checkSteps() ?? this.#checkTime();
+    this.assertKept();
+    this.#checkAt = Math.min(MAX_STEPS, this.#steps + STEPS_PER_READING);
+  }
+
+  /** Charges for finding a key in a table or an index. */
+  spendSeek(characters: number): void {
+    this.#lookupCount++;
+    this.spend(PRICE.character * characters);
+  }
+
+  spendRead(row: Uint8Array): void {
+    this.#readCount++;
+    this.spend(weighCbor(row));
+  }
+
+  /** Charges for putting or deleting a row, apart from its value. */
+  spendWrite(key: string): void {
+    this.#writeCount++;
+    this.spend(PRICE.write + 4 * PRICE.character * key.length);
+  }
+
+  /** Charges for adding or removing an index entry. */
+  spendEntry(key: string, values = ""): void {
+    this.spend(
+      PRICE.entry + 4 * PRICE.character * (key.length + values.length),
+    );
+  }
+
+  /** Like `copyValue`, for a value that leaves the handler. */
+  copyOutput(
+    value: unknown,
+    name: string,
+    maxBytes: number,
+    maxValues = Infinity,
+    copy = copyValue,
+  ): unknown {
+    // Encoding cannot be interrupted, so it begins only if the call can pay for it.
+    const affordable = (MAX_STEPS - this.#steps) / PRICE.output;
+    const meter = new SizeMeter(maxBytes, Math.min(maxValues, affordable));
+    try {
+      return copy(value, name, meter);
+    } finally {
+      const bytes = meter.bytes > maxBytes ? 0 : meter.bytes;
+      const values = Math.min(meter.values, maxValues);
+      this.#outputCount += values;
+      this.noteSize(() => name, meter, maxBytes, maxValues);
+      this.spend(PRICE.output * values + PRICE.character * bytes);
+    }
+  }
+
+  /** Remembers a value for {@linkcode findWarning} if it is near its own limits. */
+  noteSize(
+    describe: () => string,
+    meter: SizeMeter,
+    maxBytes: number,
+    maxValues = Infinity,
+  ): void {
+    const size = meter.bytes > maxBytes / 2
+      ? `${meter.bytes} of at most ${maxBytes} bytes`
+      : meter.values > maxValues / 2
+      ? `${meter.values} of at most ${maxValues} values`
+      : undefined;
+    if (size) this.#largeValue ??= `${describe()} has ${size}. Split it up`;
+  }
+
+  assertKept(): void {
+    if (this.#error !== undefined) throw this.#error;
+  }
+
+  /** Explains how a finished call has used more than half of a limit, if it has. */
+  findWarning(): string | undefined {
+    if (this.#steps > MAX_STEPS / 2) {
+      const percent = Math.floor(100 * this.#steps / MAX_STEPS);
+      return `it used ${percent}% of ${this.#describeWork()}`;
+    }
+    const { backstopMs } = this.#guard;
+    this.#readClock();
+    if (this.#elapsedMs <= backstopMs / 2) return this.#largeValue;
+    const ms = Math.round(Math.min(this.#elapsedMs, this.#readCpuMs()));
+    return ms <= backstopMs / 2 || this.#guard.isSuspended()
+      ? this.#largeValue
+      : `it computed for ${ms} ms, and calls can fail after ${backstopMs} ms. Move slow computations out of the handler`;
+  }
+
+  #checkSteps(): RaftError | undefined {
+    if (this.#steps <= MAX_STEPS) return undefined;
+    return new RaftError(
+      "tooLarge",
+      `Cannot finish ${this.#name}: it exceeded ${this.#describeWork()}`,
+    );
+  }
+
+  #describeWork(): string {
+    return `the limit of a call, which is the work of reading ${MAX_ROWS} rows of 1 kB with few properties in a query (lookups: ${this.#lookupCount}, rows read: ${this.#readCount}, rows written: ${this.#writeCount}, values returned or emitted: ${this.#outputCount}). ${SPLIT_ADVICE}`;
+  }
+
+  /**
+   * Elections follow the wall clock, so this does too. The longest gap between two
+   * readings is free, because the process may have been paused or collecting garbage.
+   */
+  #checkTime(): RaftError | undefined {
+    const { backstopMs } = this.#guard;
+    this.#readClock();
+    const isLate = this.#elapsedMs - this.#longestGapMs > backstopMs &&
+      !this.#guard.isSuspended() && this.#readCpuMs() >= MIN_CPU_MS;
+    if (!isLate) return undefined;
+    return new RaftError(
+      "tooSlow",
+      `Cannot finish ${this.#name}: it blocked its member for more than ${backstopMs} ms, because it computes too much or the server is overloaded. ${SPLIT_ADVICE}`,
+    );
+  }
+
+  #readClock(): void {
+    if (this.#guard.backstopMs === Infinity) return;
+    const gapMs = performance.now() - this.#startedAt - this.#elapsedMs;
+    this.#longestGapMs = Math.max(this.#longestGapMs, gapMs);
+    this.#elapsedMs += gapMs;
+  }
+
+  #readCpuMs(): number {
+    const now = this.#startedAt + this.#elapsedMs;
+    return readRecentCpuMs(now) - this.#startCpuMs;
+  }
+}

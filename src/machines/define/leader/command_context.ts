@@ -1,0 +1,169 @@
+/**
+ * The `ctx` of a command.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import {
+  checkSize,
+  MAX_INPUT_VALUES,
+  MAX_VALUES,
+  SizeMeter,
+} from "../../../codec/value_size.ts";
+import { describeRefusal } from "../../../contracts/state_machine.ts";
+import type { Term } from "../../../core/types.ts";
+import { describeFound } from "../../../util/describe_value.ts";
+import { PRICE, type WorkBudget } from "../guard/work_budget.ts";
+import type { Release } from "../releases/release.ts";
+import { encodeBriefly } from "../store/values.ts";
+import type { Timers } from "../timers/timers.ts";
+import type { CommandContext } from "../types.ts";
+
+/** Where a call runs, and how large its effect may be. */
+export interface Place {
+  /** See `CommandContext`. */
+  readonly id: number;
+  readonly term: Term;
+  readonly maxBytes: number;
+}
+
+/** Collects the events and timers of one call of a handler. */
+export class CallContext {
+  readonly events: unknown[] = [];
+  /** Limits the events and writes together, which must fit in an entry. */
+  readonly effect: SizeMeter;
+  readonly maxBytes: number;
+  /** Its methods are bound, so that a handler can destructure it. */
+  readonly ctx: CommandContext<unknown, unknown>;
+  readonly #release: Release;
+  readonly #timers: Timers;
+  readonly #budget: WorkBudget;
+  readonly #maxInputBytes: number;
+  #timerCount = 0;
+  #isOver = false;
+
+  constructor(
+    release: Release,
+    timers: Timers,
+    { id, maxBytes, term }: Place,
+    caller: string | undefined,
+    budget: WorkBudget,
+  ) {
+    this.effect = new SizeMeter(maxBytes, Infinity);
+    this.#budget = budget;
+    this.maxBytes = maxBytes;
+    // Leave headroom: rescheduling a failed timer rewrites its input, and that
+    // effect must fit in an entry.
+    this.#maxInputBytes = Math.floor(maxBytes / 2);
+    this.#release = release;
+    this.#timers = timers;
+    this.ctx = {
+      id,
+      term,
+      caller,
+      emit: (event) => this.#emit(event),
+      after: (delayMs: number, name: string, input?: unknown) =>
+        this.#after(delayMs, name, input, [term, id]),
+      cancel: (id) => this.#cancel(id),
+    };
+  }
+
+  /**
+   * Called when the handler returns, so that later uses of `ctx` throw instead
+   * of being silently lost.
+   */
+  end(): void {
+    this.#isOver = true;
+  }
+
+  #emit(event: unknown): void {
+    this.#assertRunning("emit an event");
+    this.#budget.spend(PRICE.write + PRICE.output);
+    checkSize(event, this.maxBytes, MAX_VALUES);
+    let checked: unknown;
+    try {
+      checked = this.#release.parseEvent(event);
+    } catch (cause) {
+      throw new TypeError(`Cannot emit an event: ${describeRefusal(cause)}`, {
+        cause,
+      });
+    }
+    const copy = this.#budget.copyOutput(
+      checked,
+      "the event",
+      this.maxBytes,
+      MAX_VALUES,
+    );
+    this.effect.add(copy);
+    this.events.push(copy);
+  }
+
+  #after(
+    delayMs: number,
+    name: string,
+    input: unknown,
+    entry: readonly number[],
+  ): string {
+    this.#assertRunning("start a timer");
+    const now = Date.now();
+    const dueAt = Math.ceil(now + Math.max(0, delayMs));
+    if (typeof delayMs !== "number" || !Number.isSafeInteger(dueAt)) {
+      throw new RangeError(
+        `Cannot start a timer: the delay is ${
+          describeFound(delayMs)
+        }, expected a finite number of milliseconds`,
+      );
+    }
+    const { commands, tasks } = this.#release;
+    const handler = commands.get(name) ?? tasks.get(name);
+    if (handler === undefined) {
+      throw new TypeError(
+        `Cannot start a timer: the command is ${
+          describeFound(name)
+        }, expected the name of a command or task`,
+      );
+    }
+    const meter = new SizeMeter(this.maxBytes, MAX_INPUT_VALUES);
+    const bytes = encodeBriefly(input, () => "the input of the timer", meter);
+    this.#budget.spend(
+      PRICE.output * meter.values + PRICE.character * bytes.length,
+    );
+    if (bytes.length > this.#maxInputBytes) {
+      throw new RangeError(
+        `Cannot start a timer: its input has ${bytes.length} bytes, expected at most ${this.#maxInputBytes} (half of maxEntryBytes). Keep the data in a table, and pass its key`,
+      );
+    }
+    const raw = decodeOwnCbor(bytes);
+    // Validate now, so that bad input fails this call instead of the timer.
+    try {
+      handler.parse(input);
+    } catch (cause) {
+      throw new TypeError(
+        `Cannot start a timer: ${name} refuses its input (${
+          describeRefusal(cause)
+        })`,
+        { cause },
+      );
+    }
+    const serial = [...entry, this.#timerCount++];
+    const { report } = tasks.get(name) ?? {};
+    const origin = report === undefined ? undefined : { report };
+    return this.#timers.add([now, dueAt], serial, name, raw, origin);
+  }
+
+  #cancel(id: string): boolean {
+    this.#assertRunning("cancel a timer");
+    this.#budget.spend(3 * PRICE.access);
+    if (typeof id === "string") return this.#timers.remove(id);
+    throw new TypeError(
+      `Cannot cancel a timer: the id is ${
+        describeFound(id)
+      }, expected a string from ctx.after()`,
+    );
+  }
+
+  #assertRunning(action: string): void {
+    if (!this.#isOver) return;
+    throw new TypeError(`Cannot ${action}: the handler has already returned`);
+  }
+}

@@ -1,0 +1,93 @@
+/**
+ * Decides which writes a full store refuses.
+ *
+ * New work stops at the quota. Accepted work often has to grow before it can be
+ * deleted, so it continues in a *reserve*. Each later stage of that work may use
+ * more of the reserve, so that no stage can block the ones that drain it.
+ *
+ * Only the application's own data counts here: rows, fields and the commands of
+ * timers. The library's records of keys, retries and migrations have limits of
+ * their own, and must neither block a delete nor offset an insert.
+ *
+ * @module
+ */
+import { decodeCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { RaftError } from "../../../contracts/errors.ts";
+import { type Quota, RESERVE } from "../../../contracts/machine_internals.ts";
+import type { RecordTree } from "../../tree/record_tree.ts";
+import { measureRecord } from "../../tree/records.ts";
+import { measureKeys } from "../idempotency.ts";
+import { FIELDS, isInternal, type Tables, type Write } from "../store/store.ts";
+import { RETRY_BYTES, type Timer, TIMERS } from "../timers/timers.ts";
+
+/** The part of the reserve that each stage may use. */
+const STAGES = { new: 0, mixed: 0.2, update: 0.4, result: 0.6, timer: 1 };
+export type Stage = keyof typeof STAGES;
+
+/** An update that adds more than this may be new work in disguise. */
+const MAX_UPDATE_BYTES = 1_024;
+
+/** Returns the size of the store at which a stage may no longer grow it. */
+export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
+  if (stage === "new") return quota(1);
+  // A full store still accepts idempotency keys, which must not use up the reserve.
+  return quota(1 + RESERVE * STAGES[stage]) + measureKeys(store);
+}
+
+/**
+ * Returns how many bytes more the writes of one transaction add than remove, and
+ * their stage if they come from a caller. Work that only adds rows or timers is
+ * new. An insert that also updates a row is ambiguous, and so gets its own stage:
+ * it may add a job and bump a counter, or claim a job and record a lease.
+ */
+export function measureGrowth(
+  store: Tables,
+  writes: readonly Write[],
+): { bytes: number; stage: Stage } {
+  /** Ranges may overlap each other, and the rows that are written after them. */
+  const trimmed = new Map<string, RecordTree>();
+  let [bytes, rows, timers] = [0, 0, 0];
+  let changesRow = false;
+  for (const [table, key, to, value] of writes) {
+    let added: number;
+    if (typeof to === "string") {
+      const tree = trimmed.get(table) ?? store.tree(table)?.fork();
+      if (tree === undefined) continue;
+      trimmed.set(table, tree);
+      bytes -= tree.measureRange(key, to);
+      added = tree.rank(key) - tree.rank(to);
+      tree.deleteRange(key, to);
+    } else {
+      const old = trimmed.has(table)
+        ? trimmed.get(table)?.get(key)
+        : store.get(table, key);
+      bytes += weigh(table, key, value) - weigh(table, key, old?.value);
+      added = Number(value !== undefined) - Number(old !== undefined);
+    }
+    if (table === TIMERS) timers += added;
+    if (table === FIELDS || isInternal(table)) continue;
+    rows += added;
+    changesRow ||= added < 0 || added === 0 && value !== undefined;
+  }
+  if (!changesRow && (rows > 0 || timers > 0)) return { bytes, stage: "new" };
+  const isUpdate = rows <= 0 && bytes <= MAX_UPDATE_BYTES;
+  return { bytes, stage: isUpdate ? "update" : "mixed" };
+}
+
+function weigh(table: string, key: string, value?: Uint8Array): number {
+  if (value === undefined) return 0;
+  if (table === TIMERS) {
+    // Without its id and its failures, a timer that restarts itself keeps its size.
+    const [name, input] = decodeCbor(value) as Timer;
+    const bytes = encodeCborBriefly([name, input], Infinity);
+    return RETRY_BYTES + measureRecord("", bytes);
+  }
+  return isInternal(table) ? 0 : measureRecord(key, value);
+}
+
+export function storeFull(name: string): RaftError {
+  return new RaftError(
+    "storeFull",
+    `Cannot commit ${name}: it would grow the state, which has reached its quota (limits.maxStateBytes)`,
+  );
+}

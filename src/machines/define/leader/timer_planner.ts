@@ -1,0 +1,58 @@
+/**
+ * Chooses the requests for the timers that are due.
+ *
+ * A timer that blocks or crashes its leader leaves no trace in the log, and would
+ * do the same to every successor. So a leader suspects the timers that were due
+ * when it was elected, and commits an attempt before it runs one. A timer with an
+ * unfinished attempt then runs alone, so that only the culprit collects enough
+ * attempts to be set aside.
+ *
+ * @module
+ */
+import type { NamedCall } from "../../../contracts/named_calls.ts";
+import type { Term } from "../../../core/types.ts";
+import { ATTEMPT, FIRE, REWIND } from "../calls.ts";
+import type { Store } from "../store/store.ts";
+import {
+  isRewindDue,
+  isStartedIn,
+  readAttempts,
+  scheduledTimers,
+} from "../timers/timers.ts";
+
+/** Maximum number of timers proposed at once. */
+const MAX_DUE_TIMERS = 256;
+/** Lower, because after another failover these run one at a time. */
+const MAX_SUSPECTS = 64;
+
+export class TimerPlanner {
+  #term: Term = 0;
+  /** When this member learned of the term's leader, on the wall clock. */
+  #electedAt = -Infinity;
+
+  enterTerm(term: Term, now: number): void {
+    if (term <= this.#term) return;
+    this.#term = term;
+    this.#electedAt = now;
+  }
+
+  /** `wakeAt` is `Infinity` if only an applied command can change the plan. */
+  plan(store: Store, now: number): { requests: NamedCall[]; wakeAt: number } {
+    const requests: NamedCall[] = [];
+    if (isRewindDue(store, now)) requests.push({ name: REWIND });
+    for (const [dueAt, id] of scheduledTimers(store)) {
+      if (dueAt > now) return { requests, wakeAt: dueAt };
+      const [count, term] = readAttempts(store, id);
+      const isSuspect = count > 0 ||
+        dueAt <= this.#electedAt && !isStartedIn(id, this.#term);
+      const name = isSuspect && term !== this.#term ? ATTEMPT : FIRE;
+      const runsAlone = count > (name === FIRE ? 1 : 0);
+      const wouldOvertake = name === FIRE && requests.at(-1)?.name === ATTEMPT;
+      const limit = runsAlone ? 1 : isSuspect ? MAX_SUSPECTS : MAX_DUE_TIMERS;
+      if (wouldOvertake || requests.length >= limit) break;
+      requests.push({ name, input: id });
+      if (runsAlone) break;
+    }
+    return { requests, wakeAt: Infinity };
+  }
+}

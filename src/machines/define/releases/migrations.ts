@@ -1,0 +1,361 @@
+/**
+ * Brings a store to the version of a release, in two phases. The *upgrade* is
+ * part of the release's first effect: it raises the version, converts the plain
+ * fields, and renames and drops tables. From then on, old rows are converted
+ * whenever they are read. The *rewrite* stores them in the new form, in many
+ * small effects.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { messageOf, RaftError } from "../../../contracts/errors.ts";
+import { describeFound } from "../../../util/describe_value.ts";
+import { isObject } from "../../../util/is_object.ts";
+import { REQUIRED } from "../guard/guard.ts";
+import { WorkBudget } from "../guard/work_budget.ts";
+import { pinRange } from "../state/field.ts";
+import { type StateView, withoutPromise } from "../state/state_view.ts";
+import { Transaction } from "../state/transaction.ts";
+import { ALL, decodeKey, encodeKey } from "../store/keys.ts";
+import {
+  FIELDS,
+  META,
+  type Store,
+  type Tables,
+  VERSIONS_KEY,
+  type Write,
+} from "../store/store.ts";
+import type { Release } from "./release.ts";
+import { checkIndexes } from "./row_check.ts";
+import { assertNoneAbandoned, assertNoneEdited, writeStamp } from "./stamp.ts";
+
+/** Names the user code of an upgrade or a rewrite in errors and problems. */
+export const MIGRATION = "the migration";
+
+/** The key in `META` of `[table, key]`, the row at which the rewrite continues. */
+const CURSOR_KEY = encodeKey("cursor");
+
+/** One step of the rewrite takes a few milliseconds with these limits. */
+const REWRITE_ROWS = 500;
+const REWRITE_BYTES = 128 << 10;
+/** Cuts a slow step short, so that the leader does not lose leadership. */
+const REWRITE_MS = 20;
+
+/**
+ * A store upgraded to the release's version, and the writes that upgraded it.
+ */
+export interface Upgraded {
+  readonly store: Store;
+  readonly writes: readonly Write[];
+  /** The keys of the fields that got this process's own initial value. */
+  readonly unpinned: readonly string[];
+}
+
+/**
+ * Upgrades a fork of the store, and adds the fields that it lacks. Storing
+ * their initial values lets a later release change one without changing the
+ * state.
+ *
+ * @throws {RaftError} `outdated` if the store is newer than the release, and
+ * `machineFailed` if a migration is missing, throws or exceeds a limit.
+ */
+export function upgrade(
+  original: Store,
+  release: Release,
+  view: StateView,
+  maxBytes = Infinity,
+): Upgraded {
+  const { migrations, version } = release;
+  const [stored] = original.versions;
+  assertReadable(original, release);
+  const store = original.fork();
+  const writes = renameTables(store, release);
+  const commit = (version: number, work: (changes: Transaction) => void) => {
+    const change = () => {
+      const transaction = new Transaction(store, { migrations, version });
+      const budget = new WorkBudget(FIELDS, view.guard);
+      view.run(transaction, () => work(transaction), budget);
+      return transaction.writes();
+    };
+    try {
+      for (const write of view.guard.run(MIGRATION, change, REQUIRED)) {
+        store.write(write);
+        writes.push(write);
+      }
+    } catch (cause) {
+      throw stored < version
+        ? migrationFailed(version, messageOf(cause), cause)
+        : new RaftError("machineFailed", messageOf(cause), { cause });
+    }
+  };
+  let unpinned: string[] = [];
+  commit(version, () => assertNoneEdited(original, release));
+  for (let next = stored + 1; stored > 0 && next <= version; next++) {
+    commit(next, (transaction) => takeStep(next, release, transaction, view));
+  }
+  commit(version, (transaction) => {
+    if (stored < version) validateFields(store, release);
+    // Schemas describe only the newest version, so this follows all steps.
+    for (const [table, key, row] of readWritten(store, release, writes)) {
+      release.validators.get(table)?.(key, row);
+    }
+    unpinned = addFields(release, transaction);
+    assertNoneAbandoned(original, store, release);
+    writeStamp(original, release, transaction);
+    if (stored < version) raiseVersion(store, release, transaction);
+  });
+  // Only now do all tables have the indexes of this release.
+  const indexed = writes.filter(([table]) => release.indexes.has(table));
+  const check = () => {
+    for (const row of readWritten(store, release, indexed)) {
+      checkIndexes(store, ...row);
+    }
+  };
+  if (indexed.length > 0) commit(version, check);
+  const { length } = encodeCborBriefly(writes, Infinity);
+  if (stored === 0 || writes.length === 0 || length <= maxBytes) {
+    return { store, writes, unpinned };
+  }
+  throw migrationFailed(
+    version,
+    `${FIELDS} and the new fields write ${length} bytes, expected at most ${maxBytes} (maxEntryBytes). Build large data with a command, in batches`,
+  );
+}
+
+/** @throws {RaftError} If the release cannot interpret all data of the store. */
+export function assertReadable(store: Tables, release: Release): void {
+  const { steps, version } = release;
+  const [stored, oldest] = store.versions;
+  if (stored > version) {
+    throw new RaftError(
+      "outdated",
+      `Cannot use the state: it has version ${stored}, and this release has version ${version}. Upgrade this member`,
+    );
+  }
+  if (stored > 0 && oldest < version - steps.size) {
+    throw migrationFailed(
+      version,
+      `it has data of version ${oldest}, and this release lacks migrations[${
+        oldest + 1
+      }]`,
+    );
+  }
+}
+
+/**
+ * Rewrites the next rows of an upgraded store, and records the progress.
+ *
+ * @param maxBytes The limit of the effect. Half of it is used, which leaves
+ * room for the cursor.
+ */
+export function rewriteSome(
+  store: Tables,
+  release: Release,
+  transaction: Transaction,
+  maxBytes: number,
+): void {
+  const { migrations, version } = release;
+  if (store.versions[1] === version) return;
+  // Convert without writing first, to learn whether the row fits in the effect.
+  const reader = new Transaction(store, {
+    migrations,
+    version,
+    isReadOnly: true,
+  });
+  const meta = transaction.rows(META);
+  const [startTable, startKey] = (meta.get(CURSOR_KEY) ?? ["", ""]) as string[];
+  const endsAt = Date.now() + REWRITE_MS;
+  let rowsLeft = REWRITE_ROWS;
+  let bytesLeft = Math.min(REWRITE_BYTES, maxBytes / 2);
+  for (const table of tablesToRewrite(store, release)) {
+    if (table < (startTable ?? "")) continue;
+    const rows = reader.rows(table);
+    const from = table === startTable ? startKey ?? "" : "";
+    for (const [key, record] of store.tree(table)?.from(from) ?? []) {
+      const isOld = rows.pendingMigrations(record).length > 0;
+      const row = isOld ? rows.get(key) : undefined;
+      if (isOld) {
+        const { length } = encodeCborBriefly(
+          [table, key, version, row],
+          Infinity,
+        );
+        // Rows that shrink still take time to read.
+        bytesLeft -= Math.max(length, record.length);
+      }
+      const isSpent = rowsLeft === 0 || bytesLeft < 0 || Date.now() >= endsAt;
+      if (isSpent && rowsLeft < REWRITE_ROWS) {
+        return meta.set(CURSOR_KEY, [table, key]);
+      }
+      rowsLeft--;
+      if (isOld) transaction.rows(table).set(key, row);
+    }
+  }
+  meta.delete(CURSOR_KEY);
+  meta.set(VERSIONS_KEY, [version, version]);
+}
+
+export function migrationFailed(
+  version: number,
+  why: string,
+  cause?: unknown,
+): RaftError {
+  return new RaftError(
+    "machineFailed",
+    `Cannot migrate the state to version ${version}: ${why}`,
+    { cause },
+  );
+}
+
+/**
+ * Applies the renames of all pending versions, and returns their writes. They
+ * come first, because every `$fields` sees the tables by their current names.
+ */
+function renameTables(store: Store, { steps, version }: Release): Write[] {
+  const writes: Write[] = [];
+  const apply = (write: Write) => {
+    store.write(write);
+    writes.push(write);
+  };
+  const [stored] = store.versions;
+  for (let next = stored + 1; stored > 0 && next <= version; next++) {
+    const { renamedTables = [], replacedTables = [] } = steps.get(next) ?? {};
+    for (const table of replacedTables) apply([table, ALL.from, ALL.to]);
+    for (const [from, to] of renamedTables) {
+      if (store.tree(to) !== undefined) {
+        throw migrationFailed(
+          next,
+          `it renames ${from} to ${to}, which already has rows. To delete them, add { ${to}: null }`,
+        );
+      }
+      apply([from, to, true]);
+    }
+  }
+  return writes;
+}
+
+/** Returns the keys of the new fields for which no query has pinned a value. */
+function addFields({ fields }: Release, transaction: Transaction): string[] {
+  const [rows, meta] = [transaction.rows(FIELDS), transaction.rows(META)];
+  const unpinned: string[] = [];
+  for (const [name, { initial, key, pinKey }] of fields) {
+    if (rows.has(key)) continue;
+    const isPinned = meta.has(pinKey());
+    rows.set(key, isPinned ? meta.get(pinKey()) : decodeOwnCbor(initial));
+    if (!isPinned) unpinned.push(key);
+    meta.deleteRange(pinRange(name));
+  }
+  return unpinned;
+}
+
+/** @throws {TypeError} With the reasons for all invalid fields. */
+function validateFields(store: Store, { fields }: Release): void {
+  const reasons: string[] = [];
+  for (const { key, validate } of fields.values()) {
+    const row = store.get(FIELDS, key);
+    try {
+      if (row !== undefined) validate(decodeOwnCbor(row.value));
+    } catch (error) {
+      reasons.push(messageOf(error));
+    }
+  }
+  if (reasons.length === 0) return;
+  throw new TypeError(`${reasons.join("; ")}. Convert fields with ${FIELDS}`);
+}
+
+function raiseVersion(
+  store: Store,
+  release: Release,
+  transaction: Transaction,
+): void {
+  const [[stored, oldest], { version }] = [store.versions, release];
+  const hasOldRows = stored > 0 && tablesToRewrite(store, release).length > 0;
+  const meta = transaction.rows(META);
+  meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
+  meta.delete(CURSOR_KEY);
+}
+
+function* readWritten(
+  store: Store,
+  release: Release,
+  writes: readonly Write[],
+): Generator<[table: string, key: string, row: unknown], void> {
+  const reader = new Transaction(store, { ...release, isReadOnly: true });
+  for (const [table, key, , value] of writes) {
+    const rows = reader.rows(table);
+    if (value !== undefined && rows.has(key)) yield [table, key, rows.get(key)];
+  }
+}
+
+function takeStep(
+  version: number,
+  release: Release,
+  transaction: Transaction,
+  view: StateView,
+): void {
+  const { droppedTables = [], migrateFields } = release.steps.get(version) ??
+    {};
+  if (migrateFields !== undefined) {
+    const rows = transaction.rows(FIELDS);
+    const old = new Map<string, unknown>();
+    for (let key; (key = rows.first(ALL)) !== undefined; rows.delete(key)) {
+      old.set(String(decodeKey(key)), rows.get(key));
+    }
+    const fields = withoutPromise(
+      migrateFields(Object.fromEntries(old), view.tables),
+    );
+    const mistake = findMistake(fields, old, release, version);
+    if (mistake !== undefined) {
+      throw new TypeError(`The function ${FIELDS} ${mistake}`);
+    }
+    for (const [name, value] of Object.entries(fields as object)) {
+      rows.set(encodeKey(name), value);
+    }
+  }
+  for (const table of droppedTables) transaction.rows(table).deleteRange(ALL);
+}
+
+/**
+ * Describes what is wrong with the result of a `$fields` migration, if
+ * anything. The check is strict, because the old values cannot be recovered.
+ */
+function findMistake(
+  result: unknown,
+  old: ReadonlyMap<string, unknown>,
+  release: Release,
+  version: number,
+): string | undefined {
+  if (!isObject(result) || Array.isArray(result)) {
+    return `returned ${
+      describeFound(result)
+    }, expected an object with the new fields`;
+  }
+  const fields = new Map(Object.entries(result));
+  for (const name of old.keys()) {
+    if (fields.has(name) || !release.fields.has(name)) continue;
+    return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;
+  }
+  for (const [name, value] of fields) {
+    // `undefined` or `NaN` suggests that the migration read a missing field,
+    // unless the old state already held that value.
+    const isMissing = (value === undefined || Number.isNaN(value)) &&
+      ![...old.values()].includes(value);
+    if (isMissing) {
+      return `returned ${value} for ${name}, and the stored fields are: ${
+        [...old.keys()].join(", ")
+      }. If a field may be missing, give it a default, as in ({ a = 0, ...rest })`;
+    }
+    const isUnknown = !old.has(name) && !release.fields.has(name);
+    if (isUnknown && version === release.version) {
+      return `returned ${name}, which is not a field of the state`;
+    }
+  }
+  return undefined;
+}
+
+/** Returns the tables that may have old rows, in ascending order. */
+function tablesToRewrite(store: Tables, { migrations }: Release): string[] {
+  const [, oldest] = store.versions;
+  return store.names.filter((name) =>
+    migrations.get(name)?.some(({ version }) => version > oldest)
+  );
+}

@@ -1,0 +1,338 @@
+/**
+ * Checks a changed release against all stored data, while a rollback is still
+ * possible. A *trial* runs the upgrade on a copy. A *scan* converts and validates
+ * every row, field and timer, in slices. Later writes are checked as they are
+ * applied, until the release itself leads.
+ *
+ * What the scan finds refuses the release. For a release that is exempt, it is only
+ * listed as a problem.
+ *
+ * @module
+ */
+import { isRaftError, messageOf } from "../../../contracts/errors.ts";
+import type { Problem } from "../../../contracts/problems.ts";
+import type { MachineVersions } from "../../../contracts/state_machine.ts";
+import { copyBytes, isSameBytes } from "../../../util/bytes.ts";
+import { REQUIRED } from "../guard/guard.ts";
+import { idOfRelease } from "../state/fingerprint.ts";
+import type { StateView } from "../state/state_view.ts";
+import type { Row } from "../store/records.ts";
+import { META, type Store, type Write } from "../store/store.ts";
+import { TIMERS } from "../timers/timers.ts";
+import { Findings, type Judge, type RowId } from "./findings.ts";
+import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
+import type { Release } from "./release.ts";
+import { suggestRepair } from "./repair.ts";
+import { createRowCheck, type RowCheck } from "./row_check.ts";
+import { AbandonedDataError, isExempt, isStamped } from "./stamp.ts";
+
+const SLICE_MS = 4;
+/** Also ends a slice, because the clock may stand still while code runs. */
+const SLICE_ROWS = 2_000;
+/** A trial that outlasts a slice rests for this multiple of its duration. */
+const TRIAL_REST = 100;
+/** Room for what an entry contains besides writes. */
+const ENTRY_OVERHEAD = 128;
+
+interface Scan {
+  readonly rows: Iterator<readonly [RowId, Row], void>;
+  readonly total: number;
+  count: number;
+}
+
+type Checks = ReadonlyMap<string, RowCheck | undefined>;
+
+/** The check of one store. A restored snapshot needs a new one. */
+export class ReleaseCheck {
+  /** True if the last effect came from this release. */
+  isStamped = false;
+  readonly #store: Store;
+  readonly #release: Release;
+  readonly #view: StateView;
+  /**
+   * Whether findings refuse the release or are only listed. `off` if the store is
+   * empty, too new, or known to be valid.
+   */
+  #mode: "refuse" | "list" | "off" = "off";
+  #storedVersion = 0;
+  /** False while the log is replayed, when writes are left to the scan. */
+  #hasRun = false;
+  #scan: Scan | "due" | "done" = "due";
+  #written: RowId[] = [];
+  #findings = new Findings();
+  /** The row that is being checked, or was checked last. */
+  #current: readonly [RowId, Row] | undefined;
+  /** A row whose check did not return. The scan waits until the row changes. */
+  #stopped: readonly [id: RowId, value: Uint8Array, why: string] | undefined;
+  #trialError: Error | undefined;
+  /** The trial is repeated at this time, if the store has changed. */
+  #trialAt = -Infinity;
+  #isTrialStale = true;
+
+  constructor(store: Store, release: Release, view: StateView) {
+    this.#store = store;
+    this.#release = release;
+    this.#view = view;
+    this.#readMeta();
+  }
+
+  /** Empty if the release may serve. */
+  get status(): Pick<MachineVersions, "checkedPercent" | "problem"> {
+    if (this.#storedVersion > this.#release.version) return {};
+    try {
+      assertReadable(this.#store, this.#release);
+    } catch (error) {
+      return { problem: messageOf(error) };
+    }
+    if (this.#mode === "off") return {};
+    if (this.#mode === "list" && this.#trialError === undefined) {
+      return this.#hasRun || this.isStamped ? {} : { checkedPercent: 0 };
+    }
+    const problem = this.#describeRefusal();
+    if (problem !== undefined) return { problem };
+    const scan = this.#scan;
+    if (scan === "due") return { checkedPercent: 0 };
+    if (scan !== "done") {
+      return { checkedPercent: Math.floor(99 * scan.count / scan.total) };
+    }
+    return this.hasWork ? { checkedPercent: 99 } : {};
+  }
+
+  /** True if {@linkcode runSlice} should be called again soon. */
+  get hasWork(): boolean {
+    if (this.#mode === "off" || this.#stopped !== undefined) return false;
+    return this.#scan !== "done" || this.#written.length > 0 ||
+      this.#findings.unsummarized.length > 0;
+  }
+
+  get problems(): Problem[] {
+    if (this.#mode !== "list") return [];
+    return this.#summaries.map(([subject, summary]) => ({
+      code: "invalidData",
+      subject,
+      message: `this release rejects ${summary}. ${
+        subject === TIMERS
+          ? "Such timers fail when they are due. Deploy a release that accepts them, or cancel them"
+          : "Queries still read this data, but a command that changes it fails unless the result is valid. Deploy a release that accepts it, or convert it with a migration"
+      }`,
+    }));
+  }
+
+  /** Notes the writes of an effect that the store has applied. */
+  record(writes: readonly Write[]): void {
+    if (writes.some(([table]) => table === META)) this.#readMeta();
+    if (this.#mode === "off" || writes.length === 0) return;
+    this.#isTrialStale = true;
+    if (!this.#hasRun && this.#scan !== "due") this.#startOver();
+    if (this.#scan === "due") return;
+    // This release validates its own writes, but it also postpones bad timers.
+    const hasBadTimers = this.#findings.tables.includes(TIMERS);
+    for (const write of writes) {
+      const [table, key] = write;
+      this.#findings.forget(write);
+      const needsCheck = !this.isStamped || hasBadTimers && table === TIMERS;
+      if (write.length === 4 && needsCheck) this.#written.push([table, key]);
+    }
+  }
+
+  /** Called if the real upgrade has failed, although the last trial passed. */
+  repeatTrial(): void {
+    this.#isTrialStale = true;
+    this.#trialAt = -Infinity;
+  }
+
+  /** Checks everything, even if the release is stamped or exempt. */
+  force(): void {
+    if (this.isStamped || this.#mode === "list") this.#mode = "refuse";
+    this.#startOver();
+  }
+
+  runSlice(maxEntryBytes: number): void {
+    this.#hasRun = true;
+    if (this.#mode === "off") return;
+    const maxBytes = maxEntryBytes - ENTRY_OVERHEAD;
+    if (!this.isStamped) this.#runTrial(maxBytes);
+    if (this.#stopped && !this.#holds(this.#stopped[0], this.#stopped[1])) {
+      this.#stopped = undefined;
+    }
+    if (!this.hasWork) return;
+    const checks: Checks = new Map(this.#store.names.map((name) => [
+      name,
+      createRowCheck(this.#store, this.#release, name, maxBytes),
+    ]));
+    const judge = (id: RowId, row = this.#store.get(...id)) =>
+      row && this.#judge(checks.get(id[0]), id, row);
+    const checkSome = () => {
+      if (this.#scan === "due") this.#scan = startScan(this.#store, checks);
+      if (this.#written.length > 0) return this.#checkWritten(judge);
+      if (this.#scan !== "done") this.#continueScan(this.#scan, judge);
+    };
+    // All writes are checked now, so that the member cannot apply faster than it
+    // checks.
+    while (this.#written.length > 0) this.#guard(checkSome);
+    if (this.#stopped === undefined) this.#guard(checkSome);
+    if (this.#scan !== "done") return;
+    for (const table of this.#findings.unsummarized) {
+      this.#guard(() => this.#findings.summarize(table, judge));
+    }
+  }
+
+  #guard(work: () => void): void {
+    let stop: unknown;
+    try {
+      stop = this.#view.guard.share(work, {
+        ...REQUIRED,
+        undo: this.#startOver,
+      });
+    } catch (error) {
+      if (!isRaftError(error, "tooSlow")) throw error;
+      stop = error;
+    }
+    if (stop === undefined || this.#current === undefined) return;
+    const [id, { value }] = this.#current;
+    const why = messageOf(stop) + suggestRepair(...id);
+    this.#startOver();
+    this.#stopped = [id, copyBytes(value), why];
+  }
+
+  /** Also follows an interruption, which can break the scan or the findings. */
+  readonly #startOver = (): void => {
+    this.#scan = "due";
+    this.#written = [];
+    this.#findings = new Findings();
+  };
+
+  /** Ends after a slice, because the guard blames one row for all its time. */
+  #checkWritten(judge: Judge): void {
+    const endsAt = performance.now() + SLICE_MS;
+    let count = 0;
+    for (const id of this.#written) {
+      if (judge(id) !== undefined) this.#findings.add(id);
+      count++;
+      if (performance.now() >= endsAt) break;
+    }
+    this.#written.splice(0, count);
+  }
+
+  #continueScan(
+    scan: Scan,
+    judge: (id: RowId, row: Row) => string | undefined,
+  ): void {
+    const endsAt = performance.now() + SLICE_MS;
+    for (let left = SLICE_ROWS; left > 0; left--) {
+      const { done, value } = scan.rows.next();
+      if (done) return void (this.#scan = "done");
+      const [id, row] = value;
+      // A row that has changed since the scan began was checked as a write.
+      const isBad = judge(id, row) !== undefined && this.#holds(id, row.value);
+      if (isBad) this.#findings.add(id);
+      scan.count++;
+      if (performance.now() >= endsAt) return;
+    }
+  }
+
+  #judge(check: RowCheck | undefined, id: RowId, row: Row): string | undefined {
+    if (check === undefined) return undefined;
+    this.#current = [id, row];
+    try {
+      this.#view.guard.run(
+        "the release check",
+        () => check(id[1], row),
+        REQUIRED,
+      );
+      return undefined;
+    } catch (error) {
+      if (isRaftError(error, "tooSlow")) throw error;
+      return messageOf(error);
+    }
+  }
+
+  #holds(id: RowId, value: Uint8Array): boolean {
+    const row = this.#store.get(...id);
+    return row !== undefined && isSameBytes(row.value, value);
+  }
+
+  /** Empty until the scan has ended, because the counts would keep changing. */
+  get #summaries(): [table: string, summary: string][] {
+    if (this.#stopped === undefined) return this.#findings.summaries;
+    const [[table], , why] = this.#stopped;
+    return [[table, `at least one row of ${table} (${why})`]];
+  }
+
+  #describeRefusal(): string | undefined {
+    const { fingerprint, version } = this.#release;
+    const isNewVersion = this.#storedVersion < version;
+    const error = this.#trialError;
+    const found = this.#mode === "refuse"
+      ? this.#summaries.map(([, summary]) => summary).join(", and ")
+      : "";
+    const reasons = error === undefined ? [] : [error.message];
+    if (found !== "") {
+      reasons.push(
+        isNewVersion
+          ? migrationFailed(version, `it rejects ${found}`).message
+          : `This release rejects ${found}. If the shape of the data has changed, raise the version and write a migration`,
+      );
+    }
+    if (reasons.length === 0) return undefined;
+    const canBeAccepted = !error || error.cause instanceof AbandonedDataError;
+    if (canBeAccepted && !isNewVersion) {
+      const id = idOfRelease(fingerprint());
+      const price = found === ""
+        ? "without that data"
+        : "although commands will fail on that data";
+      reasons.push(`To serve ${price}, run: balsa release accept ${id}`);
+    }
+    return reasons.join(". ");
+  }
+
+  /** A stale result is safe, because a leader's upgrade makes the same checks. */
+  #runTrial(maxBytes: number): void {
+    const startedAt = performance.now();
+    if (!this.#isTrialStale || startedAt < this.#trialAt) return;
+    this.#isTrialStale = false;
+    try {
+      upgrade(this.#store, this.#release, this.#view, maxBytes);
+      this.#trialError = undefined;
+    } catch (error) {
+      this.#trialError = error as Error;
+      // The server may only have been overloaded.
+      this.#isTrialStale = isRaftError(this.#trialError.cause, "tooSlow");
+    }
+    const ms = performance.now() - startedAt;
+    const isSlow = ms > SLICE_MS && this.#storedVersion < this.#release.version;
+    if (isSlow) this.#trialAt = startedAt + TRIAL_REST * ms;
+  }
+
+  #readMeta(): void {
+    const [store, release] = [this.#store, this.#release];
+    const [stored] = store.versions;
+    this.isStamped = isStamped(store, release);
+    if (stored === 0 || stored > release.version) this.#mode = "off";
+    else if (isExempt(store, release)) this.#mode = "list";
+    else this.#mode = this.isStamped ? "off" : "refuse";
+    if (this.isStamped) this.#trialError = undefined;
+    // Another release's upgrade may have renamed tables.
+    const isRaised = this.#storedVersion > 0 && stored > this.#storedVersion;
+    this.#storedVersion = stored;
+    if (this.#mode !== "off" && !isRaised) return;
+    this.#startOver();
+    if (this.#mode === "off") this.#scan = "done";
+    this.#stopped = this.#trialError = undefined;
+    this.repeatTrial();
+  }
+}
+
+/** Scans a capture, so that a growing table cannot keep the scan from ending. */
+function startScan(store: Store, checks: Checks): Scan {
+  const tables = store.capture().filter(([name]) => checks.get(name));
+  function* rows() {
+    for (const [name, records] of tables) {
+      for (const [key, row] of records.entries()) {
+        yield [[name, key], row] as const;
+      }
+    }
+  }
+  const total = tables.reduce((sum, [, { size }]) => sum + size, 0);
+  return { rows: rows(), total, count: 0 };
+}

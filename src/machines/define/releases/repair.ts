@@ -1,0 +1,186 @@
+/**
+ * The writes that need no handler: an operator's change to one row, field or
+ * timer, the acceptance of a release, and the pinning of initial values.
+ *
+ * A repair edits the data as it is stored: the table has its stored name, and the
+ * row keeps its version, so its pending migrations still run exactly once. Nor
+ * does it upgrade the state. A refused release can therefore execute it, and
+ * still be rolled back.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
+import { decodeCbor } from "../../../codec/cbor.ts";
+import { sha256 } from "../../../codec/checksum.ts";
+import { toJson } from "../../../codec/json.ts";
+import { safeParseWith } from "../../../codec/parse.ts";
+import { messageOf } from "../../../contracts/errors.ts";
+import {
+  HandlerError,
+  type NamedCall,
+} from "../../../contracts/named_calls.ts";
+import { copyBytes, toHex } from "../../../util/bytes.ts";
+import { quoteWords } from "../../../util/quote_words.ts";
+import { noop } from "../../../util/tasks.ts";
+import { type Effect, REPAIR, toErrorReply } from "../calls.ts";
+import { type Field, pinRange } from "../state/field.ts";
+import { RELEASE_ID } from "../state/fingerprint.ts";
+import { describeRecord, Transaction } from "../state/transaction.ts";
+import { decodeKey, encodeKey } from "../store/keys.ts";
+import type { Row } from "../store/records.ts";
+import { FIELDS, META, type Tables, type Write } from "../store/store.ts";
+import { encodeBriefly } from "../store/values.ts";
+import { TIMERS, Timers } from "../timers/timers.ts";
+import { assertReadable } from "./migrations.ts";
+import type { Release } from "./release.ts";
+import { createRowCheck, nameAfterUpgrade } from "./row_check.ts";
+import { accept } from "./stamp.ts";
+
+const ROW_REPAIR = z.object({
+  action: z.enum(["set", "delete"]),
+  table: z.string(),
+  key: z.unknown(),
+  etag: z.string(),
+  value: z.optional(z.unknown()),
+});
+const TIMER_REPAIR = z.object({
+  action: z.enum(["retry", "cancel"]),
+  id: z.string(),
+});
+const ACCEPTANCE = z.object({
+  action: z.literal("accept"),
+  release: z.string().check(z.regex(RELEASE_ID)),
+});
+const PINS = z.object({
+  action: z.literal("pin"),
+  pins: z.array(z.tuple([z.string(), z.string(), BYTE_ARRAY])),
+});
+const ANY_REPAIR = z.union([ROW_REPAIR, TIMER_REPAIR, ACCEPTANCE, PINS]);
+
+/** Returns the request that makes this process's initial values the group's. */
+export function requestPins(fields: ReadonlyMap<string, Field>): NamedCall {
+  const pins = [...fields].map(([name, it]) => [name, it.pinKey(), it.initial]);
+  return { name: REPAIR, input: { action: "pin", pins } };
+}
+
+/** Includes the version, because a migration can change what the bytes mean. */
+export function computeEtag({ revision, value }: Row): string {
+  const digest = sha256.create().update(value).digest();
+  return `${revision}-${toHex(digest.subarray(0, 8))}`;
+}
+
+/**
+ * Returns the work that executes a repair. Only that may run under the guard,
+ * whose interruption could break the schema of all repairs. The result names the
+ * operator, so that the log entry is an audit record.
+ */
+export function prepareRepair(
+  store: Tables,
+  release: Release,
+  { caller, input }: NamedCall,
+  maxBytes: number,
+): () => Effect {
+  assertReadable(store, release);
+  const { data: repair, error } = safeParseWith(ANY_REPAIR, input);
+  if (error !== undefined) return () => refuse(error);
+  return () => {
+    try {
+      const writes = "id" in repair
+        ? repairTimer(store, repair)
+        : "pins" in repair
+        ? pinFields(store, repair)
+        : "release" in repair
+        ? [accept(store, repair.release)]
+        : [repairRow(store, release, repair, maxBytes)];
+      return [{ value: { repair: repair.action, by: caller } }, writes, []];
+    } catch (error) {
+      return refuse(error);
+    }
+  };
+}
+
+function refuse(error: unknown): Effect {
+  const refusal = error instanceof HandlerError
+    ? error
+    : new HandlerError("invalidRepair", messageOf(error));
+  return [toErrorReply(refusal, noop), [], []];
+}
+
+/** Returns a sentence with the command to run, for the end of a message. */
+export function suggestRepair(table: string, sortKey: string): string {
+  const key = decodeKey(sortKey);
+  if (table === TIMERS) {
+    return `. To cancel it, run: balsa timers cancel ${[key].flat()[1]}`;
+  }
+  const words = [table, `--key=${JSON.stringify(toJson(key))}`];
+  return `. To see and fix it, run: balsa data ${quoteWords(words)}`;
+}
+
+function repairRow(
+  store: Tables,
+  release: Release,
+  { action, etag, key, table, value }: z.infer<typeof ROW_REPAIR>,
+  maxBytes: number,
+): Write {
+  const isField = table === FIELDS && action === "set";
+  if (table.startsWith("$") && !isField) {
+    const why = table === FIELDS
+      ? "only a migration deletes fields"
+      : "it is not a table";
+    throw new TypeError(`Cannot ${action} in ${table}: ${why}`);
+  }
+  const sortKey = encodeKey(key);
+  const name = describeRecord(table, sortKey);
+  const old = store.get(table, sortKey);
+  if (old === undefined || computeEtag(old) !== etag) {
+    throw new HandlerError(
+      "rowChanged",
+      `Cannot ${action} ${name}: it has been changed or deleted since you read it. Read it again`,
+    );
+  }
+  if (action === "delete") return [table, sortKey];
+  const current = nameAfterUpgrade(release, store.versions[0], table);
+  const isDeclared = isField
+    ? release.fields.has(String(key))
+    : current !== undefined && release.tables.includes(current);
+  if (!isDeclared) {
+    throw new TypeError(
+      `Cannot validate ${name}: the leader's release does not declare it`,
+    );
+  }
+  const bytes = copyBytes(encodeBriefly(value, () => name, maxBytes));
+  const row = { revision: old.revision, value: bytes };
+  createRowCheck(store, release, table, maxBytes)?.(sortKey, row);
+  return [table, sortKey, row.revision, bytes];
+}
+
+/** The first value wins, whether it was pinned or stored. */
+function pinFields(store: Tables, { pins }: z.infer<typeof PINS>): Write[] {
+  return pins.flatMap(([name, key, value]): Write[] => {
+    const { from, to } = pinRange(name);
+    if (key < from || key >= to) throw new TypeError(`Cannot pin ${name}`);
+    // Bytes that do not decode would block every upgrade.
+    decodeCbor(value);
+    const first = store.get(FIELDS, encodeKey(name)) ?? store.get(META, key);
+    return first ? [] : [[META, key, store.versions[0], value]];
+  });
+}
+
+function repairTimer(
+  store: Tables,
+  { action, id }: z.infer<typeof TIMER_REPAIR>,
+): Write[] {
+  const options = { version: store.versions[0], migrations: new Map() };
+  const transaction = new Transaction(store, options);
+  const timers = new Timers(transaction);
+  const isRetry = action === "retry";
+  const isFound = isRetry ? timers.retry(id, Date.now()) : timers.remove(id);
+  if (isFound) return transaction.writes();
+  throw new HandlerError(
+    "noSuchTimer",
+    `Cannot ${action} ${id}: no ${
+      isRetry ? "failed" : "pending"
+    } timer has this id`,
+  );
+}

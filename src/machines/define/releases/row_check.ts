@@ -1,0 +1,128 @@
+/**
+ * What a release demands of a single stored row, field or timer.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
+import { describeRefusal } from "../../../contracts/state_machine.ts";
+import { RowError, type RowValidator } from "../state/row_schema.ts";
+import { describeRecord, Rows } from "../state/transaction.ts";
+import { encodeValues } from "../store/indexes.ts";
+import { decodeKey } from "../store/keys.ts";
+import type { Row } from "../store/records.ts";
+import { FIELDS, type Tables } from "../store/store.ts";
+import { encodeBriefly } from "../store/values.ts";
+import { findMissingName, type Timer, TIMERS } from "../timers/timers.ts";
+import type { Release } from "./release.ts";
+
+/** Maximum UTF-8 bytes per UTF-16 code unit. */
+const MAX_CHAR_BYTES = 3;
+
+/** Throws an error that names the table and the key. */
+export type RowCheck = (key: string, row: Row) => void;
+
+/** Returns `undefined` if the release accepts any row of this stored table. */
+export function createRowCheck(
+  store: Tables,
+  release: Release,
+  storedName: string,
+  maxBytes: number,
+): RowCheck | undefined {
+  if (storedName === TIMERS) return (key, row) => checkTimer(release, key, row);
+  const [stored] = store.versions;
+  // Fields are converted together, so only the upgrade can validate old ones.
+  if (storedName === FIELDS && stored < release.version) return undefined;
+  const table = nameAfterUpgrade(release, stored, storedName);
+  if (table === undefined) return undefined;
+  const validateRow = release.validators.get(table);
+  const validate: RowValidator | undefined = validateRow && ((key, row) => {
+    validateRow(key, row);
+    checkIndexes(store, storedName, key, row);
+  });
+  if (!validate && !release.migrations.has(table)) return undefined;
+  const rows = new Rows(table, store, release);
+  return (key, row) => {
+    const steps = rows.pendingMigrations(row);
+    if (steps.length === 0) return validate?.(key, decodeOwnCbor(row.value));
+    // The rewrite's effect names a row twice: in its write and in the cursor.
+    let length = 2 * MAX_CHAR_BYTES * (table.length + key.length);
+    // The new row is only measured and validated, so it needs no copy.
+    const value = rows.migrate(key, decodeOwnCbor(row.value), steps, (it) => {
+      length += encodeBriefly(it, () => "the new row", MAX_VALUE_BYTES).length;
+      return it;
+    });
+    validate?.(key, value);
+    if (length <= maxBytes) return;
+    throw new RangeError(
+      `The new ${
+        describeRecord(table, key)
+      } needs up to ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
+    );
+  };
+}
+
+/** Throws if an index cannot list a converted row, or has a duplicate of it. */
+export function checkIndexes(
+  store: Tables,
+  table: string,
+  key: string,
+  row: unknown,
+): void {
+  const set = store.indexes(table);
+  for (const index of set?.indexing.indexes ?? []) {
+    try {
+      const values = encodeValues(index, key, row);
+      const other = index.unique
+        ? set?.findDuplicate(index, values, (other) => other !== key)
+        : undefined;
+      if (other === undefined) continue;
+      throw new TypeError(
+        `${
+          describeRecord(table, other)
+        } has the same values in the unique index ${index.id}`,
+      );
+    } catch (cause) {
+      const subject = `Invalid row at ${describeRecord(table, key)}`;
+      throw new RowError([table, key], subject, cause);
+    }
+  }
+}
+
+/** Returns `undefined` if the upgrade deletes the table. */
+export function nameAfterUpgrade(
+  { steps }: Release,
+  storedVersion: number,
+  storedName: string,
+): string | undefined {
+  const dropped: string[] = [];
+  let name = storedName;
+  for (const [version, step] of [...steps].sort(([a], [b]) => a - b)) {
+    if (version <= storedVersion) continue;
+    if (step.replacedTables.includes(name)) return undefined;
+    name = step.renamedTables.get(name) ?? name;
+    dropped.push(...step.droppedTables);
+  }
+  return dropped.includes(name) ? undefined : name;
+}
+
+function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
+  const timer = decodeOwnCbor(row.value) as Timer;
+  const [name, input, , , , , origin] = timer;
+  const missing = findMissingName(timer, { commands, tasks });
+  const refuse = (why: string) => {
+    const [, id] = decodeKey(key) as [number, string];
+    return new TypeError(
+      `The timer ${id} calls ${
+        missing ?? name
+      }, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
+    );
+  };
+  if (missing !== undefined) throw refuse("this release lacks");
+  if (origin?.wasInvalid) return;
+  try {
+    (commands.get(name) ?? tasks.get(name))?.parse(input);
+  } catch (error) {
+    throw refuse(`now refuses its input (${describeRefusal(error)})`);
+  }
+}

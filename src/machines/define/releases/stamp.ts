@@ -1,0 +1,168 @@
+/**
+ * The records in `META` about releases: which one writes the state, which
+ * migrations have run, and which releases an operator has accepted. Every leader
+ * updates the stamp with its first effect, so a release that finds itself there has
+ * nothing to check.
+ *
+ * @module
+ */
+import { decodeCbor, encodeCbor } from "../../../codec/cbor.ts";
+import { idOfRelease } from "../state/fingerprint.ts";
+import type { Transaction } from "../state/transaction.ts";
+import { decodeKey, encodeKey } from "../store/keys.ts";
+import { FIELDS, META, type Tables, type Write } from "../store/store.ts";
+import type { Release } from "./release.ts";
+
+const STAMP_KEY = encodeKey("release");
+
+type Stamp = readonly [
+  /** The fingerprints of the release and its predecessor. */
+  current: string,
+  previous: string,
+  /** The tables and fields that it declares. */
+  names: string[],
+  /** True if the release was admitted although it may reject stored data. */
+  wasExempt: boolean,
+];
+
+/** Thrown for a release that seems to rename data without a migration. */
+export class AbandonedDataError extends TypeError {}
+
+/** Returns true if the last effect came from this release. */
+export function isStamped(store: Tables, release: Release): boolean {
+  return readStamp(store)[0] === release.fingerprint();
+}
+
+/**
+ * Returns true if the release may serve although it rejects stored data. That
+ * holds for an accepted release, and for the one that the current release replaced.
+ * Otherwise, the timer of a new command would take all old members out of service
+ * in the middle of a rollout, and rule out the rollback.
+ */
+export function isExempt(store: Tables, release: Release): boolean {
+  const [current, previous, , wasExempt] = readStamp(store);
+  const own = release.fingerprint();
+  if (own === current) return wasExempt;
+  return own === previous || isAccepted(store, release);
+}
+
+/** Returns the write that exempts the release with this id. */
+export function accept(store: Tables, id: string): Write {
+  return [META, acceptanceKey(id), store.versions[0], encodeCbor(null)];
+}
+
+export function writeStamp(
+  store: Tables,
+  release: Release,
+  transaction: Transaction,
+): void {
+  const [current, previous] = readStamp(store);
+  const own = release.fingerprint();
+  if (own === current) return;
+  const meta = transaction.rows(META);
+  const stamp: Stamp = [
+    own,
+    // A release that was rolled back must check what is written from now on.
+    own === previous ? "" : current,
+    declaredNames(release),
+    isExempt(store, release),
+  ];
+  meta.set(STAMP_KEY, stamp);
+  for (const [version, { changes }] of release.steps) {
+    const key = migrationKey(version);
+    if (!meta.has(key)) meta.set(key, changes);
+  }
+}
+
+/**
+ * A conversion that is added too late would convert rows on every read, but never
+ * rewrite them. They would change back when the migration is deleted.
+ *
+ * @throws {TypeError} If the release changes what a past migration covers.
+ */
+export function assertNoneEdited(store: Tables, { steps }: Release): void {
+  const [stored, oldest] = store.versions;
+  for (const [version, { changes }] of steps) {
+    const record = store.get(META, migrationKey(version));
+    if (record === undefined) continue;
+    const ran = decodeCbor(record.value) as string[];
+    const added = changes.find((it) => !ran.includes(it));
+    const removed = ran.find((it) => !changes.includes(it));
+    if (added !== undefined) {
+      throw new TypeError(
+        `This release adds ${added} to migrations[${version}], which has already run. Raise the version, and move it to a migration after ${stored}`,
+      );
+    }
+    if (removed !== undefined && oldest < version) {
+      throw new TypeError(
+        `This release removes ${removed} from migrations[${version}], which has not finished. Put it back`,
+      );
+    }
+  }
+}
+
+/** @throws {AbandonedDataError} */
+export function assertNoneAbandoned(
+  original: Tables,
+  migrated: Tables,
+  release: Release,
+): void {
+  if (isStamped(original, release) || isAccepted(original, release)) return;
+  const declared = declaredNames(release);
+  const [, previous, names] = readStamp(original);
+  // The new name of a renamed table cannot be that of another one too.
+  const renamed = [...release.steps]
+    .filter(([version]) => version > original.versions[0])
+    .flatMap(([, step]) => [...step.renamedTables.values()]);
+  const known = [...names, ...storedNames(original), ...label(renamed, [])];
+  const added = declared.filter((name) => !known.includes(name));
+  const gone = storedNames(migrated).filter((name) => !declared.includes(name));
+  // Only an empty table can have been renamed without a migration.
+  const isHarmless = previous === release.fingerprint()
+    ? !gone.some((name) => name.startsWith("table "))
+    : gone.length === 0;
+  if (added.length === 0 || isHarmless) return;
+  throw new AbandonedDataError(
+    `This release adds the ${added.join(", ")}, and no longer declares the ${
+      gone.join(", ")
+    }, whose data is still stored. Rename or delete the data in a migration: { $rename: { old: "new" } } or { old: null } for a table, ${FIELDS} for a field`,
+  );
+}
+
+/** A new version cannot be accepted, because it could not be rolled back. */
+function isAccepted(store: Tables, release: Release): boolean {
+  const key = acceptanceKey(idOfRelease(release.fingerprint()));
+  return store.versions[0] === release.version &&
+    store.get(META, key) !== undefined;
+}
+
+function acceptanceKey(id: string): string {
+  return encodeKey(["accepted", id]);
+}
+
+function migrationKey(version: number): string {
+  return encodeKey(["migration", version]);
+}
+
+function readStamp(store: Tables): Stamp {
+  const record = store.get(META, STAMP_KEY);
+  return record ? decodeCbor(record.value) as Stamp : ["", "", [], false];
+}
+
+function declaredNames({ fields, tables }: Release): string[] {
+  return label(tables, [...fields.keys()]);
+}
+
+function storedNames(store: Tables): string[] {
+  return label(
+    store.names.filter((name) => !name.startsWith("$")),
+    Array.from(store.tree(FIELDS)?.from("") ?? [], ([key]) => decodeKey(key)),
+  );
+}
+
+function label(tables: readonly string[], fields: unknown[]): string[] {
+  return [
+    ...tables.map((name) => `table ${name}`),
+    ...fields.map((name) => `field ${name}`),
+  ];
+}

@@ -1,0 +1,193 @@
+/**
+ * The plain fields of a state: what they accept, and how the members agree on
+ * their initial values.
+ *
+ * Each process computes its own initial values, and they may be random. The first
+ * use of a field decides. A command stores the leader's value in the field. A query
+ * cannot, because an older release may still lead, so it *pins* its value in
+ * `META`, where the release finds it when it stores the field.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { parseOptions } from "../../../codec/options.ts";
+import { SCHEMA } from "../../../codec/user_schema.ts";
+import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
+import { type Schema, toParser } from "../../../contracts/state_machine.ts";
+import { copyBytes } from "../../../util/bytes.ts";
+import { isObject } from "../../../util/is_object.ts";
+import { isInstance, isPlainObject } from "../../../util/realm.ts";
+import { type Bounds, encodeKey, toBounds } from "../store/keys.ts";
+import { FIELDS } from "../store/store.ts";
+import { encodeBriefly } from "../store/values.ts";
+import type { OutputOf } from "../types.ts";
+import { fingerprint, idOfRelease } from "./fingerprint.ts";
+import { assertValid, RowError } from "./row_schema.ts";
+
+/**
+ * The type of a value, or the shapes of its properties. `null` allows anything, and
+ * the type `"null"` anything but a missing value.
+ */
+type Shape = string | null | ReadonlyMap<string, Shape>;
+
+/** A field of a release. */
+export interface Field {
+  readonly key: string;
+  /** Encoded. */
+  readonly initial: Uint8Array;
+  /** The schema, or the shape of the initial value. */
+  readonly constraint: unknown;
+  /** Returns the key in `META` of the pinned initial value. */
+  pinKey(): string;
+  /** @throws {RowError} With the field's name and the reason. */
+  validate(value: unknown): void;
+}
+
+class FieldDeclaration {
+  readonly schema: Schema<unknown>;
+  readonly initial: unknown;
+
+  constructor(schema: Schema<unknown>, initial: unknown) {
+    this.schema = schema;
+    this.initial = initial;
+  }
+}
+
+const ADVICE = "declare the field with field(schema, initial)";
+const ARGUMENTS = z.object({ schema: SCHEMA });
+
+/**
+ * Declares a field in the `state` of {@linkcode defineMachine} with a schema. The
+ * schema checks every write, and each new release checks the stored value.
+ *
+ * A field without a schema must keep the type and the properties of its initial
+ * value, and cannot contain `NaN`. Use `field` if the type or the properties vary,
+ * or to check the items of a collection and
+ * the values that replace `null`.
+ *
+ * @param schema A Standard Schema. As for rows, it must not change the value, so
+ * defaults and transforms do not apply.
+ * @param initial The value until a command changes it. It must be plain data that
+ * matches the schema.
+ * @returns A declaration, which has the type of the value only for the compiler.
+ * Use it directly in `state`.
+ * @throws {TypeError} If `schema` is not a schema.
+ *
+ * @example
+ * ```ts
+ * import { defineMachine, field } from "@balsa/raft";
+ * import * as z from "zod";
+ *
+ * const newAuction = defineMachine({
+ *   state: {
+ *     price: 0,
+ *     bidder: field(z.string().nullable(), null),
+ *   },
+ *   commands: {
+ *     bid: {
+ *       input: z.string(),
+ *       run(state, bidder) {
+ *         state.bidder = bidder;
+ *         return state.price += 10;
+ *       },
+ *     },
+ *   },
+ * });
+ * ```
+ */
+export function field<Parser extends Schema<unknown>>(
+  schema: Parser,
+  initial: NoInfer<OutputOf<Parser>>,
+): OutputOf<Parser> {
+  parseOptions("Cannot declare a field", ARGUMENTS, { schema });
+  return new FieldDeclaration(schema, initial) as never;
+}
+
+/** @throws {TypeError | RangeError} If the initial value is invalid. */
+export function parseField(
+  name: string,
+  declared: unknown,
+  version: number,
+): Field {
+  const { initial, schema } = declared instanceof FieldDeclaration
+    ? declared
+    : { initial: declared, schema: undefined };
+  const bytes = copyBytes(
+    encodeBriefly(initial, () => `state.${name}`, MAX_VALUE_BYTES),
+  );
+  const shape = shapeOf(initial);
+  const constraint = schema ?? shape;
+  const parse = schema && toParser(schema);
+  const key = encodeKey(name);
+  const validate = (value: unknown) => {
+    try {
+      if (parse === undefined) assertShape(shape, value, []);
+      else assertValid(parse, value);
+    } catch (cause) {
+      throw new RowError([FIELDS, key], `Invalid state.${name}`, cause);
+    }
+  };
+  validate(initial);
+  let pin: string | undefined;
+  // A value that another release has pinned may have another type or unit.
+  const pinKey = () =>
+    pin ??= encodeKey([
+      "initial",
+      name,
+      version,
+      idOfRelease(fingerprint(constraint)),
+    ]);
+  return { key, initial: bytes, constraint, pinKey, validate };
+}
+
+/** Returns the keys in `META` of the values that any release has pinned. */
+export function pinRange(name: string): Bounds {
+  return toBounds({ prefix: ["initial", name] });
+}
+
+function shapeOf(value: unknown): Shape {
+  if (value === undefined) return null;
+  if (!isPlainObject(value)) return typeOf(value);
+  const names = Object.keys(value).sort();
+  return new Map(names.map((name) => [name, shapeOf(value[name])]));
+}
+
+function assertShape(shape: Shape, value: unknown, path: string[]): void {
+  if (shape === null || shape === "null" && value !== undefined) return;
+  const expected = typeof shape === "string" ? shape : "object";
+  if (typeOf(value) !== expected) {
+    throw new TypeError(
+      `${path.join(".") || "it"} is ${
+        typeOf(value)
+      }, expected ${expected} like the initial value. If both are valid, ${ADVICE}`,
+    );
+  }
+  const properties = typeof shape === "string" ? undefined : shape;
+  for (const [name, inner] of properties ?? []) {
+    assertShape(inner, Object(value)[name], [...path, name]);
+  }
+  const others = properties === undefined
+    ? [value]
+    : Object.entries(value as object)
+      .filter(([name]) => !properties.has(name));
+  if (!containsNaN(others)) return;
+  throw new TypeError(
+    `${
+      path.join(".") || "it"
+    } contains NaN, which usually comes from a missing value. If it is valid, ${ADVICE}`,
+  );
+}
+
+function containsNaN(value: unknown): boolean {
+  if (!isObject(value) || isInstance(value, Uint8Array)) {
+    return Number.isNaN(value);
+  }
+  const isCollection = isInstance(value, Map) || isInstance(value, Set);
+  return (isCollection ? [...value] : Object.values(value)).some(containsNaN);
+}
+
+function typeOf(value: unknown): string {
+  if (value === null) return "null";
+  if (typeof value !== "object" || isPlainObject(value)) return typeof value;
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
+}

@@ -1,0 +1,208 @@
+/**
+ * What a `KeyRange` selects. Tables and indexes share this, so that a
+ * range means the same in every method of both.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  type CallShape,
+  checkOptions,
+  numberWhere,
+} from "../../../codec/options.ts";
+import { Cursor, type RecordTree } from "../../tree/record_tree.ts";
+import { type Index, isMissing, rowKeyOf } from "../store/indexes.ts";
+import type { AnyRange, Bounds } from "../store/keys.ts";
+import type { Rows } from "./transaction.ts";
+
+const ROW_COUNT = numberWhere(
+  (count) => count >= 0 && Math.floor(count) === count,
+  "a whole number of at least 0",
+);
+
+const OPTIONS: CallShape<AnyRange> = {
+  prefix: z.unknown(),
+  from: z.unknown(),
+  to: z.unknown(),
+  after: z.unknown(),
+  reverse: z.boolean(),
+  offset: ROW_COUNT,
+  limit: ROW_COUNT,
+};
+
+/** Returns true if a part of a bound is `null` or `undefined`. */
+export function hasMissingPart({ from, prefix, to }: AnyRange): boolean {
+  // Unlike `some`, `findIndex` visits the holes of an array.
+  return [prefix, from, to].some((bound) =>
+    Array.isArray(bound) && bound.findIndex(isMissing) >= 0
+  );
+}
+
+/** The rows of one range, for one call of a method. */
+export class Selection {
+  readonly #rows: () => Rows;
+  readonly #index: Index | undefined;
+  /** In the order of the scan. Only missing values make gaps between them. */
+  readonly #intervals: readonly Bounds[];
+  readonly #reverse: boolean;
+  readonly #offset: number;
+  readonly #limit: number;
+
+  /**
+   * @param encode Returns the intervals of sort keys, in ascending order.
+   * @throws {TypeError | RangeError} If the range is invalid.
+   */
+  constructor(
+    rows: () => Rows,
+    range: AnyRange,
+    encode: () => Bounds[],
+    index?: Index,
+  ) {
+    const action = index
+      ? `Cannot use the index ${index.id}`
+      : "Cannot select rows";
+    checkOptions(action, range, OPTIONS);
+    this.#rows = rows;
+    this.#index = index;
+    this.#reverse = range.reverse ?? false;
+    this.#offset = range.offset ?? 0;
+    this.#limit = range.limit ?? Infinity;
+    const intervals = hasMissingPart(range) ? [] : encode();
+    this.#intervals = this.#reverse ? intervals.reverse() : intervals;
+    if (!index && mixesShapes(range)) {
+      throw new TypeError(
+        `${action}: the prefix is an array, so each bound must be one too`,
+      );
+    }
+    if (!lacksPrefix(range, index)) return;
+    throw new TypeError(
+      `${action}: an open range over keys of several parts needs a prefix. Add the parts that it stays in, such as prefix: [tenant], or prefix: [] for all rows`,
+    );
+  }
+
+  count(): number {
+    const rows = this.#rows();
+    const tree = this.#lookUp(rows, 0);
+    let count = -this.#offset;
+    for (const bounds of this.#intervals) {
+      count += rows.count(bounds, this.#index?.id, tree);
+    }
+    return Math.max(0, Math.min(count, this.#limit));
+  }
+
+  /** Returns the number of deleted rows. Only for a table. */
+  delete(): number {
+    const rows = this.#rows();
+    return this.#narrow(rows, undefined)
+      .reduce((sum, bounds) => sum + rows.deleteRange(bounds), 0);
+  }
+
+  first<T>(read: Reader<T>): T | undefined {
+    return this.scan(read, Math.min(1, this.#limit)).next().value ?? undefined;
+  }
+
+  last<T>(read: Reader<T>): T | undefined {
+    const rows = this.#rows();
+    const tree = this.#lookUp(rows, 1);
+    for (const bounds of this.#narrow(rows, tree).toReversed()) {
+      const cursor = new Cursor(bounds, !this.#reverse);
+      const entry = rows.advance(cursor, this.#index?.id, tree);
+      if (entry !== undefined) return read(this.#keyOf(entry), rows, entry);
+    }
+    return undefined;
+  }
+
+  *scan<T>(read: Reader<T>, limit: number = this.#limit): Generator<T, void> {
+    const [index, reverse] = [this.#index, this.#reverse];
+    let rows = this.#rows();
+    const tree = this.#lookUp(rows, limit);
+    const [, intervals] = this.#split(
+      rows,
+      tree,
+      this.#intervals,
+      this.#offset,
+    );
+    let count = 0;
+    for (const bounds of intervals) {
+      const cursor = new Cursor(bounds, reverse);
+      while (count < limit) {
+        // The handler may have returned since the previous row.
+        if (count > 0) rows = this.#rows();
+        const entry = rows.advance(cursor, index?.id, tree);
+        if (entry === undefined) break;
+        const key = this.#keyOf(entry);
+        if (index && count > 0 && rows.hasLeft(index, key, this.#intervals)) {
+          continue;
+        }
+        count++;
+        yield read(key, rows, entry);
+      }
+    }
+  }
+
+  /** A table needs no fixed tree, because an edit cannot move its rows. */
+  #lookUp(rows: Rows, limit: number): RecordTree | undefined {
+    return this.#index && rows.lookUp(this.#index, limit);
+  }
+
+  #keyOf(entry: string): string {
+    return this.#index ? rowKeyOf(this.#index, entry) : entry;
+  }
+
+  /** Applies the offset and the limit. */
+  #narrow(rows: Rows, tree: RecordTree | undefined): readonly Bounds[] {
+    const [, rest] = this.#split(rows, tree, this.#intervals, this.#offset);
+    return this.#split(rows, tree, rest, this.#limit)[0];
+  }
+
+  /** Separates the first `count` rows from the others. */
+  #split(
+    rows: Rows,
+    tree: RecordTree | undefined,
+    intervals: readonly Bounds[],
+    count: number,
+  ): [head: readonly Bounds[], rest: readonly Bounds[]] {
+    if (count === Infinity) return [intervals, []];
+    const [heads, rests]: [Bounds[], Bounds[]] = [[], []];
+    for (const bounds of intervals) {
+      if (count === 0) {
+        rests.push(bounds);
+        continue;
+      }
+      const part = rows.split(
+        bounds,
+        count,
+        this.#reverse,
+        this.#index?.id,
+        tree,
+      );
+      count -= part.count;
+      heads.push(part.head);
+      if (part.rest) rests.push(part.rest);
+    }
+    return [heads, rests];
+  }
+}
+
+/** Gets the sort keys of a row and of its entry, which differ in an index. */
+type Reader<T> = (key: string, rows: Rows, entry: string) => T;
+
+/**
+ * `{ to: [tenant, date] }` would include all earlier tenants. `after` does not
+ * close a range, because it comes from a caller, and the first page has none.
+ */
+function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
+  const { after, from, prefix, to } = range;
+  if (prefix !== undefined || from !== undefined && to !== undefined) {
+    return false;
+  }
+  return [from, to, after].some((bound) =>
+    index ? bound !== undefined && index.on.length > 1 : Array.isArray(bound)
+  );
+}
+
+/** Tuples sort last, so a key that is still JSON text would bound nothing. */
+function mixesShapes({ after, from, prefix, to }: AnyRange): boolean {
+  return Array.isArray(prefix) && prefix.length > 0 &&
+    [from, to, after].some((it) => it !== undefined && !Array.isArray(it));
+}

@@ -1,0 +1,156 @@
+/**
+ * The object that handlers get as `state`.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { isInstance } from "../../../util/realm.ts";
+import { Guard } from "../guard/guard.ts";
+import { PRICE, type WorkBudget } from "../guard/work_budget.ts";
+import type { Index } from "../store/indexes.ts";
+import { FIELDS, META } from "../store/store.ts";
+import type { Field } from "./field.ts";
+import { formatTable, showAs } from "./inspect.ts";
+import { boundTable, type Table } from "./table.ts";
+import type { Transaction } from "./transaction.ts";
+
+/**
+ * The state holds no data itself. Its accessors and tables delegate to the
+ * transaction of the running handler, so a reference that a handler keeps is
+ * harmless.
+ */
+export class StateView {
+  /** Sealed, so that a write to a field that is not declared throws. */
+  readonly state: object;
+  readonly tables: Readonly<Record<string, Table>>;
+  /** All user code goes through it. */
+  readonly guard: Guard = new Guard(() => {
+    const outer = this.#transaction;
+    return () => this.#transaction = outer;
+  });
+  /** Collects the fields that were read from this process's own initial value. */
+  readonly unpinned = new Map<string, Field>();
+  #transaction: Transaction | undefined;
+
+  constructor({ fields, indexes, tables }: {
+    readonly fields: ReadonlyMap<string, Field>;
+    readonly indexes: ReadonlyMap<string, readonly Index[]>;
+    readonly tables: readonly string[];
+  }) {
+    const state = {};
+    for (const [name, field] of fields) this.#addField(state, name, field);
+    this.tables = Object.freeze(Object.fromEntries(
+      tables.map((
+        name,
+      ) => [name, this.#addTable(state, name, indexes.get(name))]),
+    ));
+    showAs(state, () => this.#peek(fields));
+    this.state = Object.seal(state);
+  }
+
+  /**
+   * Runs user code with the state bound to `transaction`.
+   *
+   * @throws {TypeError} If the function returns a promise.
+   */
+  run<T>(transaction: Transaction, work: () => T, budget?: WorkBudget): T {
+    const outer = this.#transaction;
+    this.#transaction = transaction;
+    transaction.budget = budget;
+    try {
+      return withoutPromise(work());
+    } finally {
+      this.#transaction = outer;
+      // The handler may have caught the error, or replaced it with its own.
+      budget?.assertKept();
+    }
+  }
+
+  /** Bypasses the accessors, so that logging does not count as reading. */
+  #peek(fields: ReadonlyMap<string, Field>): object | string {
+    const transaction = this.#transaction;
+    if (transaction === undefined) return "[state outside a handler]";
+    const values = Array.from(fields, ([name, field]) => {
+      const found = transaction.peekRows(FIELDS).peek(field.key) ??
+        transaction.peekRows(META).peek(field.pinKey());
+      return [name, found ? found.value : decodeOwnCbor(field.initial)];
+    });
+    return { ...Object.fromEntries(values), ...this.tables };
+  }
+
+  #addField(state: object, name: string, field: Field): void {
+    const { key } = field;
+    Object.defineProperty(state, name, {
+      enumerable: true,
+      get: () => {
+        const transaction = this.#current("read", name);
+        const fields = transaction.rows(FIELDS);
+        const value = fields.get(key);
+        if (value !== undefined || fields.has(key)) return value;
+        // Only a query gets here, because the leader stores all fields before it
+        // runs a command.
+        const meta = transaction.rows(META);
+        if (meta.has(field.pinKey())) return meta.get(field.pinKey());
+        this.unpinned.set(name, field);
+        return decodeOwnCbor(field.initial);
+      },
+      set: (value) => this.#current("write", name).rows(FIELDS).set(key, value),
+    });
+  }
+
+  #addTable(
+    state: object,
+    name: string,
+    indexes: readonly Index[] = [],
+  ): Table {
+    const table = boundTable(
+      (access) => this.#current(access, name).rows(name),
+      indexes,
+    );
+    showAs(table, (format) => {
+      const rows = this.#transaction?.peekRows(name);
+      return rows
+        ? formatTable(rows, format)
+        : `[state.${name} outside a handler]`;
+    });
+    // Otherwise `table[key] = row` would succeed, and store nothing.
+    Object.freeze(table);
+    Object.defineProperty(state, name, {
+      enumerable: true,
+      get: () => table,
+      set: () => {
+        throw new TypeError(
+          `Cannot replace state.${name}: it is a table. To empty it, call clear()`,
+        );
+      },
+    });
+    return table;
+  }
+
+  #current(access: "read" | "write", name: string): Transaction {
+    const transaction = this.#transaction;
+    if (transaction === undefined) {
+      throw new TypeError(
+        `Cannot ${access} state.${name}: its handler has already returned`,
+      );
+    }
+    if (access === "write" && transaction.isReadOnly) {
+      throw new TypeError(
+        `Cannot write state.${name} in a query: use a command`,
+      );
+    }
+    transaction.budget?.spend(PRICE.access);
+    return transaction;
+  }
+}
+
+/** @throws {TypeError} If a user's function has returned a promise. */
+export function withoutPromise<T>(result: T): T {
+  if (!isInstance(result, Promise)) return result;
+  // The promise rejects if the function later touches the state. Don't let that
+  // crash the process.
+  result.catch(() => {});
+  throw new TypeError(
+    "Cannot use a promise: handlers and migrations must be synchronous. Do I/O before the call, or on an event",
+  );
+}

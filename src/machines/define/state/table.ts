@@ -1,0 +1,316 @@
+/**
+ * The ordered collection in the state of a defined machine.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { parseOptions, wholeNumber } from "../../../codec/options.ts";
+import { SCHEMA } from "../../../codec/user_schema.ts";
+import type { Schema } from "../../../contracts/state_machine.ts";
+import type { Index } from "../store/indexes.ts";
+import {
+  ALL,
+  type AnyRange,
+  decodeKey,
+  encodeKey,
+  encodeStoredKey,
+  isUnbounded,
+  type KeyRange,
+  type TableKey,
+  toBounds,
+} from "../store/keys.ts";
+import type { TableSchemas } from "./row_schema.ts";
+import { hasMissingPart, Selection } from "./selection.ts";
+import {
+  type IndexDefinition,
+  type IndexValues,
+  TableIndex,
+} from "./table_index.ts";
+import type { Rows } from "./transaction.ts";
+
+/** Returns the running handler's rows, or throws if access is not allowed. */
+type RowAccess = (access: "read" | "write") => Rows;
+
+/**
+ * Tables that are bound to a machine. Any other `Table` is a mere declaration.
+ */
+const bindings = new WeakMap<object, [RowAccess, readonly Index[]]>();
+
+/** Kept outside the class, so that they are not part of its public type. */
+const declaredSchemas = new WeakMap<object, TableSchemas>();
+
+const INDEX = z.strictObject({
+  on: z.array(z.union([z.string(), wholeNumber(0)])).check(z.minLength(1)),
+  unique: z.optional(z.boolean()),
+});
+const SCHEMAS = z.strictObject({
+  key: SCHEMA,
+  row: SCHEMA,
+  indexes: z.optional(z.record(z.string(), INDEX, { error: "an object" })),
+});
+
+/** Returns `undefined` for a table that was declared without schemas. */
+export function schemasOf(table: object): TableSchemas | undefined {
+  return declaredSchemas.get(table);
+}
+
+/** Returns a table whose methods use `access`. */
+export function boundTable(
+  access: RowAccess,
+  indexes: readonly Index[],
+): Table {
+  const table = new Table();
+  bindings.set(table, [access, indexes]);
+  return table;
+}
+
+/** A {@linkcode Table} as a query sees it. */
+export type ReadonlyTable<Key extends TableKey, Row, Indexes = unknown> = Omit<
+  Table<Key, Readonly<Row>, Indexes>,
+  "clear" | "delete" | "deleteRange" | "set"
+>;
+
+/**
+ * An ordered map in the state of {@linkcode defineMachine}, for data that
+ * grows.
+ *
+ * Rows are replicated individually, so a command pays only for those that it
+ * touches, at O(log n) each. A handler sees its own writes. It can also modify
+ * a row in place, and the change is saved when it returns.
+ *
+ * Access a table through the `state` argument, and only until your function
+ * returns. Otherwise its methods throw a `TypeError`, as they do for an invalid
+ * key and for a write in a query.
+ *
+ * See `docs/guides/machines.md`.
+ *
+ * @typeParam Key A number, a string or a tuple of these. Tuples sort element by
+ * element.
+ * @typeParam Row Plain data: primitives other than symbols, dates,
+ * `Uint8Array`s, and arrays, maps, sets or plain objects of these.
+ * @typeParam Indexes The secondary indexes by name.
+ *
+ * @example The newest messages of a room
+ * ```ts
+ * import { defineMachine, Table } from "@balsa/raft";
+ * import * as z from "zod";
+ *
+ * const newChat = defineMachine({
+ *   state: {
+ *     messages: new Table({
+ *       key: z.tuple([z.string(), z.int()]),
+ *       row: z.string(),
+ *     }),
+ *   },
+ *   commands: {
+ *     post: {
+ *       input: z.object({ room: z.string(), text: z.string() }),
+ *       run(state, { room, text }, ctx) {
+ *         state.messages.set([room, ctx.id], text);
+ *       },
+ *     },
+ *   },
+ *   queries: {
+ *     newest: (state, room: string) => [
+ *       ...state.messages.values({ prefix: [room], reverse: true, limit: 20 }),
+ *     ],
+ *   },
+ * });
+ * ```
+ */
+export class Table<
+  Key extends TableKey = TableKey,
+  Row = unknown,
+  const Indexes = unknown,
+> {
+  /**
+   * Declares a table in `state`. It is empty in a new group.
+   *
+   * `key` and `row` are Standard Schemas, which give the table its types. A
+   * command that writes an invalid key or row fails and changes nothing. Rows
+   * are stored as written: unknown properties are kept, and a value that a
+   * default or transform would change is invalid.
+   *
+   * `indexes` declares other orders of the rows, for {@linkcode Table.index}.
+   * Each member derives them from the rows when it starts, so a release can add,
+   * change or remove one without a migration. Indexes count toward the quota.
+   *
+   * Without schemas, as in `new Table<string, number>()`, nothing is validated.
+   */
+  constructor(
+    schemas?: {
+      readonly key: Schema<Key>;
+      readonly row: Schema<Row>;
+      readonly indexes?:
+        & Indexes
+        & Readonly<Record<string, IndexDefinition<NoInfer<Key>, NoInfer<Row>>>>;
+    },
+  ) {
+    if (schemas === undefined) return;
+    if (Symbol.iterator in Object(schemas)) {
+      throw new TypeError(
+        "Cannot create a table with rows: add them in a command",
+      );
+    }
+    declaredSchemas.set(
+      this,
+      parseOptions("Cannot create a table", SCHEMAS, schemas),
+    );
+  }
+
+  /** Number of rows. */
+  get size(): number {
+    return this.#rows("read").count(ALL);
+  }
+
+  /**
+   * Returns the rows in the order of one of the table's `indexes`.
+   *
+   * @throws {TypeError} If the table has no index with this name.
+   *
+   * @example An address that is unique within a tenant
+   * ```ts
+   * import { defineMachine, Table } from "@balsa/raft";
+   * import * as z from "zod";
+   *
+   * const newDirectory = defineMachine({
+   *   state: {
+   *     users: new Table({
+   *       key: z.tuple([z.string(), z.int()]),
+   *       row: z.object({ email: z.string() }),
+   *       indexes: { byEmail: { on: [0, "email"], unique: true } },
+   *     }),
+   *   },
+   *   commands: {},
+   *   queries: {
+   *     find: (state, [tenant, email]: [string, string]) =>
+   *       state.users.index("byEmail").get(tenant, email),
+   *   },
+   * });
+   * ```
+   */
+  index<Name extends keyof Indexes>(
+    name: Name,
+  ): TableIndex<Key, Row, IndexValues<Key, Row, Indexes[Name]>> {
+    const rows = () => this.#rows("read");
+    rows();
+    const index = bindings.get(this)?.[1].find((one) => one.name === name);
+    if (index !== undefined) return new TableIndex(rows, index);
+    throw new TypeError(
+      `Cannot use the index ${String(name)}: the table has none with this name`,
+    );
+  }
+
+  /** Returns a row, or `undefined` if there is none. */
+  get(key: Readonly<Key>): Row | undefined {
+    return this.#rows("read").get(encodeKey(key)) as Row | undefined;
+  }
+
+  /** Returns true if there is a row with the key. */
+  has(key: Readonly<Key>): boolean {
+    return this.#rows("read").has(encodeKey(key));
+  }
+
+  /**
+   * Adds or replaces a row. Like a `Map`, the table holds the object itself,
+   * but only until the handler returns. Then it stores a copy.
+   *
+   * @throws {TypeError} If the key would not be read back exactly, such as `-0`.
+   */
+  set(key: Readonly<Key>, row: Row): void {
+    this.#rows("write").set(encodeStoredKey(key), row);
+  }
+
+  /** Deletes a row. Returns true if it existed. */
+  delete(key: Readonly<Key>): boolean {
+    return this.#rows("write").delete(encodeKey(key));
+  }
+
+  /**
+   * Deletes the rows of a range, and returns their number. This is one small
+   * write, however many rows there are.
+   *
+   * With `indexes`, that holds only for a `prefix` whose parts every index starts
+   * with, as in `on: [0, …]`. Otherwise, the rows are deleted one by one, and each
+   * counts toward the limit of the call.
+   *
+   * @throws {TypeError} If an option or a part of a bound is `undefined`, or the
+   * range has no bound, which usually comes from a missing input. An empty or
+   * infinite bound, such as `{ prefix: "" }`, counts as none. Use `clear` to delete
+   * all rows.
+   */
+  deleteRange(range: KeyRange<Key>): number {
+    const selection = this.#select(range, "write");
+    if (isUnbounded(range)) {
+      throw new TypeError(
+        "Cannot delete a range: its bounds are missing, empty or infinite. To delete all rows, call clear()",
+      );
+    }
+    if (Object.values(range).includes(undefined) || hasMissingPart(range)) {
+      throw new TypeError(
+        "Cannot delete a range: an option or a part of a key is missing. Check the input, or leave the option out",
+      );
+    }
+    return selection.delete();
+  }
+
+  /** Deletes all rows. */
+  clear(): void {
+    this.#rows("write").deleteRange(ALL);
+  }
+
+  /** Returns the number of rows in a range, without reading them. */
+  count(range: KeyRange<Key> = {}): number {
+    return this.#select(range).count();
+  }
+
+  /** Returns the first result of {@linkcode Table.entries}. */
+  first(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
+    return this.#select(range).first((key) => this.#entry(key));
+  }
+
+  /** Returns the last result of {@linkcode Table.entries}, in O(log n). */
+  last(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
+    return this.#select(range).last((key) => this.#entry(key));
+  }
+
+  /**
+   * Iterates over the keys and rows of a range. The table may change in the
+   * meantime: each step continues after the previous key.
+   */
+  entries(range: KeyRange<Key> = {}): Generator<[key: Key, row: Row], void> {
+    return this.#select(range).scan((key) => this.#entry(key));
+  }
+
+  /** Like {@linkcode Table.entries}, but does not read the rows. */
+  keys(range: KeyRange<Key> = {}): Generator<Key, void> {
+    return this.#select(range).scan((key) => decodeKey(key) as Key);
+  }
+
+  /** Like {@linkcode Table.entries}, but yields only the rows. */
+  values(range: KeyRange<Key> = {}): Generator<Row, void> {
+    return this.#select(range).scan((key, rows) => rows.get(key) as Row);
+  }
+
+  /** Iterates over all keys and rows. */
+  [Symbol.iterator](): Generator<[key: Key, row: Row], void> {
+    return this.entries();
+  }
+
+  #select(range: AnyRange, access: "read" | "write" = "read"): Selection {
+    const rows = () => this.#rows(access);
+    return new Selection(rows, range, () => [toBounds(range)]);
+  }
+
+  #entry(key: string): [key: Key, row: Row] {
+    return [decodeKey(key) as Key, this.#rows("read").get(key) as Row];
+  }
+
+  #rows(access: "read" | "write"): Rows {
+    const rows = bindings.get(this)?.[0](access);
+    if (rows !== undefined) return rows;
+    throw new TypeError(
+      "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",
+    );
+  }
+}

@@ -1,0 +1,244 @@
+/**
+ * A secondary index as a handler sees it.
+ *
+ * @module
+ */
+import { HandlerError } from "../../../contracts/named_calls.ts";
+import { encodeValue, type Index, MISSING } from "../store/indexes.ts";
+import {
+  afterPrefix,
+  type AnyRange,
+  type Bounds,
+  decodeKey,
+  type KeyRange,
+  narrowBounds,
+} from "../store/keys.ts";
+import { Selection } from "./selection.ts";
+import type { Rows } from "./transaction.ts";
+
+/** @internal */
+export type Indexable = string | number | boolean | Date | null | undefined;
+
+/** An entry of the `indexes` of a {@linkcode Table}. */
+export interface IndexDefinition<Key, Row> {
+  /**
+   * What the rows are sorted by: names of properties, and positions in a tuple
+   * key, such as `0` for the tenant. Rows with equal values are sorted by key.
+   *
+   * Booleans and dates sort as numbers. `null` and `undefined` sort first, but
+   * match no lookup or bound. A command fails with the `HandlerError` `tooLong` if
+   * the values of a row have more than 2,000 characters.
+   */
+  readonly on: readonly (IndexableProperty<Row> | KeyPosition<Key>)[];
+  /**
+   * Makes a command fail with the `HandlerError` `duplicate` if it gives two rows
+   * the same values. This is checked when the handler returns. A row with `null`
+   * or `undefined` among its values has no duplicates.
+   *
+   * @default {false}
+   */
+  readonly unique?: boolean | undefined;
+}
+
+/** @internal */
+export type IndexableProperty<Row> = Row extends object ? {
+    [Name in keyof Row]-?: Row[Name] extends Indexable ? Name : never;
+  }[keyof Row & string]
+  : never;
+
+/** @internal */
+export type KeyPosition<Key> = Key extends readonly unknown[] ? {
+    [At in keyof Key]: At extends `${infer N extends number}` ? N : number;
+  }[number]
+  : never;
+
+/** @internal */
+export type IndexValues<Key, Row, Index> = Index extends
+  { readonly on: infer On extends readonly unknown[] } ? {
+    -readonly [At in keyof On]: On[At] extends string ? PropertyOf<Row, On[At]>
+      : Key[On[At] & keyof Key];
+  }
+  : never;
+
+/**
+ * A member of a union may lack the property.
+ *
+ * @internal
+ */
+export type PropertyOf<Row, Name> = Row extends unknown
+  ? Name extends keyof Row ? Row[Name] : undefined
+  : never;
+
+/** @internal */
+export type Present<Values> = { [At in keyof Values]: NonNullable<Values[At]> };
+
+/**
+ * The rows of a {@linkcode Table} in the order of one of its `indexes`. A lookup
+ * takes O(log n), and reflects all changes that the handler has made so far. The
+ * rows are the same objects as those of the table.
+ */
+export class TableIndex<Key, Row, Values extends readonly unknown[]> {
+  readonly #rows: () => Rows;
+  readonly #index: Index;
+
+  /** @internal */
+  constructor(rows: () => unknown, index: unknown) {
+    this.#rows = rows as () => Rows;
+    this.#index = index as Index;
+  }
+
+  /**
+   * Returns the first row with these values, or `undefined` if there is none. As in
+   * SQL, `null` and `undefined` equal nothing.
+   */
+  get(...values: Values): Row | undefined {
+    const { id, on } = this.#index;
+    if (values.length === on.length) {
+      const [row] = this.#select({ prefix: values }).scan(readRow<Row>, 1);
+      return row;
+    }
+    throw new TypeError(
+      `Cannot use the index ${id}: get() has ${values.length} values, expected ${on.length}`,
+    );
+  }
+
+  /** Returns the first result of {@linkcode TableIndex.entries}. */
+  first(
+    range: KeyRange<Present<Values>, string> = {},
+  ): [key: Key, row: Row, position: string] | undefined {
+    return this.#select(range).first(readEntry<Key, Row>);
+  }
+
+  /** Returns the last result of {@linkcode TableIndex.entries}, without scanning. */
+  last(
+    range: KeyRange<Present<Values>, string> = {},
+  ): [key: Key, row: Row, position: string] | undefined {
+    return this.#select(range).last(readEntry<Key, Row>);
+  }
+
+  /** Returns the number of rows in a range, without reading them. */
+  count(range: KeyRange<Present<Values>, string> = {}): number {
+    return this.#select(range).count();
+  }
+
+  /**
+   * Iterates over the keys and rows of a range. The position is URL-safe text:
+   * pass that of a page's last row as `after` to get the next page.
+   *
+   * The order is fixed when the iteration begins, so the loop may change indexed
+   * values. Rows that have left the range by their turn are skipped.
+   */
+  entries(
+    range: KeyRange<Present<Values>, string> = {},
+  ): Generator<[key: Key, row: Row, position: string], void> {
+    return this.#select(range).scan(readEntry<Key, Row>);
+  }
+
+  /** Like {@linkcode TableIndex.entries}, but yields only the keys, and reads no rows. */
+  keys(range: KeyRange<Present<Values>, string> = {}): Generator<Key, void> {
+    return this.#select(range).scan((key) => decodeKey(key) as Key);
+  }
+
+  /** Like {@linkcode TableIndex.entries}, but yields only the rows. */
+  values(range: KeyRange<Present<Values>, string> = {}): Generator<Row, void> {
+    return this.#select(range).scan(readRow<Row>);
+  }
+
+  #select(range: AnyRange): Selection {
+    const index = this.#index;
+    const encode = () => toIntervals(index, range);
+    return new Selection(this.#rows, range, encode, index);
+  }
+}
+
+function readRow<Row>(key: string, rows: Rows): Row {
+  return rows.get(key) as Row;
+}
+
+function readEntry<Key, Row>(
+  key: string,
+  rows: Rows,
+  entry: string,
+): [Key, Row, string] {
+  return [decodeKey(key) as Key, rows.get(key) as Row, formatPosition(entry)];
+}
+
+/**
+ * Leaves out the rows whose comparison with a bound reaches a missing value. These
+ * sort first, so `from` already excludes them, but each value of `to` makes a gap.
+ */
+function toIntervals(index: Index, range: AnyRange): Bounds[] {
+  let { from, to } = toIndexBounds(index, range);
+  const intervals: Bounds[] = [];
+  let start = "t";
+  for (const value of range.to as unknown[] | undefined ?? []) {
+    const gap = start + MISSING;
+    intervals.push({ from, to: gap < to ? gap : to });
+    const end = afterPrefix(gap) as string;
+    if (end > from) from = end;
+    start += encodeValue(index.id, value);
+  }
+  return [...intervals, { from, to }].filter(({ from, to }) => from < to);
+}
+
+/**
+ * Treats a missing value like any other, so that an operator can browse its rows.
+ *
+ * @throws {TypeError} If a bound is invalid.
+ */
+export function toIndexBounds(
+  { id, on }: Pick<Index, "id" | "on">,
+  { after, from, prefix, reverse, to }: AnyRange,
+): Bounds {
+  const action = `Cannot use the index ${id}`;
+  const encode = (values: unknown) => {
+    if (values === undefined) return undefined;
+    if (Array.isArray(values) && values.length <= on.length) {
+      let bound = "t";
+      for (const value of values) bound += encodeValue(id, value);
+      return bound;
+    }
+    throw new TypeError(
+      `${action}: each bound must be an array of at most ${on.length} values`,
+    );
+  };
+  return narrowBounds({
+    from: encode(from),
+    to: encode(to),
+    prefix: encode(prefix),
+    after: after === undefined ? after : parsePosition(action, after),
+    reverse,
+  });
+}
+
+function escapeUnit(code: number): string {
+  const unit = String.fromCharCode(code);
+  return /[\w.-]/.test(unit) ? unit : `~${code.toString(36)}~`;
+}
+
+/** Each row of a scan gets a position, and most digits of a number need escaping. */
+const ESCAPED_ASCII = Array.from(
+  { length: 128 },
+  (_, code) => escapeUnit(code),
+);
+
+/** Escapes an entry, so that it is safe in a URL or a header. */
+function formatPosition(entry: string): string {
+  let position = "";
+  for (let at = 0; at < entry.length; at++) {
+    const code = entry.charCodeAt(at);
+    position += ESCAPED_ASCII[code] ?? escapeUnit(code);
+  }
+  return position;
+}
+
+/** @throws {HandlerError} Not a bug, because a position comes from a caller. */
+function parsePosition(action: string, position: unknown): string {
+  if (typeof position !== "string" || !/^t[\w.~-]+$/.test(position)) {
+    const message = `${action}: after is not a position from entries()`;
+    throw new HandlerError("invalidPosition", message);
+  }
+  const unescape = (_: string, code: string) =>
+    String.fromCharCode(Number.parseInt(code, 36));
+  return position.replace(/~(\w{1,4})~/g, unescape);
+}

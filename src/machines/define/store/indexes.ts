@@ -1,0 +1,279 @@
+/**
+ * Secondary indexes. Each member derives them from the rows, so they are in no
+ * effect, snapshot or checksum, and a new one needs no backfill.
+ *
+ * The sort key of an entry is that of its *values*, a tuple, followed by that of
+ * its row.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { HandlerError } from "../../../contracts/named_calls.ts";
+import { describeFound } from "../../../util/describe_value.ts";
+import { isInstance } from "../../../util/realm.ts";
+import { Cursor, RecordTree } from "../../tree/record_tree.ts";
+import { KEY_ONLY, measureAt, type StoredValue } from "../../tree/records.ts";
+import {
+  afterPrefix,
+  ALL,
+  type Bounds,
+  encodePart,
+  endOfPart,
+  MAX_KEY_LENGTH,
+  only,
+  splitKey,
+} from "./keys.ts";
+import { putRecord, type Row } from "./records.ts";
+import type { RangeListener } from "./subscriptions.ts";
+
+export interface Index {
+  readonly name: string;
+  /** Such as `users.byEmail`. */
+  readonly id: string;
+  /** Properties of the row, and positions in its key. */
+  readonly on: readonly (string | number)[];
+  readonly unique?: boolean | undefined;
+}
+
+/** The indexes of one table, as one machine derives them. */
+export interface Indexing {
+  readonly indexes: readonly Index[];
+  /** True if the row has pending migrations. */
+  isOld(record: Row): boolean;
+  /** Returns the values of a stored row. Never throws. */
+  derive(key: string, record: Row): Listing;
+}
+
+/**
+ * The values under which each index of a table lists a row. A row that the release
+ * rejects may have none.
+ */
+export type Listing = readonly (string | undefined)[];
+
+export const UNLISTED: Listing = [];
+
+/** Stands for `null` and `undefined`. It sorts before every number and string. */
+export const MISSING = "m\0";
+const NO_BYTES = new Uint8Array(0);
+
+/** Removing this many entries one by one takes about 20 ms. */
+export const REMOVALS_PER_SLICE = 1_000;
+/** Decoding this much of a row costs as much as removing an entry. */
+const BYTES_PER_REMOVAL = 2 << 10;
+
+export function isMissing(value: unknown): boolean {
+  return value === undefined || value === null;
+}
+
+/** @throws {TypeError} If the value has no place in an index. */
+export function encodeValue(id: string, value: unknown): string {
+  if (isMissing(value)) return MISSING;
+  const isNumeric = typeof value === "boolean" || isInstance(value, Date);
+  const part = isNumeric ? Number(value) : value;
+  const isNumber = typeof part === "number" && !Number.isNaN(part);
+  if (isNumber || typeof part === "string") return encodePart(part);
+  throw new TypeError(
+    `Cannot use the index ${id}: a value is ${
+      describeFound(value)
+    }, expected a string, a number, a boolean, a date, null or undefined`,
+  );
+}
+
+/**
+ * @throws {HandlerError} `tooLong`, because long values usually come from callers.
+ * @throws {TypeError} If a value has the wrong type.
+ */
+export function encodeValues(index: Index, key: string, row: unknown): string {
+  const { id, name, on } = index;
+  let parts: string[] | undefined;
+  let values = "t";
+  for (const at of on) {
+    values += typeof at === "string"
+      ? encodeValue(id, Object(row)[at])
+      : (parts ??= splitKey(key))[at] ?? MISSING;
+  }
+  if (values.length <= MAX_KEY_LENGTH + 2) return values;
+  const message =
+    `Cannot use the index ${id}: a row's values have more than ${MAX_KEY_LENGTH} characters`;
+  throw new HandlerError("tooLong", message, { index: name });
+}
+
+/** Leaves out the indexes that cannot list the row. Writes and the release check report those. */
+export function listRow(
+  indexes: readonly Index[],
+  key: string,
+  row: unknown,
+): Listing {
+  return indexes.map((index) => {
+    try {
+      return encodeValues(index, key, row);
+    } catch {
+      return undefined;
+    }
+  });
+}
+
+/** As in SQL, a row with a missing value has no duplicates. */
+export function mustBeUnique(values: string): boolean {
+  return !splitKey(values).includes(MISSING);
+}
+
+/** Returns the sort key of an entry's row. */
+export function rowKeyOf({ on }: Index, entry: string): string {
+  return entry.slice(on.reduce<number>((at) => endOfPart(entry, at), 1));
+}
+
+/** The entries of all indexes of one table. */
+export class IndexSet {
+  readonly indexing: Indexing;
+  /** The memory of the entries, in the sense of `measureRecord`. */
+  bytes = 0;
+  readonly #trees: readonly (readonly [Index, RecordTree])[];
+  /**
+   * The listings of old rows. A migration may read the clock, so running it again
+   * might not find the entries.
+   */
+  readonly #remembered: RecordTree;
+
+  constructor(indexing: Indexing, original?: IndexSet) {
+    this.indexing = indexing;
+    this.bytes = original?.bytes ?? 0;
+    this.#trees = original
+      ? original.#trees.map(([index, tree]) => [index, tree.fork()])
+      : indexing.indexes.map((index) => [index, new RecordTree()]);
+    this.#remembered = original
+      ? original.#remembered.fork()
+      : new RecordTree();
+  }
+
+  /** Returns an independent set with the same entries. O(indexes). */
+  fork(): IndexSet {
+    return new IndexSet(this.indexing, this);
+  }
+
+  /** The caller must not change the result. */
+  entriesOf(index: Index): RecordTree {
+    return this.#trees.find(([own]) => own === index)?.[1] as RecordTree;
+  }
+
+  /** Returns how a stored row is listed. */
+  listingOf(key: string, record: Row | undefined): Listing {
+    if (record === undefined) return UNLISTED;
+    if (!this.indexing.isOld(record)) return this.indexing.derive(key, record);
+    const remembered = this.#remembered.get(key);
+    return remembered ? decodeOwnCbor(remembered.value) as Listing : UNLISTED;
+  }
+
+  /** Follows a write to the table. */
+  update(
+    key: string,
+    before: Row | undefined,
+    after: Row | undefined,
+    onWrite?: RangeListener,
+  ): void {
+    const { indexing } = this;
+    const listing = after ? indexing.derive(key, after) : UNLISTED;
+    this.move(key, this.listingOf(key, before), listing, onWrite);
+    if (before && indexing.isOld(before)) {
+      this.#count(-1, this.#remembered.delete(key));
+    }
+    if (after && indexing.isOld(after)) {
+      const bytes = encodeCborBriefly(listing, Infinity);
+      this.#count(1, putRecord(this.#remembered, key, 0, bytes).after);
+    }
+  }
+
+  move(key: string, from: Listing, to: Listing, onWrite?: RangeListener): void {
+    for (const [at, [{ id }, tree]] of this.#trees.entries()) {
+      const [old, values] = [from[at], to[at]];
+      if (old === values) continue;
+      if (old !== undefined) {
+        this.#count(-1, tree.delete(old + key));
+        onWrite?.(id, only(old + key));
+      }
+      if (values === undefined) continue;
+      // Unlike `+`, this gives a flat string, which is faster to compare.
+      const entry = [values, key].join("");
+      this.#count(1, tree.put(entry, NO_BYTES, () => KEY_ONLY).after);
+      onWrite?.(id, only(entry));
+    }
+  }
+
+  /** @param rows The table before the deletion. */
+  deleteRange(rows: RecordTree, range: Bounds, onWrite?: RangeListener): void {
+    const { from, to } = range;
+    const { indexes } = this.indexing;
+    const isWhole = indexes.map((index) => isAligned(index, range));
+    const deleteAll = (tree: RecordTree) => {
+      this.bytes -= tree.measureRange(from, to);
+      tree.deleteRange(from, to);
+    };
+    for (const [at, [{ id }, tree]] of this.#trees.entries()) {
+      if (!isWhole[at]) continue;
+      deleteAll(tree);
+      onWrite?.(id, range);
+    }
+    for (
+      const [key, record] of isWhole.includes(false) ? rows.from(from) : []
+    ) {
+      if (key >= to) break;
+      const left = this.listingOf(key, record)
+        .map((values, at) => isWhole[at] ? undefined : values);
+      this.move(key, left, UNLISTED, onWrite);
+    }
+    deleteAll(this.#remembered);
+  }
+
+  /**
+   * Measures the work of {@linkcode deleteRange} in removals, up to the row that
+   * exceeds a slice. A single row always fits.
+   *
+   * @returns The work, and the end of the part of the range that fits.
+   */
+  measureDeletion(
+    rows: RecordTree,
+    range: Bounds,
+  ): [removals: number, end: string] {
+    const { length } = this.indexing.indexes.filter((it) =>
+      !isAligned(it, range)
+    );
+    let removals = 0;
+    for (const [key, record] of length > 0 ? rows.from(range.from) : []) {
+      if (key >= range.to) break;
+      const cost = length + Math.floor(record.length / BYTES_PER_REMOVAL);
+      if (removals > 0 && removals + cost > REMOVALS_PER_SLICE) {
+        return [removals, key];
+      }
+      removals += cost;
+    }
+    return [removals, range.to];
+  }
+
+  /** Returns the key of a row with these values for which `isOther` is true. */
+  findDuplicate(
+    index: Index,
+    values: string,
+    isOther: (key: string) => boolean,
+  ): string | undefined {
+    const entries = this.entriesOf(index);
+    const cursor = new Cursor({ from: values, to: values + ALL.to });
+    for (let entry; (entry = entries.advance(cursor)) !== undefined;) {
+      if (!mustBeUnique(values)) break;
+      const key = entry.slice(values.length);
+      if (isOther(key)) return key;
+    }
+    return undefined;
+  }
+
+  #count(sign: 1 | -1, record: StoredValue | undefined): void {
+    if (record) this.bytes += sign * measureAt(record.view, record.at);
+  }
+}
+
+/** Returns true if the entries of a range of rows have the same bounds. */
+export function isAligned({ on }: Index, { from, to }: Bounds): boolean {
+  if (from === ALL.from) return to === ALL.to;
+  const parts = splitKey(from);
+  return parts.length > 0 && parts.every((_, at) => on[at] === at) &&
+    to === afterPrefix(from);
+}

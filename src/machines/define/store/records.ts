@@ -1,0 +1,28 @@
+/**
+ * A row as a tree holds it: its bytes, and its version in place of a revision.
+ *
+ * @module
+ */
+import type { RecordTree, Written } from "../../tree/record_tree.ts";
+
+/** A stored or staged record. */
+export interface Row {
+  readonly revision: number;
+  readonly value: Uint8Array;
+}
+
+/** Returns the version of the release that wrote a record. */
+export function versionOf(record: Row): number {
+  return record.revision;
+}
+
+export function putRecord(
+  tree: RecordTree,
+  key: string,
+  version: number,
+  value: Uint8Array,
+): Written {
+  // These values let the record omit its revision metadata.
+  const data = { revision: version, created: version, version: 1, lease: 0 };
+  return tree.put(key, value, () => data);
+}

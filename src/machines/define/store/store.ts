@@ -1,0 +1,225 @@
+/**
+ * The replicated state of a defined machine: tables of encoded records.
+ * Indexes are derived from these, so every release stores the same bytes.
+ *
+ * @module
+ */
+import { decodeCbor } from "../../../codec/cbor.ts";
+import { hashText } from "../../../codec/hash.ts";
+import { RecordTree, type TreeCapture } from "../../tree/record_tree.ts";
+import { measureAt, type StoredValue } from "../../tree/records.ts";
+import { type Indexing, IndexSet } from "./indexes.ts";
+import { ALL, encodeKey, only } from "./keys.ts";
+import { putRecord, type Row } from "./records.ts";
+import type { RangeListener } from "./subscriptions.ts";
+
+/** The table of plain fields. User tables cannot start with `$`. */
+export const FIELDS = "$fields";
+/** The versions of the data, and the progress of a migration. */
+export const META = "$meta";
+/** The key in {@linkcode META} of `[stored, oldest]`, see `MachineVersions`. */
+export const VERSIONS_KEY: string = encodeKey("versions");
+
+/**
+ * A put, a delete, a range delete or a rename. Those of length 3 affect many
+ * rows. In an effect, renames precede all puts and deletes.
+ */
+export type Write =
+  | readonly [table: string, key: string, version: number, value: Uint8Array]
+  | readonly [table: string, key: string]
+  | readonly [table: string, from: string, to: string]
+  | readonly [table: string, newName: string, isRename: true];
+
+/** Read access to the state. A table exists while it has rows. */
+export interface Tables {
+  /** The names of the tables, in ascending order. */
+  readonly names: readonly string[];
+  /** See `MachineVersions`. */
+  readonly versions: readonly [stored: number, oldest: number];
+  get(name: string, key: string): Row | undefined;
+  /** Returns the records of a table, which the caller must not change. */
+  tree(name: string): RecordTree | undefined;
+  /** Returns the indexes of a table, which the caller must not change. */
+  indexes(name: string): IndexSet | undefined;
+}
+
+/**
+ * Returns the indexes of the table that has this name in this version of the
+ * data. Version 0 stands for that of the release.
+ */
+export type FindIndexing = (
+  name: string,
+  version: number,
+) => Indexing | undefined;
+
+export function readVersions(tables: Tables): [stored: number, oldest: number] {
+  const record = tables.get(META, VERSIONS_KEY);
+  if (record === undefined) return [0, 0];
+  return decodeCbor(record.value) as [number, number];
+}
+
+/** A table that has rows. */
+interface StoredTable {
+  readonly tree: RecordTree;
+  /** Sum of the hashes of its records, modulo 2^32. */
+  hash: number;
+  /** Sum of `measureRecord` over its records. */
+  bytes: number;
+  indexes: IndexSet | undefined;
+}
+
+/** Adds a record to the sums of its table, or subtracts it. */
+function count(table: StoredTable, sign: 1 | -1, record?: StoredValue): void {
+  if (record === undefined) return;
+  table.hash += sign * record.hash;
+  table.bytes += sign * measureAt(record.view, record.at);
+}
+
+/** Tables by name. */
+export class Store implements Tables {
+  readonly #tables = new Map<string, StoredTable>();
+  readonly findIndexing: FindIndexing;
+  #versions: readonly [stored: number, oldest: number] | undefined;
+
+  constructor(findIndexing: FindIndexing = () => undefined) {
+    this.findIndexing = findIndexing;
+  }
+
+  get names(): string[] {
+    return [...this.#tables.keys()].sort();
+  }
+
+  get versions(): readonly [stored: number, oldest: number] {
+    return this.#versions ??= readVersions(this);
+  }
+
+  /** A checksum over all records. O(tables). */
+  get checksum(): number {
+    let sum = 0;
+    for (const [name, { hash }] of this.#tables) {
+      sum = (sum + hashText(name, hash >>> 0)) >>> 0;
+    }
+    return sum;
+  }
+
+  /** The memory that all records need. O(tables). */
+  get bytes(): number {
+    let sum = 0;
+    for (const { bytes } of this.#tables.values()) sum += bytes;
+    return sum;
+  }
+
+  /** The memory that the indexes need in addition. It varies among releases. */
+  get indexBytes(): number {
+    let sum = 0;
+    for (const { indexes } of this.#tables.values()) sum += indexes?.bytes ?? 0;
+    return sum;
+  }
+
+  /** The part of {@linkcode bytes} that belongs to one table. */
+  bytesOf(name: string): number {
+    return this.#tables.get(name)?.bytes ?? 0;
+  }
+
+  get(name: string, key: string): Row | undefined {
+    return this.tree(name)?.get(key);
+  }
+
+  tree(name: string): RecordTree | undefined {
+    return this.#tables.get(name)?.tree;
+  }
+
+  indexes(name: string): IndexSet | undefined {
+    const table = this.#tables.get(name);
+    if (table !== undefined) return table.indexes;
+    const indexing = this.findIndexing(name, this.versions[0]);
+    return indexing && new IndexSet(indexing);
+  }
+
+  /** Applies a write. The store copies its bytes. */
+  write(write: Write, onWrite?: RangeListener): void {
+    const [name, key, end] = write;
+    onWrite?.(
+      name,
+      typeof end === "string" ? { from: key, to: end } : only(key),
+    );
+    let table = this.#tables.get(name);
+    if (table === undefined) {
+      const indexes = this.indexes(name);
+      table = { tree: new RecordTree(), hash: 0, bytes: 0, indexes };
+      this.#tables.set(name, table);
+    }
+    const { indexes, tree } = table;
+    if (write.length === 4) {
+      const { after, before } = putRecord(tree, key, write[2], write[3]);
+      count(table, 1, after);
+      count(table, -1, before);
+      indexes?.update(
+        key,
+        before,
+        { revision: write[2], value: write[3] },
+        onWrite,
+      );
+    } else if (write.length === 2) {
+      const before = tree.delete(key);
+      count(table, -1, before);
+      indexes?.update(key, before, undefined, onWrite);
+    } else if (write[2] === true) {
+      this.#tables.delete(name);
+      if (tree.size > 0) this.#tables.set(key, table);
+    } else {
+      const to = write[2];
+      const isAll = key === ALL.from && to === ALL.to;
+      table.hash -= isAll ? table.hash : tree.hashRange(key, to);
+      table.bytes -= isAll ? table.bytes : tree.measureRange(key, to);
+      indexes?.deleteRange(tree, { from: key, to }, onWrite);
+      tree.deleteRange(key, to);
+    }
+    table.hash |= 0;
+    if (tree.size === 0) this.#tables.delete(name);
+    if (name === META) this.#versions = undefined;
+    if (name === META && key === VERSIONS_KEY) this.#reindex();
+  }
+
+  /** Returns an independent store with the same content. O(tables). */
+  fork(): Store {
+    const fork = new Store(this.findIndexing);
+    for (const name of this.#tables.keys()) fork.forkTable(name, this);
+    return fork;
+  }
+
+  /** Adds an independent copy of another store's table. O(1). */
+  forkTable(name: string, from: Store): void {
+    const table = from.#tables.get(name);
+    if (table === undefined) return;
+    const [tree, indexes] = [table.tree.fork(), table.indexes?.fork()];
+    this.#tables.set(name, { ...table, tree, indexes });
+  }
+
+  /** Captures the tables in the order of their names. O(tables). */
+  capture(): (readonly [name: string, records: TreeCapture])[] {
+    return [...this.#tables]
+      .sort(([one], [other]) => one < other ? -1 : 1)
+      .map(([name, { tree }]) => [name, tree.capture()]);
+  }
+
+  /**
+   * An upgrade writes the version last. Until then, a table that it has created
+   * under a name that it has freed is taken for the old one.
+   */
+  #reindex(): void {
+    for (const [name, table] of this.#tables) {
+      const indexing = this.findIndexing(name, this.versions[0]);
+      if (indexing === table.indexes?.indexing) continue;
+      const indexes = table.indexes = indexing && new IndexSet(indexing);
+      for (const [key, row] of indexes ? table.tree.from("") : []) {
+        indexes?.update(key, undefined, row);
+      }
+    }
+  }
+}
+
+/** Returns true if Balsa builds the table's rows, from data that it has checked. */
+export function isInternal(table: string): boolean {
+  return table.startsWith("$") && table !== FIELDS;
+}

@@ -1,0 +1,162 @@
+/**
+ * Wakes a live query when an applied write touches a range that it has read.
+ *
+ * @module
+ */
+import type { Subscriber } from "../../../contracts/named_calls.ts";
+import { getOrAdd } from "../../../util/maps.ts";
+import { bisect } from "../../../util/search.ts";
+import { afterPrefix, type Bounds, firstPart } from "./keys.ts";
+
+/** Reports an access. `space` is the name of a table, or the id of an index. */
+export type RangeListener = (space: string, range: Bounds) => void;
+
+/** Bounds the memory of a subscription, at the price of some needless runs. */
+const MAX_RANGES = 256;
+/** The bucket of the ranges that span several first key parts. */
+const WIDE = "";
+
+/** A range and all who have read it. The users of a tenant tend to read the same. */
+type Readers = readonly [range: Bounds, subscribers: Set<Subscriber>];
+
+interface Bucket {
+  readonly ranges: Map<string, Readers>;
+  /** Single rows, by key. A page of an index reads one for each entry. */
+  readonly rows: Map<string, Readers>;
+  /** Covers all of `ranges`, so that most other writes need no closer look. */
+  hull: Bounds;
+}
+
+/** The ranges that one run of a query has read, by space. */
+export class ReadSet {
+  readonly ranges = new Map<string, Bounds[]>();
+
+  readonly add: RangeListener = (space, range) => {
+    const ranges = getOrAdd(this.ranges, space, () => []);
+    const last = ranges.at(-1);
+    // Each step of a scan touches the previous one.
+    if (last !== undefined && last.from <= range.to && range.from <= last.to) {
+      ranges[ranges.length - 1] = cover(last, range);
+    } else if (ranges.push(range) > MAX_RANGES) {
+      this.ranges.set(space, [ranges.reduce(cover)]);
+    }
+  };
+}
+
+/**
+ * Ranges are filed under the first part of their keys, such as a tenant, so a
+ * write costs nothing for the subscribers of other tenants. Writes are compared in
+ * bulk, or their cost would be the product of writes and subscribers.
+ */
+export class Subscriptions {
+  readonly #spaces = new Map<string, Map<string, Bucket>>();
+  /** Those that have not been woken yet, even if they have read nothing. */
+  readonly #waiting = new Set<Subscriber>();
+  /** The writes since the last {@linkcode flush}. */
+  readonly #written = new Map<Bucket, Bounds[]>();
+
+  /** Replaces the subscriber's earlier subscription, if it has one. */
+  add(subscriber: Subscriber, { ranges }: ReadSet): void {
+    subscriber.unsubscribe?.();
+    const removals: (() => void)[] = [];
+    // This comes first, because the guard may interrupt the loop.
+    subscriber.unsubscribe = () => {
+      this.#waiting.delete(subscriber);
+      for (const remove of removals.splice(0)) remove();
+    };
+    this.#waiting.add(subscriber);
+    for (const [space, list] of ranges) {
+      const buckets = getOrAdd(this.#spaces, space, () => new Map());
+      for (const range of list) {
+        const name = bucketOf(range);
+        const bucket: Bucket = getOrAdd(buckets, name, () => newBucket(range));
+        const [map, key] = range.isSingle
+          ? [bucket.rows, range.from]
+          : [bucket.ranges, JSON.stringify(range)];
+        const [, readers] = getOrAdd(
+          map,
+          key,
+          (): Readers => [range, new Set()],
+        );
+        removals.push(() => {
+          if (readers.delete(subscriber) && readers.size === 0) map.delete(key);
+          if (bucket.ranges.size + bucket.rows.size === 0) buckets.delete(name);
+        });
+        readers.add(subscriber);
+        if (map === bucket.ranges) bucket.hull = cover(bucket.hull, range);
+      }
+    }
+  }
+
+  /** Is `undefined` without subscribers, so that writes cost nothing extra. */
+  get onWrite(): RangeListener | undefined {
+    return this.#waiting.size > 0 ? this.#noteWrite : undefined;
+  }
+
+  /** Wakes the subscribers that the writes since the last call affect. */
+  flush(): void {
+    for (const [{ ranges, rows }, writes] of this.#written) {
+      const isWritten = toOverlapTest(writes);
+      const candidates = writes.every(({ isSingle }) => isSingle)
+        ? new Set(writes.map(({ from }) => rows.get(from)))
+        : rows.values();
+      for (const readers of [...ranges.values(), ...candidates]) {
+        if (readers && isWritten(readers[0])) readers[1].forEach(this.#wake);
+      }
+    }
+    this.#written.clear();
+  }
+
+  wakeAll(): void {
+    [...this.#waiting].forEach(this.#wake);
+  }
+
+  /** Leaves the ranges to the subscriber, whose next run has a work budget. */
+  readonly #wake = (subscriber: Subscriber): void => {
+    if (this.#waiting.delete(subscriber)) subscriber.wake();
+  };
+
+  readonly #noteWrite: RangeListener = (space, range) => {
+    const buckets = this.#spaces.get(space);
+    if (buckets === undefined || buckets.size === 0) return;
+    const own = bucketOf(range);
+    for (const name of own === WIDE ? buckets.keys() : [own, WIDE]) {
+      const bucket = buckets.get(name);
+      if (bucket === undefined || !mayAffect(range, bucket)) continue;
+      getOrAdd(this.#written, bucket, () => []).push(range);
+    }
+  };
+}
+
+function newBucket(hull: Bounds): Bucket {
+  return { ranges: new Map(), rows: new Map(), hull };
+}
+
+function mayAffect(
+  { from, isSingle }: Bounds,
+  { hull, rows }: Bucket,
+): boolean {
+  return !isSingle || from >= hull.from && from < hull.to || rows.has(from);
+}
+
+/** The result tells in O(log n) whether a range overlaps any of `ranges`. */
+function toOverlapTest(ranges: Bounds[]): (range: Bounds) => boolean {
+  ranges.sort((one, other) => one.from < other.from ? -1 : 1);
+  let end = "";
+  const ends = ranges.map(({ to }) => end = to > end ? to : end);
+  return ({ from, to }) =>
+    from < (ends[bisect(ranges, (it) => it.from < to) - 1] ?? "");
+}
+
+function cover(one: Bounds, other: Bounds): Bounds {
+  return {
+    from: one.from < other.from ? one.from : other.from,
+    to: one.to > other.to ? one.to : other.to,
+  };
+}
+
+function bucketOf({ from, isSingle, to }: Bounds): string {
+  const start = firstPart(from);
+  if (isSingle) return start;
+  return to.startsWith(start) || to === afterPrefix(start) ? start : WIDE;
+}

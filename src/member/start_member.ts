@@ -1,0 +1,144 @@
+/**
+ * Starts a host and its only group with one call. This module imports no storage
+ * and no transport, so a bundle contains only those that the caller brings.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { type OptionShape, parseOptions } from "../codec/options.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
+import { startReloadable } from "../host/hot_reload.ts";
+import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
+import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
+import { LocalHost } from "../host/raft_host.ts";
+import {
+  type CheckedGroupOptions,
+  checkWitness,
+  GROUP_ID,
+  GROUP_OPTIONS,
+  GROUP_RECOVERY,
+  GROUP_TUNING,
+  groupSettings,
+  HOST_OPTIONS,
+  HOST_RECOVERY,
+  HOST_TUNING,
+  type HostSettings,
+  MACHINE,
+  NAME,
+  resolveMembers,
+} from "../host/settings.ts";
+import { runDetached } from "../util/async_context.ts";
+
+/**
+ * Options of {@linkcode startMember}: those of a host and those of a group.
+ *
+ * @typeParam C Commands of the machine
+ * @typeParam R Results of commands
+ * @typeParam Q Queries
+ * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
+ */
+export interface MemberOptions<C, R, Q, A, E = C>
+  extends
+    Omit<RaftHostOptions, "deployment" | "recovery" | "tuning">,
+    Omit<
+      GroupOptions<C, R, Q, A, E>,
+      "group" | "recovery" | "tuning"
+    > {
+  /**
+   * Number of the group, which is the same on all its members.
+   * @default {1}
+   */
+  readonly group?: number | undefined;
+  /**
+   * Name of the deployment. Members of other deployments are refused.
+   * @default {"balsa"}
+   */
+  readonly deployment?: string | undefined;
+  /** Timing, elections, replication and background work. */
+  readonly tuning?:
+    & RaftHostOptions["tuning"]
+    & GroupOptions<C, R, Q, A, E>["tuning"];
+  /** Options for a start after a move or an incident. */
+  readonly recovery?:
+    & RaftHostOptions["recovery"]
+    & GroupOptions<C, R, Q, A, E>["recovery"];
+}
+
+type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
+
+/** The checked options of a member. */
+type MemberSettings = HostSettings & CheckedGroupOptions;
+
+export const MEMBER_RECOVERY: typeof HOST_RECOVERY & typeof GROUP_RECOVERY = {
+  ...HOST_RECOVERY,
+  ...GROUP_RECOVERY,
+};
+
+export const MEMBER_OPTIONS: OptionShape<
+  AnyMemberOptions,
+  MemberSettings & Pick<AnyMemberOptions, "machine">
+> = {
+  ...HOST_OPTIONS,
+  ...GROUP_OPTIONS,
+  machine: z.optional(MACHINE),
+  group: z._default(GROUP_ID, 1),
+  deployment: z._default(NAME, "balsa"),
+  tuning: z.prefault(z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }), {}),
+  recovery: z.prefault(z.strictObject(MEMBER_RECOVERY), {}),
+};
+
+const OPTIONS = z.strictObject(MEMBER_OPTIONS);
+
+/**
+ * Like `startMember`, but without the default storage and transport, which need
+ * `node:` modules.
+ */
+export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
+  options: MemberOptions<C, R, Q, A, E>,
+): Promise<RaftGroup<C, R, Q, A, E>> {
+  const settings = parseOptions("Cannot start a member", OPTIONS, options);
+  return await startWithParts(settings, options.machine);
+}
+
+/** Returns the option `address`, or else the member's entry in `members`. */
+export function addressIn(
+  { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
+): string | undefined {
+  return address ??
+    resolveMembers({ id, members }).members?.find((it) => it.id === id)
+      ?.address;
+}
+
+/**
+ * Starts a member whose options are checked and complete.
+ *
+ * @param serve Starts a server before the member, which may have to wait for its
+ *   id. It returns the function that closes the server when the host stops.
+ */
+export function startWithParts<C, R, Q, A, E>(
+  options: MemberSettings,
+  machine: ExtendedMachine<C, R, Q, A, E> | undefined,
+  serve?: (host: GroupHost) => Promise<() => Promise<void>>,
+): Promise<RaftGroup<C, R, Q, A, E>> {
+  const hostSettings = { ...options, address: addressIn(options) };
+  // Validate first, so that conflicting options create no files.
+  const onlyGroup = groupSettings(options, hostSettings);
+  if (machine === undefined) {
+    checkWitness("Cannot start a member", onlyGroup, hostSettings.address);
+  }
+  const start = async () => {
+    let close: (() => Promise<void>) | undefined;
+    const onStop = () => close?.();
+    const host = await LocalHost.start(hostSettings, { onlyGroup, onStop });
+    try {
+      close = await serve?.(host);
+      return await host.startWithSettings(onlyGroup, machine);
+    } catch (error) {
+      // A failure of `stop` must not mask the original error.
+      await host.stop().catch(() => {});
+      throw error;
+    }
+  };
+  return startReloadable(hostSettings, () => runDetached(start));
+}

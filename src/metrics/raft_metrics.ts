@@ -1,0 +1,509 @@
+/**
+ * Collects the measurements of a host for Prometheus.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  withMethods,
+} from "../codec/options.ts";
+import { isRaftError } from "../contracts/errors.ts";
+import type {
+  HostMetrics,
+  MeasuredGroup,
+  MeasuredWrite,
+} from "../contracts/host_metrics.ts";
+import type {
+  GroupEvent,
+  GroupStatus,
+  MemberStatus,
+} from "../contracts/status.ts";
+import type { GroupId, Role } from "../core/types.ts";
+import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
+import {
+  type WriteStages,
+  WriteTimer,
+  type WriteTracer,
+} from "./write_timer.ts";
+
+/** Options of {@linkcode RaftMetrics}. */
+export interface RaftMetricsOptions {
+  /**
+   * An OpenTelemetry tracer. Each proposal gets a `raft propose` span, with an
+   * event per stage: `appended` (the leader has it in its log), `stored` (on
+   * the disk of this member) and `committed` (on the disks of a quorum).
+   *
+   * @default {none}
+   */
+  readonly tracer?: WriteTracer | undefined;
+  /**
+   * Returns the `group` label, which must be unique per group. Return `null` to
+   * omit a group's time series.
+   *
+   * @default {the number of the group}
+   */
+  readonly nameOf?: ((group: GroupId) => string | number | null) | undefined;
+}
+
+const OPTIONS = z.strictObject(
+  {
+    tracer: z.optional(withMethods<WriteTracer>("startSpan")),
+    nameOf: z.optional(callback<(group: GroupId) => string | number | null>()),
+  } satisfies OptionShape<RaftMetricsOptions>,
+);
+
+/**
+ * Largest number of groups with time series of their own. A host can have
+ * thousands of groups, and each needs about 30 series.
+ */
+const MAX_GROUPS = 100;
+/** One in this many writes is sampled, to keep the overhead low. */
+const WRITE_SAMPLE = 16;
+/**
+ * Always sample after a gap this long, so that a quiet host has metrics too.
+ */
+const WRITE_GAP_MS = 100;
+
+const ROLES: readonly Role[] = [
+  "follower",
+  "preCandidate",
+  "candidate",
+  "leader",
+];
+const STATES = ["probe", "replicate", "snapshot"] as const;
+
+/** The counters and their descriptions. */
+const COUNTERS = {
+  failed_calls_total: "Failed reads and writes. A batch of writes counts once.",
+  refused_total: "Refused connections and ignored messages.",
+  elections_total: "Elections started by members on this host.",
+  leader_changes_total: "Leader changes seen by members on this host.",
+  snapshots_total: "Snapshots that were taken, or installed from a leader.",
+  snapshot_problems_total: "Snapshots that could not be taken, stored or read.",
+  snapshot_transfer_bytes_total:
+    "Snapshot bytes sent or received. A resumed transfer may count some bytes twice.",
+  stopped_total: "Members of this host that have stopped, by error code.",
+} as const;
+
+/** The counters whose labels are known from the start. */
+const FIRST_COUNTS: readonly (readonly [keyof typeof COUNTERS, Labels])[] = [
+  ["elections_total", {}],
+  ["leader_changes_total", {}],
+  ["snapshots_total", { kind: "taken" }],
+  ["snapshots_total", { kind: "installed" }],
+  ["snapshot_problems_total", {}],
+  ["snapshot_transfer_bytes_total", { direction: "sent" }],
+  ["snapshot_transfer_bytes_total", { direction: "received" }],
+];
+
+type SnapshotProgress = Extract<
+  GroupEvent,
+  { readonly type: "snapshotProgress" }
+>;
+
+/** Time series of one group. `null` leaves a series out. */
+type Series = readonly (readonly [labels: Labels, value: number | null])[];
+
+type Read = (
+  status: GroupStatus,
+  group: MeasuredGroup,
+) => number | null | Series;
+
+/** The fields of a status that are metrics as they are. */
+type Field =
+  | "term"
+  | Extract<keyof GroupStatus, `${string}${"Index" | "Bytes"}`>;
+
+/** A metric of a group: its name, its description and its values. */
+type Gauge = readonly [name: string, help: string, read: Read | Field];
+
+const GAUGES: readonly Gauge[] = [
+  [
+    "role",
+    "1 for the member's current role, otherwise 0.",
+    ({ role }) => stateSet({ role }, ROLES),
+  ],
+  ["term", "Current term.", "term"],
+  [
+    "leader_id",
+    "ID of the leader, or 0 if none is known.",
+    ({ leader }) => leader ?? 0,
+  ],
+  [
+    "ready",
+    "1 if the member has caught up and knows a leader.",
+    ({ ready }) => ready ? 1 : 0,
+  ],
+  [
+    "stale_seconds",
+    "Upper bound on how stale the member's state is.",
+    ({ staleMs }) => toSeconds(staleMs),
+  ],
+  [
+    "pending_calls",
+    "Calls waiting for a result.",
+    (_, { pendingCount }) => pendingCount,
+  ],
+  ["first_index", "First entry in the log.", "firstIndex"],
+  ["last_index", "Last entry in the log.", "lastIndex"],
+  ["stable_index", "Last entry on the disk of this member.", "stableIndex"],
+  ["commit_index", "Last entry that is known to be committed.", "commitIndex"],
+  [
+    "applied_index",
+    "Last entry that the state machine has applied.",
+    "appliedIndex",
+  ],
+  ["log_bytes", "Size of the log.", "logBytes"],
+  ["snapshot_index", "Last entry in the newest snapshot.", "snapshotIndex"],
+  ["snapshot_bytes", "Size of the newest snapshot.", "snapshotBytes"],
+  [
+    "state_bytes",
+    "Memory that the state needs. Absent if the machine does not count it.",
+    "stateBytes",
+  ],
+  [
+    "state_quota_bytes",
+    "Size of the state at which new work is refused.",
+    "maxStateBytes",
+  ],
+  [
+    "member_lag_entries",
+    "Number of entries that the given member is missing. Reported by the leader.",
+    (status) =>
+      perPeer(
+        status,
+        // A new leader does not know a follower's match index until it
+        // responds.
+        ({ matchIndex, state }) =>
+          matchIndex === null || matchIndex === 0 && state === "probe"
+            ? null
+            : status.lastIndex - matchIndex,
+      ),
+  ],
+  [
+    "member_last_contact_seconds",
+    "Time since the last message from the given member. Reported only between a leader and its followers.",
+    // Two followers exchange messages only during elections, and the members of
+    // a quiesced group exchange none.
+    (status) =>
+      perPeer(
+        status,
+        ({ id, lastContactMs }) =>
+          !status.quiesced &&
+            (status.leader === status.id || status.leader === id)
+            ? toSeconds(lastContactMs)
+            : null,
+      ),
+  ],
+  [
+    "member_lost_log",
+    "1 if the given member has lost its log and must be replaced. Reported by the leader.",
+    (status) =>
+      perPeer(
+        status,
+        ({ lostLog, state }) => state === null ? null : lostLog ? 1 : 0,
+      ),
+  ],
+  [
+    "member_state",
+    "1 for the given member's current replication state. Reported by the leader.",
+    (status) =>
+      status.members.flatMap(({ id: member, state }) =>
+        state === null || member === status.id
+          ? []
+          : stateSet({ member, state }, STATES)
+      ),
+  ],
+];
+
+function toSeconds(ms: number | null): number | null {
+  return ms === null ? null : ms / 1_000;
+}
+
+/**
+ * Returns a series for each possible value of the last label: 1 for the current
+ * value, and 0 for the others.
+ */
+function stateSet(current: Labels, values: readonly string[]): Series {
+  const [name = "", own] = Object.entries(current).at(-1) ?? [];
+  return values.map((value) =>
+    [{ ...current, [name]: value }, value === own ? 1 : 0] as const
+  );
+}
+
+/** Returns a series for each other member. */
+function perPeer(
+  { members, id: self }: GroupStatus,
+  read: (member: MemberStatus) => number | null,
+): Series {
+  return members.filter(({ id }) => id !== self)
+    .map((member) => [{ member: member.id }, read(member)] as const);
+}
+
+/** A running group, with what its events have reported. */
+interface TrackedGroup {
+  readonly group: MeasuredGroup;
+  role: Role;
+  hasLeader: boolean;
+  /**
+   * Bytes counted so far for each running snapshot transfer. Allocated lazily,
+   * because most groups never have one.
+   */
+  transfers?: Map<string, { index: number; bytes: number }>;
+}
+
+/**
+ * Collects metrics of a host and its groups. Pass it to the host as the option
+ * `metrics`, and return {@linkcode text} to Prometheus. Each host needs its own
+ * object.
+ *
+ * `docs/reference/metrics.md` lists all metrics. Only the 100 groups with the
+ * lowest numbers have time series of their own.
+ */
+export class RaftMetrics implements HostMetrics {
+  readonly #tracer: WriteTracer | undefined;
+  readonly #nameOf: (group: GroupId) => string | number | null;
+  readonly #groups = new Map<GroupId, TrackedGroup>();
+  readonly #stages: WriteStages = {
+    queue: new Histogram(),
+    disk: new Histogram(),
+    quorum: new Histogram(),
+    apply: new Histogram(),
+  };
+  readonly #diskWrites = new Histogram();
+  readonly #delays = new Histogram();
+  /** The values of each counter, by their formatted labels. */
+  readonly #counts = new Map<string, Map<string, number>>();
+  #writeCount = 0;
+  /** When a write was last measured. */
+  #measuredAt = -Infinity;
+
+  /**
+   * Creates empty metrics.
+   *
+   * @throws {TypeError} If an option is wrong.
+   */
+  constructor(options: RaftMetricsOptions = {}) {
+    const { nameOf, tracer } = parseOptions(
+      "Cannot create metrics",
+      OPTIONS,
+      options,
+    );
+    this.#tracer = tracer;
+    this.#nameOf = nameOf ?? ((group) => group);
+    // Start at 0, or Prometheus would miss the first increase.
+    for (const [name, labels] of FIRST_COUNTS) this.#count(name, labels, 0);
+  }
+
+  /**
+   * Returns all metrics in the Prometheus text format. Its content type is
+   * `text/plain; version=0.0.4`. You can append the text of another registry.
+   */
+  text(): string {
+    const text = new MetricsText();
+    this.#writeHost(text);
+    const shown = this.#named().slice(0, MAX_GROUPS)
+      .map((named) => ({ ...named, status: named.group.status() }));
+    for (const [name, help, read] of GAUGES) {
+      text.begin(`balsa_raft_${name}`, "gauge", help);
+      for (const { group, name: label, status } of shown) {
+        const found = typeof read === "string"
+          ? status[read]
+          : read(status, group);
+        const series: Series = Array.isArray(found) ? found : [[{}, found]];
+        for (const [labels, value] of series) {
+          if (value === null) continue;
+          text.sample(formatLabels({ group: label, ...labels }), value);
+        }
+      }
+    }
+    return text.toString();
+  }
+
+  /**
+   * Returns the labeled groups, sorted by label if it is numeric and by group
+   * number otherwise.
+   */
+  #named(): { group: MeasuredGroup; name: string | number }[] {
+    const named = [];
+    for (const [id, { group }] of this.#groups) {
+      const name = this.#nameOf(id);
+      if (name === null) continue;
+      named.push({ group, name, number: typeof name === "number" ? name : id });
+    }
+    return named.sort((left, right) => left.number - right.number);
+  }
+
+  /**
+   * Adds a group. A host does this for each of its groups. Call it only for the
+   * groups of a `WorkerHost`, which has no option `metrics`.
+   */
+  add(group: MeasuredGroup): void {
+    const tracked: TrackedGroup = { group, role: "follower", hasLeader: false };
+    this.#groups.set(group.group, tracked);
+    void this.#follow(tracked);
+  }
+
+  /** @ignore */
+  startWrite(group: GroupId): MeasuredWrite | null {
+    // Time the stages only on the leader. Elsewhere, they would include
+    // forwarding.
+    const leads = this.#groups.get(group)?.role === "leader";
+    const stages = leads && this.#isSampled() ? this.#stages : null;
+    if (stages === null && this.#tracer === undefined) return null;
+    const attributes = { "raft.group": group };
+    const span = this.#tracer?.startSpan("raft propose", { attributes });
+    return new WriteTimer(stages, span);
+  }
+
+  /** @ignore */
+  failed(call: "write" | "read", error: unknown): void {
+    const code = isRaftError(error) ? error.code : "other";
+    this.#count("failed_calls_total", { call, code });
+  }
+
+  /** @ignore */
+  refused(
+    what: "connection" | "message" | "ownConnection",
+    reason: string,
+  ): void {
+    this.#count("refused_total", { what, reason });
+  }
+
+  /** @ignore */
+  wrote(ms: number): void {
+    this.#diskWrites.observe(ms);
+  }
+
+  /** @ignore */
+  ticked(lateMs: number): void {
+    this.#delays.observe(lateMs);
+  }
+
+  /** Counts a write. Returns true if its stages are measured. */
+  #isSampled(): boolean {
+    const now = performance.now();
+    const isSampled = this.#writeCount++ % WRITE_SAMPLE === 0 ||
+      now - this.#measuredAt >= WRITE_GAP_MS;
+    if (isSampled) this.#measuredAt = now;
+    return isSampled;
+  }
+
+  #count(name: keyof typeof COUNTERS, labels: Labels, count = 1): void {
+    const values = this.#counts.get(name) ?? new Map<string, number>();
+    this.#counts.set(name, values);
+    const key = formatLabels(labels);
+    values.set(key, (values.get(key) ?? 0) + count);
+  }
+
+  /** Handles the events of a group until its member stops. */
+  async #follow(tracked: TrackedGroup): Promise<void> {
+    const { group } = tracked;
+    for await (const event of group.events()) this.#handleEvent(tracked, event);
+    // The group may have been started again.
+    if (this.#groups.get(group.group) === tracked) {
+      this.#groups.delete(group.group);
+    }
+  }
+
+  #handleEvent(tracked: TrackedGroup, event: GroupEvent): void {
+    switch (event.type) {
+      case "role":
+        tracked.role = event.role;
+        if (event.role === "candidate") this.#count("elections_total", {});
+        break;
+      case "leader":
+        tracked.hasLeader = event.leader !== null;
+        if (tracked.hasLeader) this.#count("leader_changes_total", {});
+        break;
+      case "snapshot":
+        this.#count("snapshots_total", { kind: event.kind });
+        break;
+      case "snapshotProblem":
+        this.#count("snapshot_problems_total", {});
+        break;
+      case "snapshotProgress":
+        this.#transferred(tracked, event);
+        break;
+      case "stopped":
+        this.#count("stopped_total", { code: event.reason.code });
+    }
+  }
+
+  /** Counts the bytes of a transfer since its previous event. */
+  #transferred(tracked: TrackedGroup, event: SnapshotProgress): void {
+    const { bytes, index, kind, id, total } = event;
+    if (kind !== "sending" && kind !== "receiving") return;
+    const transfers = tracked.transfers ??= new Map();
+    const key = `${kind} ${id}`;
+    const last = transfers.get(key);
+    const before = last?.index === index ? last.bytes : 0;
+    const direction = kind === "sending" ? "sent" : "received";
+    const count = Math.max(0, bytes - before);
+    this.#count("snapshot_transfer_bytes_total", { direction }, count);
+    if (bytes === total) transfers.delete(key);
+    else transfers.set(key, { index, bytes });
+  }
+
+  /** Writes the host-wide metrics. */
+  #writeHost(text: MetricsText): void {
+    text.begin(
+      "balsa_raft_write_stage_seconds",
+      "histogram",
+      "Duration of each stage of a sampled write on the leader.",
+    );
+    for (const [stage, histogram] of Object.entries(this.#stages)) {
+      histogram.write(text, { stage });
+    }
+    text.begin(
+      "balsa_raft_disk_write_seconds",
+      "histogram",
+      "Latency of durable disk writes.",
+    );
+    this.#diskWrites.write(text);
+    text.begin(
+      "balsa_raft_event_loop_delay_seconds",
+      "histogram",
+      "How late the host's timer fires.",
+    );
+    this.#delays.write(text);
+    for (const [name, help] of Object.entries(COUNTERS)) {
+      text.begin(`balsa_raft_${name}`, "counter", help);
+      for (const [labels, value] of this.#counts.get(name) ?? []) {
+        text.sample(labels, value);
+      }
+    }
+    const groups = [...this.#groups.values()];
+    text.begin(
+      "balsa_raft_groups",
+      "gauge",
+      "Number of groups, by this host's role in the group.",
+    );
+    for (const role of ROLES) {
+      const count = groups.filter((group) => group.role === role).length;
+      text.sample(formatLabels({ role }), count);
+    }
+    const lost = groups.filter(({ hasLeader }) => !hasLeader).length;
+    text.begin(
+      "balsa_raft_groups_without_leader",
+      "gauge",
+      "Groups with no known leader.",
+    );
+    text.sample("", lost);
+    text.begin(
+      "balsa_raft_problems",
+      "gauge",
+      "Groups on this host that currently have the given problem.",
+    );
+    const codes = groups.flatMap((
+      { group },
+    ) => [...new Set(group.problems().map(({ code }) => code))]);
+    for (const code of new Set(codes)) {
+      const { length } = codes.filter((other) => other === code);
+      text.sample(formatLabels({ code }), length);
+    }
+  }
+}

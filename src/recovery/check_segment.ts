@@ -1,0 +1,356 @@
+/**
+ * Checks one log segment, continuing past any damage.
+ *
+ * @module
+ */
+import {
+  readFully,
+  type WalFileSystem,
+} from "../../storage/node/file_system.ts";
+import { readCheckpoint } from "../../storage/wal/checkpoint.ts";
+import {
+  checksum,
+  decodeHeader,
+  encodeHeader,
+  FRAME,
+  FRAME_HEADER_BYTES,
+  type FrameHead,
+  type LogIdentity,
+  readFrameHead,
+  RECORD,
+} from "../../storage/wal/format.ts";
+import { readSegmentHeader } from "../../storage/wal/identity.ts";
+import {
+  isIntact,
+  readConf,
+  readCreate,
+  readRecords,
+  readRunHead,
+  readSnapshot,
+  type RecordView,
+} from "../../storage/wal/records.ts";
+import { findRemains, type ScanTarget } from "../../storage/wal/scan.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { newestConf } from "../contracts/storage.ts";
+import type { AppliedConf, GroupId, MemberId } from "../core/types.ts";
+import { intactRecords } from "./intact_records.ts";
+import type { LogReplay } from "./replay.ts";
+
+/** Damaged or unfinished data in a file. */
+export interface Problem {
+  /** Path of the file. */
+  readonly file: string;
+  /** Position in the file, in bytes. */
+  readonly offset: number;
+  /** Human-readable description. */
+  readonly what: string;
+  /**
+   * `damage`: data that was durable has changed. `leftover`: harmless data, for
+   * example an unfinished write. Opening the directory repairs, removes or
+   * ignores leftovers.
+   */
+  readonly type: "damage" | "leftover";
+}
+
+/**
+ * What the intact data reveals about a group, even if the log cannot be opened.
+ */
+export interface GroupTrace {
+  /** Id of the member that owns the data. `undefined` if it is unknown. */
+  readonly id?: MemberId | undefined;
+  /** True if the group has or had entries or a snapshot. */
+  readonly hasData: boolean;
+  /** The newest configuration. `undefined` if none is known. */
+  readonly conf?: AppliedConf | undefined;
+}
+
+/** What is known about each group, or `null` if the group was destroyed. */
+export type GroupTraces = Map<GroupId, GroupTrace | null>;
+
+/** The segment to check and the values that it must contain. */
+export interface SegmentPlace {
+  readonly fileSystem: WalFileSystem;
+  readonly path: string;
+  readonly sequence: number;
+  readonly identity: LogIdentity;
+  readonly recordSeed: number;
+  /** The last frame of the previous segment. `undefined` if it is unknown. */
+  readonly before: FrameHead | undefined;
+  /** Collects what the intact records reveal about each group. */
+  readonly traces: GroupTraces;
+  /** Receives the intact records, if set. */
+  readonly replay?: LogReplay | undefined;
+}
+
+/** The result of checking a segment. */
+export interface SegmentReport {
+  readonly frames: number;
+  readonly records: number;
+  readonly entries: number;
+  /** The last intact frame. `undefined` if there is none. */
+  readonly last: FrameHead | undefined;
+  readonly problems: readonly Problem[];
+}
+
+/** Checks every frame and every record of a segment. */
+export async function checkSegment(
+  place: SegmentPlace,
+): Promise<SegmentReport> {
+  const { fileSystem, path } = place;
+  const file = fileSystem.open(path, "read");
+  try {
+    const found = await readSegmentHeader(fileSystem, file);
+    // Rebuild a damaged header from known values. The frame checksums are
+    // seeded from the header, so they verify the rebuilt one.
+    const { identity, sequence } = place;
+    const capacity = fileSystem.size(file);
+    const header = found.type === "damaged"
+      ? decodeHeader(encodeHeader(identity, { sequence, capacity }))
+      : found;
+    if (header.type !== "valid") {
+      const what = header.type === "unknownVersion"
+        ? `its format version is ${header.version}`
+        : "its header is damaged";
+      return unusableSegment(place, what);
+    }
+    const isOwn = header.identity.storageId === identity.storageId &&
+      header.sequence === place.sequence;
+    if (!isOwn) {
+      return unusableSegment(place, "it belongs to another log or position");
+    }
+    const walk = new Walk(place, {
+      fileSystem,
+      path,
+      file,
+      size: fileSystem.size(file),
+      sequence: place.sequence,
+      seed: header.seed,
+      headerBytes: header.bytes,
+    });
+    if (header !== found) walk.add(0, "its header is damaged", "damage");
+    if (fileSystem.size(file) < header.capacity) {
+      const what =
+        `the file ends here, but its capacity is ${header.capacity} bytes`;
+      walk.add(fileSystem.size(file), what, "damage");
+    }
+    return await walk.run();
+  } finally {
+    fileSystem.close(file);
+  }
+}
+
+function unusableSegment(
+  { path, before }: SegmentPlace,
+  what: string,
+): SegmentReport {
+  const problem = { file: path, offset: 0, what, type: "damage" } as const;
+  const counts = { frames: 0, records: 0, entries: 0 };
+  return { ...counts, last: before, problems: [problem] };
+}
+
+/** The state of one pass over a segment. */
+class Walk {
+  readonly #place: SegmentPlace;
+  readonly #target: ScanTarget;
+  readonly #problems: Problem[] = [];
+  readonly #counts = { frames: 0, records: 0, entries: 0 };
+  /** The frame that the next frame must refer to. `undefined` after a gap. */
+  #previous: FrameHead | undefined;
+  #last: FrameHead | undefined;
+
+  constructor(place: SegmentPlace, target: ScanTarget) {
+    this.#place = place;
+    this.#target = target;
+    this.#previous = place.before;
+  }
+
+  add(offset: number, what: string, type: Problem["type"]): void {
+    this.#problems.push({ file: this.#target.path, offset, what, type });
+  }
+
+  async run(): Promise<SegmentReport> {
+    let offset: number | undefined = this.#target.headerBytes;
+    while (offset !== undefined && this.#last?.type !== FRAME.sealed) {
+      const head = await this.#head(offset);
+      offset = head === undefined
+        ? await this.#gap(offset)
+        : await this.#frame(head, offset);
+    }
+    return { ...this.#counts, last: this.#last, problems: this.#problems };
+  }
+
+  async #head(offset: number): Promise<FrameHead | undefined> {
+    const bytes = await this.#read(offset, FRAME_HEADER_BYTES);
+    const { seed } = this.#target;
+    return bytes && readFrameHead(bytes, 0, { seed, offset });
+  }
+
+  /**
+   * Handles a position without a frame. Returns the position of the next frame.
+   */
+  async #gap(offset: number): Promise<number | undefined> {
+    const { frameAt, dirtyEnd } = await findRemains(this.#target, offset);
+    if (frameAt !== undefined) {
+      const what = `no valid frame starts here, but one follows at ${frameAt}`;
+      this.add(offset, what, "damage");
+      await this.#rescueBody(offset + FRAME_HEADER_BYTES, frameAt);
+      this.#previous = undefined;
+      return frameAt;
+    }
+    if (dirtyEnd > offset) {
+      const what = `${dirtyEnd - offset} bytes of an incomplete write`;
+      this.add(offset, what, "leftover");
+    }
+    return undefined;
+  }
+
+  /** Checks a frame. Returns the position where the next frame must start. */
+  async #frame(head: FrameHead, offset: number): Promise<number | undefined> {
+    const next = offset + FRAME_HEADER_BYTES + head.bodyBytes;
+    const body = await this.#read(offset + FRAME_HEADER_BYTES, head.bodyBytes);
+    const sum = body && checksum(body, 0, body.length, 0);
+    if (body === undefined || sum !== head.bodyChecksum) {
+      const { frameAt } = await findRemains(this.#target, offset);
+      const type = frameAt === undefined ? "leftover" : "damage";
+      this.add(offset, `the body of frame ${head.sequence} is damaged`, type);
+      if (frameAt === undefined || body === undefined) return undefined;
+      this.#checkChain(head, offset);
+      this.#rescue(body, offset + FRAME_HEADER_BYTES, head.sequence);
+      this.#previous = head;
+      return next;
+    }
+    this.#checkChain(head, offset);
+    this.#checkRecords(body, offset + FRAME_HEADER_BYTES, head);
+    this.#counts.frames++;
+    this.#previous = head;
+    this.#last = head;
+    return next;
+  }
+
+  #checkChain(head: FrameHead, offset: number): void {
+    const previous = this.#previous;
+    const isNext = head.sequence === (previous?.sequence ?? 0) + 1 &&
+      head.previous === (previous?.checksum ?? 0);
+    if (isNext) return;
+    this.#place.replay?.gap();
+    if (previous === undefined) return;
+    const what =
+      `frame ${head.sequence} does not continue frame ${previous.sequence}`;
+    this.add(offset, what, "damage");
+  }
+
+  #checkRecords(body: Uint8Array, at: number, head: FrameHead): void {
+    const { recordSeed, replay, traces } = this.#place;
+    try {
+      const records = readRecords(body, 0, body.length);
+      for (const record of records) {
+        this.#counts.records++;
+        if (!isIntact(record, recordSeed)) {
+          const what = `a record of group ${record.group}`;
+          this.add(at + record.start, `${what} has a wrong checksum`, "damage");
+          replay?.gap();
+          continue;
+        }
+        this.#take(record, at, head.sequence);
+        if (record.type === RECORD.entries) {
+          this.#counts.entries += readRunHead(record).count;
+        }
+      }
+      if (head.type !== FRAME.checkpoint) return;
+      // A checkpoint lists all live groups, so any unlisted group was
+      // destroyed.
+      const listed = new Set(records.map(({ group }) => group));
+      for (const group of traces.keys()) {
+        if (!listed.has(group)) traces.set(group, null);
+      }
+    } catch (error) {
+      this.add(at, messageOf(error), "damage");
+      replay?.gap();
+    }
+  }
+
+  /** Salvages the intact records of a frame whose header is damaged. */
+  async #rescueBody(from: number, to: number): Promise<void> {
+    const { replay } = this.#place;
+    if (replay === undefined || from >= to) return;
+    const body = await this.#read(from, to - from);
+    // Assume a gap: without its header, the frame cannot be linked to the
+    // previous one.
+    replay.gap();
+    if (body) this.#rescue(body, from, (this.#previous?.sequence ?? 0) + 1);
+  }
+
+  /** Salvages the intact records of a damaged frame. */
+  #rescue(body: Uint8Array, at: number, frame: number): void {
+    const { recordSeed, replay } = this.#place;
+    if (replay === undefined) return;
+    const { after, before } = intactRecords(body, recordSeed);
+    for (const record of before) this.#take(record, at, frame);
+    replay.gap();
+    for (const record of after) this.#take(record, at, frame);
+  }
+
+  /** Passes on an intact record of the body that begins at offset `at`. */
+  #take(record: RecordView, at: number, frame: number): void {
+    const { replay, sequence, traces } = this.#place;
+    replay?.add(record, {
+      segment: sequence,
+      frame,
+      offset: at + record.start,
+      bytes: record.end - record.start,
+      checksum: record.checksum,
+    });
+    const known = traces.get(record.group) ?? undefined;
+    traces.set(record.group, updateTrace(record, known));
+  }
+
+  async #read(
+    offset: number,
+    length: number,
+  ): Promise<Uint8Array | undefined> {
+    const { fileSystem, file, size } = this.#target;
+    if (offset + length > size) return undefined;
+    const bytes = new Uint8Array(length);
+    const count = await readFully(fileSystem, file, bytes, offset);
+    return count === length ? bytes : undefined;
+  }
+}
+
+/** Adds the content of a record to the trace of its group. */
+function updateTrace(
+  record: RecordView,
+  known: GroupTrace = { hasData: false },
+): GroupTrace | null {
+  switch (record.type) {
+    case RECORD.destroy:
+      return null;
+    case RECORD.create: {
+      const { id, snapshot } = readCreate(record);
+      return withConf({ id, hasData: false }, snapshot);
+    }
+    case RECORD.checkpoint: {
+      const checkpoint = readCheckpoint(record);
+      const { lastIndex, id } = checkpoint;
+      const trace = { id, hasData: lastIndex > 0 };
+      return withConf(trace, newestConf(checkpoint));
+    }
+    case RECORD.snapshot:
+      return withConf({ ...known, hasData: true }, readSnapshot(record));
+    case RECORD.conf:
+      return withConf(known, readConf(record));
+    case RECORD.entries:
+    case RECORD.relocate:
+      return known.hasData ? known : { ...known, hasData: true };
+    default:
+      return known;
+  }
+}
+
+/** Adds a configuration to a trace, unless the trace has a newer one. */
+export function withConf(
+  trace: GroupTrace,
+  { conf, index }: AppliedConf,
+): GroupTrace {
+  const isOld = trace.conf !== undefined && trace.conf.index > index;
+  return isOld ? trace : { ...trace, conf: { index, conf } };
+}

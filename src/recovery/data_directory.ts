@@ -1,0 +1,242 @@
+/**
+ * Reads the identity of a data directory and opens the directory read-only.
+ *
+ * @module
+ */
+import { resolve } from "node:path";
+import { corruption, errorCode, failed } from "../../storage/common/errors.ts";
+import {
+  nodeFileSystem,
+  resolveLinks,
+  type WalFileSystem,
+} from "../../storage/node/file_system.ts";
+import { lockHolder } from "../../storage/node/lock.ts";
+import {
+  describeSwap,
+  holdsLog,
+  unfinishedSwap,
+} from "../../storage/wal/directory.ts";
+import { readIfExists } from "../../storage/wal/durable_file.ts";
+import {
+  decodeHeader,
+  encodeHeader,
+  type HeaderReading,
+  headerSeed,
+  IDENTITY_PLACE,
+  MAX_HEADER_BYTES,
+} from "../../storage/wal/format.ts";
+import { identityPath, requireValid } from "../../storage/wal/identity.ts";
+import { WalStorage } from "../../storage/wal/mod.ts";
+import { listSegments, segmentPath } from "../../storage/wal/segment.ts";
+import { listIfExists } from "../../storage/wal/snapshots/group_folder.ts";
+import { isRaftError } from "../contracts/errors.ts";
+import type { OpenedStorage } from "../contracts/storage.ts";
+import { FrozenFileSystem } from "./frozen_file_system.ts";
+import { ToolError } from "./tool_error.ts";
+
+/** Maximum number of attempts to read a directory that is being changed. */
+export const MAX_ATTEMPTS = 5;
+/** Number of segments at the end of a log that may still be written to. */
+const LIVE_SEGMENTS = 3;
+/**
+ * Size of the segment that is created when a log is opened. It is small,
+ * because a read-only view keeps this segment in memory.
+ */
+const SEGMENT_BYTES = 1 << 20;
+
+/** Identity of a data directory. */
+export interface DirectoryOwner {
+  /** Name of the deployment. */
+  readonly deployment: string;
+  /** Storage id of the directory: 32 hexadecimal digits. */
+  readonly storageId: string;
+  /** Seed of the checksums of the log's records. */
+  readonly recordSeed: number;
+}
+
+/** A data directory that is open read-only. */
+export interface ReadOnlyLog {
+  readonly directory: string;
+  readonly owner: DirectoryOwner;
+  /**
+   * PID of the lock holder, or `null`. If there is one, `storage` is a
+   * point-in-time view of its log.
+   */
+  readonly heldBy: number | null;
+  readonly storage: WalStorage;
+  readonly opened: OpenedStorage;
+}
+
+/**
+ * Reads the identity of a directory from its identity file.
+ *
+ * @throws {RangeError} If it is not a data directory.
+ * @throws {RaftError} `corrupt` or `unsupportedFormat`.
+ */
+export async function readOwner(
+  fileSystem: WalFileSystem,
+  directory: string,
+): Promise<DirectoryOwner> {
+  requireDataDirectory(fileSystem, directory);
+  const file = identityPath(directory);
+  const reading = await readHeader(fileSystem, file);
+  if (reading === undefined) {
+    throw corruption({ file, offset: 0 }, "the file is missing");
+  }
+  const { identity, seed } = requireValid(reading, file);
+  return { ...identity, recordSeed: seed };
+}
+
+/**
+ * Finds the owner in a segment header, for a lost identity file. Returns
+ * `undefined` if no segment has a valid one.
+ *
+ * @throws {RaftError} `storageFailed` if a segment cannot be read.
+ */
+export async function rebuildOwner(
+  fileSystem: WalFileSystem,
+  directory: string,
+): Promise<DirectoryOwner | undefined> {
+  for (const sequence of listSegments(fileSystem, directory)) {
+    const path = segmentPath(directory, sequence);
+    const reading = await readHeader(fileSystem, path);
+    if (reading?.type !== "valid") continue;
+    const header = encodeHeader(reading.identity, IDENTITY_PLACE);
+    return { ...reading.identity, recordSeed: headerSeed(header) };
+  }
+  return undefined;
+}
+
+/**
+ * @throws {RangeError} If the directory does not exist, or has neither an
+ *   identity file nor segments.
+ * @throws {ToolError} If its replacement was interrupted.
+ */
+export function requireDataDirectory(
+  fileSystem: WalFileSystem,
+  directory: string,
+): void {
+  try {
+    if (holdsLog(fileSystem, directory)) return;
+  } catch (cause) {
+    throw new RangeError(
+      `Cannot use "${directory}": it cannot be listed, expected a data directory`,
+      { cause },
+    );
+  }
+  refuseUnfinished(directory);
+  const isMissing = listIfExists(fileSystem, directory) === undefined;
+  throw new RangeError(
+    `Cannot use "${directory}": it ${
+      isMissing ? "does not exist" : "has neither an identity file nor segments"
+    }, expected a data directory`,
+  );
+}
+
+/** @throws {ToolError} If the replacement of the directory was interrupted. */
+export function refuseUnfinished(directory: string): void {
+  const swap = unfinishedSwap(nodeFileSystem(), resolveLinks(directory));
+  if (swap !== undefined) throw new ToolError(describeSwap(directory, swap));
+}
+
+/**
+ * Opens a directory without changing it. If a member uses the directory, the
+ * result shows its state at one moment during the call.
+ *
+ * @throws {RangeError} If it is not a data directory.
+ * @throws {RaftError} If it cannot be opened.
+ */
+export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
+  const path = resolve(directory);
+  for (let attempt = 1;; attempt++) {
+    const heldBy = await findLockHolder(path);
+    try {
+      return { ...await openFrozen(path, await freeze(path, heldBy)), heldBy };
+    } catch (error) {
+      // Concurrent writes can make an intact log look damaged, or remove files.
+      const mayRetry = heldBy !== null &&
+        (isRaftError(error) || errorCode(error) === "ENOENT");
+      if (!mayRetry || attempt === MAX_ATTEMPTS) throw error;
+    }
+  }
+}
+
+/** Returns the id of the process that uses a directory, or `null`. */
+export async function findLockHolder(
+  directory: string,
+): Promise<number | null> {
+  requireDataDirectory(nodeFileSystem(), directory);
+  return await lockHolder(directory) ?? null;
+}
+
+/** Creates a view of the current state; see {@linkcode FrozenFileSystem}. */
+export async function freeze(
+  directory: string,
+  heldBy: number | null,
+): Promise<FrozenFileSystem> {
+  const frozen = new FrozenFileSystem();
+  if (heldBy === null) return frozen;
+  const newest = listSegments(frozen, directory).slice(-LIVE_SEGMENTS);
+  for (const sequence of newest.reverse()) {
+    await frozen.hold(segmentPath(directory, sequence));
+  }
+  return frozen;
+}
+
+/**
+ * Opens a data directory without changing it. `fileSystem` is a view of the
+ * directory.
+ *
+ * @param asHost Opens the log as a host does: reads the newest entries, which
+ *   reveals damage in them, and returns damaged groups instead of rejecting.
+ * @throws {RaftError} If the directory or one of its groups cannot be opened.
+ */
+export async function openFrozen(
+  directory: string,
+  fileSystem: FrozenFileSystem,
+  { asHost = false }: { readonly asHost?: boolean } = {},
+): Promise<ReadOnlyLog> {
+  const owner = await readOwner(fileSystem, directory);
+  const storage = new WalStorage({
+    directory,
+    fileSystem,
+    segmentBytes: SEGMENT_BYTES,
+    tailBytes: asHost ? undefined : 0,
+  });
+  const { deployment } = owner;
+  const opened = await storage.open({ deployment });
+  const damage = opened.groups.find((group) => group.damage)?.damage;
+  if (damage !== undefined && !asHost) {
+    await storage.close();
+    throw damage;
+  }
+  return { directory, owner, heldBy: null, storage, opened };
+}
+
+/**
+ * Reads the header of a segment or of the identity file. Returns `undefined` if
+ * the file does not exist.
+ *
+ * @throws {RaftError} `storageFailed` if the file cannot be read.
+ */
+async function readHeader(
+  fileSystem: WalFileSystem,
+  path: string,
+): Promise<HeaderReading | undefined> {
+  try {
+    const bytes = await readIfExists(fileSystem, path, MAX_HEADER_BYTES);
+    return bytes && decodeHeader(bytes);
+  } catch (error) {
+    throw failed(`read "${path}"`, error);
+  }
+}
+
+/** Returns the size of a file in bytes. Throws if it cannot be opened. */
+export function fileSize(fileSystem: WalFileSystem, path: string): number {
+  const file = fileSystem.open(path, "read");
+  try {
+    return fileSystem.size(file);
+  } finally {
+    fileSystem.close(file);
+  }
+}

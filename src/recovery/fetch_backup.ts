@@ -1,0 +1,155 @@
+/**
+ * Downloads a backup from a running member.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  abortSignal,
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../codec/options.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
+import { checkHeaderValue, redactUrls } from "../util/redact.ts";
+import { within } from "../util/timers.ts";
+import { writeBackup } from "./backup_directory.ts";
+import type { ProgressListener } from "./copy_group.ts";
+import { createFile } from "./create_file.ts";
+import { fetchWithCa } from "./fetch_with_ca.ts";
+import type { CheckedBackup } from "./restore.ts";
+
+/** Options of {@linkcode fetchBackup}. */
+export interface FetchBackupOptions {
+  /** URL of the backup. The admin app serves it at `/backup`. */
+  readonly url: string | URL;
+  /** Headers of the request, for example `authorization`. @default {none} */
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  /**
+   * Certificates of the authorities to trust for an `https:` URL, in PEM. On
+   * Deno, those of the system remain trusted too; see `fetchWithCa`.
+   *
+   * @default {those of the system}
+   */
+  readonly ca?: string | undefined;
+  /** The certificate that the client presents, in PEM. @default {none} */
+  readonly cert?: string | undefined;
+  /** The private key of `cert`, in PEM. @default {none} */
+  readonly key?: string | undefined;
+  /** Path of the file to create. It must not exist. */
+  readonly file: string;
+  /** Receives the number of downloaded bytes. */
+  readonly progress?: ProgressListener | undefined;
+  /** Cancels the download. No file remains. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A server that loses power never closes the connection of a download. */
+const IDLE_TIMEOUT_MS = 60_000;
+
+const OPTIONS = z.strictObject(
+  {
+    url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
+    headers: z.optional(z.record(z.string(), z.string())),
+    ca: z.optional(z.string()),
+    cert: z.optional(z.string()),
+    key: z.optional(z.string()),
+    file: text(),
+    progress: z.optional(callback<ProgressListener>()),
+    signal: z.optional(abortSignal()),
+  } satisfies OptionShape<FetchBackupOptions>,
+);
+
+/**
+ * Downloads a backup into a file and verifies it. On success the file is
+ * complete and durable; on failure none is left. If the process is killed at
+ * the very end, an empty file can remain.
+ *
+ * @throws {ToolError} If the file exists already.
+ * @throws {RaftError} `unreachable` if the member does not respond with a
+ *   backup or the connection breaks; `corrupt` if the backup is incomplete or
+ *   damaged.
+ */
+export async function fetchBackup(
+  options: FetchBackupOptions,
+): Promise<CheckedBackup> {
+  const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
+  const checked = await createFile(
+    file,
+    async (part) =>
+      writeBackup(readChunks(await requestBackup(options), options), part),
+  );
+  return { file, ...checked };
+}
+
+async function requestBackup(
+  { ca, cert, headers, key, signal, url }: FetchBackupOptions,
+): Promise<ReadableStream<Uint8Array>> {
+  for (const [name, value] of Object.entries(headers ?? {})) {
+    checkHeaderValue(`Cannot fetch a backup: the header ${name}`, value);
+  }
+  const shown = redactUrls(`${url}`);
+  let response: Response;
+  try {
+    const request = fetchWithCa(url, { ca, cert, headers, key, signal });
+    response = await within(request, IDLE_TIMEOUT_MS);
+  } catch (cause) {
+    // Runtimes quote the URL in their errors and in the causes of those.
+    const safe = shown === `${url}` ? cause : redactUrls(messageOf(cause));
+    throw unreachable(`Cannot reach ${shown}`, safe);
+  }
+  if (
+    response.ok && response.headers.get("content-type")?.startsWith("text/html")
+  ) {
+    response.body?.cancel().catch(() => {});
+    throw new RaftError(
+      "unreachable",
+      `Cannot get a backup from ${shown}: the server responded with a web page. The admin app serves backups at its route /backup`,
+    );
+  }
+  if (response.ok && response.body !== null) return response.body;
+  const problem =
+    `Cannot get a backup from ${shown}: the server responded with ${response.status}`;
+  const text = await within(response.text(), IDLE_TIMEOUT_MS).catch((cause) => {
+    throw unreachable(`${problem}, but the connection broke`, cause);
+  });
+  throw new RaftError(
+    "unreachable",
+    `${problem}: ${text.slice(0, 1_000)}`,
+  );
+}
+
+async function* readChunks(
+  body: ReadableStream<Uint8Array>,
+  { progress, signal }: FetchBackupOptions,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const reader = body.getReader();
+  // On Deno, an aborted request does not always end a read of its body.
+  const cancel = () => void reader.cancel().catch(() => {});
+  signal?.addEventListener("abort", cancel);
+  if (signal?.aborted === true) cancel();
+  let done = 0;
+  try {
+    for (;;) {
+      const next = await within(reader.read(), IDLE_TIMEOUT_MS).catch(broke);
+      signal?.throwIfAborted();
+      if (next.done) return;
+      done += next.value.length;
+      progress?.(done);
+      yield next.value;
+    }
+  } finally {
+    signal?.removeEventListener("abort", cancel);
+    cancel();
+  }
+}
+
+function unreachable(problem: string, cause: unknown): RaftError {
+  const reason = messageOf(cause);
+  return new RaftError("unreachable", `${problem}: ${reason}`, { cause });
+}
+
+function broke(cause: unknown): never {
+  throw unreachable("Cannot continue the backup: the connection broke", cause);
+}

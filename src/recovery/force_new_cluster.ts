@@ -1,0 +1,440 @@
+/**
+ * Creates a new cluster from one surviving member after permanent quorum loss.
+ * This is not part of Raft, and can lose committed entries.
+ *
+ * The survivor's whole log becomes committed, and the survivor becomes the only
+ * member, under a new id. All earlier ids are refused permanently. The new
+ * directory has a different deployment name and storage id, so members of the
+ * old cluster fail the handshake.
+ *
+ * @module
+ */
+import { resolve } from "node:path";
+import * as z from "zod/mini";
+import { parseHostRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  utf8Text,
+  wholeNumber,
+} from "../codec/options.ts";
+import {
+  newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../contracts/storage.ts";
+import type {
+  ConfChangeStep,
+  Entry,
+  GroupId,
+  LogIndex,
+  MemberId,
+  Term,
+} from "../core/types.ts";
+import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../rsm/restore_group.ts";
+import {
+  appendHostRecord,
+  copyGroup,
+  type ProgressListener,
+  usedMemberIds,
+} from "./copy_group.ts";
+import {
+  openFrozen,
+  openReadOnly,
+  type ReadOnlyLog,
+} from "./data_directory.ts";
+import { streamEntries } from "./dump.ts";
+import { FrozenFileSystem } from "./frozen_file_system.ts";
+import {
+  type NewDirectory,
+  replaceDirectory,
+  type Replacement,
+  undoReplacement,
+} from "./replace_directory.ts";
+import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
+import { ToolError } from "./tool_error.ts";
+
+/** Selects a group and its new member. */
+export interface ForcedGroup {
+  /** Id of the group. */
+  readonly group: GroupId;
+  /**
+   * New id of the member. The group must never have had a member with this id.
+   */
+  readonly id: MemberId;
+  /** Address of the member. @default {the address of the survivor} */
+  readonly address?: string | undefined;
+}
+
+/** Options of {@linkcode forceNewCluster}. */
+export interface ForceOptions {
+  /** Data directory of the survivor. */
+  readonly directory: string;
+  /** All groups in the directory. Groups without data can be omitted. */
+  readonly groups: readonly ForcedGroup[];
+  /**
+   * New id of the group in `groups`, which must then contain a single group. The
+   * new cluster does not get the other groups. Use this option if the directory
+   * has lost a group without which the program cannot start.
+   */
+  readonly asGroup?: GroupId | undefined;
+  /** Name of the new deployment. It must differ from the old name. */
+  readonly deployment: string;
+  /**
+   * Data directories of other survivors. The operation is refused if one of
+   * them has newer data.
+   */
+  readonly others?: readonly string[] | undefined;
+  /**
+   * Number of revisions that the state machine skips, from 1 to 10^13, so that
+   * it never reuses the revision of a lost write, which clients may still hold
+   * as an ETag. Its other counters, such as lease ids, advance by the same
+   * amount.
+   *
+   * @default {10^12}
+   */
+  readonly skipRevisions?: number | undefined;
+  /** Receives the number of copied bytes of the log. */
+  readonly progress?: ProgressListener | undefined;
+}
+
+const OPTIONS = z.strictObject(
+  {
+    directory: text(),
+    groups: z.array(
+      z.strictObject(
+        {
+          group: wholeNumber(0),
+          id: wholeNumber(),
+          address: z.optional(utf8Text()),
+        } satisfies OptionShape<ForcedGroup>,
+      ),
+    ),
+    asGroup: z.optional(wholeNumber()),
+    deployment: utf8Text(),
+    others: z.optional(z.array(text())),
+    skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
+    progress: z.optional(callback<ProgressListener>()),
+  } satisfies OptionShape<ForceOptions>,
+);
+
+/** The plan for one group. */
+export interface ForcedGroupPlan {
+  /** Id of the group. */
+  readonly group: GroupId;
+  /** Id of the member that owns the data. */
+  readonly formerId: MemberId;
+  /** Id of the only member of the new group. */
+  readonly id: MemberId;
+  /** Address of that member. */
+  readonly address: string;
+  /** Index of the last entry that survives. */
+  readonly lastIndex: LogIndex;
+  /** Term of that entry. */
+  readonly lastTerm: Term;
+  /**
+   * Highest index that the survivor knows to be committed. The operation also
+   * commits all later entries, even if they were never acknowledged.
+   */
+  readonly commit: LogIndex;
+  /** Ids that the new group refuses permanently. */
+  readonly removed: readonly MemberId[];
+}
+
+/** The plan of {@linkcode forceNewCluster}. */
+export interface ForcePlan {
+  /** Data directory of the survivor. */
+  readonly directory: string;
+  /** Name of the old deployment. */
+  readonly formerDeployment: string;
+  /** Name of the new deployment. */
+  readonly deployment: string;
+  /** The groups of the new cluster. */
+  readonly groups: readonly ForcedGroupPlan[];
+  /** New id of the only group. `null` if all groups keep their ids. */
+  readonly asGroup: GroupId | null;
+  /**
+   * Number of revisions that each state machine skips, so that no new value
+   * gets the revision of a lost write.
+   */
+  readonly skipRevisions: number;
+  /**
+   * Groups that are dropped: those that the member had joined without receiving
+   * data and, with `asGroup`, all other groups.
+   */
+  readonly leftOut: readonly GroupId[];
+}
+
+/** The result of {@linkcode forceNewCluster}. */
+export type ForceOutcome = ForcePlan & Replacement;
+
+/**
+ * Returns the plan of {@linkcode forceNewCluster} without changing anything.
+ *
+ * @throws {ToolError} If the operation would be refused.
+ * @throws {RangeError} If an option is wrong.
+ * @throws {RaftError} If a directory cannot be opened.
+ */
+export async function planForceNewCluster(
+  options: ForceOptions,
+): Promise<ForcePlan> {
+  parseOptions("Cannot force a new cluster", OPTIONS, options);
+  const log = await openReadOnly(options.directory);
+  try {
+    requireIdle(log);
+    return await planFor(log, options);
+  } finally {
+    await log.storage.close();
+  }
+}
+
+/**
+ * Replaces the survivor's data directory with that of a new cluster. The old
+ * directory is renamed and kept. If the operation is interrupted, the old
+ * directory is still complete, under its old or its new name.
+ *
+ * @throws The errors of {@linkcode planForceNewCluster}. The survivor's data is
+ *   then unchanged.
+ */
+export async function forceNewCluster(
+  options: ForceOptions,
+): Promise<ForceOutcome> {
+  const path = await undoReplacement(options.directory);
+  // Check for refusals before locking the directory.
+  let plan = await planForceNewCluster(options);
+  const replacement = await replaceDirectory(
+    path,
+    "force",
+    async () => {
+      // Plan again under the lock, because the directory may have changed.
+      const log = await openFrozen(path, new FrozenFileSystem());
+      const end = () => log.storage.close();
+      try {
+        plan = await planFor(log, options);
+        const fill = createFill(log, plan, options.progress);
+        return { deployment: plan.deployment, fill, end };
+      } catch (error) {
+        await end();
+        throw error;
+      }
+    },
+  );
+  return { ...plan, ...replacement };
+}
+
+/** Returns a function that writes the planned groups into the new directory. */
+function createFill(
+  log: ReadOnlyLog,
+  plan: ForcePlan,
+  progress: ProgressListener | undefined,
+): NewDirectory["fill"] {
+  return async (storage, storageId) => {
+    for (const { group, ...forced } of plan.groups) {
+      const stored = log.opened.groups.find((it) => it.group === group);
+      if (stored === undefined) continue;
+      const closing = { ...forced, storageId, skip: plan.skipRevisions };
+      const more = closingEntries(closing, stored);
+      const { index: commit = 0, term = 0 } = more.at(-1) ?? {};
+      await copyGroup({ storage: log.storage, stored }, {
+        storage,
+        group: plan.asGroup ?? group,
+        id: forced.id,
+        hardState: { term, vote: null, commit },
+        more,
+      }, progress);
+    }
+    await copyHostRecords(log, plan, storage);
+  };
+}
+
+/**
+ * Copies the records that remain true in the new cluster: a diverged state is
+ * still diverged, and a worker's storage still holds only some of its host's
+ * groups.
+ */
+async function copyHostRecords(
+  log: ReadOnlyLog,
+  { asGroup, groups }: ForcePlan,
+  storage: Pick<Storage, "readGroup" | "write">,
+): Promise<void> {
+  const stored = log.opened.groups.find((it) => it.group === TOMBSTONE_GROUP);
+  if (stored === undefined) return;
+  for await (const entry of streamEntries(log.storage, stored)) {
+    const record = parseHostRecord(entry);
+    if (record === undefined) continue;
+    if ("own" in record) await appendHostRecord(storage, record);
+    if (!("divergence" in record)) continue;
+    if (!groups.some((it) => it.group === record.group)) continue;
+    const group = asGroup ?? record.group;
+    await appendHostRecord(storage, { ...record, group });
+  }
+}
+
+async function planFor(
+  log: ReadOnlyLog,
+  options: ForceOptions,
+): Promise<ForcePlan> {
+  const { directory, owner } = log;
+  const { asGroup, deployment } = options;
+  if (deployment === owner.deployment) {
+    throw new ToolError(
+      `Cannot force a new cluster: "${deployment}" is the name of the old deployment, expected a new name, which keeps old members out`,
+    );
+  }
+  const { groups: stored } = log.opened;
+  const leftOut: GroupId[] = [];
+  for (const { group, lastIndex } of stored) {
+    // Tombstones are unnecessary, because the new deployment name keeps all old
+    // members out.
+    if (group === TOMBSTONE_GROUP) continue;
+    const times = options.groups.filter((it) => it.group === group).length;
+    if (times > 1) {
+      throw new RangeError(
+        `Cannot force a new cluster: group ${group} appears twice`,
+      );
+    }
+    if (times === 1) continue;
+    if (lastIndex === 0 || asGroup !== undefined && group !== asGroup) {
+      leftOut.push(group);
+      continue;
+    }
+    throw new ToolError(
+      `Cannot force a new cluster: "${directory}" also contains group ${group}, expected --group for each group in the directory`,
+    );
+  }
+  const others = (options.others ?? []).map((other) => resolve(other));
+  if (asGroup !== undefined) requireRenamed(asGroup, options.groups);
+  const groups: ForcedGroupPlan[] = [];
+  for (const forced of options.groups) {
+    const found = stored.find((it) => it.group === forced.group);
+    if (found === undefined) {
+      throw new RangeError(
+        `Cannot force a new cluster: "${directory}" has no group ${forced.group}`,
+      );
+    }
+    groups.push(await planGroup(log, found, forced));
+  }
+  const only = asGroup === undefined ? undefined : groups[0]?.group;
+  await refuseIfBetterSurvivor(log, others, only);
+  return {
+    directory,
+    formerDeployment: owner.deployment,
+    deployment,
+    groups,
+    asGroup: asGroup ?? null,
+    skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
+    leftOut,
+  };
+}
+
+/**
+ * @throws {RangeError} Unless exactly one group is given, and its id changes.
+ */
+function requireRenamed(
+  asGroup: GroupId,
+  groups: readonly ForcedGroup[],
+): void {
+  const isNewId = asGroup !== TOMBSTONE_GROUP && asGroup !== groups[0]?.group;
+  if (isNewId && groups.length === 1) return;
+  throw new RangeError(
+    `Cannot force a new cluster: groups ${
+      groups.map(({ group }) => group).join(", ")
+    } would become group ${asGroup}, expected a single group that gets another id`,
+  );
+}
+
+async function planGroup(
+  log: ReadOnlyLog,
+  stored: StoredGroup,
+  { group, id, address }: ForcedGroup,
+): Promise<ForcedGroupPlan> {
+  const { conf } = newestConf(stored);
+  const seen = new Set([...usedMemberIds(conf), stored.id]);
+  let own = conf.addresses.find((it) => it.id === stored.id)?.address;
+  // The snapshot's configuration already covers all earlier ids.
+  const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
+  for await (const entry of streamEntries(log.storage, stored, { from })) {
+    if (entry.type === "omitted") throw witnessError(group, stored.id);
+    if (entry.type !== "confChange") continue;
+    for (const step of entry.change.steps) {
+      if (step.id !== 0) seen.add(step.id);
+      if (step.id === stored.id) own = step.address ?? own;
+    }
+  }
+  if (conf.witnesses.includes(stored.id)) throw witnessError(group, stored.id);
+  if (stored.lastIndex === 0) {
+    throw new ToolError(
+      `Cannot force a new cluster: group ${group} has no data in "${log.directory}"`,
+    );
+  }
+  const removed = [...seen].sort((a, b) => a - b);
+  if (seen.has(id)) {
+    throw new RangeError(
+      `Cannot force a new cluster: id ${id} is not new in group ${group}, expected an id other than ${
+        removed.join(", ")
+      }`,
+    );
+  }
+  const at = address ?? own;
+  if (at === undefined) {
+    throw new RangeError(
+      `Cannot force a new cluster: group ${group} has no address for member ${stored.id}, expected an explicit address`,
+    );
+  }
+  return {
+    group,
+    formerId: stored.id,
+    id,
+    address: at,
+    lastIndex: stored.lastIndex,
+    lastTerm: stored.termRuns.at(-1)?.term ?? stored.prevTerm,
+    commit: Math.max(stored.hardState.commit, stored.snapshot.index),
+    removed,
+  };
+}
+
+/**
+ * Returns the four entries that replace all members with the new one: leave any
+ * current joint configuration, enter one with the new member, leave it, and
+ * skip revisions.
+ */
+function closingEntries(
+  { id, address, removed, storageId, skip }:
+    & Pick<ForcedGroupPlan, "id" | "address" | "removed">
+    & { readonly storageId: string; readonly skip: number },
+  stored: StoredGroup,
+): Entry[] {
+  const { hardState, lastIndex, prevTerm, termRuns } = stored;
+  const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
+  const term = Math.max(hardState.term, lastTerm) + 1;
+  const { removed: earlier } = newestConf(stored).conf;
+  const remaining = removed.filter((id) => !earlier.includes(id));
+  const steps: ConfChangeStep[] = [
+    { type: "addVoter", id, address },
+    { type: "register", id, storageId },
+    // Removing a member bans its address. Reassign the addresses first, so that
+    // the lost servers can rejoin with empty disks.
+    ...remaining.flatMap((id): ConfChangeStep[] => [
+      { type: "update", id, address },
+      { type: "remove", id },
+    ]),
+  ];
+  const leave = { transition: "auto", steps: [] } as const;
+  const changes = [leave, { transition: "explicit", steps } as const, leave];
+  const entries = changes.map((change, i): Entry => ({
+    type: "confChange",
+    term,
+    index: lastIndex + 1 + i,
+    change,
+  }));
+  const index = lastIndex + entries.length;
+  return [...entries, skipEntry({ index, term }, skip)];
+}
+
+function witnessError(group: GroupId, id: MemberId): ToolError {
+  return new ToolError(
+    `Cannot force a new cluster: member ${id} of group ${group} is a witness, which has no data`,
+  );
+}

@@ -1,0 +1,178 @@
+/**
+ * Reads the contents of a data directory.
+ *
+ * @module
+ */
+import { join } from "node:path";
+import { nodeFileSystem } from "../../storage/node/file_system.ts";
+import type { WalStorage } from "../../storage/wal/mod.ts";
+import {
+  newestConf,
+  type StorageRepair,
+  type StoredGroup,
+} from "../contracts/storage.ts";
+import type {
+  ConfState,
+  GroupId,
+  HardState,
+  LogIndex,
+  MemberId,
+  Term,
+  TermRun,
+} from "../core/types.ts";
+import { fileSize, openReadOnly } from "./data_directory.ts";
+
+/** The state of one group. */
+export interface GroupInspection {
+  /** Id of the group. */
+  readonly group: GroupId;
+  /** Id of the member that owns the data. */
+  readonly id: MemberId;
+  /** The stored term, vote and commit index. */
+  readonly hardState: HardState;
+  /** Index of the first entry in the log. */
+  readonly firstIndex: LogIndex;
+  /** Index of the last entry, or `firstIndex - 1` if the log is empty. */
+  readonly lastIndex: LogIndex;
+  /** Term of the last entry, or of the snapshot if the log is empty. */
+  readonly lastTerm: Term;
+  /** The terms in the log, each with its first index. */
+  readonly termRuns: readonly TermRun[];
+  /** The snapshot before the log. `null` if the log starts at index 1. */
+  readonly snapshot: SnapshotInspection | null;
+  /** The newest configuration that is known to be applied. */
+  readonly conf: ConfState;
+  /** Index of the entry or the snapshot that contains this configuration. */
+  readonly confIndex: LogIndex;
+}
+
+/** The snapshot of a group. */
+export interface SnapshotInspection {
+  /** Index of the last entry that the snapshot includes. */
+  readonly index: LogIndex;
+  /** Term of that entry. */
+  readonly term: Term;
+  /** Size of the snapshot's data in bytes. */
+  readonly bytes: number;
+}
+
+/** A file and its size. */
+export interface FileInspection {
+  /** Path of the file. */
+  readonly file: string;
+  /** Size in bytes. */
+  readonly bytes: number;
+}
+
+/** The contents of a data directory. */
+export interface Inspection {
+  /** Path of the directory. */
+  readonly directory: string;
+  /** Name of the deployment. */
+  readonly deployment: string;
+  /** Storage id of the directory. */
+  readonly storageId: string;
+  /** Id of the process that uses the directory, or `null`. */
+  readonly heldBy: number | null;
+  /** Total size of all files in bytes. */
+  readonly bytes: number;
+  /** Segments of the log, the oldest first. */
+  readonly segments: readonly FileInspection[];
+  /** Snapshot files. */
+  readonly snapshots: readonly FileInspection[];
+  /** All other files. */
+  readonly others: readonly FileInspection[];
+  /** Groups, ascending by id. */
+  readonly groups: readonly GroupInspection[];
+  /** Repairs that the next start will make. */
+  readonly repairs: readonly StorageRepair[];
+}
+
+/**
+ * Reads the contents of a data directory without changing it. A member may use
+ * the directory meanwhile.
+ *
+ * @throws {RangeError} If it is not a data directory.
+ * @throws {RaftError} `corrupt` or `unsupportedFormat`. Call `verify` for
+ *   details.
+ */
+export async function inspect(directory: string): Promise<Inspection> {
+  const log = await openReadOnly(directory);
+  try {
+    const groups: GroupInspection[] = [];
+    for (const stored of log.opened.groups) {
+      groups.push(await inspectGroup(log.storage, stored));
+    }
+    const files = listDataFiles(log.directory);
+    const isSegment = ({ file }: FileInspection) => file.endsWith(".wal");
+    const isSnapshot = ({ file }: FileInspection) => file.endsWith(".snap");
+    return {
+      directory: log.directory,
+      deployment: log.owner.deployment,
+      storageId: log.owner.storageId,
+      heldBy: log.heldBy,
+      bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
+      segments: files.filter(isSegment),
+      snapshots: files.filter(isSnapshot),
+      others: files.filter((it) => !isSegment(it) && !isSnapshot(it)),
+      groups,
+      repairs: log.opened.repairs,
+    };
+  } finally {
+    await log.storage.close();
+  }
+}
+
+/** Returns the files of the directory and of its snapshots. */
+export function listDataFiles(directory: string): FileInspection[] {
+  const snapshots = join(directory, "snapshots");
+  return [directory, ...pathsIn(snapshots)].flatMap(pathsIn).flatMap((file) => {
+    try {
+      return { file, bytes: fileSize(nodeFileSystem(), file) };
+    } catch {
+      return []; // The file was removed meanwhile, or it cannot be read.
+    }
+  });
+}
+
+function pathsIn(folder: string): string[] {
+  try {
+    return nodeFileSystem().list(folder).toSorted().map((it) =>
+      join(folder, it)
+    );
+  } catch {
+    return [];
+  }
+}
+
+/** Returns the state of a group without reading its entries. */
+async function inspectGroup(
+  storage: Pick<WalStorage, "snapshotReader">,
+  stored: StoredGroup,
+): Promise<GroupInspection> {
+  const { group, id, hardState, firstIndex, lastIndex, termRuns } = stored;
+  const { index: confIndex, conf } = newestConf(stored);
+  return {
+    group,
+    id,
+    hardState,
+    firstIndex,
+    lastIndex,
+    lastTerm: termRuns.at(-1)?.term ?? stored.prevTerm,
+    termRuns,
+    snapshot: await inspectSnapshot(storage, stored),
+    conf,
+    confIndex,
+  };
+}
+
+async function inspectSnapshot(
+  storage: Pick<WalStorage, "snapshotReader">,
+  { group, snapshot }: StoredGroup,
+): Promise<SnapshotInspection | null> {
+  if (snapshot.index === 0) return null;
+  const reader = await storage.snapshotReader(group);
+  const bytes = reader?.bytes ?? 0;
+  reader?.release?.();
+  return { index: snapshot.index, term: snapshot.term, bytes };
+}

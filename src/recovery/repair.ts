@@ -1,0 +1,275 @@
+/**
+ * Repairs a damaged data directory. Each group keeps its newest intact snapshot
+ * and the intact entries that continue it, so damage in one group costs the
+ * others nothing.
+ * It writes a new directory and a report, and keeps the old directory.
+ *
+ * @module
+ */
+import fs from "node:fs";
+import { dirname, resolve } from "node:path";
+import { nodeFileSystem } from "../../storage/node/file_system.ts";
+import type { WalStorage } from "../../storage/wal/mod.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { newestConf, type StoredGroup } from "../contracts/storage.ts";
+import { allMembers } from "../core/tracker.ts";
+import type {
+  AppliedConf,
+  GroupId,
+  LogIndex,
+  MemberId,
+} from "../core/types.ts";
+import { DEFAULT_SKIP, skipEntry } from "../rsm/restore_group.ts";
+import { type GroupTrace, withConf } from "./check_segment.ts";
+import {
+  appendHostRecord,
+  copyGroup,
+  type GroupSource,
+  type ProgressListener,
+} from "./copy_group.ts";
+import { findLockHolder } from "./data_directory.ts";
+import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
+import {
+  type DroppedData,
+  findMemberId,
+  type Salvage,
+  salvage,
+} from "./salvage.ts";
+import { ToolError } from "./tool_error.ts";
+import type { Verification } from "./verify.ts";
+
+/** A group that the repair keeps. */
+export interface SavedGroup {
+  /** Id of the group. */
+  readonly group: GroupId;
+  /** Id of the member that owns the data. */
+  readonly id: MemberId;
+  /** Index of the last entry that is kept. */
+  readonly lastIndex: LogIndex;
+  /** Ids of the other members. They may have the dropped entries. */
+  readonly others: readonly MemberId[];
+  /**
+   * True if the member cannot start from the repaired directory, because other
+   * members may rely on votes and entries that it has lost. The data is then
+   * usable only with `forceNewCluster`.
+   */
+  readonly needsNewCluster: boolean;
+}
+
+/** The plan of {@linkcode repair}. */
+export interface RepairPlan {
+  /** Path of the directory. */
+  readonly directory: string;
+  /** The damage in the directory. */
+  readonly verification: Verification;
+  /** True if some required data cannot be read. */
+  readonly isNeeded: boolean;
+  /** Required data that cannot be read. `verification` lists all damage. */
+  readonly dropped: readonly DroppedData[];
+  /** Groups that the repair keeps. */
+  readonly groups: readonly SavedGroup[];
+  /**
+   * Groups that the repair loses, because neither their log nor a snapshot is
+   * usable. The host refuses to start their members again, except those of
+   * `unprotectedGroups`.
+   *
+   * The group `Number.MAX_SAFE_INTEGER` has no members. It records which members
+   * were destroyed on this host. If it is lost, the host cannot refuse them.
+   */
+  readonly lostGroups: readonly GroupId[];
+  /**
+   * Lost groups whose member has an unknown id. The host cannot refuse these
+   * members. Do not start them again, because they would start without data.
+   */
+  readonly unprotectedGroups: readonly GroupId[];
+}
+
+/** The result of {@linkcode repair}. */
+export interface RepairOutcome extends RepairPlan {
+  /** Path where the damaged directory is kept unchanged. */
+  readonly kept: string;
+  /** Storage id of the repaired directory. It differs from the old one. */
+  readonly storageId: string;
+  /** Path of the report, which contains this result as JSON. */
+  readonly report: string;
+}
+
+/**
+ * Returns the plan of {@linkcode repair} without changing anything.
+ *
+ * @throws {ToolError} If the directory is in use or cannot be repaired.
+ * @throws {RangeError} If it is not a data directory.
+ */
+export async function planRepair(directory: string): Promise<RepairPlan> {
+  const path = resolve(directory);
+  await refuseHeld(path);
+  const { plan, log } = await examine(path);
+  await log.close();
+  return plan;
+}
+
+async function refuseHeld(path: string): Promise<void> {
+  const heldBy = await findLockHolder(path);
+  if (heldBy === null) return;
+  throw new ToolError(
+    `Cannot repair "${path}": process ${heldBy} is using it, stop it first`,
+  );
+}
+
+/** A group that the repair keeps, and its newest known configuration. */
+interface KeptGroup {
+  readonly source: GroupSource;
+  /** This configuration may come from a lost entry. */
+  readonly newest: AppliedConf;
+  readonly saved: SavedGroup;
+}
+
+/** A plan and the open log to copy from. */
+interface Examination {
+  readonly plan: RepairPlan;
+  readonly log: Salvage;
+  readonly kept: readonly KeptGroup[];
+  /** Members of the lost groups, if their ids are known. */
+  readonly lost: readonly Pick<StoredGroup, "group" | "id">[];
+}
+
+async function examine(path: string): Promise<Examination> {
+  const log = await salvage(path);
+  const { dropped, traces, verification } = log;
+  const kept = log.groups.flatMap((source) => {
+    const trace = traces.get(source.stored.group);
+    return trace ? keptGroup(source, trace) : [];
+  });
+  // Damage in data that is no longer required needs no repair.
+  const isNeeded = dropped.length > 0;
+  const isEmpty = kept.every(({ saved: { group, lastIndex } }) =>
+    group === TOMBSTONE_GROUP || lastIndex === 0
+  );
+  if (isNeeded && isEmpty) {
+    await log.close();
+    throw new ToolError(
+      `Cannot repair "${path}": it has no usable data: ${dropped[0]?.why}`,
+    );
+  }
+  const groups = kept.map(({ saved }) => saved);
+  const lostGroups = verification.groups.filter((group) =>
+    isNeeded && !groups.some((saved) => saved.group === group)
+  );
+  const members = lostGroups.filter((group) => group !== TOMBSTONE_GROUP)
+    .map((group) => ({
+      group,
+      id: findMemberId(traces.get(group), log.owner),
+    }));
+  const lost = members.flatMap(({ group, id }) =>
+    id === undefined ? [] : [{ group, id }]
+  );
+  const unprotectedGroups = members.filter(({ id }) => id === undefined)
+    .map(({ group }) => group);
+  const what = { dropped, groups, lostGroups, unprotectedGroups };
+  const plan = { directory: path, verification, isNeeded, ...what };
+  return { plan, log, kept, lost };
+}
+
+/**
+ * Returns nothing for a group that has lost all its data, or that was destroyed
+ * and then created again with another member.
+ */
+function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
+  const { stored } = source;
+  const { group, id: memberId, lastIndex } = stored;
+  if (lastIndex === 0 && trace.hasData) return [];
+  if ((trace.id ?? memberId) !== memberId) return [];
+  const own = newestConf(stored);
+  const newest = withConf(trace, own).conf ?? own;
+  const { conf } = newest;
+  const others = allMembers(conf).filter((id) => id !== memberId);
+  const isRegistered = conf.storageIds.some(({ id }) => id === memberId);
+  const needsNewCluster = isRegistered || others.length > 0;
+  const saved = { group, id: memberId, lastIndex, others, needsNewCluster };
+  return [{ source, newest, saved }];
+}
+
+/**
+ * Writes the usable data into a new directory, which takes the place of the
+ * damaged one. The damaged directory is kept. The new directory gets a new
+ * storage id, which tells the other members that votes and acknowledged
+ * entries may be missing. The report is written before the directories are
+ * swapped.
+ *
+ * @throws The errors of {@linkcode planRepair}, and a {@linkcode ToolError} if no
+ *   repair is needed.
+ */
+export async function repair(
+  directory: string,
+  progress?: ProgressListener,
+): Promise<RepairOutcome> {
+  const path = await undoReplacement(directory);
+  await refuseHeld(path);
+  let outcome!: RepairOutcome; // `announce` runs, or the replacement fails.
+  await replaceDirectory(path, "repair", async () => {
+    const examination = await examine(path);
+    const { log, plan } = examination;
+    const end = () => log.close();
+    if (!plan.isNeeded) {
+      await end();
+      throw new ToolError(
+        `Cannot repair "${path}": it needs no repair`,
+      );
+    }
+    return {
+      deployment: log.owner.deployment,
+      fill: (storage) => copyAll(examination, storage, progress),
+      announce: async (replacement) => {
+        const report = `${replacement.kept}.json`;
+        outcome = { ...plan, ...replacement, report };
+        const json = `${JSON.stringify(outcome, null, 2)}\n`;
+        fs.writeFileSync(report, json, { flag: "wx", flush: true });
+        await nodeFileSystem().syncDirectory(dirname(report));
+      },
+      end,
+    };
+  });
+  return outcome;
+}
+
+async function copyAll(
+  { kept, log, lost }: Examination,
+  storage: WalStorage,
+  progress: ProgressListener | undefined,
+): Promise<void> {
+  for (const { newest, saved, source } of kept) {
+    const { group, lastIndex, id: memberId } = source.stored;
+    // A group that never held an election is in term 0, but entries need a term
+    // of at least 1.
+    const term = Math.max(1, source.stored.hardState.term);
+    const hardState = { ...source.stored.hardState, term };
+    // If no peer can hold the dropped entries, they are lost for good, and
+    // their revisions must not be reused.
+    const isAlone = saved.others.length === 0 &&
+      newest.conf.voters.includes(memberId);
+    const last = { index: lastIndex, term };
+    const more = isAlone ? [skipEntry(last, DEFAULT_SKIP)] : [];
+    const target = { storage, id: memberId, hardState, more };
+    await copyGroup(source, target, progress);
+    if (!saved.needsNewCluster) continue;
+    // The member may have forgotten votes and entries, so it must not vote.
+    // Binding it to the old storage id makes hosts refuse to start it from the
+    // repaired directory.
+    const registered = { id: memberId, storageId: log.owner.storageId };
+    const storageIds = newest.conf.storageIds
+      .filter(({ id }) => id !== memberId).concat(registered)
+      .sort((a, b) => a.id - b.id);
+    await storage.write([{
+      group,
+      entries: [],
+      conf: {
+        // Use an index after the end of the log, so that `force-new-cluster`
+        // ignores this configuration.
+        index: Math.max(newest.index, lastIndex + 1),
+        conf: { ...newest.conf, storageIds },
+      },
+    }]);
+  }
+  // Members must not start again without their data (H80).
+  for (const member of lost) await appendHostRecord(storage, member);
+}

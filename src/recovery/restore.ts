@@ -1,0 +1,278 @@
+/**
+ * Creates a new cluster from a backup.
+ *
+ * @module
+ */
+import fs from "node:fs";
+import { basename, dirname } from "node:path";
+import * as z from "zod/mini";
+import type { BackupManifest, BackupReader } from "../codec/backup_format.ts";
+import { findLostHistory } from "../codec/backup_name.ts";
+import { type BackupContents, readBackup } from "../codec/backup_set.ts";
+import { deriveClusterId } from "../codec/hash.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  utf8Text,
+  wholeNumber,
+} from "../codec/options.ts";
+import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
+import { messageOf } from "../contracts/errors.ts";
+import type {
+  ConfState,
+  GroupId,
+  MemberAddress,
+  MemberId,
+} from "../core/types.ts";
+import { EMPTY_CONF } from "../core/types.ts";
+import {
+  DEFAULT_SKIP,
+  MAX_SKIP,
+  restoreGroup,
+  SKIP_STEP,
+} from "../rsm/restore_group.ts";
+import { readSessions } from "../rsm/session_snapshot.ts";
+import { type ProgressListener, usedMemberIds } from "./copy_group.ts";
+import { placeDirectory, requireEmpty } from "./replace_directory.ts";
+import { ToolError } from "./tool_error.ts";
+
+/** Options of {@linkcode restore}. */
+export interface RestoreOptions {
+  /** Path of the backup file. */
+  readonly file: string;
+  /** Path of the data directory to create. It must be empty or missing. */
+  readonly directory: string;
+  /** Name of the new deployment. */
+  readonly deployment: string;
+  /**
+   * Id of the group in the new cluster. A backup of several groups is refused
+   * with this option.
+   *
+   * @default {the ids in the backup}
+   */
+  readonly group?: GroupId | undefined;
+  /** Id of this member. */
+  readonly id: MemberId;
+  /**
+   * All initial members, including this one. Restore the same backup with the
+   * same list for each of them.
+   */
+  readonly members: readonly MemberAddress[];
+  /**
+   * Allows the new cluster to use the name of the old deployment. Set this only
+   * if every member of the old cluster is destroyed. Otherwise members of both
+   * clusters could connect to each other. The new cluster refuses the old
+   * member ids permanently.
+   *
+   * @default {false}
+   */
+  readonly sameDeployment?: boolean | undefined;
+  /**
+   * Number of revisions that the state machine skips, from 1 to 10^13, so that
+   * it never reuses the revision of a lost write, which clients may still hold
+   * as an ETag. Its other counters, such as lease ids, advance by the same
+   * amount.
+   *
+   * It is rounded up to a multiple of 10^9 and added to the backup's revision.
+   * Allow 10^12 for every restore, forced cluster and repair since the backup,
+   * including this one. Use the same value on all members; if they differ, the
+   * first leader's wins.
+   *
+   * @default {10^12}
+   */
+  readonly skipRevisions?: number | undefined;
+  /** Receives the number of restored bytes. */
+  readonly progress?: ProgressListener | undefined;
+}
+
+const OPTIONS = z.strictObject(
+  {
+    file: text(),
+    directory: text(),
+    deployment: utf8Text(),
+    group: z.optional(wholeNumber()),
+    id: wholeNumber(),
+    members: z.array(z.object({
+      id: wholeNumber(),
+      address: utf8Text(),
+      // Otherwise a witness would silently become a voter with all the data.
+      role: z.optional(
+        z.literal("voter", {
+          error: '"voter": a witness or a learner joins after the restore',
+        }),
+      ),
+    })),
+    sameDeployment: z.optional(z.boolean()),
+    skipRevisions: z._default(wholeNumber(1, MAX_SKIP), DEFAULT_SKIP),
+    progress: z.optional(callback<ProgressListener>()),
+  } satisfies OptionShape<RestoreOptions>,
+);
+
+/** A backup that was read completely and has no errors. */
+export interface CheckedBackup extends BackupContents {
+  /** Path of the file. */
+  readonly file: string;
+}
+
+/** The result of {@linkcode restore}. */
+export interface RestoreOutcome extends CheckedBackup {
+  /** Path of the new data directory. */
+  readonly directory: string;
+  /** Storage id of the new directory. */
+  readonly storageId: string;
+  /** The initial configuration of the first group. */
+  readonly conf: ConfState;
+}
+
+/**
+ * Reads a whole backup and checks all data in it.
+ *
+ * @throws {RangeError} If the file cannot be read.
+ * @throws {RaftError} `corrupt` or `unsupportedFormat`.
+ */
+export async function verifyBackup(
+  file: string,
+  progress?: ProgressListener,
+): Promise<CheckedBackup> {
+  let done = 0;
+  const contents = await readBackup(readFile(file), async (reader) => {
+    for await (const { length } of reader.chunks()) {
+      done += length;
+      progress?.(done);
+    }
+  });
+  return { file, ...contents };
+}
+
+/**
+ * Creates the data directory for one member of a new cluster, with all groups of
+ * the backup. The backup is checked completely before anything is written. If
+ * the operation fails, no directory remains.
+ *
+ * @throws {ToolError} If the directory is not empty, or if the backup is from a
+ * deployment with the same name and `sameDeployment` is not set. Also if it is
+ * a scheduled backup beside one of an earlier, longer history of its deployment.
+ * @throws {RangeError} If an option is wrong.
+ * @throws {RaftError} `corrupt` if the backup is damaged, `unsupportedFormat`
+ * if its format version is unknown, or another code if writing fails.
+ */
+export async function restore(
+  options: RestoreOptions,
+): Promise<RestoreOutcome> {
+  const { file, directory, deployment, id, progress, skipRevisions } =
+    parseOptions("Cannot restore", OPTIONS, options);
+  requireEmpty(directory);
+  const checked = await verifyBackup(file);
+  const { digest, groups, manifest } = checked;
+  if (manifest.index === 0 && groups.length === 1) {
+    throw new ToolError(
+      `Cannot restore "${file}": the backup is empty, create a new cluster without it`,
+    );
+  }
+  const lost = findLostHistory(
+    basename(file),
+    () => fs.readdirSync(dirname(file)),
+  );
+  if (lost !== undefined) {
+    throw new ToolError(
+      `Cannot restore "${file}": its cluster may have started empty after losing its data, because "${lost}" is from an earlier and longer history of the same deployment. Restore that backup, or rename this one if you do want it`,
+    );
+  }
+  if (options.group !== undefined && groups.length > 1) {
+    throw new RangeError(
+      `Cannot restore "${file}" as group ${options.group}: it contains ${groups.length} groups, expected one`,
+    );
+  }
+  // Check the options for all groups before anything is written.
+  for (const one of groups) confFor(one, digest, options);
+  const steps = Math.ceil(skipRevisions / SKIP_STEP);
+  const storageId = await placeDirectory(directory, {
+    deployment,
+    fill: async (storage) => {
+      let done = 0;
+      const read = await readBackup(readFile(file), async (reader) => {
+        const conf = confFor(reader.manifest, digest, options);
+        const { group = reader.manifest.group } = options;
+        const target = { storage, group, id, conf, steps };
+        await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
+        done += reader.bytes;
+      });
+      if (read.digest === digest) return;
+      throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+    },
+  });
+  const conf = confFor(manifest, digest, options);
+  return { ...checked, directory, storageId, conf };
+}
+
+/** Returns the initial configuration of a group. */
+function confFor(
+  manifest: BackupManifest,
+  digest: string,
+  options: RestoreOptions,
+): ConfState {
+  const { deployment, group = manifest.group, members, id } = options;
+  const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
+  const isValid = ids.length === members.length && ids.includes(id);
+  if (!isValid) {
+    throw new RangeError(
+      `Cannot restore "${options.file}": the member ids are ${
+        members.map(({ id }) => id).join(", ")
+      }, expected distinct positive ids that include ${id}`,
+    );
+  }
+  const isSame = deployment === manifest.deployment;
+  if (isSame && options.sameDeployment !== true) {
+    throw new ToolError(
+      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment`,
+    );
+  }
+  const removed = isSame ? usedMemberIds(manifest.conf) : [];
+  const used = ids.filter((id) => removed.includes(id));
+  if (used.length > 0) {
+    throw new RangeError(
+      `Cannot restore "${options.file}": ids ${
+        used.join(", ")
+      } belonged to members of the old deployment "${deployment}", expected new ids`,
+    );
+  }
+  const addresses = [...members].sort((a, b) => a.id - b.id)
+    .map(({ id, address }) => ({ id, address }));
+  return {
+    ...EMPTY_CONF,
+    version: manifest.conf.version + 1,
+    voters: ids,
+    removed,
+    addresses,
+    // Members that were restored from different backups have different cluster
+    // ids, so they ignore each other.
+    clusterId: deriveClusterId([deployment, group, addresses, digest]),
+    // The entry that skips revisions follows the snapshot.
+    restoredThrough: manifest.index + 1,
+  };
+}
+
+/** @throws {RangeError} If the file cannot be read. */
+export async function* readFile(
+  file: string,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  try {
+    yield* fs.createReadStream(file, { highWaterMark: 256 << 10 });
+  } catch (cause) {
+    throw new RangeError(
+      `Cannot read "${file}": ${messageOf(cause)}`,
+      { cause },
+    );
+  }
+}
+
+/** Skips the library's section of a group's snapshot. */
+export async function readMachineBytes(
+  reader: BackupReader,
+): Promise<AsyncIterable<Uint8Array>> {
+  const frames = new SnapshotFrameReader(reader.chunks());
+  await readSessions(frames);
+  return frames.rest();
+}

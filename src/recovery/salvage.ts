@@ -1,0 +1,270 @@
+/**
+ * Finds the usable data in a damaged directory: for each group, the newest
+ * intact snapshot and the intact entries that continue it. The search uses an
+ * in-memory view and does not change the disk.
+ *
+ * @module
+ */
+import type { GroupState } from "../../storage/wal/groups.ts";
+import { readEntries, type ReadSource } from "../../storage/wal/reader.ts";
+import { SnapshotStore } from "../../storage/wal/snapshots/store.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { isRaftError, type RaftError } from "../contracts/errors.ts";
+import type { Storage, StoredGroup } from "../contracts/storage.ts";
+import {
+  EMPTY_CONF,
+  type Entry,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+  type MemberId,
+} from "../core/types.ts";
+import type { GroupTrace, GroupTraces } from "./check_segment.ts";
+import type { GroupSource } from "./copy_group.ts";
+import {
+  type DirectoryOwner,
+  openFrozen,
+  type ReadOnlyLog,
+  readOwner,
+  rebuildOwner,
+} from "./data_directory.ts";
+import { streamEntries } from "./dump.ts";
+import { FrozenFileSystem } from "./frozen_file_system.ts";
+import { LogReplay } from "./replay.ts";
+import { ToolError } from "./tool_error.ts";
+import { type Verification, verifyOnce } from "./verify.ts";
+
+/** Data that cannot be read. */
+export interface DroppedData {
+  /** Path of the file. */
+  readonly file: string;
+  /** Position in the file where the damage starts, in bytes. */
+  readonly offset: number;
+  /** Reason why the data cannot be read. */
+  readonly why: string;
+}
+
+/** The readable part of a directory. */
+interface Readable {
+  readonly owner: DirectoryOwner;
+  /** The readable part of each group. */
+  readonly groups: readonly GroupSource[];
+  /** Empty if all required data can be read. */
+  readonly dropped: readonly DroppedData[];
+  /** Releases the sources in `groups`. */
+  readonly close: () => Promise<void>;
+}
+
+/** The readable part of a directory, and what is known about the rest. */
+export interface Salvage extends Readable {
+  readonly verification: Verification;
+  readonly traces: GroupTraces;
+}
+
+/**
+ * Checks all files and finds the readable part of each group.
+ *
+ * @throws {ToolError} If the directory has lost its identity, or opening fails
+ *   for another reason than damage.
+ */
+export async function salvage(directory: string): Promise<Salvage> {
+  const traces: GroupTraces = new Map();
+  const replay = new LogReplay();
+  // No `heldBy`: any lock on the directory is our own.
+  const verification = await verifyOnce(directory, { traces, replay });
+  const view = new FrozenFileSystem();
+  const unreadable = view.unreadable = new Map();
+  const readable = await open(directory, view).catch((error) => {
+    if (!isRaftError(error)) throw error;
+    if (error.code !== "corrupt") {
+      throw new ToolError(
+        `Cannot repair "${directory}": ${error.code}: ${error.message}`,
+      );
+    }
+    return rebuild(directory, view, { error, replay, traces });
+  });
+  const dropped = [...readable.dropped, ...unreadable.values()];
+  const log = toReadSource(directory, view, readable.owner);
+  const groups = [
+    ...readable.groups.filter(({ stored }) => stored.group !== TOMBSTONE_GROUP),
+    ...await hostRecords(log, replay),
+  ];
+  return { ...readable, groups, dropped, traces, verification };
+}
+
+function toReadSource(
+  directory: string,
+  fileSystem: FrozenFileSystem,
+  identity: DirectoryOwner,
+): ReadSource {
+  const { recordSeed } = identity;
+  return { fileSystem, directory, identity, recordSeed, hold: () => () => {} };
+}
+
+/**
+ * Returns the host's own log, if any of it is intact. Its entries are
+ * independent, so all intact ones are kept and renumbered.
+ */
+async function hostRecords(
+  log: ReadSource,
+  replay: LogReplay,
+): Promise<GroupSource[]> {
+  const group = TOMBSTONE_GROUP;
+  const replayed = replay.groups.find((it) => it.group === group);
+  const entries: Entry[] = [];
+  let next = 1;
+  for (const state of replayed?.fragments() ?? []) {
+    const from = Math.max(next, state.firstIndex);
+    const range = { from, through: state.lastIndex, maxBytes: Infinity };
+    for (const entry of await readEntries(log, state, range)) {
+      entries.push({ ...entry, index: entries.length + 1 });
+      next = entry.index + 1;
+    }
+  }
+  if (entries.length === 0) return [];
+  const stored = {
+    group,
+    id: 1,
+    hardState: INITIAL_HARD_STATE,
+    snapshot: { index: 0, term: 0, conf: EMPTY_CONF },
+    firstIndex: 1,
+    lastIndex: entries.length,
+    prevTerm: 0,
+    termRuns: [{ term: 1, firstIndex: 1 }],
+    tail: [],
+  };
+  const storage: GroupSource["storage"] = {
+    read: ({ from }) => Promise.resolve(entries.slice(from - 1)),
+    snapshotReader: () => Promise.resolve(undefined),
+  };
+  return [{ storage, stored }];
+}
+
+/** Returns the id of this host's member. `undefined` if it is unknown. */
+export function findMemberId(
+  trace: GroupTrace | null | undefined,
+  { storageId }: Pick<DirectoryOwner, "storageId">,
+): MemberId | undefined {
+  const registered = trace?.conf?.conf.storageIds ?? [];
+  return trace?.id ??
+    registered.find((member) => member.storageId === storageId)?.id;
+}
+
+/**
+ * Salvages a log that still opens, in which only entry payloads can be damaged.
+ */
+async function open(
+  directory: string,
+  view: FrozenFileSystem,
+): Promise<Readable> {
+  const log = await openFrozen(directory, view);
+  const { owner, storage } = log;
+  const dropped: DroppedData[] = [];
+  const groups = (await readableGroups(log, dropped))
+    .map((stored) => ({ storage, stored }));
+  return { owner, groups, dropped, close: () => storage.close() };
+}
+
+/** Reads a log that does not open, from its intact records and snapshots. */
+async function rebuild(
+  directory: string,
+  fileSystem: FrozenFileSystem,
+  { error, replay, traces }: {
+    readonly error: RaftError;
+    readonly replay: LogReplay;
+    readonly traces: GroupTraces;
+  },
+): Promise<Readable> {
+  const owner = await findOwner(fileSystem, directory);
+  const log = toReadSource(directory, fileSystem, owner);
+  const store = new SnapshotStore(log);
+  const snapshots = await store.open();
+  const groups = replay.groups.flatMap((replayed): GroupSource[] => {
+    const { group } = replayed;
+    const id = replayed.id ?? findMemberId(traces.get(group), owner);
+    const file = snapshots.get(group)?.find((it) => it.state === "whole");
+    const state = id === undefined
+      ? undefined
+      : replayed.finish(id, file?.meta);
+    if (state === undefined) return [];
+    const storage: GroupSource["storage"] = {
+      read: (range) => readEntries(log, state, range),
+      snapshotReader: () => Promise.resolve(file && store.reader(file)),
+    };
+    return [{ storage, stored: describeGroup(state) }];
+  });
+  const { file = "", offset = 0, message: why } = error;
+  const dropped = [{ file, offset, why }];
+  return { owner, groups, dropped, close: () => store.close() };
+}
+
+function describeGroup(state: GroupState): StoredGroup {
+  const { conf, group, hardState, id, snapshot } = state;
+  const { firstIndex, lastIndex, prevTerm, termRuns } = state;
+  const bounds = { firstIndex, lastIndex, prevTerm, termRuns };
+  return { group, id, hardState, conf, snapshot, ...bounds, tail: [] };
+}
+
+/** Reads the identity file, or else the identity in the segments. */
+async function findOwner(
+  view: FrozenFileSystem,
+  directory: string,
+): Promise<DirectoryOwner> {
+  try {
+    return await readOwner(view, directory);
+  } catch (error) {
+    if (!isRaftError(error, "corrupt")) throw error;
+  }
+  const owner = await rebuildOwner(view, directory);
+  if (owner !== undefined) return owner;
+  throw new ToolError(
+    `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
+  );
+}
+
+/**
+ * Reads every group and cuts it at its first unreadable entry. This may find
+ * more damage than opening the log, which does not read all entries.
+ */
+async function readableGroups(
+  { storage, opened }: ReadOnlyLog,
+  dropped: DroppedData[],
+): Promise<StoredGroup[]> {
+  const groups: StoredGroup[] = [];
+  for (const stored of opened.groups) {
+    // The snapshot replaces the entries up to its index, even damaged ones.
+    const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
+    let lastIndex = from - 1;
+    try {
+      for await (const { index } of streamEntries(storage, stored, { from })) {
+        lastIndex = index;
+      }
+    } catch (error) {
+      if (!isRaftError(error, "corrupt")) throw error;
+      const { file = "", offset = 0, message: why } = error;
+      // The failed batch may have included intact entries before the damage.
+      lastIndex = await readOneByOne(storage, stored, lastIndex);
+      dropped.push({ file, offset, why });
+    }
+    const commit = Math.min(stored.hardState.commit, lastIndex);
+    const hardState = { ...stored.hardState, commit };
+    groups.push({ ...stored, hardState, lastIndex });
+  }
+  return groups;
+}
+
+async function readOneByOne(
+  storage: Pick<Storage, "read">,
+  { group, lastIndex }: StoredGroup,
+  after: LogIndex,
+): Promise<LogIndex> {
+  for (let index = after + 1; index <= lastIndex; index++) {
+    try {
+      const range = { group, from: index, through: index, maxBytes: 1 };
+      await storage.read(range);
+    } catch (error) {
+      if (!isRaftError(error, "corrupt")) throw error;
+      return index - 1;
+    }
+  }
+  return lastIndex;
+}

@@ -1,0 +1,445 @@
+/**
+ * Checks all data in a data directory.
+ *
+ * @module
+ */
+import { basename, dirname, join, resolve } from "node:path";
+import { describeIoError, errorCode } from "../../storage/common/errors.ts";
+import { readIfExists } from "../../storage/wal/durable_file.ts";
+import { FRAME, type FrameHead } from "../../storage/wal/format.ts";
+import { identityPath } from "../../storage/wal/identity.ts";
+import {
+  indexPath,
+  listIndexFiles,
+  listSegments,
+  segmentPath,
+} from "../../storage/wal/segment.ts";
+import {
+  decodeSegmentIndex,
+  membersIn,
+  type SegmentIndex,
+} from "../../storage/wal/segment_index.ts";
+import {
+  readShutdownMarker,
+  shutdownMarkerPath,
+} from "../../storage/wal/shutdown_marker.ts";
+import {
+  inspectSnapshot,
+  parseSnapshotName,
+} from "../../storage/wal/snapshots/snapshot_file.ts";
+import { GROUP_NAME } from "../../storage/wal/snapshots/store.ts";
+import { isRaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import type { StorageRepair, StoredGroup } from "../contracts/storage.ts";
+import type { GroupId, MemberId } from "../core/types.ts";
+import {
+  checkSegment,
+  type GroupTraces,
+  type Problem,
+  type SegmentReport,
+  withConf,
+} from "./check_segment.ts";
+import type { ProgressListener } from "./copy_group.ts";
+import {
+  type DirectoryOwner,
+  fileSize,
+  findLockHolder,
+  freeze,
+  MAX_ATTEMPTS,
+  openFrozen,
+  readOwner,
+  rebuildOwner,
+} from "./data_directory.ts";
+import type {
+  FrozenFileSystem,
+  UnreadableBlock,
+} from "./frozen_file_system.ts";
+import type { LogReplay } from "./replay.ts";
+
+/** Whether the directory can be opened. */
+export type DirectoryHealth =
+  | {
+    /** The directory can be opened. `problems` names each damaged group. */
+    readonly type: "opens";
+    /** Repairs that the next start will make. */
+    readonly repairs: readonly StorageRepair[];
+  }
+  | {
+    /** The directory cannot be opened. */
+    readonly type: "refused";
+    /** Error code. */
+    readonly code: RaftErrorCode;
+    /** Error message, with the file and the offset. */
+    readonly message: string;
+  };
+
+/** The result of {@linkcode verify}. */
+export interface Verification {
+  /** Path of the directory. */
+  readonly directory: string;
+  /** Id of the process that uses the directory, or `null`. */
+  readonly heldBy: number | null;
+  /** Number of checked segments. */
+  readonly segments: number;
+  /** Number of intact frames in the segments. */
+  readonly frames: number;
+  /** Number of records in the intact frames. */
+  readonly records: number;
+  /**
+   * Number of entries in the intact frames, including entries that were
+   * replaced later.
+   */
+  readonly entries: number;
+  /** Number of checked snapshots. */
+  readonly snapshots: number;
+  /**
+   * Groups that appear in intact data, ascending. Also contains groups that
+   * cannot be opened, but not those that were destroyed.
+   */
+  readonly groups: readonly GroupId[];
+  /** Number of bytes that were read. */
+  readonly bytes: number;
+  /** All damage and all leftovers. */
+  readonly problems: readonly Problem[];
+  /** Whether the directory can be opened. */
+  readonly verdict: DirectoryHealth;
+}
+
+/**
+ * Checks every checksum in every file. It changes nothing and takes no lock. If
+ * a member uses the directory, the result shows its state at one moment during
+ * the call.
+ *
+ * @throws {RangeError} If it is not a data directory.
+ * @throws Errors of the file system, for example if a subdirectory cannot be
+ *   listed.
+ */
+export async function verify(
+  directory: string,
+  progress?: ProgressListener,
+): Promise<Verification> {
+  const path = resolve(directory);
+  for (let attempt = 1;; attempt++) {
+    const heldBy = await findLockHolder(path);
+    const mayRetry = heldBy !== null && attempt < MAX_ATTEMPTS;
+    try {
+      const found = await verifyOnce(path, { heldBy, progress });
+      const isIntact = found.verdict.type === "opens" &&
+        found.problems.every(({ type }) => type === "leftover");
+      // Concurrent writes can make an intact log look damaged, so retry.
+      if (isIntact || !mayRetry) return found;
+    } catch (error) {
+      // A running host may have deleted a file meanwhile.
+      if (!mayRetry || errorCode(error) !== "ENOENT") throw error;
+    }
+  }
+}
+
+/** Options of {@linkcode verifyOnce}. */
+export interface VerifyOnceOptions {
+  /**
+   * Id of the process that may change the directory meanwhile, or `null`.
+   *
+   * @default {null}
+   */
+  readonly heldBy?: number | null | undefined;
+  /** Receives the number of bytes that were read. */
+  readonly progress?: ProgressListener | undefined;
+  /** Collects what the intact data reveals about each group. */
+  readonly traces?: GroupTraces | undefined;
+  /** Receives the intact records. */
+  readonly replay?: LogReplay | undefined;
+}
+
+/** Like {@linkcode verify}, but without retries. */
+export async function verifyOnce(
+  directory: string,
+  { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions =
+    {},
+): Promise<Verification> {
+  const fileSystem = await freeze(directory, heldBy);
+  const unreadable = new Map<string, UnreadableBlock>();
+  fileSystem.unreadable = unreadable;
+  const problems: Problem[] = [];
+  const place = { fileSystem, directory, problems, traces, replay };
+  const owner = await findOwner(place);
+  const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
+  let bytes = 0;
+  let snapshots = 0;
+  if (owner !== undefined) {
+    for await (const { size, ...report } of verifySegments(place, owner)) {
+      totals.segments++;
+      totals.frames += report.frames;
+      totals.records += report.records;
+      totals.entries += report.entries;
+      bytes += size;
+      progress?.(bytes);
+    }
+    await checkShutdownMarker(place, owner);
+    for await (const size of verifySnapshots(place, owner)) {
+      snapshots++;
+      bytes += size;
+      progress?.(bytes);
+    }
+  }
+  for (const { file, offset, why } of unreadable.values()) {
+    const what = `cannot be read: ${why}`;
+    problems.push({ file, offset, what, type: "damage" });
+  }
+  // From here on, unreadable blocks cause errors, as they do when a member
+  // opens the directory.
+  fileSystem.unreadable = undefined;
+  const { verdict, opened } = await tryOpen(directory, fileSystem);
+  const groups = [...traces.keys()].filter((group) => traces.get(group))
+    .sort((a, b) => a - b);
+  const counts = { ...totals, snapshots, groups, bytes };
+  const found = { directory, heldBy, ...counts, verdict };
+  if (opened === undefined) return { ...found, problems };
+  for (const { damage, group } of opened) {
+    if (damage === undefined) continue;
+    const what = `group ${group} does not start: ${damage.message}`;
+    problems.push({ ...toProblem(damage, directory), what });
+  }
+  const root = join(directory, "snapshots");
+  const classified = problems.map((problem): Problem => {
+    const folder = dirname(problem.file);
+    const isOfGroup = dirname(folder) !== root ||
+      opened.some(({ group }) => `${group}` === basename(folder));
+    return isOfGroup ? problem : { ...problem, type: "leftover" };
+  });
+  return { ...found, problems: classified };
+}
+
+/** The arguments that all checks share. */
+interface Place {
+  readonly fileSystem: FrozenFileSystem;
+  readonly directory: string;
+  readonly problems: Problem[];
+  readonly traces: GroupTraces;
+  readonly replay: LogReplay | undefined;
+}
+
+/**
+ * Reads the identity file. If it is damaged, returns the identity in the
+ * segments, so that all other files can be checked.
+ */
+async function findOwner(
+  { fileSystem, directory, problems }: Place,
+): Promise<DirectoryOwner | undefined> {
+  try {
+    return await readOwner(fileSystem, directory);
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+    problems.push(toProblem(error, identityPath(directory)));
+    if (error.code !== "corrupt") return undefined;
+    return await rebuildOwner(fileSystem, directory);
+  }
+}
+
+async function* verifySegments(
+  place: Place,
+  identity: DirectoryOwner,
+): AsyncGenerator<SegmentReport & { readonly size: number }> {
+  const { fileSystem, directory, problems, replay, traces } = place;
+  const { recordSeed } = identity;
+  const sequences = listSegments(fileSystem, directory);
+  const ends = new Map<string, FrameHead | undefined>();
+  let before: FrameHead | undefined;
+  let expected = sequences[0] ?? 1;
+  if (sequences.length === 0) {
+    problems.push(missing(directory, expected));
+  }
+  for (const sequence of sequences) {
+    if (expected < sequence) {
+      problems.push(missing(directory, expected, sequence - 1));
+      before = undefined;
+    }
+    expected = sequence + 1;
+    const path = segmentPath(directory, sequence);
+    const log = { fileSystem, identity, recordSeed, traces, replay };
+    const own = { ...log, path, sequence, before };
+    try {
+      const report = await checkSegment(own);
+      problems.push(...report.problems);
+      ends.set(indexPath(path), report.last);
+      before = report.last ?? before;
+      yield { ...report, size: fileSize(fileSystem, path) };
+    } catch (error) {
+      problems.push(unreadable(path, error, "damage"));
+      before = undefined;
+    }
+  }
+  const members = new Map<GroupId, MemberId | null>();
+  // Oldest first, so that each group's newest record wins.
+  for (const path of listIndexFiles(fileSystem, directory).sort()) {
+    if (!path.endsWith(".idx")) continue;
+    const index = await checkIndex(place, path, ends.get(path));
+    if (index === undefined) continue;
+    for (const [group, id] of membersIn(index)) members.set(group, id);
+  }
+  addMembers(traces, members);
+}
+
+/**
+ * Takes member ids from the index files, because the segment records that hold
+ * them may be damaged or missing.
+ */
+function addMembers(
+  traces: GroupTraces,
+  members: ReadonlyMap<GroupId, MemberId | null>,
+): void {
+  for (const [group, id] of members) {
+    const trace = traces.get(group);
+    if (id === null) {
+      if (trace === undefined) traces.set(group, null);
+    } else if (trace !== null && trace?.id === undefined) {
+      traces.set(group, { hasData: true, ...trace, id });
+    }
+  }
+}
+
+/**
+ * Checks an index file and returns its content. Returns `undefined` if it is
+ * damaged. The damage is harmless, because opening the directory rebuilds the
+ * file. `last` is the last intact frame of the segment.
+ */
+async function checkIndex(
+  { fileSystem, problems }: Place,
+  path: string,
+  last: FrameHead | undefined,
+): Promise<SegmentIndex | undefined> {
+  let bytes: Uint8Array | undefined;
+  try {
+    bytes = await readIfExists(fileSystem, path);
+  } catch (error) {
+    problems.push(unreadable(path, error, "leftover"));
+    return undefined;
+  }
+  if (bytes === undefined) return undefined;
+  const reading = decodeSegmentIndex(bytes);
+  const isIntact = reading.type === "valid" &&
+    (last?.type !== FRAME.sealed || reading.after.checksum === last.checksum);
+  if (isIntact) return reading;
+  const what = "the index of a segment is damaged, and will be rebuilt";
+  problems.push({ file: path, offset: 0, what, type: "leftover" });
+  return undefined;
+}
+
+/**
+ * Reports a range of missing segments as one problem. Otherwise one stray file
+ * with a large number could cause millions of problems.
+ */
+function missing(directory: string, first: number, last = first): Problem {
+  const file = segmentPath(directory, first);
+  const what = first === last
+    ? "the segment is missing"
+    : `the segments from here to ${segmentPath("", last)} are missing`;
+  return { file, offset: 0, what, type: "damage" };
+}
+
+/**
+ * Reports a read error as a problem.
+ *
+ * @throws The given error if it has no `code`, or if the file no longer exists.
+ *   A running member may have removed the file.
+ */
+function unreadable(
+  file: string,
+  error: unknown,
+  type: Problem["type"],
+): Problem {
+  const code = errorCode(error);
+  if (code === undefined || code === "ENOENT") throw error;
+  const what = `cannot be read: ${describeIoError(error)}`;
+  return { file, offset: 0, what, type };
+}
+
+/**
+ * Checks that the clean-shutdown marker is intact. `tryOpen` checks that the
+ * log ends at the recorded position.
+ */
+async function checkShutdownMarker(
+  { fileSystem, directory, problems }: Place,
+  identity: DirectoryOwner,
+): Promise<void> {
+  try {
+    await readShutdownMarker({ fileSystem, directory, identity });
+  } catch (error) {
+    problems.push(toProblem(error, shutdownMarkerPath(directory)));
+  }
+}
+
+async function* verifySnapshots(
+  { fileSystem, directory, problems, traces }: Place,
+  { storageId }: DirectoryOwner,
+): AsyncGenerator<number> {
+  const root = join(directory, "snapshots");
+  for (const folder of namesIn(fileSystem, root)) {
+    const own = join(root, folder);
+    const group = Number(folder);
+    if (GROUP_NAME.test(folder) && !traces.has(group)) {
+      traces.set(group, { hasData: true });
+    }
+    const owner = { storageId, group, directory: own };
+    for (const text of namesIn(fileSystem, own)) {
+      const file = join(own, text);
+      if (text.endsWith(".damaged")) {
+        const what = "a damaged snapshot that was set aside earlier";
+        problems.push({ file, offset: 0, what, type: "leftover" });
+      }
+      const name = parseSnapshotName(text);
+      if (name === undefined) continue;
+      try {
+        const found = await inspectSnapshot(fileSystem, owner, name);
+        const trace = traces.get(group);
+        if (found.state === "damaged") {
+          problems.push(toProblem(found.problem, file));
+        } else if (trace) traces.set(group, withConf(trace, found.meta));
+        yield fileSize(fileSystem, file);
+      } catch (error) {
+        problems.push(toProblem(error, file));
+      }
+    }
+  }
+}
+
+function namesIn(
+  fileSystem: FrozenFileSystem,
+  folder: string,
+): readonly string[] {
+  try {
+    return [...fileSystem.list(folder)].sort();
+  } catch (error) {
+    // The path may be a file instead of a directory. `tryOpen` reports that.
+    if (["ENOENT", "ENOTDIR"].includes(errorCode(error) ?? "")) return [];
+    throw error;
+  }
+}
+
+/** Returns whether a host could open the directory, and its groups if so. */
+async function tryOpen(
+  directory: string,
+  fileSystem: FrozenFileSystem,
+): Promise<
+  {
+    readonly verdict: DirectoryHealth;
+    readonly opened?: readonly StoredGroup[];
+  }
+> {
+  try {
+    const log = await openFrozen(directory, fileSystem, { asHost: true });
+    const { storage, opened } = log;
+    await storage.close();
+    const verdict = { type: "opens", repairs: opened.repairs } as const;
+    return { verdict, opened: opened.groups };
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+    const { code, message } = error;
+    return { verdict: { type: "refused", code, message } };
+  }
+}
+
+function toProblem(error: unknown, path: string): Problem {
+  if (!isRaftError(error)) return unreadable(path, error, "damage");
+  const { file = path, message: what, offset = 0 } = error;
+  return { file, offset, what, type: "damage" };
+}

@@ -1,0 +1,378 @@
+/** Tests of the options `restore` and `forceNewCluster` of `startMember`. */
+import { Buffer } from "node:buffer";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
+import { ToolError } from "@balsa/raft/recovery";
+import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect.ts";
+import type {
+  KvAnswer,
+  KvCommand,
+  KvQuery,
+  KvResult,
+} from "@balsa/raft/machines/kv";
+import {
+  addressOf,
+  contents,
+  fill,
+  fingerprint,
+  initialMembers,
+  type KvGroup,
+  type Site,
+  withSite,
+} from "../../support/recovery/support.ts";
+
+type Options = Partial<
+  ServerMemberOptions<KvCommand, KvResult, KvQuery, KvAnswer>
+>;
+
+/** Starts member 4 of the deployment "orders-2" in the directory "data". */
+function start(site: Site, options: Options): Promise<KvGroup> {
+  return startMember({
+    log: false,
+    id: 4,
+    members: [{ id: 4, address: addressOf(4) }],
+    directory: site.path("data"),
+    deployment: "orders-2",
+    machine: new KvMachine(),
+    transport: site.network.transport(),
+    tuning: { tickMs: 10 },
+    limits: { timeoutMs: 20_000 },
+    ...options,
+  });
+}
+
+/**
+ * Starts the member and writes `count` keys. Returns the total number of keys.
+ */
+async function run(
+  site: Site,
+  options: Options,
+  prefix = "",
+  count = 0,
+): Promise<number> {
+  const group = await start(site, options);
+  try {
+    await fill(group, prefix, count);
+    return (await contents(group)).size;
+  } finally {
+    await group.stop();
+  }
+}
+
+/** Writes a backup with three keys, and returns the option for it. */
+async function makeBackup(site: Site): Promise<Options> {
+  const old = await site.start("old", "orders", {
+    id: 1,
+    members: initialMembers(1),
+  });
+  await fill(old.group, "old", 3);
+  const { chunks } = await old.group.backup();
+  const parts: Uint8Array[] = [];
+  for await (const chunk of chunks()) parts.push(chunk);
+  writeFileSync(site.path("backup"), Buffer.concat(parts));
+  await site.stop(old);
+  return { recovery: { restore: { file: site.path("backup") } } };
+}
+
+/**
+ * Starts two members, writes three keys and stops both members. The directory
+ * of member 1 is "data". Returns the option that turns it into a new cluster.
+ */
+async function makeSurvivor(site: Site): Promise<Options> {
+  const members = initialMembers(2);
+  const one = await site.start("data", "orders", { id: 1, members });
+  const two = await site.start("lost", "orders", { id: 2, members });
+  await fill(one.group, "old", 3);
+  await site.stop(two, one);
+  const { storageId } = await inspect(site.path("data"));
+  return { recovery: { forceNewCluster: { storageId } } };
+}
+
+/** Returns the names of the site's files that begin with "data". */
+function dataNames(site: Site): string[] {
+  return readdirSync(site.directory).sort()
+    .filter((name) => name.startsWith("data"));
+}
+
+describe("startMember() with restore", () => {
+  it("restores the backup only on the first start", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      assertEquals(await run(site, options, "new", 2), 5);
+      const { storageId } = await inspect(site.path("data"));
+      rmSync(site.path("backup"));
+      assertEquals(await run(site, options), 5);
+      assertEquals((await inspect(site.path("data"))).storageId, storageId);
+    }));
+
+  it("restores the servers, and lets their witness join", () =>
+    withSite(async (site) => {
+      const backup = await makeBackup(site);
+      const members = [
+        { address: addressOf(4), role: "witness" },
+        addressOf(5),
+        addressOf(6),
+      ] as const;
+      const startAt = (host: number, options: Options) =>
+        start(site, {
+          id: undefined,
+          address: addressOf(host),
+          members,
+          directory: site.path(`data-${host}`),
+          ...options,
+        });
+      await assertRejects(() => startAt(4, backup), RangeError, "witness");
+      await assertRejects(
+        () => startAt(5, { ...backup, id: 2 }),
+        RangeError,
+        "witness",
+      );
+      const groups = await Promise.all([
+        startAt(4, { machine: undefined }),
+        startAt(5, backup),
+        startAt(6, backup),
+      ]);
+      try {
+        const [witness, server] = groups;
+        assertEquals((await contents(server)).size, 3);
+        assertEquals(server.status().conf.witnesses, [witness.id]);
+      } finally {
+        await Promise.all(groups.map((group) => group.stop()));
+      }
+    }));
+
+  it("starts a cluster of several members", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
+      const groups = await Promise.all(members.map(({ id }) => {
+        const directory = site.path(`data-${id}`);
+        return start(site, { ...options, id, members, directory });
+      }));
+      try {
+        const sizes = groups.map(async (group) => (await contents(group)).size);
+        assertEquals(await Promise.all(sizes), [3, 3, 3]);
+      } finally {
+        await Promise.all(groups.map((group) => group.stop()));
+      }
+    }));
+
+  it("does not let a member rejoin after it has lost its data", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
+      const startOne = (id: number) => {
+        const directory = site.path(`data-${id}`);
+        return start(site, { ...options, id, members, directory });
+      };
+      const groups = await Promise.all([4, 5, 6].map(startOne));
+      const [first, , last] = groups;
+      assert(first !== undefined && last !== undefined);
+      try {
+        await fill(first, "new", 2);
+        assertEquals((await contents(last)).size, 5);
+        for await (const _ of first.events()) {
+          // The group has recorded the directory of each member.
+          if (first.status().conf.storageIds.length === 3) break;
+        }
+        await last.stop();
+        site.destroy("data-6");
+        const again = await startOne(6);
+        groups.push(again);
+        const reason = await again.closed;
+        assertEquals(reason.code, "replacedDisk");
+        assertEquals((await contents(first)).size, 5);
+      } finally {
+        await Promise.all(groups.map((group) => group.stop()));
+      }
+    }));
+
+  it("prevents two members from forming a second group by restoring the backup again", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
+      const startOne = (id: number) => {
+        const directory = site.path(`data-${id}`);
+        return start(site, { ...options, id, members, directory });
+      };
+      const groups = await Promise.all([4, 5, 6].map(startOne));
+      await Promise.all(groups.map((group) => group.ready));
+      await Promise.all(groups.map((group) => group.stop()));
+      for (const id of [4, 5]) site.destroy(`data-${id}`);
+      const again = await Promise.all([4, 5].map(startOne));
+      try {
+        for (const group of again) {
+          const query = { type: "get", key: "any" } as const;
+          await assertRejects(() => group.read(query, { timeoutMs: 500 }));
+          assertEquals(group.status().leader, null);
+          const [reason = ""] = group.explain().reasons;
+          assertStringIncludes(reason, "cannot bootstrap without");
+        }
+      } finally {
+        await Promise.all(again.map((group) => group.stop()));
+      }
+    }));
+
+  it("removes directories left behind by killed processes", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      mkdirSync(site.path("data.part-20261121T115045"));
+      writeFileSync(site.path("data.part-20261121T115045/0.wal"), "unfinished");
+      mkdirSync(site.path("data.new-20261121T115046"));
+      writeFileSync(site.path("data.new-20261121T115046/0.wal"), "finished");
+      mkdirSync(site.path("data.part-mine"));
+      assertEquals(await run(site, options), 3);
+      assertEquals(dataNames(site), ["data", "data.part-mine"]);
+    }));
+
+  it("never creates an empty group if the directory lacks the group's data", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const other = await start(site, { group: 2 });
+      await other.stop();
+      const error = await assertRejects(() => run(site, options), ToolError);
+      assertStringIncludes(error.message, "it has no data of group 1");
+      rmSync(site.path("data"), { recursive: true });
+      mkdirSync(site.path("data"));
+      writeFileSync(site.path("data/notes"), "mine");
+      await assertRejects(() => run(site, options), RangeError, "identity");
+      assertEquals(readdirSync(site.path("data")), ["notes"]);
+    }));
+
+  it("refuses a missing directory whose replacement was interrupted", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      mkdirSync(site.path("data.before-repair-20261121T115045"));
+      mkdirSync(site.path("data.new-20261121T115045"));
+      await assertRejects(
+        () => run(site, options),
+        ToolError,
+        "was interrupted",
+      );
+      assertEquals(existsSync(site.path("data")), false);
+    }));
+
+  it("writes nothing if another option is invalid", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const { restore } = { ...options.recovery };
+      const wrong: readonly (readonly [object, string])[] = [
+        [{ tuning: { electionTicks: "10" } }, "electionTicks"],
+        [{ join: true }, "`join` is true"],
+        [{ members: undefined }, "not a list that contains member 4"],
+        [{ members: [{ id: 4, address: "" }] }, "members[0].address"],
+        [
+          { recovery: { restore, forceNewCluster: { storageId: "" } } },
+          "`forceNewCluster` is set",
+        ],
+        [
+          { recovery: { restore: { ...restore, files: 1 } } },
+          'there is no option "recovery.restore.files"',
+        ],
+      ];
+      for (const [more, message] of wrong) {
+        const error = await assertRejects(
+          () => start(site, { ...options, ...more }),
+          Error,
+        );
+        assertStringIncludes(error.message, message);
+        assertEquals(dataNames(site), []);
+      }
+    }));
+});
+
+describe("startMember() with forceNewCluster", () => {
+  it("forces a new cluster only on the first start", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      assertEquals(await run(site, options, "new", 2), 5);
+      const { deployment, storageId } = await inspect(site.path("data"));
+      assertEquals(deployment, "orders-2");
+      assertNotEquals(
+        storageId,
+        options.recovery?.forceNewCluster?.storageId,
+      );
+      assertEquals(await run(site, options), 5);
+      assertEquals((await inspect(site.path("data"))).storageId, storageId);
+      assertEquals(dataNames(site).length, 2, "the old directory is kept once");
+    }));
+
+  it("changes nothing if the directory has another storage id", () =>
+    withSite(async (site) => {
+      await makeSurvivor(site);
+      const before = fingerprint(site.path("data"));
+      const storageId = "0".repeat(32);
+      const error = await assertRejects(
+        () => start(site, { recovery: { forceNewCluster: { storageId } } }),
+        ToolError,
+      );
+      assertStringIncludes(error.message, `expected ${storageId}`);
+      assertEquals(fingerprint(site.path("data")), before);
+      assertEquals(dataNames(site), ["data"]);
+    }));
+
+  it("changes nothing if the deployment name or member id is reused", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      const before = fingerprint(site.path("data"));
+      const same = { ...options, deployment: "orders" };
+      await assertRejects(() => start(site, same), ToolError, "a new name");
+      const used = { ...options, id: 2, members: initialMembers(2) };
+      await assertRejects(() => start(site, used), RangeError, "is not new");
+      assertEquals(fingerprint(site.path("data")), before);
+      assertEquals(dataNames(site), ["data"]);
+    }));
+
+  it("refuses a copy of the old directory", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      site.copy("data", "copy");
+      await run(site, options, "new", 2);
+      site.destroy("data");
+      renameSync(site.path("copy"), site.path("data"));
+      await assertRejects(() => run(site, options), ToolError, "already done");
+      assertEquals((await inspect(site.path("data"))).deployment, "orders");
+    }));
+
+  it("never creates an empty group if the directory is missing", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      renameSync(site.path("data"), site.path("moved"));
+      await assertRejects(() => start(site, options), RangeError, "data");
+      assertEquals(dataNames(site), []);
+    }));
+
+  it("starts over from the old directory after an interrupted replacement", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      site.copy("data", "copy");
+      await forceNewCluster({
+        directory: site.path("copy"),
+        groups: [{ group: 1, id: 4 }],
+        deployment: "orders-2",
+      });
+      // The process has renamed the old directory, but not the new one.
+      const stamp = "20261121T115045";
+      renameSync(site.path("data"), site.path(`data.before-force-${stamp}`));
+      renameSync(site.path("copy"), site.path(`data.new-${stamp}`));
+      assertEquals(await run(site, options), 3);
+      assertEquals(dataNames(site).length, 2);
+    }));
+});

@@ -1,0 +1,270 @@
+/** Checks the code that runs in a Worker, with stubs for its objects. */
+import { describe, it } from "node:test";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import * as z from "zod";
+import { defineMachine, RaftError } from "../../../mod.ts";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { encodeFailure } from "../../../src/durable_object/encoding.ts";
+import {
+  durableGroup,
+  durableWitness,
+} from "../../../src/durable_object/mod.ts";
+import { withToken } from "../../../transports/websocket/token.ts";
+import { bomb } from "../../support/bomb.ts";
+import { assertMentions } from "../../support/messages.ts";
+
+const machine = defineMachine({
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+});
+const withTasks = defineMachine({
+  state: { sent: 0 },
+  tasks: { mail: { input: z.string(), report: "mailed" }, ping: {} },
+  commands: { mailed: { input: z.int(), run: (state, n) => state.sent += n } },
+  queries: { sent: (state) => state.sent },
+});
+const GROUP = { machine, members: ["weur", "enam", "wnam"] };
+const secret = "s".repeat(32);
+const WITNESS = { address: "wss://w.example/raft", role: "witness" } as const;
+const SERVERS = ["wss://a.example/raft", "wss://b.example/raft"];
+
+/** Each object responds with its name and its location hint. */
+const env = {
+  MEMBER: {
+    idFromName: (name: string) => name,
+    get: (name: string, options: object) => ({
+      balsaWake: () => "ticket",
+      fetch: () => Response.json({ name, ...options }),
+    }),
+  },
+};
+const upgrade = (url: string, own = secret) =>
+  new Request(withToken(url, own), { headers: { upgrade: "websocket" } });
+
+describe("durableGroup", () => {
+  const mistakes: [string, object, string][] = [
+    ["lease reads", { tuning: { leaseReads: true } }, "leaseReads"],
+    ["a shared machine", { machine: machine() }, "its own machine"],
+    ["an unknown region", { members: ["europe"] }, "weur"],
+    ["a repeated name", { members: ["weur", "weur"] }, "weur-2"],
+    [
+      "a server that cannot connect back",
+      { members: ["weur", ...SERVERS] },
+      "url",
+    ],
+    ["a public URL without a secret", { url: "wss://w.example" }, "secret"],
+    ["a missing binding", { binding: "COUNTER" }, "env.COUNTER"],
+    ["tasks without functions", { machine: withTasks }, "task mail"],
+    [
+      "a task without a function",
+      { machine: withTasks, work: { mail: () => 1 } },
+      "task ping",
+    ],
+    ["functions without tasks", { work: {} }, "no tasks"],
+    ["a misplaced option", { timeoutMs: 5 }, "limits.timeoutMs"],
+  ];
+  for (const [name, options, fact] of mistakes) {
+    it(`refuses ${name}`, () => {
+      const { message } = assertThrows(
+        () => durableGroup({ ...GROUP, ...options }).connect(env),
+        Error,
+      );
+      assertMentions(message, fact);
+    });
+  }
+
+  it("types the functions of tasks, which can use env and the member", () => {
+    const { members } = GROUP;
+    const group = durableGroup((own: typeof env & { PRICE: number }) => ({
+      members,
+      machine: withTasks,
+      work: {
+        mail: async (to, { attempt, member }) =>
+          to.length * attempt * own.PRICE + await member.queries.sent(),
+        ping: () => {},
+      },
+    }));
+    group.connect({ ...env, PRICE: 1 }).commands.mailed satisfies unknown;
+    durableGroup({
+      members,
+      machine: withTasks,
+      // @ts-expect-error: `mailed` takes a number
+      work: { mail: (to) => to, ping: () => {} },
+    });
+  });
+
+  it("rejects non-plain input, and requires client and sequence together", async () => {
+    const { commands, propose } = durableGroup(GROUP).connect(env);
+    const call = { name: "add", input: 1 } as const;
+    await assertRejects(() => propose(call, { sequence: 1 }), TypeError);
+    await assertRejects(() => propose(call, { client: "c" }), TypeError);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(Object(() => 1)),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("refuses live queries, and names the alternative", () => {
+    const work = { mail: () => 1, ping: () => {} };
+    const group = durableGroup({ ...GROUP, machine: withTasks, work });
+    const { live } = Object(group.connect(env));
+    const { code, message } = assertThrows(() => live.sent(), RaftError);
+    assertEquals(code, "unsupported");
+    assertMentions(message, "rpcApp");
+  });
+
+  it("refuses the calls of operators", async () => {
+    const { propose, read } = durableGroup(GROUP).connect(env);
+    for (
+      const [send, name] of [[propose, "$repair"], [read, "$scan"]] as const
+    ) {
+      const { code } = await assertRejects(
+        () => send({ name } as never),
+        RaftError,
+      );
+      assertEquals(code, "invalidCommand");
+    }
+  });
+
+  it("stops input with shared references at the size limit", async () => {
+    const { commands } = durableGroup(GROUP).connect(env);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(bomb()),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "notAppended"]);
+  });
+
+  it("keeps the outcome unknown if a response is lost and the retry is refused", async () => {
+    const refusal = new RaftError("tooLarge", "Cannot propose", {
+      outcome: "notAppended",
+    });
+    const responses = [
+      () => Promise.resolve(encodeCbor({ value: 1 })), // the commit index
+      () => Promise.reject(new Error("Network connection lost")),
+      () => Promise.resolve(encodeFailure(refusal)),
+    ];
+    const get = () => ({ balsaCall: () => responses.shift()?.() });
+    const { commands } = durableGroup(GROUP).connect({
+      MEMBER: { ...env.MEMBER, get },
+    });
+    const { code, outcome } = await assertRejects(
+      () => commands.add(1, { idempotencyKey: "k" }),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "unknown"]);
+  });
+
+  it("forwards a peer's socket only if the peer has the secret", async () => {
+    const { fetch } = durableGroup({
+      ...GROUP,
+      members: ["weur-2", ...SERVERS],
+      secret,
+      url: "wss://w.example/raft",
+    });
+    const response = await fetch(upgrade("https://w.example/raft/weur-2"), env);
+    assertEquals(await response.json(), {
+      name: "weur-2",
+      locationHint: "weur",
+    });
+    for (
+      const [name, own, status] of [["weur-3", secret, 200], [
+        "registry",
+        secret,
+        404,
+      ], ["weur-2", "wrong", 403]] as const
+    ) {
+      assertEquals(
+        (await fetch(upgrade(`https://w.example/raft/${name}`, own), env))
+          .status,
+        status,
+      );
+    }
+    assertEquals(
+      (await fetch(new Request("https://w.example/raft/weur-2"), env)).status,
+      426,
+    );
+    assertEquals(
+      (await durableGroup(GROUP).fetch(upgrade("https://w.example/weur"), env))
+        .status,
+      404,
+    );
+  });
+});
+
+describe("The URL token", () => {
+  const url = "wss://w.example/raft";
+  const names = ["weur", "enam", "weur-2", "weur-20", "oc-7"];
+  const group = durableGroup({
+    ...GROUP,
+    members: ["weur", "enam", ...SERVERS],
+    secret,
+    url,
+  });
+  const witness = durableWitness({ secret, members: [...SERVERS, WITNESS] });
+  const tokenFor = (address: string) =>
+    new URL(withToken(address, secret)).search;
+
+  /** Returns the names of the objects that a request reaches. */
+  async function reached(
+    { fetch }: Pick<typeof witness, "fetch">,
+    path: string,
+  ) {
+    const called: string[] = [];
+    const get = (name: string) => {
+      called.push(name);
+      return env.MEMBER.get(name, {});
+    };
+    const headers = { upgrade: "websocket" };
+    const request = new Request(`https://w.example${path}`, { headers });
+    await fetch(request, { MEMBER: { ...env.MEMBER, get } });
+    return called;
+  }
+
+  it("reaches only its own object, even one that has joined under another URL", async () => {
+    for (const base of [url, "wss://old.example"]) {
+      for (const own of names) {
+        for (const name of [...names, "registry"]) {
+          const path = `/raft/${name}${tokenFor(`${base}/${own}`)}`;
+          assertEquals(await reached(group, path), name === own ? [own] : []);
+        }
+      }
+    }
+  });
+
+  it("of a server reaches no object", async () => {
+    for (const token of SERVERS.map(tokenFor)) {
+      assertEquals(await reached(group, `/raft/weur${token}`), []);
+      assertEquals(await reached(witness, `/raft${token}`), []);
+    }
+  });
+
+  it("cannot be changed to name another object", async () => {
+    const [own = "", other = ""] = ["weur-2", "weur-20"]
+      .map((name) => tokenFor(`${url}/${name}`));
+    for (let at = own.indexOf("=") + 3; at <= own.length; at++) {
+      const mixed = own.slice(0, at) + other.slice(at);
+      assertEquals(await reached(group, `/raft/weur-20${mixed}`), []);
+    }
+  });
+});
+
+describe("durableWitness", () => {
+  const open = (options: object) =>
+    durableWitness({ secret, members: [...SERVERS, WITNESS], ...options })
+      .fetch(upgrade(WITNESS.address), env);
+
+  it("requires a secret, and must be listed in members", async () => {
+    await assertRejects(() => open({ secret: undefined }), TypeError, "secret");
+    await assertRejects(() => open({ members: SERVERS }), RangeError, "role");
+  });
+
+  it("has one object for each deployment", async () => {
+    const response = await open({ deployment: "restored", locationHint: "oc" });
+    assertEquals(await response.json(), {
+      name: `restored ${WITNESS.address}`,
+      locationHint: "oc",
+    });
+  });
+});
