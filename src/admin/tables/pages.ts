@@ -28,7 +28,10 @@ import {
 } from "../../machines/define/store/keys.ts";
 import { type Row, versionOf } from "../../machines/define/store/records.ts";
 import { FIELDS } from "../../machines/define/store/store.ts";
-import { type Timer, TIMERS } from "../../machines/define/timers/timers.ts";
+import {
+  type TimerRow,
+  TIMERS,
+} from "../../machines/define/timers/timer_table.ts";
 import { Problem } from "../problem.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
 
@@ -62,7 +65,7 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
   actions: ["retry", "cancel"],
   describe(key, timer) {
     const [dueAt, id] = key as [number, string];
-    const [name, raw, , error] = timer as Timer;
+    const [name, raw, , error] = timer as TimerRow;
     const input = raw === undefined ? raw : toExactJson(raw);
     // Unlike `toISOString`, this does not throw beyond the range of dates.
     const due = new Date(dueAt).toJSON();

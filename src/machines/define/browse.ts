@@ -13,12 +13,12 @@ import { type Bounds, decodeKey } from "./store/keys.ts";
 import type { Row } from "./store/records.ts";
 import { FIELDS, type Tables } from "./store/store.ts";
 import {
-  countCrashes,
   isSetAside,
   readAttempts,
-  type Timer,
+  type TimerRow,
   TIMERS,
-} from "./timers/timers.ts";
+} from "./timers/timer_table.ts";
+import { countCrashes } from "./timers/timers.ts";
 
 /** The query behind {@linkcode listTables}. */
 export const LIST_TABLES = "$tables";
@@ -123,7 +123,7 @@ function inspectTimer(
   term: Term = Infinity,
 ): TimerStatus {
   const [dueAt, id] = decodeKey(key) as [number, string];
-  const [name, , failures] = decodeOwnCbor(row.value) as Timer;
+  const [name, , failures] = decodeOwnCbor(row.value) as TimerRow;
   const state = isSetAside(store, [name, dueAt, id]) ? "set aside" : "waiting";
   if (!release?.tasks.has(name)) {
     const kind = release?.commands.has(name) ? "command" : undefined;

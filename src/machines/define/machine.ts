@@ -50,7 +50,8 @@ import {
 import type { Guard } from "./guard/guard.ts";
 import { isOverLimit, WorkBudget } from "./guard/work_budget.ts";
 import { planExpiry } from "./idempotency.ts";
-import { Fork, type ForkSource } from "./leader/fork.ts";
+import { Fork } from "./leader/fork.ts";
+import type { ForkSource } from "./leader/fork_state.ts";
 import { findLimit } from "./leader/growth.ts";
 import { TaskRunner } from "./leader/task_runner.ts";
 import { TimerPlanner } from "./leader/timer_planner.ts";
@@ -71,7 +72,7 @@ import {
   Subscriptions,
 } from "./store/subscriptions.ts";
 import { containsBytes, copyAsCbor, copyValue } from "./store/values.ts";
-import { measureRetries } from "./timers/timers.ts";
+import { measureRetries } from "./timers/timer_table.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
 /** Copying an answer, and encoding it as JSON, cannot be interrupted. */

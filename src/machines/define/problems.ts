@@ -12,7 +12,7 @@ import type { Release } from "./releases/release.ts";
 import { isStamped } from "./releases/stamp.ts";
 import { decodeKey } from "./store/keys.ts";
 import { FIELDS, type Store } from "./store/store.ts";
-import { findFailedTimers, listSetAside } from "./timers/timers.ts";
+import { findFailedTimers, listSetAside } from "./timers/timer_problems.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
 /** An incident leaves no trace in the state, so it is listed until it stops recurring. */

@@ -243,6 +243,16 @@ const simulatorOrder: readonly string[] = [
   "base/",
 ];
 
+/** The folders of defined machines, from the highest layer to the lowest. */
+const defineOrder: readonly string[] = [
+  "leader/",
+  "releases/",
+  "timers/",
+  "state/",
+  "guard/",
+  "store/",
+];
+
 /** Caches and guards whose entries only their own module creates and uses. */
 const privateRegistries: readonly string[] = [
   "src/admin/backup_handover.ts LISTENING",
@@ -388,6 +398,17 @@ describe("Module graph", () => {
 
   it("has no import cycle between files, including type-only imports", () => {
     assertEquals(findCycles((path) => path), []);
+  });
+
+  it("has no imports from lower to higher layers in defined machines", () => {
+    const levelOf = (path: string) =>
+      defineOrder.findIndex((it) =>
+        path.startsWith(`src/machines/define/${it}`)
+      );
+    const upward = graph.imports.filter(({ from, to }) =>
+      levelOf(to) >= 0 && levelOf(to) < levelOf(from)
+    );
+    assertEquals(upward.map(describeImport), []);
   });
 
   it("has no imports from lower to higher layers in the simulator", () => {

@@ -16,7 +16,7 @@ import { describeFound } from "../../../util/describe_value.ts";
 import { PRICE, type WorkBudget } from "../guard/work_budget.ts";
 import type { Release } from "../releases/release.ts";
 import { encodeBriefly } from "../store/values.ts";
-import type { Timers } from "../timers/timers.ts";
+import type { TimerTable } from "../timers/timer_table.ts";
 import type { CommandContext } from "../types.ts";
 
 /** Where a call runs, and how large its effect may be. */
@@ -36,7 +36,7 @@ export class CallContext {
   /** Its methods are bound, so that a handler can destructure it. */
   readonly ctx: CommandContext<unknown, unknown>;
   readonly #release: Release;
-  readonly #timers: Timers;
+  readonly #timers: TimerTable;
   readonly #budget: WorkBudget;
   readonly #maxInputBytes: number;
   #timerCount = 0;
@@ -44,7 +44,7 @@ export class CallContext {
 
   constructor(
     release: Release,
-    timers: Timers,
+    timers: TimerTable,
     { id, maxBytes, term }: Place,
     caller: string | undefined,
     budget: WorkBudget,

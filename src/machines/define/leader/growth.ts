@@ -18,7 +18,7 @@ import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { measureKeys } from "../idempotency.ts";
 import { FIELDS, isInternal, type Tables, type Write } from "../store/store.ts";
-import { RETRY_BYTES, type Timer, TIMERS } from "../timers/timers.ts";
+import { RETRY_BYTES, type TimerRow, TIMERS } from "../timers/timer_table.ts";
 
 /** The part of the reserve that each stage may use. */
 const STAGES = { new: 0, mixed: 0.2, update: 0.4, result: 0.6, timer: 1 };
@@ -78,7 +78,7 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
   if (value === undefined) return 0;
   if (table === TIMERS) {
     // Without its id and its failures, a timer that restarts itself keeps its size.
-    const [name, input] = decodeCbor(value) as Timer;
+    const [name, input] = decodeCbor(value) as TimerRow;
     const bytes = encodeCborBriefly([name, input], Infinity);
     return RETRY_BYTES + measureRecord("", bytes);
   }

@@ -1,5 +1,5 @@
 /**
- * Performs the tasks of a defined machine on its leader.
+ * Decides which tasks of a defined machine its leader starts, settles or hands back.
  *
  * A task is a timer that names a function of `member.work` instead of a command.
  * The leader commits an attempt, calls the function, and then commits the outcome.
@@ -12,8 +12,6 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../../codec/cbor.ts";
-import { MAX_INPUT_VALUES, SizeMeter } from "../../../codec/value_size.ts";
 import type { TaskHost } from "../../../contracts/machine_internals.ts";
 import type { NamedCall } from "../../../contracts/named_calls.ts";
 import type { Problem } from "../../../contracts/problems.ts";
@@ -23,20 +21,18 @@ import { runDetached } from "../../../util/async_context.ts";
 import { ATTEMPT, SETTLE } from "../calls.ts";
 import type { Release, Task } from "../releases/release.ts";
 import type { Store } from "../store/store.ts";
-import { encodeBriefly } from "../store/values.ts";
+import { listLateTasks } from "../timers/timer_problems.ts";
 import {
-  abbreviate,
-  countCrashes,
   isSetAside,
   readAttempts,
   readTimer,
   scheduledTimers,
-  type Settlement,
-} from "../timers/timers.ts";
+} from "../timers/timer_table.ts";
+import { countCrashes, type Settlement } from "../timers/timers.ts";
+import { type Outcome, performTask, type TaskCall } from "./perform_task.ts";
 
-/** Together, these limit the results that the host hashes in `dueCommands`. */
+/** Limits the results that the host hashes in `dueCommands`. */
 const MAX_SETTLEMENTS = 32;
-const MAX_RESULT_BYTES = 64 << 10;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
 const SUSPECT_ATTEMPTS = 2;
 /**
@@ -46,28 +42,26 @@ const SUSPECT_ATTEMPTS = 2;
 const STAGGER_MS = 1_000;
 /** The time that a member gets to call `work` after its start. */
 const ATTACH_MS = 10_000;
-const LATE_MS = 300_000;
 /** Another group of the host may make room for a result, which wakes nobody. */
 const ROOM_POLL_MS = 60_000;
 
-type Outcome = Omit<Settlement, "id" | "attempt">;
-
 /** An attempt that this member has begun, until its outcome is applied. */
-interface Run {
-  readonly name: string;
-  readonly task: Task;
-  readonly attempt: number;
+interface Run extends TaskCall {
   /** No other suspect starts before this time on the clock of `dueCommands`. */
   readonly aloneUntil: number;
-  readonly controller: AbortController;
   /** False while the function waits for its turn, which its timeout excludes. */
   isStarted: boolean;
   deadline?: number;
   outcome?: Outcome;
 }
 
+type Slot = Pick<Run, "id" | "name" | "task" | "aloneUntil">;
+
 /** `waitMs` is `Infinity` if only an applied command can change the plan. */
 interface Plan {
+  readonly store: Store;
+  readonly now: number;
+  readonly term: Term;
   readonly requests: NamedCall[];
   waitMs: number;
   /** True if no further suspect may start. */
@@ -158,6 +152,9 @@ export class TaskRunner {
   plan(store: Store, now: number, term: Term): Plan {
     const open = new Set<string>();
     const plan: Plan = {
+      store,
+      now,
+      term,
       requests: [],
       waitMs: Infinity,
       hasSuspect: false,
@@ -165,10 +162,10 @@ export class TaskRunner {
     };
     this.#isCheckRequested = false;
     const isLeader = term === this.#lead?.term;
-    if (isLeader) this.#reviewRuns(store, now, term, plan);
+    if (isLeader) this.#reviewRuns(plan);
     else if (this.#lead?.signal.aborted) this.#runs.clear();
-    for (const name of this.#release.tasks.keys()) {
-      if (isLeader || this.#host) this.#fillSlots(store, name, now, term, plan);
+    for (const [name, task] of this.#release.tasks) {
+      if (isLeader || this.#host) this.#fillSlots(plan, name, task);
     }
     if (!isLeader) open.clear();
     this.#open = open;
@@ -185,41 +182,25 @@ export class TaskRunner {
         "the machine has tasks, which will not run while this member leads: call member.work() on every member";
       yield { code: "noTaskWorker", message };
     }
-    for (const name of tasks.keys()) {
-      for (const [dueAt, id] of scheduledTimers(store, name)) {
-        const [count, , excuse] = readAttempts(store, id);
-        if (count > 0 && excuse !== "storeFull") continue;
-        if (count === 0 && now < dueAt + LATE_MS) break;
-        const message = excuse
-          ? `the result of a task ${name} waits for room in the store: delete data, add memory or raise limits.maxStateBytes`
-          : `a task ${name} has been due for more than 5 minutes: raise its concurrency, or lower its timeoutMs`;
-        yield { code: "taskLate", subject: name, message };
-        break;
-      }
-    }
+    yield* listLateTasks(store, tasks, now);
   }
 
-  #fillSlots(
-    store: Store,
-    name: string,
-    now: number,
-    term: Term,
-    plan: Plan,
-  ): void {
-    const task = this.#release.tasks.get(name) as Task;
+  #mayBegin(term: Term): boolean {
+    const isLeaving = term === this.#lead?.term && this.#isLeaving;
+    return !isLeaving && this.#onDrained.length === 0;
+  }
+
+  /** Gives the free slots of a queue to its earliest tasks, one suspect at a time. */
+  #fillSlots(plan: Plan, name: string, task: Task): void {
+    const { store, term } = plan;
     const runs = [...this.#runs.values()].filter((run) => run.name === name);
-    const isLeader = term === this.#lead?.term;
-    const mayBegin = !(isLeader && this.#isLeaving) &&
-      this.#onDrained.length === 0;
     let free = task.concurrency - runs.length;
     for (const [dueAt, id] of scheduledTimers(store, name)) {
       if (this.#runs.has(id)) continue;
       if (free <= 0) return;
       if (dueAt > Date.now()) return wait(plan, dueAt - Date.now());
-      const attempts = readAttempts(store, id);
-      const [count, attemptTerm, excuse] = attempts;
-      const isSuspect = mayBegin &&
-        countCrashes(attempts, term) >= SUSPECT_ATTEMPTS;
+      const isSuspect = this.#mayBegin(term) &&
+        countCrashes(readAttempts(store, id), term) >= SUSPECT_ATTEMPTS;
       const isAside = isSuspect && isSetAside(store, [name, dueAt, id]);
       if (isSuspect && plan.hasSuspect) {
         // Keep the slot free: if a new task crashed now, the running suspect
@@ -232,31 +213,33 @@ export class TaskRunner {
       // To a follower, a task is due until it is settled. The host then keeps
       // checking on the leader, whose failure a quiesced group might not notice.
       wait(plan, task.timeoutMs);
-      if (attemptTerm !== term || !isLeader) {
-        // A request cannot be withdrawn, so repeat it until it can be handed back.
-        if (mayBegin || this.#open.has(id)) request(plan, id);
-        continue;
-      }
-      const [, input, failures = 0] = readTimer(store, dueAt, id);
-      const attempt = failures + count;
-      if (!mayBegin) {
-        if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
-        continue;
-      }
       const aloneMs = isAside ? task.timeoutMs : isSuspect ? STAGGER_MS : 0;
-      plan.open.add(id);
-      this.#start(id, input, {
-        name,
-        task,
-        attempt,
-        aloneUntil: now + aloneMs,
-        controller: new AbortController(),
-        isStarted: false,
-      });
+      const slot = { id, name, task, aloneUntil: plan.now + aloneMs };
+      this.#advance(plan, slot, dueAt);
     }
   }
 
-  #reviewRuns(store: Store, now: number, term: Term, plan: Plan): void {
+  /** Requests the attempt of a task that has a slot, and starts it once committed. */
+  #advance(plan: Plan, slot: Slot, dueAt: number): void {
+    const { store, term } = plan;
+    const { id } = slot;
+    const [count, attemptTerm, excuse] = readAttempts(store, id);
+    if (attemptTerm !== term || term !== this.#lead?.term) {
+      // A request cannot be withdrawn, so repeat it until it can be handed back.
+      if (this.#mayBegin(term) || this.#open.has(id)) request(plan, id);
+      return;
+    }
+    const [, input, failures = 0] = readTimer(store, dueAt, id);
+    const attempt = failures + count;
+    if (this.#mayBegin(term)) {
+      const controller = new AbortController();
+      plan.open.add(id);
+      this.#start({ ...slot, input, attempt, controller, isStarted: false });
+    } else if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
+  }
+
+  #reviewRuns(plan: Plan): void {
+    const { now, store, term } = plan;
     for (const [id, run] of this.#runs) {
       const [, attemptTerm, excuse] = readAttempts(store, id);
       if (attemptTerm !== term) {
@@ -272,21 +255,12 @@ export class TaskRunner {
         wait(plan, ROOM_POLL_MS);
         continue;
       }
-      if (run.isStarted && !run.outcome) this.#checkDeadline(run, now, plan);
+      if (run.isStarted && !run.outcome) checkDeadline(plan, run);
       const { attempt, outcome } = run;
       if (outcome) request(plan, id, { attempt, ...outcome });
       else if (!this.#isLeaving) plan.open.add(id);
       else if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
     }
-  }
-
-  #checkDeadline(run: Run, now: number, plan: Plan): void {
-    const { timeoutMs } = run.task;
-    run.deadline ??= now + timeoutMs;
-    if (now < run.deadline) return wait(plan, run.deadline - now);
-    const error = `The task did not finish within ${timeoutMs} ms`;
-    abort(run, new DOMException(error, "TimeoutError"));
-    run.outcome = { error };
   }
 
   #drop(id: string, reason: unknown): void {
@@ -299,7 +273,8 @@ export class TaskRunner {
    * Calls the functions one by one, and outside the host's turn. Together, those
    * that compute for a while would hold up the heartbeats.
    */
-  #start(id: string, input: unknown, run: Run): void {
+  #start(run: Run): void {
+    const { id } = run;
     const host = this.#host as TaskHost;
     const review = () => {
       if (this.#runs.get(id) !== run || this.#isCheckRequested) return;
@@ -310,42 +285,23 @@ export class TaskRunner {
       if (this.#runs.get(id) !== run) return;
       run.isStarted = true;
       review();
-      const outcome = await this.#perform(host, id, input, run);
+      const outcome = await performTask(host, this.#release, run);
       run.outcome ??= outcome;
       review();
     };
     this.#runs.set(id, run);
     this.#started = this.#started.then(() => host.admit(() => void start()));
   }
+}
 
-  /** Never rejects. */
-  async #perform(
-    { functions, group, maxEntryBytes }: TaskHost,
-    id: string,
-    raw: unknown,
-    { attempt, controller: { signal }, name, task }: Run,
-  ): Promise<Outcome> {
-    let fault: Outcome["fault"] = "input";
-    let result: Outcome["result"];
-    try {
-      const input = task.parse(raw);
-      fault = undefined;
-      const context = { attempt, key: `${id}@${group}`, signal };
-      const value = await functions[name]?.(input, context);
-      if (task.report === undefined) return {};
-      fault = "result";
-      result = encodeResult(value, maxEntryBytes);
-      fault = "report";
-      this.#release.commands.get(task.report)?.parse(
-        decodeOwnCbor(result.slice()),
-      );
-      return { result };
-    } catch (error) {
-      // A corrected schema can still take the result.
-      if (fault === "report") return { result, fault };
-      return { error: describeFailure(error, maxEntryBytes), fault };
-    }
-  }
+function checkDeadline(plan: Plan, run: Run): void {
+  const { now } = plan;
+  const { timeoutMs } = run.task;
+  run.deadline ??= now + timeoutMs;
+  if (now < run.deadline) return wait(plan, run.deadline - now);
+  const error = `The task did not finish within ${timeoutMs} ms`;
+  abort(run, new DOMException(error, "TimeoutError"));
+  run.outcome = { error };
 }
 
 function wait(plan: Plan, ms: number): void {
@@ -364,20 +320,4 @@ function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
 /** Deferred, because the listeners are the application's code. */
 function abort({ controller }: Run, reason: unknown): void {
   Promise.resolve().then(() => runDetached(() => controller.abort(reason)));
-}
-
-function encodeResult(result: unknown, maxEntryBytes: number) {
-  // An entry that does not fit would be proposed forever.
-  const maxBytes = Math.min(MAX_RESULT_BYTES, Math.floor(maxEntryBytes / 4));
-  const meter = new SizeMeter(maxBytes, MAX_INPUT_VALUES);
-  return new Uint8Array(encodeBriefly(result, () => "the result", meter));
-}
-
-/**
- * The text is replicated and logged. Errors of `fetch` contain the URL, whose
- * user, path and query often hold a secret.
- */
-function describeFailure(error: unknown, maxEntryBytes: number): string {
-  return abbreviate(error, maxEntryBytes)
-    .replace(/(:\/\/)(?:[^\s/]*@)?([^\s/?#"')]*)[^\s"')]*/g, "$1$2");
 }

@@ -13,12 +13,12 @@ import type { NamedCall } from "../../../contracts/named_calls.ts";
 import type { Term } from "../../../core/types.ts";
 import { ATTEMPT, FIRE, REWIND } from "../calls.ts";
 import type { Store } from "../store/store.ts";
+import { isRewindDue } from "../timers/rewind.ts";
 import {
-  isRewindDue,
   isStartedIn,
   readAttempts,
   scheduledTimers,
-} from "../timers/timers.ts";
+} from "../timers/timer_table.ts";
 
 /** Maximum number of timers proposed at once. */
 const MAX_DUE_TIMERS = 256;

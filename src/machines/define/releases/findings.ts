@@ -4,7 +4,7 @@
  * @module
  */
 import { FIELDS, Store, type Write } from "../store/store.ts";
-import { TIMERS } from "../timers/timers.ts";
+import { TIMERS } from "../timers/timer_table.ts";
 import { suggestRepair } from "./repair.ts";
 
 export type RowId = readonly [table: string, key: string];

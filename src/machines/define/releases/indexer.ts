@@ -15,7 +15,7 @@ import {
 } from "../store/indexes.ts";
 import type { Row } from "../store/records.ts";
 import { Store, type Write } from "../store/store.ts";
-import { type Timer, TIMERS } from "../timers/timers.ts";
+import { type TimerRow, TIMERS } from "../timers/timer_table.ts";
 import { MIGRATION } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
@@ -86,7 +86,7 @@ export class Indexer {
     );
     const derive = (key: string, record: Row): Listing => {
       if (table === TIMERS) {
-        const [name] = decodeOwnCbor(record.value) as Timer;
+        const [name] = decodeOwnCbor(record.value) as TimerRow;
         const queue = release.tasks.has(name) ? name : "";
         return listRow(indexes, key, { queue });
       }

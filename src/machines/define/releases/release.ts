@@ -16,7 +16,7 @@ import { schemasOf, Table } from "../state/table.ts";
 import type { RowMigration } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { FIELDS } from "../store/store.ts";
-import { QUEUES, TIMERS } from "../timers/timers.ts";
+import { QUEUES, TIMERS } from "../timers/timer_table.ts";
 import { guardMigration } from "./row_migration.ts";
 
 /** A command or a query. */

@@ -18,7 +18,7 @@ import { idOfRelease } from "../state/fingerprint.ts";
 import type { StateView } from "../state/state_view.ts";
 import type { Row } from "../store/records.ts";
 import { META, type Store, type Write } from "../store/store.ts";
-import { TIMERS } from "../timers/timers.ts";
+import { TIMERS } from "../timers/timer_table.ts";
 import { Findings, type Judge, type RowId } from "./findings.ts";
 import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";

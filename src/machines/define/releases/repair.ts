@@ -31,7 +31,9 @@ import { decodeKey, encodeKey } from "../store/keys.ts";
 import type { Row } from "../store/records.ts";
 import { FIELDS, META, type Tables, type Write } from "../store/store.ts";
 import { encodeBriefly } from "../store/values.ts";
-import { TIMERS, Timers } from "../timers/timers.ts";
+import { TIMERS } from "../timers/timer_table.ts";
+import { TimerTable } from "../timers/timer_table.ts";
+import { Timers } from "../timers/timers.ts";
 import { assertReadable } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { createRowCheck, nameAfterUpgrade } from "./row_check.ts";
@@ -87,7 +89,7 @@ export function prepareRepair(
   return () => {
     try {
       const writes = "id" in repair
-        ? repairTimer(store, repair)
+        ? repairTimer(store, release, repair)
         : "pins" in repair
         ? pinFields(store, repair)
         : "release" in repair
@@ -169,13 +171,15 @@ function pinFields(store: Tables, { pins }: z.infer<typeof PINS>): Write[] {
 
 function repairTimer(
   store: Tables,
+  release: Release,
   { action, id }: z.infer<typeof TIMER_REPAIR>,
 ): Write[] {
   const options = { version: store.versions[0], migrations: new Map() };
   const transaction = new Transaction(store, options);
-  const timers = new Timers(transaction);
+  const table = new TimerTable(transaction);
+  const timers = new Timers(table, release, Date.now());
   const isRetry = action === "retry";
-  const isFound = isRetry ? timers.retry(id, Date.now()) : timers.remove(id);
+  const isFound = isRetry ? timers.retry(id) : table.remove(id);
   if (isFound) return transaction.writes();
   throw new HandlerError(
     "noSuchTimer",

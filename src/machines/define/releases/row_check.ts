@@ -13,7 +13,8 @@ import { decodeKey } from "../store/keys.ts";
 import type { Row } from "../store/records.ts";
 import { FIELDS, type Tables } from "../store/store.ts";
 import { encodeBriefly } from "../store/values.ts";
-import { findMissingName, type Timer, TIMERS } from "../timers/timers.ts";
+import { type TimerRow, TIMERS } from "../timers/timer_table.ts";
+import { findMissingName } from "../timers/timers.ts";
 import type { Release } from "./release.ts";
 
 /** Maximum UTF-8 bytes per UTF-16 code unit. */
@@ -107,9 +108,9 @@ export function nameAfterUpgrade(
 }
 
 function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
-  const timer = decodeOwnCbor(row.value) as Timer;
+  const timer = decodeOwnCbor(row.value) as TimerRow;
   const [name, input, , , , , origin] = timer;
-  const missing = findMissingName(timer, { commands, tasks });
+  const missing = findMissingName({ name, origin }, { commands, tasks });
   const refuse = (why: string) => {
     const [, id] = decodeKey(key) as [number, string];
     return new TypeError(

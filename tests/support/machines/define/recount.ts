@@ -4,7 +4,7 @@
  * @module
  */
 import type { TableMachine } from "../../../../src/machines/define/machine.ts";
-import { measureRetries } from "../../../../src/machines/define/timers/timers.ts";
+import { measureRetries } from "../../../../src/machines/define/timers/timer_table.ts";
 import { measureRecord } from "../../../../src/machines/tree/records.ts";
 
 /** Measures every row again, and adds the indexes and the room for retries. O(rows). */

@@ -109,8 +109,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: TASK_TESTS,
     patches: [{
       file: `${DEFINE}/leader/task_runner.ts`,
-      find: `attemptTerm !== term || !isLeader`,
-      replace: `count === 0 || !isLeader`,
+      find: `attemptTerm !== term || term`,
+      replace: `count === 0 || term`,
     }],
   },
   {
@@ -120,8 +120,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: TASK_TESTS,
     patches: [{
       file: `${DEFINE}/timers/timers.ts`,
-      find: `this.#move(id, fail(timer, count, error), now, dueAt);`,
-      replace: `this.remove(id);`,
+      find: `this.#postpone(fail(timer, count, error), timer.failures);`,
+      replace: `this.#table.remove(id);`,
     }],
   },
 ];

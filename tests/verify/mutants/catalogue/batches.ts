@@ -6,7 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 
 const BATCHES = "src/host/calls/batches.ts";
-const FORK = "src/machines/define/leader/fork.ts";
+const RUNNER = "src/machines/define/leader/batch_runner.ts";
 const SIZER = "src/host/calls/batch_sizer.ts";
 const STAGED = "src/machines/define/store/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];
@@ -19,7 +19,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the calls of a batch get the same ctx.id",
     tests,
     patches: [{
-      file: FORK,
+      file: RUNNER,
       find: `place.id + finished.length`,
       replace: `place.id`,
     }],
@@ -30,7 +30,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the ids of a batch reach into those of the next entry",
     tests,
     patches: [{
-      file: FORK,
+      file: "src/machines/define/leader/fork.ts",
       find: `index * MAX_BATCH_CALLS`,
       replace: `index`,
     }],
@@ -52,9 +52,9 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the next batch overtakes the calls that were cut",
     tests,
     patches: [{
-      file: FORK,
-      find: `outcomes.length === calls.length`,
-      replace: `outcomes.length > 0`,
+      file: RUNNER,
+      find: `finished.length === calls.length`,
+      replace: `finished.length > 0`,
     }],
   },
   {
@@ -63,10 +63,10 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the leader keeps the writes of a call that did not fit",
     tests,
     patches: [{
-      file: FORK,
+      file: RUNNER,
       find: `bytes += one.bytes;`,
       replace: `bytes += one.bytes;
-      this.#stage(store, one.writes);`,
+      this.#state.stage(one.writes);`,
     }],
   },
   {
@@ -137,7 +137,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a batch's effect has the first write to a row instead of the last",
     tests,
     patches: [{
-      file: FORK,
+      file: RUNNER,
       find: `dropOverwritten(writes), events`,
       replace: `dropOverwritten(writes.reverse()).reverse(), events`,
     }],
@@ -148,7 +148,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a range delete counts as a write to its first key",
     tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
-      file: FORK,
+      file: RUNNER,
       find: `if (write.length === 3) return true;`,
       replace: ``,
     }],

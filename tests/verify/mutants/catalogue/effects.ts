@@ -9,7 +9,7 @@ const EXECUTOR = "src/host/context/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
 const UPGRADES = "src/host/context/upgrades.ts";
 const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
-const FORK = "src/machines/define/leader/fork.ts";
+const FORK = "src/machines/define/leader/fork_state.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
 const slowTests = ["tests/unit/machines/define/guard/slow_handlers_test.ts"];
@@ -149,8 +149,9 @@ export class Proposals`,
     tests: bankTests,
     patches: [{
       file: "src/machines/define/timers/timers.ts",
-      find: `if (timer !== undefined) this.#finish(id, timer);`,
-      replace: `if (timer?.[2] === 0) this.#finish(id, timer);`,
+      find: `this.#finish(timer);\n    return timer;`,
+      replace:
+        `if (timer.failures === 0) this.#finish(timer);\n    return timer;`,
     }],
   },
   {
@@ -170,7 +171,7 @@ export class Proposals`,
     what: "the leader's view repeats the renames of an upgrade",
     tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork.ts",
+      file: "src/machines/define/leader/fork_state.ts",
       find: `writes.slice(this.#upgrade.length)`,
       replace: `writes`,
     }],

@@ -47,7 +47,7 @@ export const REPAIRS: readonly Mutant[] = [
     what: "an upgrade reads the state before a pending repair",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork.ts",
+      file: "src/machines/define/leader/fork_state.ts",
       find: `this.#withRecent(applied.fork())`,
       replace: `applied`,
     }],
@@ -60,7 +60,7 @@ export const REPAIRS: readonly Mutant[] = [
     patches: [{
       file: "src/machines/define/leader/fork.ts",
       find: `this.#source.retryMigration();`,
-      replace: ``,
+      replace: `{}`,
     }],
   },
   {
@@ -81,8 +81,8 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/guard/harmful_handlers_test.ts"],
     patches: [{
       file: "src/machines/define/timers/timers.ts",
-      find: `one more failover.\n    this.#setAttempts(id, attempts);`,
-      replace: ``,
+      find: `{ ...timer, strikes }`,
+      replace: `{ ...timer, strikes, attempts: NO_ATTEMPTS }`,
     }],
   },
   {

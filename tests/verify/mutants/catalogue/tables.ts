@@ -40,8 +40,8 @@ export const TABLES: readonly Mutant[] = [
     what: "a clock that was briefly behind makes all timers fire early",
     tests: TIMER_TESTS,
     patches: [{
-      file: "src/machines/define/timers/timers.ts",
-      find: `now < deadline &&`,
+      file: `${DEFINE}/timers/rewind.ts`,
+      find: `now < parseDeadline(id) &&`,
       replace: `false &&`,
     }],
   },
@@ -107,7 +107,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a rebased fork lacks the first effect that is not applied yet",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork.ts`,
+      file: `${DEFINE}/leader/fork_state.ts`,
       find: `index > lastIndex);`,
       replace: `index > lastIndex + 1);`,
     }],
@@ -140,9 +140,9 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader fires a timer that only an earlier leader found due",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timers.ts`,
-      find: `!(dueAt <= now)`,
-      replace: `Number.isNaN(dueAt + now)`,
+      file: `${DEFINE}/timers/timer_table.ts`,
+      find: `dueAt <= dueBy`,
+      replace: `!Number.isNaN(dueAt)`,
     }],
   },
   {
@@ -195,8 +195,8 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader keeps a staged store that an interruption has torn",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork.ts`,
-      find: `this.#rebuild();`,
+      file: `${DEFINE}/leader/batch_runner.ts`,
+      find: `this.#state.rebuild(finished.flatMap((one) => one.writes));`,
       replace: ``,
     }],
   },
@@ -206,7 +206,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a call that runs again sees what its first attempt did to the input",
     tests: GUARD_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork.ts`,
+      file: `${DEFINE}/leader/batch_runner.ts`,
       find: `({ calls } = decodeBatch(input));`,
       replace: `{}`,
     }],
@@ -273,16 +273,13 @@ export const TABLES: readonly Mutant[] = [
     tests: TIMER_TESTS,
     patches: [{
       file: `${DEFINE}/leader/fork.ts`,
-      find: `try {
-      let transaction: Transaction | undefined;
-      const [, writes, events]`,
-      replace: `let transaction: Transaction | undefined;
-    try {
-      const [, writes, events]`,
+      find: `const call = { name, input`,
+      replace: `Object(this).failed = transaction;\nconst call = { name, input`,
     }, {
       file: `${DEFINE}/leader/fork.ts`,
-      find: `[NO_VALUE, retry, []]`,
-      replace: `[NO_VALUE, [...transaction?.writes() ?? [], ...retry], []]`,
+      find: `edit.transaction.writes();`,
+      replace:
+        `[...timer ? Object(this).failed.writes() : [], ...edit.transaction.writes()];`,
     }],
   },
   {

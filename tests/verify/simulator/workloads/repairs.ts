@@ -20,9 +20,9 @@ import { REPAIR } from "../../../../src/machines/define/calls.ts";
 import { computeEtag } from "../../../../src/machines/define/releases/repair.ts";
 import { ALL, decodeKey } from "../../../../src/machines/define/store/keys.ts";
 import {
-  type Timer,
+  type TimerRow,
   TIMERS,
-} from "../../../../src/machines/define/timers/timers.ts";
+} from "../../../../src/machines/define/timers/timer_table.ts";
 import { Connections } from "../../../../src/simulator/workloads/connections.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 
@@ -60,7 +60,7 @@ export function startRepairs(
     const key = decodeKey(sortKey);
     const value = decodeOwnCbor(row.value);
     if (table === TIMERS) {
-      const action = spareTimers.includes((value as Timer)[0])
+      const action = spareTimers.includes((value as TimerRow)[0])
         ? "cancel"
         : "retry";
       return { action, id: [key].flat()[1] };

@@ -9,10 +9,10 @@ import type { Term } from "../../../../src/core/types.ts";
 import { FIRE, REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
 import { decodeKey } from "../../../../src/machines/define/store/keys.ts";
 import {
-  type Settlement,
-  type Timer,
+  type TimerRow,
   TIMERS,
-} from "../../../../src/machines/define/timers/timers.ts";
+} from "../../../../src/machines/define/timers/timer_table.ts";
+import type { Settlement } from "../../../../src/machines/define/timers/timers.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
@@ -53,7 +53,7 @@ export class TaskChecks {
 
   record(effect: LoggedEffect): void {
     const removed = new Set<string>();
-    const written = new Map<string, Timer>();
+    const written = new Map<string, TimerRow>();
     for (const [table, key, , value] of effect.writes) {
       if (table === "$setAside" && value !== undefined) {
         const [name] = decodeKey(key) as [string];
@@ -62,7 +62,7 @@ export class TaskChecks {
       if (table !== TIMERS) continue;
       const [, id] = decodeKey(key) as [number, string];
       if (value === undefined) removed.add(id);
-      else written.set(id, decodeOwnCbor(value.slice()) as Timer);
+      else written.set(id, decodeOwnCbor(value.slice()) as TimerRow);
     }
     for (const [{ input, name }] of effect.calls) {
       const isExcuse = name === SETTLE && effect.writes.length > 0 &&
@@ -112,7 +112,7 @@ export class TaskChecks {
     return task;
   }
 
-  #added(id: string, [name, input]: Timer): void {
+  #added(id: string, [name, input]: TimerRow): void {
     if (name === "sent") return this.#reported(id, input as Receipt);
     if (!(name in TASKS)) return;
     const task: Task = {

@@ -13,7 +13,7 @@ import {
 import { decodeOwnCbor, encodeCbor } from "../../../../../src/codec/cbor.ts";
 import type { NamedCall } from "../../../../../src/contracts/named_calls.ts";
 import { getWatchdog } from "../../../../../src/machines/define/guard/watchdog.ts";
-import { BATCH_MS } from "../../../../../src/machines/define/leader/fork.ts";
+import { BATCH_MS } from "../../../../../src/machines/define/leader/batch_runner.ts";
 import type { TableMachine } from "../../../../../src/machines/define/machine.ts";
 import { computeEtag } from "../../../../../src/machines/define/releases/repair.ts";
 import { StagedStore } from "../../../../../src/machines/define/store/staged_store.ts";

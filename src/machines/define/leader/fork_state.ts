@@ -1,0 +1,238 @@
+/**
+ * The state on which a leader executes requests: the applied store, plus the
+ * effects that it has proposed since.
+ *
+ * A new release first upgrades that state. The upgrade is staged at once, and the
+ * next effect carries its writes into the log.
+ *
+ * @module
+ */
+import { encodeCborBriefly } from "../../../codec/cbor.ts";
+import { TooLargeError } from "../../../codec/value_size.ts";
+import { isRaftError, RaftError } from "../../../contracts/errors.ts";
+import type { Quota } from "../../../contracts/machine_internals.ts";
+import type { Reply } from "../../../contracts/named_calls.ts";
+import type { LogIndex } from "../../../core/types.ts";
+import type { Effect } from "../calls.ts";
+import type { MachineProblems } from "../problems.ts";
+import { upgrade } from "../releases/migrations.ts";
+import type { Release } from "../releases/release.ts";
+import type { StateView } from "../state/state_view.ts";
+import type { Transaction } from "../state/transaction.ts";
+import { StagedStore } from "../store/staged_store.ts";
+import type { Store, Write } from "../store/store.ts";
+import { findLimit, measureGrowth, type Stage } from "./growth.ts";
+
+/** What a fork needs of its machine. */
+export interface ForkSource {
+  readonly release: Release;
+  readonly view: StateView;
+  readonly problems: MachineProblems;
+  /** See `MachineInternals.limitState`. */
+  readonly quota: Quota;
+  /** The applied state. */
+  readonly store: Store;
+  /** Index of the last effect in `store`. */
+  readonly lastIndex: LogIndex;
+  /** Calls `work` once `store` contains `index`. Replaces the previous request. */
+  whenApplied(index: LogIndex, work: () => void): void;
+  /** Called if a migration has failed, and would fail again. */
+  migrationFailed(error: RaftError): void;
+  /** Called if the next step of a migration would grow a full store. */
+  pauseMigration(): void;
+  /** Called after a repair, which may have unblocked a migration. */
+  retryMigration(): void;
+}
+
+/** What one call did. Nothing of it is staged yet. */
+export interface Executed<Outcome = Reply> {
+  readonly outcome: Outcome;
+  readonly writes: readonly Write[];
+  readonly events: readonly unknown[];
+  /** The size of all three as CBOR. */
+  readonly bytes: number;
+}
+
+/**
+ * After about this many writes, the fork is rebased onto the store, to free the
+ * staged rows and copied pages.
+ */
+const REBASE_WRITES = 1_024;
+/**
+ * After this many writes, the fork is also rebased once the store catches up.
+ * That needs no replay, and keeps an idle leader's memory use low.
+ */
+const IDLE_REBASE_WRITES = 256;
+
+export class ForkState {
+  readonly #source: ForkSource;
+  /** The state after all effects so far. `undefined` before the upgrade. */
+  #store: StagedStore | undefined;
+  /** The upgrade's writes, held until the next effect carries them. */
+  #upgrade: readonly Write[] = [];
+  /** The effects since the last rebase. Some of them are applied already. */
+  #recent: { readonly index: LogIndex; readonly writes: readonly Write[] }[] =
+    [];
+  /** Number of effects and writes in `#recent`. */
+  #recentCount = 0;
+  #rebaseCount = REBASE_WRITES;
+
+  constructor(source: ForkSource) {
+    this.#source = source;
+  }
+
+  /** Exists once {@linkcode upgrade} has succeeded. */
+  get store(): StagedStore {
+    return this.#store as StagedStore;
+  }
+
+  get isUpgradePending(): boolean {
+    return this.#upgrade.length > 0;
+  }
+
+  /** Precedes every request except a repair. */
+  upgrade(maxBytes: number): void {
+    if (this.#store !== undefined) return;
+    const { release, store: applied, view } = this.#source;
+    try {
+      const repaired = this.#withRecent(applied.fork());
+      const { writes } = upgrade(repaired, release, view, maxBytes);
+      this.#upgrade = writes;
+      const staged = this.#withRecent(new StagedStore(applied));
+      for (const write of writes) staged.write(write);
+      this.#store = staged;
+    } catch (error) {
+      if (isRaftError(error, "machineFailed")) {
+        this.#source.migrationFailed(error);
+      }
+      throw error;
+    }
+  }
+
+  /**
+   * Returns a copy of the state as the log has it, for a repair. A pending upgrade
+   * is redone afterwards.
+   */
+  discardUpgrade(): Store {
+    if (this.isUpgradePending) this.#store = undefined;
+    this.#upgrade = [];
+    return this.#withRecent(this.#source.store.fork());
+  }
+
+  /**
+   * Prepends the upgrade to an effect's writes.
+   *
+   * @throws {RaftError} `tooLarge`. The host would check this too, but only
+   * after the fork has changed, and would then have to wait for a new fork.
+   */
+  complete(
+    own: Effect,
+    name: string,
+    { maxBytes }: { readonly maxBytes: number },
+  ): Executed {
+    const [reply, writes, events] = own;
+    const all = this.#upgrade.length === 0
+      ? writes
+      : [...this.#upgrade, ...writes];
+    const executed = measure(reply, all, events);
+    if (executed.bytes <= maxBytes) return executed;
+    throw tooLarge(name, new TooLargeError(executed.bytes, maxBytes));
+  }
+
+  /** Makes the writes of a finished call visible to the next one. */
+  stage(writes: readonly Write[]): void {
+    const store = this.#store;
+    // The upgrade is staged already, and its renames are not idempotent.
+    for (const write of writes.slice(this.#upgrade.length)) store?.write(write);
+    // Only a declined call, which has no writes, does not carry the upgrade.
+    if (writes.length > 0) this.#upgrade = [];
+  }
+
+  /** Keeps an effect's writes for the next rebase. */
+  remember(index: LogIndex, writes: readonly Write[]): void {
+    if (writes.length === 0) return;
+    this.#recent.push({ index, writes });
+    // A rebase would create `#store`, and so skip the upgrade.
+    if (this.#store === undefined) return;
+    this.#recentCount += 1 + writes.length;
+    if (this.#recentCount >= this.#rebaseCount) this.#rebase();
+    if (this.#recentCount >= IDLE_REBASE_WRITES) {
+      this.#source.whenApplied(index, this.#rebase);
+    }
+  }
+
+  /**
+   * Recovers from an interruption by the guard, which may have hit the middle of a
+   * change to the staged store. Even reading changes that store.
+   *
+   * @param writes Those of the calls that have finished since the last effect.
+   */
+  rebuild(writes: readonly Write[] = []): void {
+    this.#rebase();
+    // The first call that has writes carries the upgrade.
+    if (writes.length > 0) this.#upgrade = [];
+    for (const write of this.#upgrade.concat(writes)) this.store.write(write);
+  }
+
+  /**
+   * Returns true if the store is full, and the writes would grow it. A handler
+   * is not charged for the old rows that it reads, or it could not even delete.
+   *
+   * @param stage By default, the writes decide.
+   */
+  isRefused(
+    writes: readonly Write[],
+    stage?: Stage,
+    handler?: Transaction,
+  ): boolean {
+    if (!this.isFull("new")) return false;
+    const growth = measureGrowth(this.store, writes);
+    return growth.bytes > (handler?.conversionBytes ?? 0) &&
+      this.isFull(stage ?? growth.stage);
+  }
+
+  isFull(stage: Stage): boolean {
+    const { store } = this;
+    return store.reaches(findLimit(store, this.#source.quota, stage));
+  }
+
+  /** Adds the effects that are not applied yet to a view of the applied state. */
+  #withRecent<View extends Pick<Store, "write">>(store: View): View {
+    const { lastIndex } = this.#source;
+    this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
+    this.#recentCount = 0;
+    for (const { writes } of this.#recent) {
+      for (const write of writes) store.write(write);
+      this.#recentCount += 1 + writes.length;
+    }
+    return store;
+  }
+
+  readonly #rebase = (): void => {
+    this.#store = this.#withRecent(new StagedStore(this.#source.store));
+    // Amortize the replay: the longer it was, the later the next rebase.
+    this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
+  };
+}
+
+export function measure<Outcome>(
+  outcome: Outcome,
+  writes: readonly Write[],
+  events: readonly unknown[],
+): Executed<Outcome> {
+  const bytes = encodeCborBriefly([outcome, writes, events], Infinity).length;
+  return { outcome, writes, events, bytes };
+}
+
+export function tooLarge(
+  name: string,
+  { entryExcess, subject }: TooLargeError,
+): RaftError {
+  const what = subject
+    ? `${subject} has`
+    : "its writes, events and result have";
+  return new RaftError(
+    "tooLarge",
+    `Cannot commit ${name}: ${what} ${entryExcess}`,
+  );
+}

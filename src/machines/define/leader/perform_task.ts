@@ -1,0 +1,68 @@
+/**
+ * Calls the function of a task once, and turns whatever happens into an outcome
+ * that fits in the log.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { MAX_INPUT_VALUES, SizeMeter } from "../../../codec/value_size.ts";
+import type { TaskHost } from "../../../contracts/machine_internals.ts";
+import type { Release, Task } from "../releases/release.ts";
+import { encodeBriefly } from "../store/values.ts";
+import { abbreviate, type Settlement } from "../timers/timers.ts";
+
+/** The host hashes a result in each call of `dueCommands` until it is applied. */
+export const MAX_RESULT_BYTES = 64 << 10;
+
+export type Outcome = Omit<Settlement, "id" | "attempt">;
+
+export interface TaskCall {
+  readonly id: string;
+  readonly name: string;
+  readonly task: Task;
+  readonly input: unknown;
+  readonly attempt: number;
+  readonly controller: AbortController;
+}
+
+/** Never rejects. */
+export async function performTask(
+  { functions, group, maxEntryBytes }: TaskHost,
+  { commands }: Release,
+  { attempt, controller: { signal }, id, input: raw, name, task }: TaskCall,
+): Promise<Outcome> {
+  let fault: Outcome["fault"] = "input";
+  let result: Outcome["result"];
+  try {
+    const input = task.parse(raw);
+    fault = undefined;
+    const context = { attempt, key: `${id}@${group}`, signal };
+    const value = await functions[name]?.(input, context);
+    if (task.report === undefined) return {};
+    fault = "result";
+    result = encodeResult(value, maxEntryBytes);
+    fault = "report";
+    commands.get(task.report)?.parse(decodeOwnCbor(result.slice()));
+    return { result };
+  } catch (error) {
+    // A corrected schema can still take the result.
+    if (fault === "report") return { result, fault };
+    return { error: describeFailure(error, maxEntryBytes), fault };
+  }
+}
+
+function encodeResult(result: unknown, maxEntryBytes: number) {
+  // An entry that does not fit would be proposed forever.
+  const maxBytes = Math.min(MAX_RESULT_BYTES, Math.floor(maxEntryBytes / 4));
+  const meter = new SizeMeter(maxBytes, MAX_INPUT_VALUES);
+  return new Uint8Array(encodeBriefly(result, () => "the result", meter));
+}
+
+/**
+ * The text is replicated and logged. Errors of `fetch` contain the URL, whose
+ * user, path and query often hold a secret.
+ */
+function describeFailure(error: unknown, maxEntryBytes: number): string {
+  return abbreviate(error, maxEntryBytes)
+    .replace(/(:\/\/)(?:[^\s/]*@)?([^\s/?#"')]*)[^\s"')]*/g, "$1$2");
+}
