@@ -1,6 +1,7 @@
 /**
  * The navigation bar and the sidebar. A page's folder determines its section,
- * so a new page appears without a change here.
+ * so a new page appears without a change here. If sections share a folder, the
+ * first one gets the pages that none of them names.
  *
  * @module
  */
@@ -34,18 +35,29 @@ const PLAYGROUND = {
   target: "_self",
 };
 
+/** The rank of a page that its section's `order` does not name. */
+const UNLISTED = Number.MAX_SAFE_INTEGER;
+const GUIDES = /^docs\/guides\//;
+
 const SECTIONS: readonly Section[] = [{
   text: "Getting started",
   folder: /^docs\/getting-started\//,
   order: "quick-start concepts service guarantees comparison",
   isOpen: true,
 }, {
-  text: "Guides",
-  folder: /^docs\/guides\//,
+  text: "Build a service",
+  folder: GUIDES,
   order:
-    "machines writes reads clients tenants sessions leader-jobs development testing upgrades " +
-    "kv-machine sqlite sqlite-orms machine-classes hosts multi-raft storage",
+    "machines indexes tasks writes upgrades clients tenants reads development testing leader-jobs",
   isOpen: true,
+}, {
+  text: "Other state machines",
+  folder: GUIDES,
+  order: "kv-machine sqlite sqlite-orms machine-classes sessions",
+}, {
+  text: "Extend Balsa",
+  folder: GUIDES,
+  order: "plain-raft hosts multi-raft storage transports",
 }, {
   text: "Deployment",
   folder: /^docs\/deployment\//,
@@ -58,7 +70,7 @@ const SECTIONS: readonly Section[] = [{
 }, {
   text: "Reference",
   folder: /^docs\/reference\//,
-  order: "entry-points options errors cli admin-api metrics",
+  order: "entry-points options limits errors cli admin-api metrics",
   extra: [API],
 }, {
   text: "Examples",
@@ -93,22 +105,29 @@ export const NAV: readonly Item[] = [
  * @throws {Error} If a page belongs to no section.
  */
 export function sidebarOf(pages: readonly Page[]): Item[] {
-  for (const { source } of pages) {
-    if (SECTIONS.some(({ folder }) => folder.test(source))) continue;
-    throw new Error(`No section in tools/site/navigation.ts covers ${source}`);
-  }
-  return SECTIONS.map((section) => itemOf(section, pages));
+  return SECTIONS.map((section) =>
+    itemOf(section, pages.filter((page) => sectionOf(page) === section))
+  );
+}
+
+function sectionOf({ source }: Page): Section {
+  const candidates = SECTIONS.filter(({ folder }) => folder.test(source));
+  const section = candidates.find((it) => rankIn(it, source) !== UNLISTED) ??
+    candidates[0];
+  if (section !== undefined) return section;
+  throw new Error(`No section in tools/site/navigation.ts covers ${source}`);
+}
+
+function rankIn({ folder, order }: Section, source: string): number {
+  const name = source.replace(folder, "").replace(/[./].*/, "");
+  const rank = order.split(" ").indexOf(name);
+  return rank === -1 ? UNLISTED : rank;
 }
 
 function itemOf(section: Section, pages: readonly Page[]): Item {
-  const { extra = [], folder, isOpen, text } = section;
-  const order = section.order.split(" ");
-  const rank = ({ source }: Page) => {
-    const name = source.replace(folder, "").replace(/[./].*/, "");
-    return order.includes(name) ? order.indexOf(name) : order.length;
-  };
-  const items = pages.filter(({ source }) => folder.test(source))
-    .sort((a, b) => rank(a) - rank(b))
+  const { extra = [], isOpen, text } = section;
+  const items = pages
+    .toSorted((a, b) => rankIn(section, a.source) - rankIn(section, b.source))
     .map(({ link, title }) => ({ text: title, link }));
   return { text, collapsed: !isOpen, items: [...items, ...extra] };
 }

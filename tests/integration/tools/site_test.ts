@@ -34,11 +34,19 @@ describe("sidebarOf", () => {
 
   it("puts a new page at the end of its section", () => {
     const sidebar = sidebarOf(["guides/added", "guides/reads"].map(page));
-    const guides = sidebar.find(({ text }) => text === "Guides");
+    const guides = sidebar.find(({ text }) => text === "Build a service");
     assertEquals(guides?.items?.map(({ text }) => text), [
       "guides/reads",
       "guides/added",
     ]);
+  });
+
+  it("lists a guide only in the section that names it", () => {
+    const sections = sidebarOf([page("guides/sqlite")])
+      .filter(({ items }) =>
+        items?.some(({ text }) => text === "guides/sqlite")
+      );
+    assertEquals(sections.map(({ text }) => text), ["Other state machines"]);
   });
 
   it("refuses a page outside all sections", () => {
