@@ -207,7 +207,7 @@ export class MemoryNetwork {
   ): Endpoint {
     if (this.#endpoints.has(identity.address)) {
       throw new RaftError(
-        "unreachable",
+        "listenFailed",
         `Cannot listen on ${identity.address}: it is in use`,
       );
     }

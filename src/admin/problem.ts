@@ -136,7 +136,7 @@ export function describeFailure(error: unknown, method: string): Failure {
   // A write can fail with the error of an internal read, which has no outcome.
   const outcome = known?.outcome ?? (isWrite ? "unknown" : undefined);
   const headers: Record<string, string> = {};
-  const isTemporary = status === 503 && text.code !== "unsupported";
+  const isTemporary = status === 503 && text.code !== "noState";
   if (isTemporary) headers["retry-after"] = RETRY_AFTER_SECONDS;
   return { status, headers, body: { error: { ...text, outcome } } };
 }

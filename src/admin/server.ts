@@ -75,7 +75,7 @@ export function prepareServer(
       const message = `Cannot serve the admin app at ${listen}: ${
         messageOf(cause)
       }`;
-      throw new RaftError("unreachable", message, { cause });
+      throw new RaftError("listenFailed", message, { cause });
     });
     if (linkToken !== undefined) logLink(host, listen, linkToken);
     return () => server.close(GRACE_MS);

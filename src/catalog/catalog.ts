@@ -270,7 +270,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     const { revision } = this.#findEntry(name) ?? {};
     if (member === undefined || revision === undefined) {
       const message = `${wait.action}: it was created, and deleted later`;
-      throw new RaftError("conflict", message, { outcome });
+      throw new RaftError("groupDeleted", message, { outcome });
     }
     await this.#untilFollowed(name, revision, { ...wait, outcome });
     return member;
@@ -413,7 +413,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     );
     if (!succeeded && options.ifMissing !== true) {
       const message = `${wait.action}: it exists already`;
-      throw new RaftError("conflict", message, { outcome: "notAppended" });
+      throw new RaftError("groupExists", message, { outcome: "notAppended" });
     }
     const created = this.#findEntryAsOf(name, revision)?.created;
     return await this.#untilRunning(name, created, {
@@ -453,7 +453,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     );
     if (result.type !== "full") return result;
     const message = `${wait.action}: the catalog is full`;
-    throw new RaftError("tooLarge", message, { outcome: "notAppended" });
+    throw new RaftError("storeFull", message, { outcome: "notAppended" });
   }
 
   /**

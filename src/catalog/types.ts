@@ -100,7 +100,7 @@ export interface CatalogChangeOptions extends WaitOptions {
   /**
    * Any non-empty text that identifies the call. For at least 24 hours, a retry
    * with the same key, on any host, gets the first result and changes nothing. If
-   * the group has been deleted since, a retry of `create` fails with `conflict`.
+   * the group has been deleted since, a retry of `create` fails with `groupDeleted`.
    * Reusing the key for another name or method fails with `keyReused`, and an
    * explicit `undefined` with `invalidCommand`.
    *
@@ -163,9 +163,9 @@ export interface Catalog<Member> {
    * is enough. The other hosts join the group when they return. If the name is
    * being deleted, the call first waits until it is free.
    *
-   * @throws {RaftError} `conflict` with the outcome `notAppended` if the name
-   * exists, and with `unknown` if the new group was deleted during the call.
-   * `tooLarge` if the catalog's machine is full. `overloaded` if other new
+   * @throws {RaftError} `groupExists` if the name is taken, and `groupDeleted`
+   * if the new group was deleted during the call.
+   * `storeFull` if the catalog's machine is full. `overloaded` if other new
    * groups keep it waiting for half of its timeout. The codes of
    * `Session.propose`. After a `timeout`, the hosts may still create the group.
    */
@@ -202,7 +202,7 @@ export interface Catalog<Member> {
    * empty.
    *
    * @returns False if the group did not exist, or another call has deleted it.
-   * @throws {RaftError} `tooLarge` if the catalog's machine is full. The codes
+   * @throws {RaftError} `storeFull` if the catalog's machine is full. The codes
    * of `Session.propose`. After a `timeout`, the hosts may still delete the
    * group.
    */

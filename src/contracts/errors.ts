@@ -8,79 +8,67 @@ import type { LogIndex, MemberId } from "../core/types.ts";
 import { brandClass } from "../util/brand.ts";
 import { isInstance } from "../util/realm.ts";
 
-/** All reasons why an operation of Balsa can fail. */
+/**
+ * All reasons why an operation of Balsa can fail. Failures that need different
+ * remedies have different codes. A later release may add codes.
+ */
 export type RaftErrorCode =
   // Errors of proposals, reads and membership changes.
   /**
-   * Another member is the leader, and this member did not forward the call.
-   * This happens if you set `forward` to `false`, or if the call cannot be
+   * Another member leads, and `forward` is `false` or the call cannot be
    * forwarded. Retry on the member named in `leader`.
    */
   | "notLeader"
   /** No leader was known before the deadline. Wait, then try again. */
   | "noLeader"
-  /**
-   * The group has removed this member, or the target of a transfer cannot
-   * become leader. Ask another member, or choose another target.
-   */
+  /** This member was removed, or has not joined yet. Ask another member. */
   | "notMember"
   /**
-   * A leadership transfer is in progress. Retry after the transfer, which takes
-   * at most one election timeout.
+   * This member is a witness, or its release cannot use the state. Ask another
+   * member.
    */
+  | "noState"
+  /** A leadership transfer is in progress. Retry after an election timeout. */
   | "transferring"
   /**
-   * The member was started with `recovery.recheck`, and its state has not yet
-   * been verified against the other voters. Try again, or ask another member.
+   * After `recovery.recheck`, this member's state is not verified yet. Ask
+   * another member.
    */
   | "rechecking"
-  /**
-   * A command, a change or a write is too large, or a handler has done too much
-   * work. Split the call, or raise the size limit on all members.
-   */
+  /** A call exceeds a limit on its size or work. Split it. */
   | "tooLarge"
   /**
-   * A handler blocked its member for most of an election timeout or never
-   * returned, and had no effect. Split the work into smaller calls.
+   * A handler blocked its member for too long, and had no effect. Split the
+   * work.
    */
   | "tooSlow"
-  /**
-   * Too many calls or bytes are pending, or the queue is too long for the
-   * timeout of the call. Back off and retry.
-   */
+  /** Too much work is pending. Back off and retry. */
   | "overloaded"
   /** The state machine rejected a command or query. Correct the input. */
   | "invalidCommand"
   /**
-   * `authorize` of `rpcApp`, or a middleware in front of it, has denied a remote
-   * call, or the renewal of a feed or live query. Send valid credentials.
+   * `authorize` or a middleware has denied a remote call. Send valid
+   * credentials.
    */
   | "forbidden"
   /**
-   * The leader runs a release that does not know the command, so the call had
-   * no effect. Try again when the rolling upgrade has reached the leader.
-   * A remote call also fails with this code if `rpcApp` does not expose it
-   * or lacks the client's protocol version, and
-   * its `outcome` may then be `unknown`.
+   * The leader's release lacks the command, or `rpcApp` does not expose the
+   * name. Retry once a release that has it is deployed.
    */
   | "unknownCommand"
   /**
-   * The state has a newer `version` than this member's release supports. The
-   * member still votes and replicates. Send the call to another member, and
-   * upgrade the outdated member.
+   * The client and the member use different versions of the remote protocol.
+   * Update the older one.
+   */
+  | "unsupportedProtocol"
+  /**
+   * The state has a newer `version` than this member's release. Ask another
+   * member until this one is upgraded.
    */
   | "outdated"
-  /**
-   * The leader changed during the call. If `outcome` is `unknown`, the command
-   * may still commit. Retry it only with the `idempotencyKey`, or the session and
-   * `sequence`, of the first attempt.
-   */
+  /** The leader changed during the call. Retry as `outcome` allows. */
   | "leadershipLost"
-  /**
-   * The deadline passed. If `outcome` is `unknown`, the command may still
-   * commit. Retry it only with the `idempotencyKey`, or the session and
-   * `sequence`, of the first attempt.
-   */
+  /** The deadline passed. Retry as `outcome` allows. */
   | "timeout"
   /**
    * Another membership change is in progress, or the leader has not committed
@@ -88,11 +76,8 @@ export type RaftErrorCode =
    */
   | "changePending"
   /**
-   * The configuration differs from the one that a membership change expected.
-   * Read the configuration again before you retry. If a member with an empty
-   * log stops with this code, restart it. A SQLite transaction with `retry:
-   * false` fails with this code if another write came first. The transaction
-   * had no effect, so run it again.
+   * Another membership change has overtaken this one. Read the configuration
+   * again before you retry.
    */
   | "conflict"
   /**
@@ -110,60 +95,67 @@ export type RaftErrorCode =
    * unreachable members back first, or use `force`.
    */
   | "quorumAtRisk"
-  /**
-   * A membership change uses the ID of a removed member, or you tried to
-   * restart a destroyed member on the same host. IDs cannot be reused, so
-   * choose a new ID.
-   */
+  /** The ID belongs to a removed or destroyed member. Choose a new ID. */
   | "removedMember"
-  /**
-   * A membership change refers to an ID that is not in the group. Correct the
-   * ID.
-   */
+  /** The group has no member with this ID. Correct the ID. */
   | "unknownMember"
+  /** The target of a transfer cannot lead. Choose another voter. */
+  | "notVoter"
   /**
    * The group no longer knows whether it has applied the command. Read the
    * state to see whether the command took effect, and open a new session.
    */
   | "sessionExpired"
   /**
-   * The group has already applied a different command with this sequence
-   * number, so your command was not applied. The applied command may be an
-   * earlier attempt with slightly different values, so read the state first. If
-   * your change is not there, propose the command with a new sequence number.
+   * Another command, perhaps an earlier attempt with different values, has used
+   * this sequence number. Read the state, and if your change is missing,
+   * propose it with a new number.
    */
   | "sequenceReused"
   /**
-   * The idempotency key was already used with another command or input, so this
-   * call had no effect. Retry with the original input, or use a new key.
+   * The idempotency key was already used with another command or input. Use one
+   * key per operation.
    */
   | "keyReused"
   /**
-   * The group has no room for another idempotency key of this caller, so the call
-   * had no effect. Wait for older keys to expire, or raise
-   * `idempotency.maxBytes`.
+   * There is no room for this caller's idempotency key. Wait for older keys to
+   * expire, or raise `idempotency.maxBytes`.
    */
   | "tooManyKeys"
   /**
-   * The state has reached its quota, and the command would have grown it, so it
-   * had no effect. Delete data, add memory or raise `limits.maxStateBytes`.
+   * The command would grow a state that has reached its quota. Delete data, add
+   * memory or raise `limits.maxStateBytes`.
    */
   | "storeFull"
-  // Lifecycle of members and hosts.
   /**
-   * The application has stopped the member or its host. Restart the member, or
-   * send the call to another member.
+   * Another write overtook a SQLite transaction with `retry: false`, which had
+   * no effect. Run it again.
    */
+  | "writeConflict"
+  /** The catalog already has this name. Open that group. */
+  | "groupExists"
+  /**
+   * The catalog created the group, but it was deleted since. Create it again,
+   * with a new idempotency key.
+   */
+  | "groupDeleted"
+  // Lifecycle of members and hosts.
+  /** The application has stopped the member or its host. Ask another member. */
   | "stopped"
   /**
-   * The group has removed this member, and the member has stopped permanently.
-   * Delete its data. To add the server again, use a new ID.
+   * A new member has stopped, because its group formed without it. Restart it.
+   */
+  | "stranded"
+  /** The group or its machine still runs on this host. Stop it first. */
+  | "groupRunning"
+  /**
+   * The group has removed this member, which has stopped permanently. Delete
+   * its data.
    */
   | "removed"
   /**
-   * The group expects a different data directory for this member, so the member
-   * has stopped. Restore the old directory, or remove the member and add a
-   * member with a new ID.
+   * The member has stopped, because the group expects a different data
+   * directory. Restore that directory, or replace the member.
    */
   | "replacedDisk"
   /**
@@ -178,9 +170,8 @@ export type RaftErrorCode =
   | "invariantBroken"
   // Storage.
   /**
-   * A write to the storage failed, so the content of the disk is uncertain. All
-   * members of the host have stopped. Repair the disk, call `stop()` or exit
-   * the process, and restart the host.
+   * The storage failed, and the host's members have stopped. Repair the disk,
+   * then stop and restart the host.
    */
   | "storageFailed"
   /**
@@ -189,17 +180,14 @@ export type RaftErrorCode =
    */
   | "snapshotFailed"
   /**
-   * The state of this member differs from the majority's state, or no majority
-   * agrees on a state. The error persists across restarts. Check whether the
-   * state machine is deterministic. Then start the member with
-   * `recovery.recheck`, or replace it if a majority agrees on a different
-   * state.
+   * This member's state differs from the majority's, or no majority agrees.
+   * Make the machine deterministic. Then start the member with
+   * `recovery.recheck`, or replace it if the majority still disagrees.
    */
   | "diverged"
   /**
-   * Stored data is damaged. Replace the member with a new member that has an
-   * empty disk. If the other members have no quorum, repair the data or restore
-   * a backup.
+   * Stored data is damaged. Replace the member. If the others have no quorum,
+   * repair the data or restore a backup.
    */
   | "corrupt"
   /**
@@ -218,18 +206,13 @@ export type RaftErrorCode =
    */
   | "unsupportedFormat"
   /**
-   * The member no longer has the events that `watch` needs next, or the cursor is
-   * from another history, for example from before a restore. Read the
-   * current state together with its cursor, and start a new watch after that
-   * cursor. When thrown by a storage, this code means that a snapshot has
-   * replaced the requested entries.
+   * The requested events or entries are gone, or the cursor predates a restore.
+   * Read the current state with its cursor, and watch from there.
    */
   | "compacted"
   /**
-   * This member or storage does not support the operation. For example, a
-   * witness cannot answer reads, and a member whose release is refused cannot
-   * answer remote ones. Ask another member, or use the same options on all
-   * members.
+   * The runtime, storage or host cannot perform the operation. Change the setup
+   * that the message names.
    */
   | "unsupported"
   // Transport.
@@ -244,13 +227,14 @@ export type RaftErrorCode =
    */
   | "frameTooLarge"
   /**
-   * The other host refused the connection for the reason given in the message.
-   * Correct the address, deployment, secret or version.
+   * The other host refused the connection. Correct the address, deployment,
+   * secret or version, as the message says.
    */
   | "handshakeRefused"
+  /** This host cannot listen on its address. Choose a free, local address. */
+  | "listenFailed"
   /**
-   * No host responds at an address, or no voter took over the leadership. Wait,
-   * or repair the connection, then try again.
+   * A host does not respond, or no voter took over the leadership. Try again.
    */
   | "unreachable";
 
@@ -355,7 +339,18 @@ export class RaftError extends Error {
    * on another member, and 4xx if the request is invalid or conflicts with the
    * state.
    */
-  get httpStatus(): 400 | 403 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
+  get httpStatus():
+    | 400
+    | 403
+    | 409
+    | 410
+    | 413
+    | 422
+    | 500
+    | 501
+    | 502
+    | 503
+    | 507 {
     return httpStatusOf(this.code);
   }
 }
@@ -373,6 +368,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   notLeader: 503,
   noLeader: 503,
   notMember: 503,
+  noState: 503,
   transferring: 503,
   rechecking: 503,
   tooLarge: 413,
@@ -381,6 +377,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   invalidCommand: 400,
   forbidden: 403,
   unknownCommand: 503,
+  unsupportedProtocol: 503,
   outdated: 503,
   leadershipLost: 503,
   timeout: 503,
@@ -391,12 +388,18 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   quorumAtRisk: 409,
   removedMember: 409,
   unknownMember: 409,
+  notVoter: 409,
   sessionExpired: 409,
   sequenceReused: 422,
   keyReused: 422,
   tooManyKeys: 507,
   storeFull: 507,
+  writeConflict: 409,
+  groupExists: 409,
+  groupDeleted: 409,
   stopped: 503,
+  stranded: 503,
+  groupRunning: 409,
   removed: 503,
   replacedDisk: 503,
   machineFailed: 500,
@@ -409,10 +412,11 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   identityMismatch: 500,
   unsupportedFormat: 503,
   compacted: 410,
-  unsupported: 503,
+  unsupported: 501,
   malformedFrame: 502,
   frameTooLarge: 502,
   handshakeRefused: 502,
+  listenFailed: 500,
   unreachable: 503,
 };
 

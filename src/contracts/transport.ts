@@ -265,7 +265,7 @@ export interface Transport {
   /**
    * Starts to listen and to deliver messages. Called once.
    *
-   * @throws {RaftError} `unreachable` if the transport cannot listen at the
+   * @throws {RaftError} `listenFailed` if the transport cannot listen at the
    * address.
    */
   start(identity: TransportIdentity, handler: TransportHandler): Promise<void>;

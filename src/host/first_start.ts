@@ -213,7 +213,7 @@ export function checkMove({ seeds }: StartSettings, stored: StoredGroup): void {
 }
 
 /**
- * Adds a hint to the error `unreachable` if the host used the address of its
+ * Adds a hint to the error `listenFailed` if the host used the address of its
  * stored groups instead of the option `address`.
  */
 export function explainAddress(
@@ -223,9 +223,9 @@ export function explainAddress(
     readonly given?: string | undefined;
   },
 ): unknown {
-  if (given === address || !isRaftError(error, "unreachable")) return error;
+  if (given === address || !isRaftError(error, "listenFailed")) return error;
   return new RaftError(
-    "unreachable",
+    "listenFailed",
     `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, start it with an empty one instead`,
     { cause: error },
   );

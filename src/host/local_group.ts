@@ -683,14 +683,14 @@ export class LocalGroup<
   }
 
   /**
-   * @throws {RaftError} `unsupported` if this member is a witness, which has no
+   * @throws {RaftError} `noState` if this member is a witness, which has no
    * state.
    */
   #assertKeepsData(what: string, outcome?: "notAppended"): void {
     const { core: { conf, id, leader }, runner } = this.#member;
     if (!runner.lacksCommands && !conf.witnesses.includes(id)) return;
     throw new RaftError(
-      "unsupported",
+      "noState",
       `Cannot ${what}: member ${id} is a witness and keeps no data`,
       { leader, outcome },
     );

@@ -227,7 +227,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * @throws {TypeError | RangeError} At once, if an option is wrong.
    * @throws {RaftError} In the iteration: `compacted`, `outdated`, `rechecking`,
-   * `unsupported` on a witness, or the code with which the member stopped.
+   * `noState` on a witness, or the code with which the member stopped.
    */
   watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
 
@@ -374,7 +374,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * @param to Id of the new leader. On the leader it can be omitted; the leader
    * then picks the voter with the longest log.
-   * @throws {RaftError} `notMember` if `to` cannot become leader, `notLeader`,
+   * @throws {RaftError} `notVoter` if `to` cannot become leader, `notLeader`,
    * `unreachable` if `to` did not take over, `leadershipLost`, `timeout`.
    */
   transferLeadership(to?: MemberId, options?: WaitOptions): Promise<void>;
@@ -416,7 +416,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * {@linkcode GroupBackup} and stores it. Writes continue in the meantime.
    *
    * @throws {RaftError} `noLeader` or `timeout` if no leader confirms the read
-   * (see `consistency`), `overloaded`, `unsupported` on a witness,
+   * (see `consistency`), `overloaded`, `noState` on a witness,
    * `machineFailed`, or the code with which the member stopped.
    */
   backup(options?: BackupOptions): Promise<GroupBackup>;

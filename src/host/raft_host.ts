@@ -155,7 +155,7 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    * if the state machine has applied entries that the log lacks, or if `machine`
    * is missing and the data is not that of a witness.
    * `replacedDisk` if the configuration has another data directory for this
-   * member. `unsupported` if the group already runs on this host, or if its
+   * member. `groupRunning` if the group already runs on this host, or if its
    * state machine is still busy. `removedMember` if this member was destroyed on
    * this host. `diverged` if the member has stopped with this code, see the
    * option `recovery.recheck`. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
@@ -178,7 +178,7 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    * used again.
    *
    * @throws {RangeError} If `group` is not a valid group number.
-   * @throws {RaftError} `unsupported` if the group runs on this host, or if the
+   * @throws {RaftError} `groupRunning` if the group runs on this host, or if the
    * state machine of its stopped member is still busy. `stopped` if the host
    * has stopped. `storageFailed` if the storage could not delete all data; a
    * further call deletes the rest.
@@ -216,7 +216,7 @@ export const RaftHost: {
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} If the storage cannot be opened or the transport cannot
    * listen at the address: `locked`, `identityMismatch`, `corrupt`,
-   * `unsupportedFormat`, `storageFailed`, `unreachable`.
+   * `unsupportedFormat`, `storageFailed`, `listenFailed`.
    */
   start(options: RaftHostOptions): Promise<RaftHost>;
 } = {
@@ -713,14 +713,14 @@ export class LocalHost implements RaftHost, LogOwner {
       if (occupant === undefined) break;
       if (!occupant.isStopped) {
         throw new RaftError(
-          "unsupported",
+          "groupRunning",
           `Cannot ${action} group ${group}: it is running on this host`,
         );
       }
       await occupant.ended;
       if (occupant.isBusy) {
         throw new RaftError(
-          "unsupported",
+          "groupRunning",
           `Cannot ${action} group ${group}: the state machine of its stopped member is still busy`,
         );
       }

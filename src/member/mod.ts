@@ -240,7 +240,7 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {RaftError} `docs/reference/errors.md` explains the codes:
  *
  * - `locked`: another process uses the directory.
- * - `unreachable`: the member cannot listen on its address.
+ * - `listenFailed`: the member cannot listen on its address.
  * - `identityMismatch`, `replacedDisk`, `removedMember`: the data is not this
  *   member's, or the member was removed.
  * - `corrupt`, `diverged`, `unsupportedFormat`, `storageFailed`: the data

@@ -20,6 +20,7 @@ import { isPlainObject } from "../util/realm.ts";
 import {
   MAX_SHARED_CALLS,
   MAX_SHARED_LENGTH,
+  needsOtherRelease,
   type RequestBody,
   type ResponseBody,
   type Result,
@@ -92,6 +93,7 @@ const EXPLAINED: readonly RaftErrorCode[] = [
   "tooManyKeys",
   "tooSlow",
   "unknownCommand",
+  "unsupportedProtocol",
 ];
 
 /** Other sites cannot send JSON without a CORS preflight, which stops CSRF. */
@@ -163,7 +165,9 @@ function parse<T>(schema: z.ZodMiniType<T>, json: unknown): T {
     // A later client's field. This code makes it ask the members that are upgraded.
     const isLater = Object.is(schema, SHARED) &&
       error?.issues.every(({ code }) => code === "unrecognized_keys");
-    throw isLater ? new RaftError("unknownCommand", refusal.message) : refusal;
+    throw isLater
+      ? new RaftError("unsupportedProtocol", refusal.message)
+      : refusal;
   }
 }
 
@@ -212,7 +216,7 @@ export function toStatus({ error }: Result): number {
     return error.handler === "refused" ? 422 : 500;
   }
   const code = error.code as RaftErrorCode;
-  return code === "unknownCommand" ? 404 : httpStatusOf(code);
+  return needsOtherRelease(code) ? 404 : httpStatusOf(code);
 }
 
 export function respondToError(

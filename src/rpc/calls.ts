@@ -98,7 +98,7 @@ export function toRemoteError<E>(member: AnyGroup, error: E): E | RaftError {
   const { stopped, versions } = member.status();
   if (stopped !== null) return asRetryable(error);
   if (!isRaftError(error, "machineFailed") || !versions?.problem) return error;
-  return new RaftError("unsupported", error.message, {
+  return new RaftError("noState", error.message, {
     outcome: error.outcome,
   });
 }

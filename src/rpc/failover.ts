@@ -22,7 +22,7 @@ import type { Wait } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import type { Clock } from "../util/clock.ts";
-import { TIMEOUT_MS } from "./protocol.ts";
+import { needsOtherRelease, TIMEOUT_MS } from "./protocol.ts";
 
 export interface Attempt {
   readonly address: string;
@@ -317,7 +317,7 @@ class Run<T> {
     const { deadline, scope } = this.#plan;
     const { isRefusal, retryAfterMs } = failure;
     target.hasRefused = retryAfterMs === undefined &&
-      (isRefusal || code === "overloaded" || code === "unknownCommand");
+      (isRefusal || code === "overloaded" || needsOtherRelease(code));
     const pauseMs = target.hasRefused
       ? REFUSAL_BACKOFF_MS
       : backoffMs(target.failureCount++) * (1 + this.#clock.random()) / 2;

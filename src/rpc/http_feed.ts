@@ -10,7 +10,7 @@ import { sleep } from "../util/timers.ts";
 import { backoffMs } from "./failover.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { openStream, spreadOut } from "./http_stream.ts";
-import { TIMEOUT_MS } from "./protocol.ts";
+import { needsOtherRelease, TIMEOUT_MS } from "./protocol.ts";
 import { takeTurn, untilVisible } from "./stream_turns.ts";
 
 export async function* follow<E>(
@@ -53,7 +53,7 @@ export async function* follow<E>(
       const isFinal = isRaftError(error, "compacted")
         ? ++refusals >= memberCount
         : isRaftError(error) &&
-          (!error.retryable || error.code === "unknownCommand" ||
+          (!error.retryable || needsOtherRelease(error.code) ||
             !hasConnected);
       if (isFinal) throw error;
     } finally {

@@ -31,6 +31,7 @@ import {
   type LiveMessage,
   MAX_SHARED_CALLS,
   MAX_SHARED_LENGTH,
+  needsOtherRelease,
   type Result,
   type SentCall,
   TIMEOUT_MS,
@@ -192,7 +193,7 @@ class SharedStream {
     turn.end();
     await sleep(backoffMs(0) * clock.random(), { clock, signal });
     const isOutage = isRaftError(error) && error.retryable &&
-      error.code !== "unknownCommand";
+      !needsOtherRelease(error.code);
     for (const query of this.#queries.keys()) {
       const isOwn = this.#sent.length === 1 && this.#sent[0] === query;
       // Before the first message, the failover has already tried all members.

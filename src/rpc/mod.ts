@@ -140,7 +140,7 @@ function refuseVersion(): Response {
   const message =
     `Cannot serve this version of the protocol: the member supports only ${ROUTE}. Reload or update the client, or upgrade the members`;
   return respondToError(
-    new RaftError("unknownCommand", message),
+    new RaftError("unsupportedProtocol", message),
     "notAppended",
   );
 }

@@ -112,3 +112,8 @@ export interface LiveMessage {
 export function isBuiltInName(name: string): boolean {
   return name in Object.prototype || name === "then" || name === "toJSON";
 }
+
+/** True if another member may serve the call, but this one will refuse it again. */
+export function needsOtherRelease(code: string): boolean {
+  return code === "unknownCommand" || code === "unsupportedProtocol";
+}

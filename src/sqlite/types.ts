@@ -100,7 +100,7 @@ export interface QueryOptions extends Omit<RunOptions, "foreignKeys"> {
 export interface TransactionOptions extends ExecOptions {
   /**
    * If `false`, the callback runs at most once, and the call rejects with the
-   * `RaftError` `conflict` if another member has written meanwhile.
+   * `RaftError` `writeConflict` if another member has written meanwhile.
    *
    * @default {true}
    */

@@ -221,7 +221,7 @@ export class Writer {
     const { conf, id } = this.#group.status();
     if (conf.witnesses.includes(id)) {
       const why = `member ${id} is a witness and keeps no data`;
-      this.#fail(this.#calls, notWritten("unsupported", why));
+      this.#fail(this.#calls, notWritten("noState", why));
     }
     const isStopped = this.#failIfStopped();
     if (isStopped || !this.#coordinator.isLeader) {
@@ -412,7 +412,7 @@ export class Writer {
       if (call.options.retry !== false) continue;
       const why =
         "another member wrote during the transaction. Run it again, or raise its turnMs";
-      call.settle({ error: notWritten("conflict", why) });
+      call.settle({ error: notWritten("writeConflict", why) });
     }
   }
 

@@ -292,7 +292,7 @@ export class LinkTransport implements Transport {
     } catch (error) {
       inbound.close();
       throw new RaftError(
-        "unreachable",
+        "listenFailed",
         `Cannot listen on ${this.#listen ?? identity.address}: ${
           messageOf(error)
         }`,

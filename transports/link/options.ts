@@ -261,7 +261,7 @@ export function requireSecret(config: LinkConfig, insecure = false): void {
 
 /**
  * Validates `listen` up front, because `start` would misreport a malformed
- * address as a retryable `unreachable` error.
+ * address as `listenFailed` instead of a wrong option.
  */
 function checkListenAddress(listen: string): void {
   try {

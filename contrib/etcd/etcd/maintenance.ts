@@ -125,7 +125,7 @@ async function moveLeader(
   );
   if (!members.some(({ id }) => id === target)) throw refusal;
   await group.transferLeadership(target, { timeoutMs }).catch((error) => {
-    throw isRaftError(error, "notMember") ? refusal : error;
+    throw isRaftError(error, "notVoter") ? refusal : error;
   });
 }
 

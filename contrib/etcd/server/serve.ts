@@ -415,7 +415,7 @@ function startError(error: unknown, config: ServeConfig): ExitError {
       error,
     );
   }
-  if (isRaftError(error, "unreachable")) {
+  if (isRaftError(error, "listenFailed")) {
     return new ExitError(
       EXIT.address,
       `Cannot serve other members: ${message}. To listen at another address, use --raft-listen`,

@@ -224,7 +224,7 @@ export class Transfers {
       this.#calls.resolve(transfer, undefined);
     } else if (!this.#mayLead(target)) {
       const why = `member ${target} is not a voter that can lead`;
-      this.#refuse(transfer, "notMember", why);
+      this.#refuse(transfer, "notVoter", why);
     } else if (core.role === "leader" && this.#mustWait(transfer, target)) {
       // `tick` tries again, and the target needs heartbeats to respond to.
       core.wake();

@@ -109,7 +109,7 @@ export class Discovery {
           const reason = whyStranded(core, survey);
           if (reason === undefined || core.lastIndex > 0) continue;
           throw new RaftError(
-            "conflict",
+            "stranded",
             `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
           );
         }

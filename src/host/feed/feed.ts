@@ -303,7 +303,7 @@ export class Feed implements FeedObserver {
     const { core: { conf, leader }, id, runner } = this.#context;
     if (runner.lacksCommands || conf.witnesses.includes(id)) {
       return new RaftError(
-        "unsupported",
+        "noState",
         `Cannot watch: member ${id} is a witness and keeps no data`,
         { leader },
       );

@@ -237,7 +237,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         admin: { listen: silent },
       }]
     ) {
-      await assert.rejects(start(setup, options), { code: "unreachable" });
+      await assert.rejects(start(setup, options), { code: "listenFailed" });
     }
   },
 

@@ -34,7 +34,7 @@ describe("The remote protocol", () => {
     });
     assertEquals(
       await failure(later.commands.add(1)),
-      "unknownCommand notAppended",
+      "unsupportedProtocol notAppended",
     );
     await assertRejects(() => later.queries.total(), RaftError, "only /v1");
     await assertRejects(() => first(later.live.total()), RaftError, "only /v1");
@@ -48,12 +48,16 @@ describe("The remote protocol", () => {
     for (
       const [code, body] of [
         ["invalidCommand", { ...call, idempotency_key: "a" }],
-        ["unknownCommand", {
+        ["unsupportedProtocol", {
           ...shared,
           calls: [{ ...call, idempotencykey: "a" }],
         }],
-        ["unknownCommand", { ...shared, calls: [call], idempotencyKey: "a" }],
-        ["unknownCommand", { ...shared, calls: [call], name: "total" }],
+        ["unsupportedProtocol", {
+          ...shared,
+          calls: [call],
+          idempotencyKey: "a",
+        }],
+        ["unsupportedProtocol", { ...shared, calls: [call], name: "total" }],
         ["unknownCommand", { type: "query", calls: [call] }],
         ["unknownCommand", { type: "live", calls: [call] }],
       ] as const

@@ -107,7 +107,7 @@ describe("A statement", () => {
       members: ["m:1", "m:2", { address: "m:3", role: "witness" }],
     });
     const call = () => present(three.all[2]).exec(TABLE);
-    assertEquals((await assertRejects(call, RaftError)).code, "unsupported");
+    assertEquals((await assertRejects(call, RaftError)).code, "noState");
     await three.leader.exec(TABLE);
   });
 
@@ -367,7 +367,7 @@ describe("A transaction", () => {
           }, { retry: false, turnMs: 50 }),
         RaftError,
       );
-      assertEquals(code, "conflict");
+      assertEquals(code, "writeConflict");
     }
     await assertValues(leader, [1, 2, 1, 2]);
   });

@@ -96,7 +96,7 @@ describe("a catalog", () => {
         RaftError,
         'Cannot create group "a": it exists already',
       );
-      assertEquals([code, outcome], ["conflict", "notAppended"]);
+      assertEquals([code, outcome], ["groupExists", "notAppended"]);
     }));
 
   it("applies a client's retry only once", () =>

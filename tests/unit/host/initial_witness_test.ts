@@ -285,7 +285,7 @@ describe("A member without a machine", () => {
         );
         assertEquals(
           codeAndOutcome(await world.error(member.propose("b")))[0],
-          "unsupported",
+          "noState",
         );
         const add = [{ ...memberAt(3), role: "staging" }] as const;
         await world.value(leader.changeMembership({ add }));

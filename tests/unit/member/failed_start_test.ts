@@ -129,7 +129,7 @@ describe("a failed start", () => {
       try {
         const options = optionsFor(directory, listener.address);
         const error = await failure(startCustomMember(options));
-        assertEquals(codeAndOutcome(error)[0], "unreachable");
+        assertEquals(codeAndOutcome(error)[0], "listenFailed");
       } finally {
         await listener.close();
       }

@@ -303,6 +303,7 @@ export const MARKS = [
   "propose:stopped",
   "propose:timeout",
   "propose:tooLarge",
+  "propose:noState",
   "propose:unsupported",
   "read:noLeader",
   "read:notLeader",
@@ -310,10 +311,10 @@ export const MARKS = [
   "read:overloaded",
   "read:stopped",
   "read:timeout",
-  "read:unsupported",
+  "read:noState",
   "transfer:leadershipLost",
   "transfer:notLeader",
-  "transfer:notMember",
+  "transfer:notVoter",
   "transfer:timeout",
   "transfer:unreachable",
   "change:changePending",
@@ -327,7 +328,7 @@ export const MARKS = [
   "backup:noLeader",
   "backup:notMember",
   "backup:timeout",
-  "backup:unsupported",
+  "backup:noState",
 ] as const;
 
 export type Mark = (typeof MARKS)[number];

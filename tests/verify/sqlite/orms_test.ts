@@ -46,7 +46,7 @@ describe("Drizzle and Kysely", () => {
     await slow.untilPaused();
     await fast.run("UPDATE t SET n = 5");
     await slow.resume();
-    assertEquals(await overtaken, "conflict");
+    assertEquals(await overtaken, "writeConflict");
     assertEquals(await slow.countKysely(), 5);
   });
 

@@ -204,10 +204,10 @@ describe("RaftGroup.transferLeadership()", () => {
       assertEquals(leader.status().leader, follower.id);
     }));
 
-  it("rejects with notMember if the target is not a member", () =>
+  it("rejects with notVoter if the target is not a member", () =>
     withGroup(1, async ({ world, leader: member }) => {
       const error = await world.error(member.transferLeadership(9));
-      assertEquals(codeAndOutcome(error)[0], "notMember");
+      assertEquals(codeAndOutcome(error)[0], "notVoter");
     }));
 
   it("is forwarded by a follower if the caller names a target, and otherwise rejects with notLeader", () =>

@@ -92,7 +92,7 @@ function lose(world: World, isLost: (message: Message) => boolean): void {
 
 async function assertGivesUp(world: World, member: TestGroup, why: string) {
   const { code, message } = await world.value(member.closed);
-  assertEquals(code, "conflict");
+  assertEquals(code, "stranded");
   assertStringIncludes(message, why);
 }
 

@@ -512,7 +512,7 @@ describe("an iteration of watch()", () => {
       assertEquals([reader.state, reader.events], ["outdated", ["a"]]);
     }));
 
-  it("throws unsupported on a witness", () =>
+  it("throws noState on a witness", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup({
         members: [memberAt(1), memberAt(2)],
@@ -524,7 +524,7 @@ describe("an iteration of watch()", () => {
         leader.changeMembership({ add: [{ ...memberAt(3), role: "witness" }] }),
       );
       await world.advance(200);
-      assertEquals(reader.state, "unsupported");
+      assertEquals(reader.state, "noState");
     }));
 
   it("throws diverged on a diverged member, and rechecking after its restart", () =>

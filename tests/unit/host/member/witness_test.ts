@@ -113,7 +113,7 @@ describe("a witness (thesis §11.7.2)", () => {
       const { leader, witness } = await withWitness(world);
       assertEquals(
         codeAndOutcome(await world.error(leader.transferLeadership(3)))[0],
-        "notMember",
+        "notVoter",
       );
       await world.crash(1);
       await world.crash(2);
@@ -130,11 +130,11 @@ describe("a witness (thesis §11.7.2)", () => {
       );
       for (const consistency of ["linearizable", "lease", "stale"] as const) {
         const error = await world.error(witness.read(null, { consistency }));
-        assertEquals(codeAndOutcome(error), ["unsupported", undefined]);
+        assertEquals(codeAndOutcome(error), ["noState", undefined]);
       }
       assertEquals(
         codeAndOutcome(await world.error(witness.propose("x"))),
-        ["unsupported", "notAppended"],
+        ["noState", "notAppended"],
       );
     }));
 
@@ -163,7 +163,7 @@ describe("a witness (thesis §11.7.2)", () => {
       const error = await world.error(
         witness.read(null, { consistency: "stale" }),
       );
-      assertEquals(codeAndOutcome(error), ["unsupported", undefined]);
+      assertEquals(codeAndOutcome(error), ["noState", undefined]);
       await world.value(witness.snapshot());
       assertEquals(machine.given, 0);
       world.network.drop = () => false;

@@ -30,7 +30,7 @@ describe("RaftHost.start()", () => {
     const transport = {
       ...new FakeNetwork().transport(),
       start: () =>
-        Promise.reject(new RaftError("unreachable", "The port is taken")),
+        Promise.reject(new RaftError("listenFailed", "The port is taken")),
     };
     const starting = watch(RaftHost.start({
       log: false,
@@ -43,7 +43,7 @@ describe("RaftHost.start()", () => {
     await runUntil(new ManualClock(), () => starting().type !== "pending");
     const state = starting();
     assert(state.type === "rejected");
-    assertEquals(code(state.error), "unreachable");
+    assertEquals(code(state.error), "listenFailed");
     assertEquals(disk.closed, true);
   });
 });

@@ -203,10 +203,10 @@ describe("a stopped group", () => {
       await world.value(member.stop());
       await world.error(proposal);
       const { host } = world.place(1);
-      assertEquals(await rejectionCode(world, alone(world)), "unsupported");
+      assertEquals(await rejectionCode(world, alone(world)), "groupRunning");
       assertEquals(
         await rejectionCode(world, host.destroyGroup(1)),
-        "unsupported",
+        "groupRunning",
       );
       machine.pass();
       await world.settle();
@@ -218,7 +218,7 @@ describe("a stopped group", () => {
   it("cannot be started twice without a stop in between", () =>
     withWorld(1, async (world) => {
       await alone(world);
-      assertEquals(await rejectionCode(world, alone(world)), "unsupported");
+      assertEquals(await rejectionCode(world, alone(world)), "groupRunning");
     }));
 });
 
@@ -343,7 +343,7 @@ describe("RaftHost.destroyGroup()", () => {
       const group = await alone(world);
       assertEquals(
         await rejectionCode(world, host.destroyGroup(1)),
-        "unsupported",
+        "groupRunning",
       );
       await world.leader([group]);
       await world.value(group.propose("a"));

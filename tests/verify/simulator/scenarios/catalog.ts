@@ -174,9 +174,7 @@ export class CatalogScenario implements Scenario {
       return await catalog.create(name, { ...wait, ifMissing }).then(
         ({ group }) => group,
         (error) => {
-          const exists = isRaftError(error, "conflict") &&
-            error.outcome === "notAppended";
-          if (exists) return true;
+          if (isRaftError(error, "groupExists")) return true;
           throw error;
         },
       );

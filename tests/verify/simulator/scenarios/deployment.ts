@@ -67,7 +67,7 @@ const PLANNED: readonly RaftErrorCode[] = [
   "stopped",
   "removed",
   "replacedDisk",
-  "conflict",
+  "stranded",
 ];
 
 export class Deployment {

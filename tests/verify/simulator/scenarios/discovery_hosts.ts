@@ -115,7 +115,7 @@ export class DiscoveryHosts implements Fleet {
     if (process.isOver || started === undefined) return;
     this.checks.started(server, started.core);
     const { code } = await process.outside(member.closed);
-    if (code === "conflict") marks.hit("placeGivenUp");
+    if (code === "stranded") marks.hit("placeGivenUp");
     if (code !== "stopped") server.restart();
   }
 
