@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { Problem } from "./problem.ts";
+import { HttpError } from "./http_error.ts";
 
 /** The tokens that a server accepts. */
 export interface AccessTokens {
@@ -53,7 +53,7 @@ export function hasAccess(
  * Checks a request's `Authorization` header.
  *
  * @param need Who may send the request.
- * @throws {Problem} 401 if the request has no valid token, and 403 if it has
+ * @throws {HttpError} 401 if the request has no valid token, and 403 if it has
  *   the token of a client but needs that of an administrator.
  */
 export function checkAccess(
@@ -64,13 +64,13 @@ export function checkAccess(
   if (hasAccess(tokens, authorization, need)) return;
   const { admin, client } = tokens;
   if (client !== undefined && hasAccess(tokens, authorization, "client")) {
-    throw new Problem(
+    throw new HttpError(
       403,
       "forbidden",
       "Cannot accept the request: it has the token of a client, expected the administrator's token",
     );
   }
-  throw new Problem(
+  throw new HttpError(
     401,
     "unauthorized",
     `Cannot accept the request: expected the header Authorization with ${

@@ -6,7 +6,7 @@
  */
 import type { BackupOptions } from "../host/options.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
-import { NOT_CACHED, unavailable } from "./problem.ts";
+import { NOT_CACHED, unavailable } from "./http_error.ts";
 
 export interface BackupLimits {
   /** Maximum number of concurrent backups. @default {4} */
@@ -49,7 +49,7 @@ export class Backups {
    * Streams a backup with backpressure from the client.
    *
    * @param isAllowed Returns false once the client's token has been revoked.
-   * @throws {Problem} 503, if too many backups are running.
+   * @throws {HttpError} 503, if too many backups are running.
    * @throws {RaftError} If the group cannot start the backup.
    */
   async respond(

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { describeFailure, Problem, SAFE_METHODS } from "./problem.ts";
+import { describeFailure, HttpError, SAFE_METHODS } from "./http_error.ts";
 
 /** Returns a header of a request. The name is in lower case. */
 export type HeaderReader = (name: string) => string | undefined;
@@ -70,7 +70,7 @@ export function refuseForeignPages(hostNames: readonly string[] = []): (
  * browsers also omit both from some reads, see {@linkcode refuseUnknownHost}.
  *
  * @param hasToken True if the request has a valid bearer token.
- * @throws {Problem} 403.
+ * @throws {HttpError} 403.
  */
 export function refuseCrossOrigin(
   header: HeaderReader,
@@ -89,7 +89,7 @@ export function refuseCrossOrigin(
       origin?.toLowerCase().replace(/^https?:\/\//, "") === readHost(header)
     : site === "same-origin" || site === "none";
   if (isOwn) return;
-  throw new Problem(
+  throw new HttpError(
     403,
     "foreignPage",
     "Cannot accept a request from this web page: the page is from another server",
@@ -103,7 +103,7 @@ export function refuseCrossOrigin(
  * a foreign page has none.
  *
  * @param names The host names of this server. `"*"` allows every name.
- * @throws {Problem} 403.
+ * @throws {HttpError} 403.
  */
 export function refuseUnknownHost(
   header: HeaderReader,
@@ -115,7 +115,7 @@ export function refuseUnknownHost(
   // page.
   if (host === "" || ADDRESS.test(name) || names.includes("*")) return;
   if (names.some((known) => known.toLowerCase() === name)) return;
-  throw new Problem(
+  throw new HttpError(
     403,
     "foreignPage",
     `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or a name in the option hostNames`,

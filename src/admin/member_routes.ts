@@ -31,7 +31,7 @@ import type { AdminSettings } from "./options.ts";
 import type { BodyReader } from "../host/body_reader.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import { isJoining } from "../host/member/status.ts";
-import { noSuchGroup, Problem } from "./problem.ts";
+import { HttpError, noSuchGroup } from "./http_error.ts";
 import {
   changedSchema,
   changeSchema,
@@ -211,7 +211,7 @@ function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const group = resolveGroup(c, view);
     if (group !== view.first && view.catalog !== undefined) {
-      throw new Problem(
+      throw new HttpError(
         409,
         "notFirstGroup",
         `Cannot back up only group ${group}: /backup contains all groups`,
@@ -268,10 +268,10 @@ function describeStatus(status: GroupStatus): StatusBody {
   };
 }
 
-/** @throws {Problem} 503, unless clients should use this member. */
+/** @throws {HttpError} 503, unless clients should use this member. */
 function checkReady(view: HostView, group: number, needsAll: boolean): void {
   const refuse = (code: string, why: string) =>
-    new Problem(503, code, `Cannot serve: ${why}`);
+    new HttpError(503, code, `Cannot serve: ${why}`);
   if (view.host.status().draining || view.find(group)?.status().draining) {
     throw refuse("stopping", "the member is stopping");
   }
@@ -313,7 +313,7 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   const [behind] = needsAll ? view.unready() : [];
   if (behind !== undefined) {
     const message = `Cannot serve group ${behind.group}: it is not ready`;
-    throw new Problem(503, "notReady", message);
+    throw new HttpError(503, "notReady", message);
   }
   if (isWitness(member)) throw refuse("witness", "a witness keeps no data");
   const unjoined = group === view.first ? view.unjoined() : undefined;

@@ -10,7 +10,7 @@ import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import { type BodyReader, checkValueCount } from "../host/body_reader.ts";
 import type { Access, Guard } from "./guard.ts";
-import { describeFailure, NOT_CACHED, Problem } from "./problem.ts";
+import { describeFailure, HttpError, NOT_CACHED } from "./http_error.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
 
 /** About twice the size of the largest valid membership change. */
@@ -121,7 +121,7 @@ export function readText(
   return bodies.text(request, { maxBytes, timeoutMs: Infinity }).catch(
     (error) => {
       if (!isRaftError(error, "invalidCommand")) throw error;
-      throw new Problem(400, "badRequest", error.message);
+      throw new HttpError(400, "badRequest", error.message);
     },
   );
 }
@@ -136,7 +136,7 @@ const PARTS = {
   cookie: ["cookies", "cookie"],
 } as const;
 
-/** @throws {Problem} 400, if the validation of a request has failed. */
+/** @throws {HttpError} 400, if the validation of a request has failed. */
 export function refuseInvalid(
   result:
     & { readonly target: keyof ValidationTargets }
@@ -152,20 +152,20 @@ export function refuseInvalid(
     const message = `Cannot read the ${what}: unknown ${part} "${
       issue.keys[0]
     }"`;
-    throw new Problem(400, "badRequest", message);
+    throw new HttpError(400, "badRequest", message);
   }
   const [issue] = issues;
   const where = issue?.path.length ? `${issue.path.join(".")}: ` : "";
   const code = target === "json" ? malformedCode(context) : "badRequest";
   const message = `Cannot read the ${what}: ${where}${issue?.message}`;
-  throw new Problem(400, code, message);
+  throw new HttpError(400, code, message);
 }
 
 /** Creates the response for a failed request. */
 export function respondToError(error: Error, context: Context): Response {
   // The validator throws this if a body is not JSON.
   const problem = isHttpException(error)
-    ? new Problem(error.status, malformedCode(context), error.message)
+    ? new HttpError(error.status, malformedCode(context), error.message)
     : error;
   const { body, headers, status } = describeFailure(
     problem,

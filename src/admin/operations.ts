@@ -11,7 +11,12 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "./options.ts";
 import { type Operation, shareOperation, unknownMember } from "./peers.ts";
-import { errorCode, Problem, requireQuorum, unavailable } from "./problem.ts";
+import {
+  errorCode,
+  HttpError,
+  requireQuorum,
+  unavailable,
+} from "./http_error.ts";
 import {
   type ChangeBody,
   type ChangedBody,
@@ -112,7 +117,7 @@ export class Operations {
     const { catalog, first } = this.#view;
     const own = this.#view.get(group);
     if (catalog?.list().some((it) => it.group === own.group)) {
-      throw new Problem(
+      throw new HttpError(
         409,
         "notFirstGroup",
         `Cannot change the members of group ${group}: change the members of group ${first}, and the other groups follow`,
@@ -161,7 +166,7 @@ export class Operations {
    * Purges all members of a group, and returns their ids. A member that joins
    * meanwhile may get old data, but its sender then knows it and reports it.
    *
-   * @throws {Problem} 503, which names each member that has not confirmed.
+   * @throws {HttpError} 503, which names each member that has not confirmed.
    */
   async purge(group: number): Promise<number[]> {
     const visited = new Set<number>();
@@ -288,7 +293,7 @@ function describeMembers(own: AnyGroup): MembersBody {
   };
 }
 
-/** @throws {Problem} 400 or 409, if a member cannot become the leader. */
+/** @throws {HttpError} 400 or 409, if a member cannot become the leader. */
 async function checkSuccessor(
   own: AnyGroup,
   to: number,
@@ -304,7 +309,7 @@ async function checkSuccessor(
   const action = `transfer the leadership to member ${to}`;
   if (role === undefined) throw unknownMember(action);
   const message = `Cannot ${action}: its role is ${role}, expected a voter`;
-  throw new Problem(409, "notVoter", message);
+  throw new HttpError(409, "notVoter", message);
 }
 
 /**

@@ -8,7 +8,7 @@ import * as z from "zod";
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { HostView } from "./host_view.ts";
-import { describeFailure, Problem, unavailable } from "./problem.ts";
+import { describeFailure, HttpError, unavailable } from "./http_error.ts";
 import { errorSchema } from "./schemas.ts";
 import { isInstance } from "../util/realm.ts";
 
@@ -22,7 +22,7 @@ export interface Target {
 /**
  * Runs an operation on a local or remote member.
  *
- * @throws {Problem} 503 `unreachable` if the member does not respond.
+ * @throws {HttpError} 503 `unreachable` if the member does not respond.
  */
 export type Operation<Input, Output> = (
   target: Target,
@@ -96,13 +96,13 @@ export function shareOperation<Input, Output>(
       response.failure;
     throw status === 503
       ? unavailable(code, message, details)
-      : new Problem(status, code, message, { details });
+      : new HttpError(status, code, message, { details });
   };
 }
 
-export function unknownMember(action: string): Problem {
+export function unknownMember(action: string): HttpError {
   const message = `Cannot ${action}: the group has no such member`;
-  return new Problem(400, "unknownMember", message);
+  return new HttpError(400, "unknownMember", message);
 }
 
 async function handle<Input, Output>(

@@ -9,7 +9,7 @@ import { PROBE, PROBED } from "../host/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { HostView } from "./host_view.ts";
 import { shareOperation } from "./peers.ts";
-import { unavailable } from "./problem.ts";
+import { unavailable } from "./http_error.ts";
 import type { MembersBody, PlannedMember, RestartPlanBody } from "./schemas.ts";
 
 export type MemberState = Omit<PlannedMember, "permanent" | "reason">;

@@ -8,7 +8,7 @@ import type { AnyGroup } from "../../host/raft_group.ts";
 import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import { type Operation, shareOperation } from "../peers.ts";
-import { NOT_CACHED, unavailable } from "../problem.ts";
+import { NOT_CACHED, unavailable } from "../http_error.ts";
 import { type Report, type Reporter, reportSchema } from "./report.ts";
 import {
   describeAbsence,

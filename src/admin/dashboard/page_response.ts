@@ -5,7 +5,7 @@
  */
 import { createHash } from "node:crypto";
 import { gzipSync } from "node:zlib";
-import { NOT_CACHED } from "../problem.ts";
+import { NOT_CACHED } from "../http_error.ts";
 import { script, style, template } from "./page_files.ts";
 
 const PAGE = template

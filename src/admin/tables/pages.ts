@@ -73,7 +73,7 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
   },
 });
 
-/** @throws {Problem} 404 for an unknown table or index, and 400 for a malformed key. */
+/** @throws {HttpError} 404 for an unknown table or index, and 400 for a malformed key. */
 export async function readPage(
   source: TableSource,
   query: PageQuery,
@@ -107,7 +107,7 @@ export async function readPage(
 export function requireTable(names: string[], table: string): void {
   if (names.includes(table)) return;
   const expected = `expected one of ${names.join(", ")}`;
-  throw new Problem(
+  throw new HttpError(
     404,
     "noSuchTable",
     `Cannot find the table ${table}: ${expected}`,
@@ -146,7 +146,7 @@ async function findIndexBounds(
     const why = indexes.length === 0
       ? "this member's release has no index for the table as it is stored"
       : `expected one of ${indexes.map(({ name }) => name).join(", ")}`;
-    throw new Problem(
+    throw new HttpError(
       404,
       "noSuchIndex",
       `Cannot find the index ${id}: ${why}`,
@@ -154,7 +154,7 @@ async function findIndexBounds(
   }
   if (key !== undefined) {
     const message = `Cannot use the index ${id} with a key: use a prefix`;
-    throw new Problem(400, "badRequest", message);
+    throw new HttpError(400, "badRequest", message);
   }
   if (prefix === "") return ALL;
   // Whether 12 means 12 or "12" depends on the first values of the index.
@@ -170,11 +170,11 @@ async function findIndexBounds(
   });
 }
 
-/** @throws {Problem} 400, if `parse` throws. */
+/** @throws {HttpError} 400, if `parse` throws. */
 export function parseOrRefuse<T>(parse: () => T): T {
   try {
     return parse();
   } catch (error) {
-    throw new Problem(400, "badRequest", messageOf(error));
+    throw new HttpError(400, "badRequest", messageOf(error));
   }
 }

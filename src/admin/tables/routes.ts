@@ -32,7 +32,7 @@ import {
   returns,
   route,
 } from "../middleware.ts";
-import { describeFailure, Problem, requireQuorum } from "../problem.ts";
+import { describeFailure, HttpError, requireQuorum } from "../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {
   pageQuery,
@@ -78,7 +78,7 @@ function findMember(context: Context, view: HostView): AnyGroup {
   if (hasTables(member)) return member;
   const message =
     `Cannot use group ${member.group}: its machine is not from defineMachine(). If there are other groups, choose one`;
-  throw new Problem(404, "noTables", message);
+  throw new HttpError(404, "noTables", message);
 }
 
 function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
@@ -151,7 +151,11 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
         const { error } = result as Reply;
         if (error === undefined) return index;
         const code = `${error.code}`;
-        throw new Problem(REPAIR_STATUS.get(code) ?? 422, code, error.message);
+        throw new HttpError(
+          REPAIR_STATUS.get(code) ?? 422,
+          code,
+          error.message,
+        );
       },
     );
     return c.json({ index }, 200);
@@ -197,7 +201,7 @@ function assertNamed(member: AnyGroup, release: string): void {
   if (problem === undefined || problem.endsWith(release)) return;
   const message =
     `Cannot accept ${release}: the refusal of member ${member.id} does not name it (${problem})`;
-  throw new Problem(422, "invalidRepair", message);
+  throw new HttpError(422, "invalidRepair", message);
 }
 
 function addSqlRoute(
@@ -216,7 +220,7 @@ function addSqlRoute(
     if (db === undefined) {
       const message =
         `Cannot run SQL: group ${member.group} is not from openDatabase()`;
-      throw new Problem(404, "noTables", message);
+      throw new HttpError(404, "noTables", message);
     }
     const sql = await readText(bodies, c.req.raw, MAX_SQL_BYTES);
     // The client may have held back the body until its token was revoked.
@@ -236,7 +240,7 @@ function addSqlRoute(
 function refuseSql(error: Error & { code?: string }): never {
   if (!/^(?:Sql|Type|Range)Error$/.test(error.name)) throw error;
   // SQLite quotes an unterminated string up to the end of the script.
-  throw new Problem(
+  throw new HttpError(
     422,
     error.code ?? "badRequest",
     error.message.slice(0, 1_000),
@@ -255,14 +259,14 @@ function findMethods(
   const reason = found === undefined
     ? `expected one of ${all.flatMap(Object.keys).join(", ")}`
     : "it is both a command and a query, so specify the kind";
-  throw new Problem(400, "badRequest", `Cannot call ${name}: ${reason}`);
+  throw new HttpError(400, "badRequest", `Cannot call ${name}: ${reason}`);
 }
 
 function refuseCall(error: unknown): never {
   const isBug = error instanceof HandlerBugError;
   if (!isBug && !(error instanceof HandlerError)) throw error;
   const message = `The handler threw ${error.code}: ${error.message}`;
-  throw new Problem(422, isBug ? "handlerBug" : "handlerError", message);
+  throw new HttpError(422, isBug ? "handlerBug" : "handlerError", message);
 }
 
 /** A query changes nothing, so its outcome is never unknown. */

@@ -10,7 +10,7 @@ import { toJson } from "../../codec/json.ts";
 import { quoteName, quoteText } from "../../codec/sql_text.ts";
 import type { SqlAccess } from "../../contracts/sql_access.ts";
 import { MAX_PAGE_ROWS } from "../../machines/define/browse.ts";
-import { Problem } from "../problem.ts";
+import { HttpError } from "../http_error.ts";
 import { requireTable } from "./pages.ts";
 import type { PageQuery, TableReader } from "./schemas.ts";
 
@@ -97,7 +97,7 @@ function toLiteral([it]: KeyPart): string {
 
 function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
   const refuse = (why: string) =>
-    new Problem(400, "badRequest", `Cannot read ${query.table}: ${why}`);
+    new HttpError(400, "badRequest", `Cannot read ${query.table}: ${why}`);
   if (query.key !== undefined || query.index !== undefined || query.prefix) {
     throw refuse("to filter an SQL table, use balsa sql");
   }

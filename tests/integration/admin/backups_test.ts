@@ -11,7 +11,7 @@ import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { type BackupLimits, Backups } from "../../../src/admin/backups.ts";
 import { listen } from "../../support/admin/listener/servers.ts";
-import { Problem } from "../../../src/admin/problem.ts";
+import { HttpError } from "../../../src/admin/http_error.ts";
 
 const MANIFEST = {
   deployment: "orders",
@@ -121,7 +121,7 @@ describe("Backups", () => {
     const error = await assertRejects(() =>
       backups.respond(group, {}, () => true)
     );
-    assert(error instanceof Problem);
+    assert(error instanceof HttpError);
     assertEquals([error.status, error.code], [503, "overloaded"]);
     await responses[0]?.body?.cancel();
     responses.push(await backups.respond(group, {}, () => true));

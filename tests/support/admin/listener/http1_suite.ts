@@ -14,7 +14,7 @@ import { admitBy } from "../../../../src/admin/bodies.ts";
 import { BodyReader } from "../../../../src/host/body_reader.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
 import { readText, respondToError } from "../../../../src/admin/middleware.ts";
-import { Problem } from "../../../../src/admin/problem.ts";
+import { HttpError } from "../../../../src/admin/http_error.ts";
 import { exchange, RawClient, type RawTarget } from "../../raw_client.ts";
 
 const bodies = new BodyReader(
@@ -30,7 +30,7 @@ const waiting = new EventEmitter();
 /** Responds with the key and the length of the body. */
 const { fetch: echo } = new Hono()
   .all("/refused", () => {
-    throw new Problem(400, "badRequest", "Refused without reading the body");
+    throw new HttpError(400, "badRequest", "Refused without reading the body");
   })
   .post("/waiting", async ({ req: { raw } }) => {
     await raw.text();

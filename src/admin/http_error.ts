@@ -8,7 +8,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import type { ErrorBody } from "./schemas.ts";
 
 /** An error that maps to an HTTP response. */
-export class Problem extends Error {
+export class HttpError extends Error {
   /** The HTTP status. */
   readonly status: number;
   /** The machine-readable `code` in the response body. */
@@ -23,11 +23,11 @@ export class Problem extends Error {
     code: string,
     message: string,
     { details = {}, headers = {} }: Partial<
-      Pick<Problem, "details" | "headers">
+      Pick<HttpError, "details" | "headers">
     > = {},
   ) {
     super(message);
-    this.name = "Problem";
+    this.name = "HttpError";
     this.status = status;
     this.code = code;
     this.headers = headers;
@@ -62,20 +62,20 @@ export interface Failure {
 export function unavailable(
   code: string,
   message: string,
-  details: Problem["details"] = {},
-): Problem {
+  details: HttpError["details"] = {},
+): HttpError {
   const headers = { "retry-after": RETRY_AFTER_SECONDS };
-  return new Problem(503, code, message, { details, headers });
+  return new HttpError(503, code, message, { details, headers });
 }
 
-export function noSuchGroup(group: number | string): Problem {
-  return new Problem(404, "noSuchGroup", `Group ${group} does not exist`);
+export function noSuchGroup(group: number | string): HttpError {
+  return new HttpError(404, "noSuchGroup", `Group ${group} does not exist`);
 }
 
 /**
  * Responds to OPTIONS with the allowed methods.
  *
- * @throws {Problem} 405 for other methods.
+ * @throws {HttpError} 405 for other methods.
  */
 export function otherMethod(
   method: string,
@@ -85,7 +85,7 @@ export function otherMethod(
   const headers = { allow, "cache-control": NOT_CACHED };
   if (method === "OPTIONS") return new Response(null, { status: 204, headers });
   const message = `Cannot ${method} ${path}: expected ${allow}`;
-  throw new Problem(405, "wrongMethod", message, { headers });
+  throw new HttpError(405, "wrongMethod", message, { headers });
 }
 
 /**
@@ -109,20 +109,20 @@ export async function requireQuorum(
 
 /** Returns the `code` in the response for a failed request. */
 export function errorCode(error: unknown): string {
-  return error instanceof Problem || isRaftError(error)
+  return error instanceof HttpError || isRaftError(error)
     ? error.code
     : "internal";
 }
 
 /**
  * Describes the response for a failed request. For a write, `outcome` tells the
- * client whether the write may still take effect. A `Problem` means that
+ * client whether the write may still take effect. An `HttpError` means that
  * nothing was written.
  */
 export function describeFailure(error: unknown, method: string): Failure {
   const isWrite = !SAFE_METHODS.has(method);
   const text = { code: errorCode(error), message: messageOf(error) };
-  if (error instanceof Problem) {
+  if (error instanceof HttpError) {
     const { details, headers, status } = error;
     const outcome = isWrite ? "notAppended" : undefined;
     return {
