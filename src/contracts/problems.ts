@@ -6,8 +6,51 @@
 
 /** Something that is wrong now. It is listed for as long as its cause lasts. */
 export interface Problem {
-  /** A fixed name for alerts, such as `timerFailed`. */
-  readonly code: string;
+  /**
+   * A fixed name for alerts, explained in `docs/deployment/monitoring.md`. A
+   * later release may add codes. If none fits a problem of your own storage or
+   * transport, use `custom` with a `subject`.
+   */
+  readonly code:
+    | "handlerBug"
+    | "callNearLimit"
+    | "callOverLimit"
+    | "handlerInterrupted"
+    | "handlerStopped"
+    | "handlersUnguarded"
+    | "timeoutTooShort"
+    | "timerFailed"
+    | "timerSetAside"
+    | "noTaskWorker"
+    | "taskLate"
+    | "migrationFailed"
+    | "releaseRefused"
+    | "releaseOutdated"
+    | "undeclaredData"
+    | "invalidData"
+    | "keysNearLimit"
+    | "largeField"
+    | "stateNearQuota"
+    | "memoryUnknown"
+    | "storeFull"
+    | "machineStalled"
+    | "stateUnconfirmed"
+    | "snapshotFailed"
+    | "snapshotBlocked"
+    | "linkStalled"
+    | "backupOverdue"
+    | "retentionFailed"
+    | "historyLost"
+    | "diskNearlyFull"
+    | "diskUnmonitored"
+    | "diskStalled"
+    | "directoryWritable"
+    | "flushNotDurable"
+    | "certificateExpiring"
+    | "certificateRefused"
+    | "secretUnreadable"
+    | "catalogBlocked"
+    | "custom";
   /** What is wrong, and what to do about it. */
   readonly message: string;
   /** Tells problems with the same code apart, such as a command's name. */

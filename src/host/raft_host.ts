@@ -95,7 +95,7 @@ const FLUSH_NOT_DURABLE = {
   code: "flushNotDurable",
   message:
     "on this platform, a power failure can lose acknowledged writes: use it for development, and Linux in production",
-};
+} as const;
 
 /** Options of {@linkcode RaftHost.destroyGroup}. */
 export interface DestroyOptions {

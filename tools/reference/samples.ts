@@ -27,7 +27,7 @@ export async function sampleLibrary(): Promise<Sample> {
   const metrics = new RaftMetrics();
   metrics.add(follower);
   await follower.stop();
-  leader.problems = () => [{ code: "sample", message: "Sample problem" }];
+  leader.problems = () => [{ code: "custom", message: "Sample problem" }];
   metrics.add(leader);
   metrics.failed("write", new Error("Sample failure"));
   metrics.refused("message", "sample");

@@ -13,7 +13,7 @@ export function findProblems(
   { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
 ): Problem[] {
   const problems: Problem[] = [];
-  const add = (code: string, message: string | null) => {
+  const add = (code: Problem["code"], message: string | null) => {
     if (message !== null) problems.push({ code, message });
   };
   if (machineWatch.isStalled) add("machineStalled", machineWatch.describe());

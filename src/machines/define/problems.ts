@@ -164,7 +164,7 @@ function* findUndeclared(
 ): Generator<Problem, void> {
   // A pending migration may still rename or delete the data.
   if (store.versions[0] !== version) return;
-  const describe = (kind: string, name: string, advice: string) => ({
+  const describe = (kind: string, name: string, advice: string): Problem => ({
     code: "undeclaredData",
     subject: `${kind} ${name}`,
     message:

@@ -89,7 +89,8 @@ describe("the list of problems", () => {
 
   it("follows the problems of the storage, and a failure to find them", () =>
     withLoggedWorld(1, async (world) => {
-      const listed = () => [{ code: "directoryWritable", message: "777" }];
+      const listed =
+        () => [{ code: "directoryWritable" as const, message: "777" }];
       let find = listed;
       const disk = world.disk(1);
       const create = disk.storage.bind(disk);

@@ -76,6 +76,17 @@ describe("docs/reference/entry-points.md", () => {
   });
 });
 
+describe("docs/deployment/monitoring.md", () => {
+  it("lists exactly the codes of Problem", async () => {
+    const page = await Deno.readTextFile("docs/deployment/monitoring.md");
+    const section = page.split(/^## /m).find((it) => it.startsWith("Problems"));
+    const source = await Deno.readTextFile("src/contracts/problems.ts");
+    const codes = source.match(/(?<=\| ")\w+/g);
+    assertExists(codes);
+    assertEquals(section?.match(/(?<=^\| `)\w+/gm)?.sort(), codes.sort());
+  });
+});
+
 describe("the documents", () => {
   it("mention only tasks that exist", async () => {
     const { tasks } = await readConfig("deno.json");
