@@ -1,6 +1,10 @@
 /**
  * Numbers the library's releases, so that an upgrade cannot skip one.
  *
+ * The number in a storage says which release last used it, not which one wrote
+ * its entries and snapshots. A format must therefore stay readable until an
+ * earlier minor release has rewritten it.
+ *
  * @module
  */
 
