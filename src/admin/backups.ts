@@ -24,7 +24,7 @@ export const BACKUP_HEADERS: Readonly<Record<string, string>> = {
   "cache-control": NOT_CACHED,
 };
 
-const DEFAULT_MAX_COUNT = 4;
+export const DEFAULT_MAX_COUNT = 4;
 const DEFAULT_STALL_MS = 30_000;
 
 /** Serves the backups of one member. */

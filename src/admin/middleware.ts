@@ -14,7 +14,7 @@ import { describeFailure, HttpError, NOT_CACHED } from "./http_error.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
 
 /** About twice the size of the largest valid membership change. */
-const MAX_BODY_BYTES = 128 << 10;
+export const MAX_BODY_BYTES = 128 << 10;
 
 /** A JSON body in the definition of a route. */
 interface JsonContent<Schema> {

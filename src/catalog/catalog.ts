@@ -64,7 +64,7 @@ const FOLLOWED = "balsa.catalog.followed";
 /** How long a host may take to respond before it counts as down. */
 const RESPONSE_MS = 1_000;
 const POLL_MS = 25;
-const MAX_CREATING = 128;
+export const MAX_CREATING = 128;
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
 /**

@@ -74,6 +74,15 @@ const HINTS = [
 const OBJECT_NAME = new RegExp(`^(${HINTS.join("|")})(?:-\\d+)?$`);
 const MIB = 1 << 20;
 
+/** Lower defaults, because an isolate has little memory. */
+export const DURABLE_LIMITS = {
+  maxEntryBytes: MIB,
+  maxPendingCount: 4_096,
+  maxPendingBytes: 4 * MIB,
+  maxPendingReads: 4_096,
+  maxFeedBytes: MIB,
+};
+
 const COMMON = {
   deployment: MEMBER_OPTIONS.deployment,
   limits: MEMBER_OPTIONS.limits,
@@ -293,11 +302,7 @@ function withDefaults(
     log,
     recovery,
     limits: {
-      maxEntryBytes: MIB,
-      maxPendingCount: 4_096,
-      maxPendingBytes: 4 * MIB,
-      maxPendingReads: 4_096,
-      maxFeedBytes: MIB,
+      ...DURABLE_LIMITS,
       ...withoutUndefined(limits),
     },
     sessions: {

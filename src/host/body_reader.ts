@@ -17,7 +17,7 @@ const ACTION = "Cannot read the request";
 /** A connection can hold as much in its headers. */
 const UNCOUNTED_BYTES = 16 << 10;
 /** Low, because many uploads of one client may share a slow link. */
-const MIN_BYTES_PER_MS = 0.25;
+export const MIN_BYTES_PER_MS = 0.25;
 /** Less than the smallest TCP segment that networks use. */
 const BYTES_PER_CHUNK = 512;
 const FREE_CHUNKS = 16;

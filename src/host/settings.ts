@@ -80,7 +80,7 @@ export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
   readonly recovery: WithDefaults<GroupRecovery>;
 }
 
-const MAX_NAME_LENGTH = 256;
+export const MAX_NAME_LENGTH = 256;
 
 export const NAME: z.ZodMiniString<string> = utf8Text(MAX_NAME_LENGTH);
 

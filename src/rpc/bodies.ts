@@ -40,7 +40,7 @@ const EXPECTED = `expected { "name": …, "input": … }`;
 /** Room for what a request has besides its calls. */
 const ENVELOPE_LENGTH = 1_000;
 /** Even if all their hashes collide, this many keys take only milliseconds. */
-const MAX_KEYS = 1_000;
+export const MAX_KEYS = 1_000;
 
 const CALL = { name: z.string(), input: z.optional(z.unknown()) };
 const KEYED_CALL = { ...CALL, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };

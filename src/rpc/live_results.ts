@@ -15,7 +15,7 @@ import type { LargeBodies } from "./large_bodies.ts";
 import type { RequestBody, Result } from "./protocol.ts";
 
 /** A stream counts as one more reader for so many queries, or characters of input. */
-const READER_QUERIES = 10;
+export const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 

@@ -113,7 +113,7 @@ const OPTIONS = z.strictObject({
 
 const BODY_LIMITS = { maxBytes: MAX_BODY_BYTES, timeoutMs: TIMEOUT_MS };
 /** For all incomplete bodies together. */
-const MAX_UPLOAD_BYTES = 32 << 20;
+export const MAX_UPLOAD_BYTES = 32 << 20;
 
 const WATCH = "$watch";
 

@@ -77,7 +77,7 @@ interface Call extends Caller {
 const ACTION = "Cannot write to the database";
 /** Each member's share of a round. */
 const SLICE_MS = 20;
-const MAX_CALLS = 65_536;
+export const MAX_CALLS = 65_536;
 const MAX_BATCH_CALLS = 256;
 const MAX_BATCH_BYTES = 512 << 10;
 

@@ -6,6 +6,7 @@
  */
 import { commands, commonFlags } from "./cli.ts";
 import { errorTables } from "./errors.ts";
+import { limitTables } from "./limits.ts";
 import { updatePages } from "./markdown.ts";
 import { metricsTable } from "./metrics.ts";
 import { optionTables } from "./options.ts";
@@ -18,6 +19,7 @@ updatePages({
   "docs/reference/admin-api.md": [adminRoutes(library.openApi)],
   "docs/reference/cli.md": [commonFlags(), commands()],
   "docs/reference/errors.md": errorTables(),
+  "docs/reference/limits.md": [limitTables()],
   "docs/reference/metrics.md": [
     metricsTable(library.metrics, "balsa_raft_"),
     metricsTable(library.metrics, "process_"),

@@ -23,7 +23,7 @@ const UPDATE_MS = 1_000;
 /** Timeout for fetching another member's report. */
 const REPORT_MS = 800;
 /** Maximum number of open pages. Each of them uses a connection. */
-const MAX_PAGES = 100;
+export const MAX_PAGES = 100;
 /** A page that reads nothing for this number of updates is disconnected. */
 const MAX_MISSED = 30;
 /** Maximum number of groups on the page. */

@@ -44,7 +44,7 @@ import {
 import { readSqlTables } from "./sql_tables.ts";
 
 /** Limits a repaired row, and the input of a call, as JSON. */
-const MAX_BODY_BYTES = 4 << 20;
+export const MAX_BODY_BYTES = 4 << 20;
 export const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
 
@@ -151,11 +151,8 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
         const { error } = result as Reply;
         if (error === undefined) return index;
         const code = `${error.code}`;
-        throw new HttpError(
-          REPAIR_STATUS.get(code) ?? 422,
-          code,
-          error.message,
-        );
+        const status = REPAIR_STATUS.get(code) ?? 422;
+        throw new HttpError(status, code, error.message);
       },
     );
     return c.json({ index }, 200);

@@ -53,7 +53,7 @@ export const REPAIR = "$repair";
 
 /** Errors are stored in the log, so their code and message are truncated. */
 const MAX_ERROR_LENGTH = 10_000;
-const MAX_ERROR_DATA_BYTES = 64 << 10;
+export const MAX_ERROR_DATA_BYTES = 64 << 10;
 
 /**
  * Checks only the shape of a call. The leader's schema checks the input, so

@@ -45,8 +45,8 @@ const WARNING_RATIO = 0.8;
  * keys, or a delete with a key could fail, so they exceed the quota by this part
  * at most.
  */
-const QUOTA_RATIO = 1 / 4;
-const MAX_DEFAULT_BYTES = 256 << 20;
+export const QUOTA_RATIO = 1 / 4;
+export const MAX_DEFAULT_BYTES = 256 << 20;
 /** Expiring this many bytes of keys takes a few milliseconds. */
 const SLICE_BYTES = 64 << 10;
 /** The application's own calls, which have no per-caller quota. */

@@ -74,9 +74,9 @@ import {
 import { containsBytes, copyAsCbor, copyValue } from "./store/values.ts";
 import { measureRetries } from "./timers/timer_table.ts";
 
-const MAX_QUERY_BYTES = 8 << 20;
+export const MAX_QUERY_BYTES = 8 << 20;
 /** Copying an answer, and encoding it as JSON, cannot be interrupted. */
-const MAX_ANSWER_BYTES = 16 << 20;
+export const MAX_ANSWER_BYTES = 16 << 20;
 /** Backoff after a failed migration, which needs a repair or a new release. */
 const MIGRATION_RETRY_MS = 60_000;
 

@@ -18,9 +18,9 @@ import { isInspectorOpen } from "./inspector.ts";
 import { EXPECTS_WATCHDOG, getWatchdog, type Watchdog } from "./watchdog.ts";
 
 /** The limits are multiples of the election timeout, or of this if it is longer. */
-const MIN_ELECTION_MS = 1_000;
+export const MIN_ELECTION_MS = 1_000;
 /** The limit of `WorkBudget`, which gets its chance before an interruption. */
-const BACKSTOP = 0.7;
+export const BACKSTOP = 0.7;
 /** An interrupted call that has used less CPU time was only starved. */
 const ALLOWED_CPU = 0.5;
 /** The limit while the group can afford an election. */

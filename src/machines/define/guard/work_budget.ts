@@ -16,7 +16,7 @@ import type { Guard } from "./guard.ts";
 import { readRecentCpuMs } from "./watchdog.ts";
 
 /** The limit as users know it: the work of reading this many rows of 1 kB. */
-const MAX_ROWS = 50_000;
+export const MAX_ROWS = 50_000;
 const MAX_STEPS = 25 * MAX_ROWS;
 
 /**

@@ -77,6 +77,7 @@ export interface Release {
 
 /** Longest name of a command, query, field or table. */
 export const MAX_NAME_LENGTH = 200;
+export const DEFAULT_RETENTION_MS = 24 * 3_600_000;
 
 const ACTION = "Cannot define a machine";
 
@@ -128,7 +129,7 @@ const DEFINITION = z.strictObject({
   event: z.optional(SCHEMA),
   idempotency: z.prefault(
     z.strictObject({
-      retentionMs: z._default(wholeNumber(1_000), 24 * 3_600_000),
+      retentionMs: z._default(wholeNumber(1_000), DEFAULT_RETENTION_MS),
       maxBytes: z.optional(wholeNumber(1_024)),
     }),
     {},

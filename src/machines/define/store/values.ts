@@ -13,7 +13,7 @@ import {
 import { isInstance, prototypeOf } from "../../../util/realm.ts";
 
 /** The depth is below the encoder's own, because effects and entries wrap values. */
-const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
+export const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
 
 /** What `Object.prototype.toString` returns for plain data, by prototype. */
 const BRANDS = new Map<unknown, string>([

@@ -1,0 +1,387 @@
+/**
+ * The limits that a user can meet. Every value comes from the constant or the
+ * default that enforces it.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import type { RaftErrorCode } from "../../src/contracts/errors.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
+import type { KvResult } from "../../src/machines/kv/types.ts";
+import { DEFAULT_MAX_COUNT } from "../../src/admin/backups.ts";
+import { MAX_PAGES } from "../../src/admin/dashboard/dashboard.ts";
+import { MAX_BODY_BYTES as MAX_ADMIN_BYTES } from "../../src/admin/middleware.ts";
+import {
+  MAX_BODY_BYTES as MAX_EDIT_BYTES,
+  MAX_SQL_BYTES,
+} from "../../src/admin/tables/routes.ts";
+import { MAX_CREATING } from "../../src/catalog/catalog.ts";
+import { MAX_DEPTH } from "../../src/codec/cbor_writer.ts";
+import { MAX_HOST_MESSAGE_BYTES } from "../../src/codec/schema.ts";
+import { MAX_INPUT_VALUES, MAX_VALUES } from "../../src/codec/value_size.ts";
+import { MAX_CALLER_LENGTH } from "../../src/contracts/named_calls.ts";
+import { DEFAULT_CONFIG } from "../../src/core/config.ts";
+import { MAX_MEMBERS } from "../../src/core/validate_change.ts";
+import { DURABLE_LIMITS } from "../../src/durable_object/settings.ts";
+import { MIN_BYTES_PER_MS } from "../../src/host/body_reader.ts";
+import {
+  GROUP_OPTIONS,
+  MAX_NAME_LENGTH as MAX_ADDRESS_LENGTH,
+} from "../../src/host/settings.ts";
+import { MAX_ERROR_DATA_BYTES } from "../../src/machines/define/calls.ts";
+import {
+  BACKSTOP,
+  MIN_ELECTION_MS,
+} from "../../src/machines/define/guard/guard.ts";
+import { MAX_ROWS } from "../../src/machines/define/guard/work_budget.ts";
+import {
+  MAX_DEFAULT_BYTES,
+  QUOTA_RATIO,
+} from "../../src/machines/define/idempotency.ts";
+import { MAX_RESULT_BYTES as MAX_TASK_RESULT_BYTES } from "../../src/machines/define/leader/perform_task.ts";
+import {
+  MAX_ANSWER_BYTES,
+  MAX_QUERY_BYTES,
+} from "../../src/machines/define/machine.ts";
+import {
+  DEFAULT_RETENTION_MS,
+  MAX_NAME_LENGTH,
+} from "../../src/machines/define/releases/release.ts";
+import { MAX_KEY_LENGTH } from "../../src/machines/define/store/keys.ts";
+import { RULES } from "../../src/machines/define/store/values.ts";
+import { KV_LIMITS as KV } from "../../src/machines/kv/limits.ts";
+import { MAX_KEYS } from "../../src/rpc/bodies.ts";
+import { MAX_READERS } from "../../src/rpc/feeds.ts";
+import { MAX_HELD_BYTES } from "../../src/rpc/large_bodies.ts";
+import { READER_QUERIES } from "../../src/rpc/live_results.ts";
+import {
+  MAX_BODY_BYTES,
+  MAX_SHARED_LENGTH,
+  TIMEOUT_MS,
+} from "../../src/rpc/protocol.ts";
+import { MAX_UPLOAD_BYTES } from "../../src/rpc/server.ts";
+import { SESSION_LIMITS } from "../../src/rsm/limits.ts";
+import { MAX_RESULT_BYTES } from "../../src/rsm/outcomes.ts";
+import { MAX_CLIENT_LENGTH } from "../../src/rsm/session_ref.ts";
+import { MAX_CALLS } from "../../src/sqlite/writer.ts";
+import { code, table } from "./markdown.ts";
+
+type Failure =
+  | RaftErrorCode
+  | Problem["code"]
+  | KvResult["type"]
+  | "HandlerBugError"
+  | "RangeError"
+  | "tooLong";
+
+type Row = [what: string, value: string, error: Failure | null, remedy: string];
+
+const limits = z.parse(GROUP_OPTIONS.limits, {});
+const sessions = z.parse(SESSION_LIMITS, {});
+
+const count = (value: number) => value.toLocaleString("en-US");
+const values = (value: number) => `${count(value)} values`;
+const characters = (value: number) => `${count(value)} characters`;
+const size = (bytes: number) =>
+  bytes < 2 ** 20 ? `${bytes / 1024} KiB` : `${bytes / 2 ** 20} MiB`;
+
+/** Adds the default of Durable Objects. */
+function withDurable(
+  name: keyof typeof DURABLE_LIMITS,
+  format: typeof size,
+): string {
+  const value = limits[name] ?? DEFAULT_CONFIG.maxEntryBytes;
+  return `${format(value)} (${format(DURABLE_LIMITS[name])})`;
+}
+
+const GROUPS: Row[] = [
+  [
+    "Command or effect: `limits.maxEntryBytes`",
+    withDurable("maxEntryBytes", size),
+    "tooLarge",
+    "Split it",
+  ],
+  [
+    "Command, row, field, event, result",
+    values(MAX_VALUES),
+    "tooLarge",
+    "Split it",
+  ],
+  // The log entry wraps the command in one more level.
+  [
+    "Command nesting",
+    `${MAX_DEPTH - 1} levels`,
+    "invalidCommand",
+    "Flatten it",
+  ],
+  [
+    "`limits.maxStateBytes`",
+    "[Memory-dependent](options.md#group)",
+    "storeFull",
+    "Delete data",
+  ],
+  [
+    "`limits.timeoutMs`",
+    count(limits.timeoutMs),
+    "timeout",
+    "Retry as `outcome` allows",
+  ],
+  [
+    "`limits.maxPendingCount`",
+    withDurable("maxPendingCount", count),
+    "overloaded",
+    "Back off",
+  ],
+  [
+    "`limits.maxPendingBytes`",
+    withDurable("maxPendingBytes", size),
+    "overloaded",
+    "Back off",
+  ],
+  [
+    "`limits.maxPendingReads`",
+    withDurable("maxPendingReads", count),
+    "overloaded",
+    "Back off",
+  ],
+  [
+    "`limits.maxFeedEvents`",
+    count(limits.maxFeedEvents),
+    "compacted",
+    "Reread the state",
+  ],
+  [
+    "`limits.maxFeedBytes`",
+    withDurable("maxFeedBytes", size),
+    "compacted",
+    "Reread the state",
+  ],
+  [
+    "`sessions.maxClients`",
+    count(sessions.maxClients),
+    "sessionExpired",
+    "Reuse sessions",
+  ],
+  [
+    "`sessions.maxRetiredClients`",
+    count(sessions.maxRetiredClients),
+    "sessionExpired",
+    "Reuse sessions",
+  ],
+  [
+    "`sessions.maxResultsPerClient`",
+    count(sessions.maxResultsPerClient),
+    "sessionExpired",
+    "Retry sooner",
+  ],
+  [
+    "`sessions.maxResults`",
+    count(sessions.maxResults),
+    "sessionExpired",
+    "Retry sooner",
+  ],
+  [
+    "`sessions.maxResultBytes`",
+    size(sessions.maxResultBytes),
+    "sessionExpired",
+    "Return less",
+  ],
+  [
+    "Result kept for retries",
+    size(MAX_RESULT_BYTES),
+    "sessionExpired",
+    "Return less",
+  ],
+  [
+    "Session client name",
+    characters(MAX_CLIENT_LENGTH),
+    "invalidCommand",
+    "Shorten it",
+  ],
+  ["Members", count(MAX_MEMBERS), "invalidChange", "Remove one"],
+  [
+    "Address, deployment name",
+    characters(MAX_ADDRESS_LENGTH),
+    "RangeError",
+    "Shorten it",
+  ],
+  ["`host.request` data", size(MAX_HOST_MESSAGE_BYTES), "tooLarge", "Split it"],
+];
+
+const MACHINES: Row[] = [
+  ["Input", values(MAX_INPUT_VALUES), "tooLarge", "Split it"],
+  [
+    "Work per call",
+    `Like querying ${count(MAX_ROWS)} rows of 1 kB; writes cost more`,
+    "tooLarge",
+    "Paginate, or continue in a timer",
+  ],
+  [
+    "Time per call",
+    `${BACKSTOP * 100}% of the election timeout, at least ${
+      BACKSTOP * MIN_ELECTION_MS
+    } ms`,
+    "tooSlow",
+    "Compute outside handlers",
+  ],
+  [
+    "Query input, answer",
+    `${size(MAX_QUERY_BYTES)}, ${size(MAX_ANSWER_BYTES)}`,
+    "tooLarge",
+    "Paginate",
+  ],
+  ["Row nesting", `${RULES.maxDepth} levels`, "HandlerBugError", "Flatten it"],
+  ["Key", characters(MAX_KEY_LENGTH), "HandlerBugError", "Hash it"],
+  ["Indexed values", characters(MAX_KEY_LENGTH), "tooLong", "Hash them"],
+  [
+    "`HandlerError` data",
+    size(MAX_ERROR_DATA_BYTES),
+    "HandlerBugError",
+    "Send less",
+  ],
+  [
+    "Timer or task input",
+    "Half of `maxEntryBytes`",
+    "HandlerBugError",
+    "Pass a key",
+  ],
+  ["Task result", size(MAX_TASK_RESULT_BYTES), "timerSetAside", "Return less"],
+  [
+    "`idempotency.maxBytes`",
+    `${QUOTA_RATIO * 100}% of \`maxStateBytes\`, up to ${
+      size(MAX_DEFAULT_BYTES)
+    }`,
+    "tooManyKeys",
+    "Shorten the retention",
+  ],
+  [
+    "`idempotency.retentionMs`",
+    `${DEFAULT_RETENTION_MS / 3_600_000} hours`,
+    null,
+    "Retry sooner, or it runs twice",
+  ],
+  ["Declared name", characters(MAX_NAME_LENGTH), "RangeError", "Shorten it"],
+  ["`caller`", characters(MAX_CALLER_LENGTH), "invalidCommand", "Hash it"],
+];
+
+const REMOTE_CALLS: Row[] = [
+  [
+    "Request",
+    `${size(MAX_BODY_BYTES)}, ${values(MAX_INPUT_VALUES)}`,
+    "tooLarge",
+    "Split it",
+  ],
+  [
+    "`Set` or `Map` input",
+    `${count(MAX_KEYS)} items`,
+    "invalidCommand",
+    "Send an array",
+  ],
+  [
+    "Upload",
+    `${TIMEOUT_MS / 1_000} s, or ${MIN_BYTES_PER_MS * 1_000} bytes/s`,
+    "timeout",
+    "Retry",
+  ],
+  [
+    "Unfinished uploads, large bodies",
+    `${size(MAX_UPLOAD_BYTES)}, ${size(MAX_HELD_BYTES)}`,
+    "overloaded",
+    "Back off",
+  ],
+  ["Live query input", characters(MAX_SHARED_LENGTH), "tooLarge", "Send less"],
+  [
+    `Feeds per host (${READER_QUERIES} live queries count as one)`,
+    `${count(MAX_READERS)}; half per caller`,
+    "overloaded",
+    "Add members",
+  ],
+  [
+    "Identity from `authorize`",
+    characters(MAX_CALLER_LENGTH),
+    "forbidden",
+    "Hash it",
+  ],
+];
+
+const KEY_VALUE: Row[] = [
+  ["Key", size(KV.maxKeyBytes), "invalidCommand", "Shorten it"],
+  [
+    "Value, if `maxEntryBytes` allows",
+    size(KV.maxValueBytes),
+    "invalidCommand",
+    "Split it",
+  ],
+  ["Lock name or owner", size(KV.maxNameBytes), "invalidCommand", "Shorten it"],
+  [
+    "List page",
+    `${count(KV.maxListLimit)} keys, ${size(KV.maxListBytes)}`,
+    "invalidCommand",
+    "Paginate",
+  ],
+  [
+    "Conditions, or operations per branch",
+    count(KV.maxTxnSteps),
+    "invalidCommand",
+    "Split the transaction",
+  ],
+  [
+    "Expected revisions",
+    count(KV.maxExpectedRevisions),
+    "invalidCommand",
+    "List fewer",
+  ],
+  ["Commands per batch", count(KV.maxBatchCount), "invalidCommand", "Split it"],
+  [
+    "Batch results",
+    size(KV.maxBatchResultBytes),
+    null,
+    "Resend the remaining commands",
+  ],
+  [
+    "Transaction reads",
+    `${count(KV.maxTxnVisits)} keys, ${
+      size(KV.maxTxnResultBytes)
+    } (\`maxResultBytes\`)`,
+    "tooLarge",
+    "Read less",
+  ],
+  [
+    "Default history",
+    `${count(KV.historyChanges)} changes, ${size(KV.maxHistoryBytes)}`,
+    "compacted",
+    "Reread the state",
+  ],
+  ["Keys per lease", count(KV.maxLeaseKeys), "leaseFull", "Add leases"],
+  ["Minimum TTL", `${count(KV.minTtlMs)} ms`, "invalidCommand", "Lengthen it"],
+];
+
+const OTHERS: Row[] = [
+  [
+    "Admin request, data edit, SQL script",
+    [MAX_ADMIN_BYTES, MAX_EDIT_BYTES, MAX_SQL_BYTES].map(size).join(", "),
+    "tooLarge",
+    "Split it",
+  ],
+  ["Concurrent backups", count(DEFAULT_MAX_COUNT), "overloaded", "Wait"],
+  ["Open dashboards", count(MAX_PAGES), "overloaded", "Close one"],
+  ["Concurrent group creations", count(MAX_CREATING), "overloaded", "Back off"],
+  ["Pending SQLite writes", count(MAX_CALLS), "overloaded", "Back off"],
+];
+
+export function limitTables(): string {
+  return Object.entries({
+    "Groups": GROUPS,
+    "`defineMachine`": MACHINES,
+    "Remote calls": REMOTE_CALLS,
+    "Key-value machine": KEY_VALUE,
+    "Other limits": OTHERS,
+  }).map(([title, rows]) =>
+    `## ${title}\n\n` + table(
+      ["Limit", "Value", "Error", "Remedy"],
+      rows.map((
+        [what, value, error, remedy],
+      ) => [what, value, error === null ? "None" : code(error), remedy]),
+    )
+  ).join("\n\n");
+}
