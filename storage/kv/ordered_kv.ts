@@ -10,7 +10,7 @@
  *    durable without all earlier ones.
  * 3. A commit with a guard takes effect only if the guard's key has the guard's
  *    value at that moment. Otherwise it changes nothing and rejects with
- *    `locked`.
+ *    `new RaftError("locked", message)`.
  * 4. `get` and `list` see every commit that has resolved, also in another
  *    process that has the same data open.
  * 5. Keys are sorted by their unsigned bytes. A prefix sorts before longer
@@ -21,6 +21,8 @@
  *    engine does not keep them longer. The engine never modifies arrays that it
  *    has returned.
  * 8. After `close`, every call rejects and the data can be opened again.
+ *
+ * `storageCases({ engine })` from `@balsa/raft/testing` checks these rules.
  *
  * @module
  */

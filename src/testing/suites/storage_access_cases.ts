@@ -18,7 +18,8 @@ import {
   RICH_CONF,
 } from "./storage_samples.ts";
 
-export const ACCESS_CASES: StorageCases = {
+/** Not for key-value engines, which may use guards instead of a lock. */
+export const LOCK_CASES: StorageCases = {
   async "a second opening of the same data rejects with locked and does not change the data"(
     fixture,
   ) {
@@ -36,7 +37,9 @@ export const ACCESS_CASES: StorageCases = {
     const [, opened] = await fixture.open();
     checkSame(opened.groups[0]?.lastIndex, 4, "the first storage lost a write");
   },
+};
 
+export const ACCESS_CASES: StorageCases = {
   async "an opening for another deployment rejects with identityMismatch and does not change the data"(
     fixture,
   ) {

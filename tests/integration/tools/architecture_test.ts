@@ -150,7 +150,7 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  testing: { code: inMemory },
+  testing: { code: [...inMemory, "storage/kv"] },
   simulator: { code: [...inMemory, "testing"] },
   "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },

@@ -14,8 +14,9 @@ import {
 import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { openDenoKv } from "../../../../storage/kv/deno.ts";
 import {
+  checkRejectedOpenings,
   checkUnflushedCommit,
-  FilesUnderTest,
+  inFiles,
 } from "../../../support/storage/kv/engines.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
@@ -33,11 +34,12 @@ function interceptCommits(onCommit: () => void): Disposable {
 }
 
 describe("KvStorage in Deno KV after a crash", () => {
-  const create = () =>
-    new FilesUnderTest((directory) => openDenoKv(`${directory}/raft.kv`));
-  for (const { name, run } of storageCases({ create, snapshots: true })) {
-    it(name, run);
-  }
+  const open = (directory: string) => openDenoKv(`${directory}/raft.kv`);
+  const engine = () => inFiles(open);
+  for (const { name, run } of storageCases({ engine })) it(name, run);
+
+  it("leaves the files unchanged when it rejects an opening", () =>
+    checkRejectedOpenings(open));
 });
 
 describe("openDenoKv", () => {

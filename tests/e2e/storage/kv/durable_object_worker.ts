@@ -6,74 +6,18 @@
  */
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { startCustomMember } from "../../../../src/member/start_member.ts";
-import {
-  storageCases,
-  type StorageUnderTest,
-} from "../../../../src/testing/mod.ts";
+import { storageCases } from "../../../../src/testing/mod.ts";
 import {
   type DurableObjectStorage,
   useDurableObjectKv,
 } from "../../../../storage/kv/durable_object.ts";
-import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
+import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
-import {
-  damageEntry,
-  Fault,
-  faulty,
-} from "../../../support/storage/kv/kv_fixtures.ts";
+import { checkRejects } from "../../../../src/testing/suites/storage_samples.ts";
 
 /** The state that the platform passes to a Durable Object. */
 interface ObjectState {
   readonly storage: DurableObjectStorage;
-}
-
-/** A storage under test that drops its table when it is done. */
-class TableUnderTest implements StorageUnderTest {
-  readonly #storage: DurableObjectStorage;
-  readonly #fault = new Fault();
-  #last: OrderedKv | undefined;
-
-  constructor(storage: DurableObjectStorage) {
-    this.#storage = storage;
-  }
-
-  attach(): KvStorage {
-    return new KvStorage({
-      open: async () => {
-        this.#last = await this.#open();
-        return faulty(this.#last, this.#fault);
-      },
-    });
-  }
-
-  async crash(): Promise<void> {
-    await this.#last?.close();
-  }
-
-  failNextFlush(): void {
-    this.#fault.arm();
-  }
-
-  async damage(group: number, index: number): Promise<void> {
-    const kv = await this.#open();
-    await damageEntry(kv, group, index);
-    await kv.close();
-  }
-
-  fingerprint(): Promise<string> {
-    const query = "SELECT hex(k) AS k, hex(v) AS v FROM balsa_rows";
-    const rows = this.#storage.sql.exec(`${query} ORDER BY k`).toArray();
-    return Promise.resolve(JSON.stringify(rows));
-  }
-
-  dispose(): Promise<void> {
-    this.#storage.sql.exec("DROP TABLE balsa_rows").toArray();
-    return Promise.resolve();
-  }
-
-  #open(): Promise<OrderedKv> {
-    return useDurableObjectKv(this.#storage);
-  }
 }
 
 /** A Durable Object with one Raft member. */
@@ -94,9 +38,17 @@ export class Member {
 
   /** Runs each case of the storage contract and returns the results. */
   async #runSuite(): Promise<(readonly [string, string])[]> {
-    const cases = storageCases({
-      snapshots: true,
-      create: () => new TableUnderTest(this.#storage),
+    const open = () => useDurableObjectKv(this.#storage);
+    const dispose = () =>
+      void this.#storage.sql.exec("DROP TABLE balsa_rows").toArray();
+    const cases = storageCases({ engine: () => ({ open, dispose }) });
+    cases.push({
+      name: "an object cannot open its table twice",
+      async run() {
+        const first = await open();
+        await checkRejects(open, "locked", "a second opening");
+        await first.close();
+      },
     });
     const results: (readonly [string, string])[] = [];
     for (const { name, run } of cases) {

@@ -24,8 +24,9 @@ import {
 } from "../../../../storage/kv/sqlite.ts";
 import { STRIDE } from "../../../support/effort.ts";
 import {
+  checkRejectedOpenings,
   checkUnflushedCommit,
-  FilesUnderTest,
+  inFiles,
   openSqlite,
 } from "../../../support/storage/kv/engines.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -69,10 +70,11 @@ async function classify(storage: KvStorage, wanted: unknown): Promise<string> {
 }
 
 describe("KvStorage in SQLite after its process was killed", () => {
-  const create = () => new FilesUnderTest(openSqlite);
-  for (const { name, run } of storageCases({ create, snapshots: true })) {
-    it(name, run);
-  }
+  const engine = () => inFiles(openSqlite);
+  for (const { name, run } of storageCases({ engine })) it(name, run);
+
+  it("leaves the files unchanged when it rejects an opening", () =>
+    checkRejectedOpenings(openSqlite));
 });
 
 describe("openSqliteKv", () => {

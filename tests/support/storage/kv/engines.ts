@@ -2,7 +2,6 @@
 import {
   copyFileSync,
   cpSync,
-  mkdirSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -10,10 +9,13 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { assertEquals } from "@std/assert";
-import type { StorageUnderTest } from "../../../../src/testing/mod.ts";
+import type { EngineUnderTest } from "../../../../src/testing/suites/engine_fixture.ts";
+import {
+  checkRejects,
+  createGroup,
+} from "../../../../src/testing/suites/storage_samples.ts";
 import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../../storage/kv/sqlite.ts";
-import { damageEntry, Fault, faulty } from "./kv_fixtures.ts";
 import { temporaryDirectory } from "../../temporary_directory.ts";
 
 /** Opens an engine with its data in `directory`. */
@@ -71,62 +73,43 @@ function copyDatabase(from: string, to: string): void {
 /**
  * Data in real files. A crash kills only the process, so written data stays.
  */
-export class FilesUnderTest implements StorageUnderTest {
-  readonly #open: EngineOpener;
-  readonly #root = temporaryDirectory();
-  readonly #fault = new Fault();
-  readonly #attached: KvStorage[] = [];
-  #generation = 0;
+export function inFiles(open: EngineOpener): EngineUnderTest {
+  const root = temporaryDirectory();
+  let generation = 0;
+  const directory = () => join(root, `data-${generation}`);
+  return {
+    open: () => open(directory()),
+    crash() {
+      const from = directory();
+      generation++;
+      cpSync(from, directory(), { recursive: true, filter: isData });
+    },
+    dispose: () => rmSync(root, { recursive: true }),
+  };
+}
 
-  constructor(open: EngineOpener) {
-    this.#open = open;
-    mkdirSync(this.#directory());
-  }
-
-  attach(): KvStorage {
-    const directory = this.#directory();
-    const storage = new KvStorage({
-      open: async () => faulty(await this.#open(directory), this.#fault),
-    });
-    this.#attached.push(storage);
-    return storage;
-  }
-
-  /** Copies the files in the state that a killed process would leave. */
-  async crash(): Promise<void> {
-    const from = this.#directory();
-    this.#generation++;
-    const filter = (path: string) => !path.endsWith(".db.lock");
-    cpSync(from, this.#directory(), { recursive: true, filter });
-    for (const storage of this.#attached.splice(0)) await storage.close();
-  }
-
-  failNextFlush(): void {
-    this.#fault.arm();
-  }
-
-  async damage(group: number, index: number): Promise<void> {
-    const kv = await this.#open(this.#directory());
-    await damageEntry(kv, group, index);
-    await kv.close();
-  }
-
-  fingerprint(): Promise<string> {
-    const directory = this.#directory();
-    const files = readdirSync(directory).filter((name) =>
-      !name.endsWith(".db.lock")
-    ).sort().map((name) =>
-      `${name}=${readFileSync(join(directory, name)).toString("base64")}`
+/** Compares the files, whereas the contract suite can only compare the rows. */
+export async function checkRejectedOpenings(open: EngineOpener): Promise<void> {
+  const directory = temporaryDirectory();
+  const attach = () => new KvStorage({ open: () => open(directory) });
+  const readFiles = () =>
+    readdirSync(directory).filter(isData).sort()
+      .map((name) => [name, readFileSync(join(directory, name), "base64")]);
+  const first = attach();
+  await first.open({ deployment: "first" });
+  await first.write([createGroup(1)]);
+  for (const code of ["locked", "identityMismatch"] as const) {
+    const before = readFiles();
+    await checkRejects(
+      () => attach().open({ deployment: "other" }),
+      code,
+      "open",
     );
-    return Promise.resolve(files.join("\n"));
+    assertEquals(readFiles(), before);
+    await first.close();
   }
+}
 
-  dispose(): Promise<void> {
-    rmSync(this.#root, { recursive: true });
-    return Promise.resolve();
-  }
-
-  #directory(): string {
-    return join(this.#root, `data-${this.#generation}`);
-  }
+function isData(path: string): boolean {
+  return !path.endsWith(".db.lock");
 }
