@@ -2,6 +2,11 @@
 
 const PAGE_ROWS = 20;
 const MAX_CELL_LENGTH = 300;
+const MAX_PROPERTY_LENGTH = 120;
+const MAX_PROPERTY_COLUMNS = 20;
+const MAX_HEADING_LENGTH = 40;
+/** Marks a value that JSON lacks, as in src/codec/json.ts. */
+const TAG = /^\$(?:date|bigint|bytes|map|set|number|undefined)$/;
 const TITLES = new Map([["$fields", "Fields"], ["$timers", "Timers"]]);
 
 /** For each repair: label and explanation. */
@@ -156,19 +161,20 @@ function formatCount(count, isCapped) {
 }
 
 function showRows(page, shown) {
-  const { actions, columns, isCapped, next, remaining, rows } = page;
+  const { actions, isCapped, next, remaining, rows } = page;
+  const columns = chooseColumns(page);
   const { previous, start = 0, table = "Rows" } = shown;
   write($("#rows-title"), TITLES.get(table) ?? escapeText(table));
   $("#rows").hidden = rows.length === 0;
   const head = create("tr", "");
-  head.append(...columns.map((name) => create("th", escapeText(name))));
+  head.append(...columns.map(({ heading }) => heading));
   if (actions.length > 0) {
     head.append(create("th", "actions", { className: "actions" }));
   }
   $("thead").replaceChildren(head);
   $("tbody").replaceChildren(...rows.map((row) => {
     const line = create("tr", "");
-    line.append(...columns.map((name) => createCell(name, row[name])));
+    line.append(...columns.map(({ render }) => render(row)));
     if (actions.length === 0) return line;
     const canRetry = "error" in row && row.state !== "running";
     line.appendChild(create("td", "", { className: "actions" })).append(
@@ -189,22 +195,86 @@ function showRows(page, shown) {
     browse({ ...shown, after: next, start: end, previous: shown });
 }
 
+function chooseColumns({ actions, columns, rows }) {
+  const plain = columns.map((name) => ({
+    heading: create("th", escapeText(name)),
+    render: (row) => createCell(name, row[name]),
+  }));
+  // Timers and SQL rows already have columns, and fields share no shape.
+  if (!actions.includes("delete")) return plain;
+  const all = new Set(rows.flatMap(({ value }) => propertiesOf(value)));
+  const names = [...all].slice(0, MAX_PROPERTY_COLUMNS);
+  const spread = names.map((name) => ({
+    heading: createHeading(name, [...columns, "other", "actions"]),
+    render: ({ value }) =>
+      createValueCell(
+        isRecord(value) && Object.hasOwn(value, name) ? value[name] : undefined,
+      ),
+  }));
+  if (rows.some(({ value }) => omit(value, names) !== undefined)) {
+    spread.push({
+      heading: create("th", names.length === 0 ? "value" : "other"),
+      render: ({ value }) => createValueCell(omit(value, names)),
+    });
+  }
+  return plain.flatMap((it, at) => columns[at] === "value" ? spread : it);
+}
+
+function isRecord(json) {
+  return typeof json === "object" && json !== null && !Array.isArray(json);
+}
+
+function propertiesOf(json) {
+  return isRecord(json) ? Object.keys(json).filter((it) => !TAG.test(it)) : [];
+}
+
+/** Returns the part of a value that the columns `names` do not show, if any. */
+function omit(value, names) {
+  if (propertiesOf(value).length === 0) return value;
+  const rest = Object.entries(value).filter(([name]) => !names.includes(name));
+  return rest.length === 0 ? undefined : Object.fromEntries(rest);
+}
+
+/** Quotes a property that could be mistaken for another column. */
+function createHeading(name, reserved) {
+  const isPlain = /^[\w$]+$/.test(name) && !reserved.includes(name);
+  const heading = createClipped(
+    "th",
+    isPlain ? name : stringify(name),
+    MAX_HEADING_LENGTH,
+  );
+  heading.classList.add("property");
+  return heading;
+}
+
+function createValueCell(value) {
+  const text = value?.$date ?? stringify(value);
+  const cell = createClipped("td", text, MAX_PROPERTY_LENGTH);
+  cell.classList.toggle("wide", text.length > 36);
+  return cell;
+}
+
 function createCell(column, value) {
   // Only the application's own values need quotes to show their type.
   const isText = typeof value === "string" &&
     !/^(key|value|input)$/.test(column);
   const text = isText ? escapeText(value) : stringify(value);
-  const cell = create("td", text.slice(0, MAX_CELL_LENGTH));
+  const cell = createClipped("td", text, MAX_CELL_LENGTH);
   if (column === "due" && place.table === "$timers") {
     write(cell, text.replace("T", "\n"));
   }
   cell.dataset.column = column;
   cell.classList.toggle("long", text.length > 16);
-  if (text.length > MAX_CELL_LENGTH) {
-    const onclick = () => write(cell, text);
-    cell.append(create("a", "… show all", { href: "#data", onclick }));
-  }
   return cell;
+}
+
+function createClipped(name, text, maxLength) {
+  const element = create(name, text.slice(0, maxLength));
+  if (text.length > maxLength) {
+    const onclick = () => write(element, text);
+    element.append(create("a", "… show all", { href: "#data", onclick }));
+  }
+  return element;
 }
 
 function createRepairButton(

@@ -1,8 +1,10 @@
 /** Uses the Data page of the dashboard in a browser. */
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import axe from "axe-core";
 import { it } from "node:test";
 import type { Page } from "playwright-core";
+import * as z from "zod";
+import { defineMachine, Table } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
 import { TOKEN } from "../../support/admin/cluster.ts";
@@ -78,14 +80,14 @@ it(
     await capture("edit");
     await page.getByLabel("Value as JSON").fill('{ "url": "fixed" }');
     await confirm(page);
-    await see('{"url":"fixed"}');
+    await page.getByRole("cell", { name: '"fixed"', exact: true }).waitFor();
 
     await click('Delete links["post-31"]');
     await commands.add({ "post-31": "newer" });
     await click("Continue");
     await see("has been changed");
     await click("Close");
-    await see('{"url":"newer"}');
+    await see('"newer"');
     await click('Delete links["post-31"]');
     await confirm(page);
     assertEquals(await queries.get("post-31"), undefined);
@@ -193,3 +195,110 @@ it(
     await until(async () => await cluster.member(1).queries.reports() === 1);
   },
 );
+
+it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
+  const text = "The printer on the second floor jams on every third page. "
+    .repeat(12);
+  const markup = "<img src=x onerror=alert(1)>";
+  const at = new Date(0);
+  const numbers = Array.from({ length: 500 }, (_, at) => at);
+  const tables: Record<string, unknown[]> = {
+    tickets: [
+      { title: "Paper jam", body: text, open: true, by: { id: 7 } },
+      { title: "New laptop", body: "Mine is slow.", open: false, by: null },
+      { title: "Badge", open: true, by: { id: 9 } },
+    ],
+    mixed: [{ length: 1, at }, "text", null, [1], at, {}, { $date: "x" }],
+    scalars: [0, "0"],
+    hostile: [{ key: 1, constructor: 2, "": 3 }, {
+      [`${markup}\u202e`]: markup,
+      ["n".repeat(999)]: "\u202e",
+    }],
+    many: [Object.fromEntries(numbers.map((it) => [`p${it}`, it]))],
+  };
+  await using cluster = await startTestCluster(defineMachine({
+    state: Object.fromEntries(
+      Object.keys(tables).map((
+        name,
+      ) => [name, new Table({ key: z.int(), row: z.unknown() })]),
+    ),
+    commands: {
+      fill: {
+        run(state) {
+          for (const [name, rows] of Object.entries(tables)) {
+            rows.forEach((row, key) => state[name]?.set(key, row));
+          }
+        },
+      },
+    },
+  }));
+  await cluster.member(1).commands.fill();
+  for (const id of [2, 3]) adminApp(cluster.member(id));
+  await using server = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    adminApp(cluster.member(1), { insecure: true }).fetch,
+  );
+  await using page = await open(`http://127.0.0.1:${server.addr.port}/#data`);
+  const { capture, click, see } = drive(page);
+  /** Returns the headings and cells between the version and the actions. */
+  const read = async (name: string) => {
+    await click(name);
+    await page.getByRole("heading", { name }).waitFor();
+    const rows = await page.getByRole("row").all();
+    return await Promise.all(
+      rows.map(async (row) =>
+        (await row.locator("th, td").allTextContents()).slice(2, -1)
+      ),
+    );
+  };
+
+  assertEquals(await read("scalars"), [["value"], ["0"], ['"0"']]);
+  assertEquals(await read("mixed"), [
+    ["length", "at", "$$date", "other"],
+    ["1", at.toJSON(), "", ""],
+    ...['"text"', "null", "[1]", at.toJSON(), "{}"].map((
+      it,
+    ) => ["", "", "", it]),
+    ["", "", '"x"', ""],
+  ]);
+  assertEquals(await read("hostile"), [
+    [
+      '"key"',
+      "constructor",
+      '""',
+      `"${markup}\\u202e"`,
+      `${"n".repeat(40)}… show all`,
+    ],
+    ["1", "2", "3", "", ""],
+    ["", "", "", `"${markup}"`, '"\\u202e"'],
+  ]);
+  await capture("hostile");
+  const [headings] = await read("many");
+  assertEquals(headings, [
+    ...numbers.slice(0, 20).map((it) => `p${it}`),
+    "other",
+  ]);
+  await capture("many");
+  await page.getByRole("link", { name: "show all" }).click();
+  await see('"p499":499}');
+
+  assertEquals(await read("tickets"), [
+    ["title", "body", "open", "by"],
+    ['"Paper jam"', `"${text.slice(0, 119)}… show all`, "true", '{"id":7}'],
+    ['"New laptop"', '"Mine is slow."', "false", "null"],
+    ['"Badge"', "", "true", '{"id":9}'],
+  ]);
+  await assertAccessible(page);
+  for (const width of [1280, 390]) {
+    await page.setViewportSize({ width, height: 700 });
+    await capture(`columns-${width}`);
+    const box = await page.getByRole("cell", { name: "printer" }).boundingBox();
+    assert(box !== null && box.width > 2 * box.height, "The text is squeezed");
+    assertEquals(
+      await page.evaluate("document.documentElement.scrollWidth"),
+      width,
+    );
+  }
+  await page.getByRole("link", { name: "show all" }).click();
+  await see(text);
+});
