@@ -118,12 +118,13 @@ describe("the documents", () => {
 
   it("contain only code blocks that a test runs", async () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
-    // ecosystem_test.ts, groups_test.ts, service_test.ts, tenants_test.ts and
-    // npm_test.ts run their code.
+    // ecosystem_test.ts, groups_test.ts, service_test.ts, tenants_test.ts,
+    // plain_raft_test.ts and npm_test.ts run their code.
     const runElsewhere = [
       "README.md",
       "docs/getting-started/quick-start.md",
       "docs/guides/hosts.md",
+      "docs/guides/plain-raft.md",
       "docs/guides/multi-raft.md",
       "docs/guides/multi-raft.md",
       "docs/guides/tenants.md",
