@@ -74,10 +74,18 @@ describe("examples/leader_job.ts", () => {
 });
 
 describe("examples/simulation.ts", () => {
-  it("passes the correct machine and finds the bug in the other", async () => {
+  it("fails the same seeds only with the upgrade, and not after the fix", async () => {
     assertMatch(
-      await outputOf("example", "simulation", "3"),
-      /passes 3 seeds\.\nThe buggy machine fails: .*tickets instead of 10/,
+      await outputOf("example", "simulation"),
+      new RegExp(
+        [
+          "Release 1 alone: 0 of 5 seeds fail",
+          "Release 2 alone: 0 of 5 seeds fail",
+          "The upgrade: [1-5] of 5 seeds fail",
+          "  Seed .* of 100000 went missing.*",
+          "The fixed upgrade: 0 of 5 seeds fail",
+        ].join("\n"),
+      ),
     );
   });
 });
