@@ -6,6 +6,7 @@
  * @module
  */
 import { setImmediate } from "node:timers";
+import { getRealTime } from "../../../src/testing/real_time.ts";
 import { ManualClock } from "./manual_clock.ts";
 
 /** Options of {@linkcode startVirtualTime}. */
@@ -88,6 +89,14 @@ function install(): () => void {
       clock.setTimer(() => controller.abort(reason), ms);
       return controller.signal;
     }),
+    // `startTestCluster` ignores fake timers by using its own copy of the globals.
+    ...Object.entries({
+      Date: { now: Date.now },
+      performance: { now: performance.now },
+      setTimeout,
+      clearTimeout,
+    })
+      .map(([name, value]) => replace(getRealTime(), name, value)),
     keepAdvancing(clock),
   ];
   return () => cleanups.forEach((cleanUp) => cleanUp());

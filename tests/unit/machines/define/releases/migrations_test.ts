@@ -7,6 +7,7 @@ import {
   Table,
 } from "../../../../../mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
+import { withVirtualTime } from "../../../../support/host/virtual_time.ts";
 import {
   accepting,
   assertCode,
@@ -268,47 +269,54 @@ describe("a migration of rows", () => {
 });
 
 describe("a release that cannot migrate the state", () => {
-  it("is not ready, says why, and leaves the leadership to the others", async () => {
-    const broken = { 3: { $fields: () => [] } };
-    for (const setup of [{ version: 3 }, { version: 3, migrations: broken }]) {
-      const cluster = await startTestCluster(second);
+  it("is not ready, says why, and leaves the leadership to the others", () =>
+    withVirtualTime(async () => {
+      const broken = { 3: { $fields: () => [] } };
+      for (
+        const setup of [{ version: 3 }, { version: 3, migrations: broken }]
+      ) {
+        const cluster = await startTestCluster(second);
+        try {
+          await cluster.member(2).commands.fill(["jobs", 1]);
+          const member = await cluster.restart(1, release(setup));
+          const { reasons, serving } = member.explain();
+          assertEquals([member.status().ready, serving], [false, false]);
+          assertMentions(reasons.join(), "cannot use the state", "version 3");
+          await cluster.member(2).transferLeadership(1);
+          await cluster.member(2).commands.fill(["jobs", 2]);
+          assertEquals((await cluster.restart(1, second)).status().ready, true);
+        } finally {
+          await cluster.stop();
+        }
+      }
+    }));
+
+  it("transfers leadership even if it has the group's version", () =>
+    withVirtualTime(async () => {
+      const cluster = await startTestCluster(release());
+      const hasSwitched = () =>
+        [1, 2, 3].some((id) =>
+          cluster.member(id).status().versions?.stored === 2
+        );
+      const jobs = (job: Fields) => hasSwitched() ? undefined : job;
+      const failing = { 2: { jobs } };
       try {
-        await cluster.member(2).commands.fill(["jobs", 1]);
-        const member = await cluster.restart(1, release(setup));
-        const { reasons, serving } = member.explain();
-        assertEquals([member.status().ready, serving], [false, false]);
-        assertMentions(reasons.join(), "cannot use the state", "version 3");
-        await cluster.member(2).transferLeadership(1);
         await cluster.member(2).commands.fill(["jobs", 2]);
-        assertEquals((await cluster.restart(1, second)).status().ready, true);
+        // The rewrite fails, so the group keeps a row of version 1.
+        const stuck = release({ version: 2, migrations: failing });
+        for (const id of [1, 2, 3]) await cluster.restart(id, stuck);
+        await cluster.member(2).commands.assign({});
+        const member = await cluster.restart(1, release({ version: 2 }));
+        assertMentions(
+          member.status().versions?.problem ?? "",
+          "migrations[2]",
+        );
+        await cluster.member(2).transferLeadership(1);
+        await cluster.member(2).commands.assign({});
       } finally {
         await cluster.stop();
       }
-    }
-  });
-
-  it("transfers leadership even if it has the group's version", async () => {
-    const cluster = await startTestCluster(release());
-    const hasSwitched = () =>
-      [1, 2, 3].some((id) =>
-        cluster.member(id).status().versions?.stored === 2
-      );
-    const jobs = (job: Fields) => hasSwitched() ? undefined : job;
-    const failing = { 2: { jobs } };
-    try {
-      await cluster.member(2).commands.fill(["jobs", 2]);
-      // The rewrite fails, so the group keeps a row of version 1.
-      const stuck = release({ version: 2, migrations: failing });
-      for (const id of [1, 2, 3]) await cluster.restart(id, stuck);
-      await cluster.member(2).commands.assign({});
-      const member = await cluster.restart(1, release({ version: 2 }));
-      assertMentions(member.status().versions?.problem ?? "", "migrations[2]");
-      await cluster.member(2).transferLeadership(1);
-      await cluster.member(2).commands.assign({});
-    } finally {
-      await cluster.stop();
-    }
-  });
+    }));
 });
 
 describe("a migration of fields", () => {
@@ -441,24 +449,25 @@ describe("a migration that fails", () => {
       }));
   }
 
-  it("makes a follower unready once the table has rows", async () => {
-    const cluster = await startTestCluster(release());
-    try {
-      const leader = await cluster.leader();
-      await leader.commands.assign({});
-      const follower = await cluster.restart(
-        leader.id % 3 + 1,
-        release({ version: 2, migrations: { 2: { jobs: fail } } }),
-      );
-      assertEquals(await follower.queries.jobs(), []);
-      await follower.commands.fill(["jobs", 3]);
-      const { ready, versions } = follower.status();
-      assertEquals([ready, versions?.stored], [false, 1]);
-      assertMentions(present(versions?.problem), "state.jobs[0]", "Oops");
-    } finally {
-      await cluster.stop();
-    }
-  });
+  it("makes a follower unready once the table has rows", () =>
+    withVirtualTime(async () => {
+      const cluster = await startTestCluster(release());
+      try {
+        const leader = await cluster.leader();
+        await leader.commands.assign({});
+        const follower = await cluster.restart(
+          leader.id % 3 + 1,
+          release({ version: 2, migrations: { 2: { jobs: fail } } }),
+        );
+        assertEquals(await follower.queries.jobs(), []);
+        await follower.commands.fill(["jobs", 3]);
+        const { ready, versions } = follower.status();
+        assertEquals([ready, versions?.stored], [false, 1]);
+        assertMentions(present(versions?.problem), "state.jobs[0]", "Oops");
+      } finally {
+        await cluster.stop();
+      }
+    }));
 
   const badRows = { "throws": fail, "returns nothing": () => {} };
   for (const [name, bad] of Object.entries(badRows)) {
