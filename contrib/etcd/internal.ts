@@ -16,6 +16,7 @@ export { EXIT, type ExitCode, ExitError, usage } from "../../src/cli/exit.ts";
 export { parseTime } from "../../src/cli/forms.ts";
 export { type CommandIo, openProcessIo } from "../../src/cli/process_io.ts";
 export { runProgram } from "../../src/cli/program.ts";
+export { exitCodeOf } from "../../src/member/exit.ts";
 export { prepareProcess } from "../../src/util/prepare_process.ts";
 export { onStopRequest } from "../../src/util/signals.ts";
 export { Throttle } from "../../src/util/throttle.ts";
@@ -36,6 +37,10 @@ export {
   parseCertificates,
   trustOptions,
 } from "../../transports/node/certificates.ts";
+export {
+  checkTlsCredentials,
+  type TlsProblem,
+} from "../../transports/node/credentials.ts";
 export { httpsOptions } from "../../transports/node/https_clients.ts";
 export { PeerTrust } from "../../transports/node/peer_trust.ts";
 

@@ -12,7 +12,11 @@ import type { Problem } from "./problems.ts";
 export interface MeasuredGroup {
   /** Number of the group. */
   readonly group: GroupId;
-  /** Number of pending calls. */
+  /**
+   * Number of pending calls.
+   *
+   * @ignore
+   */
   readonly pendingCount: number;
   /** Returns the current status of this host's member. */
   status(): GroupStatus;

@@ -414,11 +414,23 @@ export type IgnoredReason =
 
 /** The state of a host, and its counters since its start. */
 export interface HostStatus {
-  /** Number of turns. Each turn handles the events since the previous turn. */
+  /**
+   * Number of turns. Each turn handles the events since the previous turn.
+   *
+   * @ignore
+   */
   readonly turnCount: number;
-  /** Number of batches written to the storage, for all groups together. */
+  /**
+   * Number of batches written to the storage, for all groups together.
+   *
+   * @ignore
+   */
   readonly writeCount: number;
-  /** Number of frames sent through the transport, for all groups together. */
+  /**
+   * Number of frames sent through the transport, for all groups together.
+   *
+   * @ignore
+   */
   readonly frameCount: number;
   /**
    * Number of ignored messages, for example from senders that are not members.

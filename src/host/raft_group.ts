@@ -90,6 +90,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   /**
    * Number of unsettled promises of proposals, reads, transfers, snapshots and
    * membership changes.
+   *
+   * @ignore
    */
   readonly pendingCount: number;
 
@@ -546,6 +548,8 @@ export interface GroupHost {
    * Sends all further measurements of this host to `metrics`, in addition to
    * the option `metrics`. Its method `add` is first called for each member that
    * is already running.
+   *
+   * @ignore
    */
   addMetrics(metrics: Partial<HostMetrics>): void;
 

@@ -446,6 +446,7 @@ export class LocalHost implements RaftHost, LogOwner {
     return isRunning ? this.#members.get(group) : undefined;
   }
 
+  /** @ignore */
   addMetrics(metrics: Partial<HostMetrics>): void {
     this.#engine.metrics = combineMetrics(this.#engine.metrics ?? {}, metrics);
     for (const member of this.#members.values()) metrics.add?.(member);

@@ -42,16 +42,6 @@ const LAST_LINES_MS = 1_000;
 /**
  * Returns the exit code for a startup error, or for the reason that
  * `member.closed` resolves with.
- *
- * @example
- * ```ts
- * import { RaftError } from "@balsa/raft";
- * import { exitCodeOf } from "@balsa/raft/member";
- * import assert from "node:assert/strict";
- *
- * assert.equal(exitCodeOf(new RaftError("storageFailed", "The disk is full")), 1);
- * assert.equal(exitCodeOf(new RaftError("corrupt", "The log is damaged")), 3);
- * ```
  */
 export function exitCodeOf(error: unknown): ExitCode {
   const { code, name } = isObject(error) ? error : {};
@@ -65,8 +55,8 @@ export function exitCodeOf(error: unknown): ExitCode {
 }
 
 /**
- * Writes a startup error to standard error, and exits with the code from
- * {@linkcode exitCodeOf}.
+ * Writes a startup error to standard error, and exits with the matching
+ * {@linkcode ExitCode}.
  *
  * @example
  * ```ts

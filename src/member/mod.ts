@@ -62,7 +62,7 @@ import {
 } from "./start_member.ts";
 
 export type { AdminServerOptions, MemberOptions };
-export { type ExitCode, exitCodeOf, exitWithError } from "./exit.ts";
+export { type ExitCode, exitWithError } from "./exit.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
   ForceAtStart,

@@ -27,7 +27,6 @@
  */
 export type { ProgressListener } from "./copy_group.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
-export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
 export {
   type CheckedBackup,
   restore,

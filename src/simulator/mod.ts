@@ -42,8 +42,3 @@ export type { SimOptions, SimOverrides } from "./options/options.ts";
 export type { HistoryEntry, Operation, Workload } from "./base/workload.ts";
 export { SimRandom } from "./base/prng.ts";
 export { shrink, type ShrinkOptions, type ShrinkResult } from "./shrink.ts";
-export {
-  checkLinearizable,
-  type SequentialModel,
-  type TimedOperation,
-} from "./checks/linearizability.ts";

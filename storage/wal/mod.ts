@@ -21,10 +21,3 @@
 export { WalStorage } from "./wal.ts";
 export type { WalStorageOptions } from "./options.ts";
 export type { FlushMode } from "./log_tail.ts";
-export {
-  type FileHandle,
-  nodeFileSystem,
-  type OpenMode,
-  type WalFileSystem,
-} from "../node/file_system.ts";
-export type { DirectoryLock } from "../node/lock.ts";

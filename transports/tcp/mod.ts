@@ -42,12 +42,8 @@ import {
 } from "../link/options.ts";
 
 export {
-  checkTlsCredentials,
-  type TlsCheck,
-  type TlsCheckOptions,
   type TlsCredentials,
   TlsCredentialsError,
-  type TlsProblem,
 } from "../node/credentials.ts";
 export type { LinkOptions } from "../link/options.ts";
 export type { TlsOptions } from "../node/tls.ts";

@@ -5,9 +5,9 @@
  */
 import {
   checkTlsCredentials,
+  parseCertificates,
   type TlsProblem,
-} from "@balsa/raft/transports/tcp";
-import { parseCertificates } from "../internal.ts";
+} from "../internal.ts";
 import type { ServeConfig } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
 import { parseHostPort } from "../util/address.ts";

@@ -15,11 +15,17 @@ import {
   type Transport,
 } from "@balsa/raft";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
-import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
+import { shutDownOnSignal } from "@balsa/raft/member";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import { EXIT, type ExitCode, ExitError, usage } from "../internal.ts";
+import {
+  EXIT,
+  type ExitCode,
+  exitCodeOf,
+  ExitError,
+  usage,
+} from "../internal.ts";
 import type { KvGroup } from "../etcd/store.ts";
 import { AdminPort } from "./admin.ts";
 import { messageOf } from "../util/errors.ts";

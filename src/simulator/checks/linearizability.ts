@@ -59,33 +59,7 @@ const DEFAULT_STEP_LIMIT = 1_000_000;
  */
 const MEMORY_LIMIT = 50_000_000;
 
-/**
- * Decides whether a history of one object is linearizable.
- *
- * @example A register whose second read returns old data
- * ```ts
- * import { checkLinearizable, type SequentialModel, type TimedOperation } from "@balsa/raft/simulator";
- * import assert from "node:assert/strict";
- *
- * type Input = { write: number } | "read";
- * const register: SequentialModel<number, Input, number> = {
- *   initial: 0,
- *   step(state, input, output) {
- *     if (input !== "read") return input.write;
- *     return output === undefined || output.value === state ? state : undefined;
- *   },
- *   key: String,
- * };
- *
- * const history: TimedOperation<Input, number>[] = [
- *   // This write never returned, so it may take effect at any time.
- *   { input: { write: 1 }, output: undefined, invokedAt: 1, returnedAt: Infinity },
- *   { input: "read", output: { value: 1 }, invokedAt: 2, returnedAt: 3 },
- *   { input: "read", output: { value: 0 }, invokedAt: 4, returnedAt: 5 },
- * ];
- * assert.equal(checkLinearizable(history, register), "violated");
- * ```
- */
+/** Decides whether a history of one object is linearizable. */
 export function checkLinearizable<State, Input, Output>(
   operations: readonly TimedOperation<Input, Output>[],
   model: SequentialModel<State, Input, Output>,

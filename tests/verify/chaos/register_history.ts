@@ -7,10 +7,10 @@
  */
 import {
   checkLinearizable,
+  type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "@balsa/raft/simulator";
-import type { Linearizability } from "../../../src/simulator/checks/linearizability.ts";
+} from "../../../src/simulator/checks/linearizability.ts";
 
 /** The value of a key; `null` if the key does not exist. */
 export type Value = string | null;

@@ -24,15 +24,15 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  AccessTokens ByteBuffer CallHandler CommandIo ConnectionLimits
-  Connections ERROR EXIT ExitCode ExitError FlagSpec Headers Http2Call
-  Http2Connection PeerTrust Program ReloadedFiles SOCKET_OPTIONS
-  STALLED_MS Slab SortRange Throttle allowKeepAlive contains createHttpServer
-  dropExpired encodeHeaders hasAccess hashBytes hashText httpsOptions
-  isExposed isHealthCheck isWebSocketUrl normalizeCertificates onStopRequest
-  openProcessIo parseCertificates parseLines parsePair parseTime parseTokens
-  prepareProcess runListener runProgram scheduler toSortKey toSortRange
-  trustOptions usage variableName
+  AccessTokens ByteBuffer CallHandler CommandIo ConnectionLimits Connections
+  ERROR EXIT ExitCode ExitError FlagSpec Headers Http2Call Http2Connection
+  PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange
+  Throttle TlsProblem allowKeepAlive checkTlsCredentials contains
+  createHttpServer dropExpired encodeHeaders exitCodeOf hasAccess hashBytes
+  hashText httpsOptions isExposed isHealthCheck isWebSocketUrl
+  normalizeCertificates onStopRequest openProcessIo parseCertificates parseLines
+  parsePair parseTime parseTokens prepareProcess runListener runProgram
+  scheduler toSortKey toSortRange trustOptions usage variableName
 `.trim().split(/\s+/);
 
 function isSource(path: string): boolean {

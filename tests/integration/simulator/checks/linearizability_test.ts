@@ -3,9 +3,9 @@ import { assert, assertEquals } from "@std/assert";
 import {
   checkLinearizable,
   type SequentialModel,
-  SimRandom,
   type TimedOperation,
-} from "../../../../src/simulator/mod.ts";
+} from "../../../../src/simulator/checks/linearizability.ts";
+import { SimRandom } from "../../../../src/simulator/mod.ts";
 
 type Input = { readonly write: number } | "read";
 type Register = TimedOperation<Input, number>;

@@ -13,8 +13,8 @@ import {
   Host,
 } from "../../../../src/testing/suites/transport_host.ts";
 import { HttpTransport } from "../../../../transports/http/mod.ts";
+import { checkTlsCredentials } from "../../../../transports/node/credentials.ts";
 import {
-  checkTlsCredentials,
   TcpTransport,
   TlsCredentialsError,
 } from "../../../../transports/tcp/mod.ts";

@@ -6,10 +6,10 @@
  */
 import {
   checkLinearizable,
+  type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../src/simulator/mod.ts";
-import type { Linearizability } from "../../../../src/simulator/checks/linearizability.ts";
+} from "../../../../src/simulator/checks/linearizability.ts";
 import type {
   KvAnswer,
   KvCommand,

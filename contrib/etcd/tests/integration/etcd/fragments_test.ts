@@ -1,8 +1,8 @@
 /** Tests the etcd port with requests and responses that arrive in pieces. */
-import { fetchWithCa } from "@balsa/raft/recovery";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
+import { fetchWithCa } from "../../../../../src/recovery/fetch_with_ca.ts";
 import { CA, HOSTS } from "../../../../../tests/support/certificates.ts";
 import {
   assertValue,

@@ -5,10 +5,10 @@ import {
   assertNotMatch,
   assertRejects,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/recovery";
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
+import { fetchWithCa } from "../../../../../src/recovery/fetch_with_ca.ts";
 import {
   CA,
   EXPIRED_CA,

@@ -3,11 +3,13 @@
  *
  * @module
  */
-import { fetchWithCa } from "@balsa/raft/recovery";
 import { assertEquals } from "@std/assert";
 import { type IncomingMessage, request as sendRequest } from "node:http";
 import { text as readText } from "node:stream/consumers";
-import type { FetchWithCaOptions } from "../../../../../src/recovery/fetch_with_ca.ts";
+import {
+  fetchWithCa,
+  type FetchWithCaOptions,
+} from "../../../../../src/recovery/fetch_with_ca.ts";
 import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 

@@ -5,10 +5,10 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/recovery";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
+import { fetchWithCa } from "../../../../../src/recovery/fetch_with_ca.ts";
 import {
   CA,
   HOSTS,

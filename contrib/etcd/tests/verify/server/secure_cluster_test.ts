@@ -5,8 +5,10 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa } from "@balsa/raft/recovery";
-import type { FetchWithCaOptions } from "../../../../../src/recovery/fetch_with_ca.ts";
+import {
+  fetchWithCa,
+  type FetchWithCaOptions,
+} from "../../../../../src/recovery/fetch_with_ca.ts";
 import { balsa } from "../../../../../tests/support/cli/run.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -9,12 +9,12 @@
  *
  * @module
  */
+import type { Job } from "../../../../../examples/job_queue/machine.ts";
 import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "@balsa/raft/simulator";
-import type { Job } from "../../../../../examples/job_queue/machine.ts";
+} from "../../../../../src/simulator/checks/linearizability.ts";
 
 export type Stats = Record<"ready" | "claimed" | "done" | "dead", number>;
 
