@@ -57,11 +57,18 @@ export interface MemoryStorageOptions {
    */
   readonly onFlush?: ((flush: number) => void | Promise<void>) | undefined;
   /**
-   * Maximum size of the newest entries that `open` returns per group, in bytes.
+   * What a restart loads.
    *
-   * @default {4 MiB}
+   * These options carry no compatibility promise: any release may change them.
    */
-  readonly tailBytes?: number | undefined;
+  readonly tuning?: {
+    /**
+     * Maximum size of the newest entries that `open` returns per group, in bytes.
+     *
+     * @default {4 MiB}
+     */
+    readonly tailBytes?: number | undefined;
+  } | undefined;
 }
 
 /** Options of {@linkcode MemoryStorage.crash}. */
@@ -86,7 +93,12 @@ const AMOUNT = z.custom<number>(
 const OPTIONS = z.strictObject(
   {
     onFlush: z.optional(callback<MemoryStorageOptions["onFlush"]>()),
-    tailBytes: z._default(wholeNumber(0), 4 << 20),
+    tuning: z.prefault(
+      z.strictObject({
+        tailBytes: z._default(wholeNumber(0), 4 << 20),
+      }),
+      {},
+    ),
   } satisfies OptionShape<MemoryStorageOptions>,
 );
 
@@ -254,7 +266,7 @@ export class MemoryStorage implements Storage {
       );
     }
     const { deployment } = identity;
-    const groups = disk.durable.describe(this.#options.tailBytes);
+    const groups = disk.durable.describe(this.#options.tuning.tailBytes);
     if (groups.length > 0 && disk.deployment !== deployment) {
       throw new RaftError(
         "identityMismatch",

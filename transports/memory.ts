@@ -42,12 +42,19 @@ export interface MemoryNetworkOptions {
    */
   readonly wire?: boolean | undefined;
   /**
-   * Maximum number of bytes queued for one receiver. If a frame would exceed
-   * this limit, `send` returns `false`.
+   * Resource limits.
    *
-   * @default {32 MiB}
+   * These options carry no compatibility promise: any release may change them.
    */
-  readonly maxQueueBytes?: number | undefined;
+  readonly tuning?: {
+    /**
+     * Maximum number of bytes queued for one receiver. If a frame would exceed
+     * this limit, `send` returns `false`.
+     *
+     * @default {32 MiB}
+     */
+    readonly maxQueueBytes?: number | undefined;
+  } | undefined;
 }
 
 /** Options of one transport. */
@@ -62,7 +69,12 @@ const NETWORK_OPTIONS = z.strictObject(
   {
     schedule: z.optional(callback<(deliver: () => void) => void>()),
     wire: z._default(z.boolean(), false),
-    maxQueueBytes: z._default(wholeNumber(), 32 << 20),
+    tuning: z.prefault(
+      z.strictObject({
+        maxQueueBytes: z._default(wholeNumber(), 32 << 20),
+      }),
+      {},
+    ),
   } satisfies OptionShape<MemoryNetworkOptions>,
 );
 
@@ -126,7 +138,7 @@ export class MemoryNetwork {
   /**
    * Creates a network.
    *
-   * @throws {RangeError} If `maxQueueBytes` is not a positive integer.
+   * @throws {RangeError} If `tuning.maxQueueBytes` is not a positive integer.
    */
   constructor(options: MemoryNetworkOptions = {}) {
     this.#options = parseOptions(
@@ -282,7 +294,7 @@ export class MemoryNetwork {
     const bytes = envelopesBytes(envelopes);
     const queued = target.queuedBytes;
     // An empty queue accepts any size, or oversized commands could never be sent.
-    if (queued > 0 && queued + bytes > this.#options.maxQueueBytes) {
+    if (queued > 0 && queued + bytes > this.#options.tuning.maxQueueBytes) {
       return false;
     }
     const deliver = this.#delivery(from, target, envelopes);

@@ -253,12 +253,14 @@ function toWorkStarter(
 /** The frame size stays at its default, because all hosts must agree on it. */
 const TRANSPORT: WebSocketTransportOptions = {
   idleMs: 2_000,
-  keepaliveMs: 500,
-  // The other object may have to be started first.
-  dialTimeoutMs: 5_000,
-  maxQueueBytes: 16 * MIB,
-  maxReceiveBytes: 16 * MIB,
-  maxInbound: 128,
+  tuning: {
+    keepaliveMs: 500,
+    // The other object may have to be started first.
+    dialTimeoutMs: 5_000,
+    maxQueueBytes: 16 * MIB,
+    maxReceiveBytes: 16 * MIB,
+    maxInbound: 128,
+  },
 };
 
 type Access = Pick<Settings, "secrets" | "transport">;

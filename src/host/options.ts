@@ -75,7 +75,11 @@ export interface RaftHostOptions {
    * @default {systemClock()}
    */
   readonly clock?: Clock | undefined;
-  /** Timing and background work. The defaults suit a local network. */
+  /**
+   * Timing and background work. The defaults suit a local network.
+   *
+   * These options carry no compatibility promise: any release may change them.
+   */
   readonly tuning?: {
     /**
      * Milliseconds between ticks, at least 1. An election timeout is at least
@@ -342,7 +346,11 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    * @default {the limits in force}
    */
   readonly sessions?: SessionLimitOptions | undefined;
-  /** Elections, replication and background work. */
+  /**
+   * Elections, replication and background work.
+   *
+   * These options carry no compatibility promise: any release may change them.
+   */
   readonly tuning?:
     | CoreOptions & {
       /**

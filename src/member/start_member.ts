@@ -55,7 +55,11 @@ export interface MemberOptions<C, R, Q, A, E = C>
    * @default {"balsa"}
    */
   readonly deployment?: string | undefined;
-  /** Timing, elections, replication and background work. */
+  /**
+   * Timing, elections, replication and background work.
+   *
+   * These options carry no compatibility promise: any release may change them.
+   */
   readonly tuning?:
     & RaftHostOptions["tuning"]
     & GroupOptions<C, R, Q, A, E>["tuning"];

@@ -26,9 +26,9 @@ import {
   MAX_HEADER_BYTES,
 } from "../../storage/wal/format.ts";
 import { identityPath, requireValid } from "../../storage/wal/identity.ts";
-import { WalStorage } from "../../storage/wal/mod.ts";
 import { listSegments, segmentPath } from "../../storage/wal/segment.ts";
 import { listIfExists } from "../../storage/wal/snapshots/group_folder.ts";
+import { createWal, type WalStorage } from "../../storage/wal/wal.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import type { OpenedStorage } from "../contracts/storage.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
@@ -197,11 +197,11 @@ export async function openFrozen(
   { asHost = false }: { readonly asHost?: boolean } = {},
 ): Promise<ReadOnlyLog> {
   const owner = await readOwner(fileSystem, directory);
-  const storage = new WalStorage({
+  const storage = createWal({
     directory,
     fileSystem,
     segmentBytes: SEGMENT_BYTES,
-    tailBytes: asHost ? undefined : 0,
+    tuning: { tailBytes: asHost ? undefined : 0 },
   });
   const { deployment } = owner;
   const opened = await storage.open({ deployment });

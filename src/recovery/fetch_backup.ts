@@ -28,7 +28,8 @@ export interface FetchBackupOptions {
   readonly headers?: Readonly<Record<string, string>> | undefined;
   /**
    * Certificates of the authorities to trust for an `https:` URL, in PEM. On
-   * Deno, those of the system remain trusted too; see `fetchWithCa`.
+   * Deno, those of the system remain trusted too; see
+   * `docs/deployment/security.md`.
    *
    * @default {those of the system}
    */

@@ -66,12 +66,23 @@ export interface KvStorageOptions {
    */
   readonly open: () => Promise<OrderedKv>;
   /**
-   * Maximum size of the newest entries that `open` returns per group, in bytes.
-   * With many groups the limit is lower, so that the total is at most 64 MiB.
+   * What the storage keeps in memory.
    *
-   * @default {4 MiB}
+   * These options carry no compatibility promise: any release may change them.
    */
-  readonly tailBytes?: number | undefined;
+  readonly tuning?: {
+    /**
+     * Maximum size of the newest entries that `open` returns per group, in bytes.
+     * With many groups the limit is lower, so that the total is at most 64 MiB.
+     *
+     * @default {4 MiB}
+     */
+    readonly tailBytes?: number | undefined;
+  } | undefined;
+}
+
+/** Adds the option that only our own tests set. */
+interface InternalOptions extends KvStorageOptions {
   /**
    * Id of the new storage: 32 lower-case hexadecimal digits. Random if absent.
    * Ignored if the engine already contains data.
@@ -82,9 +93,14 @@ export interface KvStorageOptions {
 const OPTIONS = z.strictObject(
   {
     open: callback<KvStorageOptions["open"]>(),
-    tailBytes: TAIL_BYTES,
+    tuning: z.prefault(
+      z.strictObject({
+        tailBytes: TAIL_BYTES,
+      }),
+      {},
+    ),
     storageId: STORAGE_ID,
-  } satisfies OptionShape<KvStorageOptions>,
+  } satisfies OptionShape<InternalOptions>,
 );
 
 const MAX_CHUNK_BYTES = 256 << 10;
@@ -331,7 +347,10 @@ export class KvStorage implements Storage {
     source: RowSource,
     found: readonly RecoveredGroup[],
   ): Promise<StoredGroup[]> {
-    const maxBytes = tailBytesPerGroup(this.#options.tailBytes, found.length);
+    const maxBytes = tailBytesPerGroup(
+      this.#options.tuning.tailBytes,
+      found.length,
+    );
     const stored: StoredGroup[] = [];
     for (const { group } of found) {
       const { bounds } = group.now;

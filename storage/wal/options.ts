@@ -45,28 +45,39 @@ export interface WalStorageOptions {
    */
   readonly flush?: FlushMode | undefined;
   /**
-   * Maximum memory for the newest entries that `open` returns per group, in
-   * bytes. Each entry counts as its payload plus 400 bytes. With many groups
-   * the limit is lower, so that the total is at most 64 MiB.
+   * What the log keeps in memory and on disk.
    *
-   * @default {4 MiB}
+   * These options carry no compatibility promise: any release may change them.
    */
-  readonly tailBytes?: number | undefined;
-  /**
-   * Number of obsolete segments to keep, for example for debugging. The newest
-   * ones are kept.
-   *
-   * @default {0}
-   */
-  readonly retainSegments?: number | undefined;
-  /**
-   * Number of snapshots to keep per group, at least 1. If the newest snapshot
-   * is damaged, `open` uses an older one, provided that the log still has all
-   * entries after it.
-   *
-   * @default {2}
-   */
-  readonly retainSnapshots?: number | undefined;
+  readonly tuning?: {
+    /**
+     * Maximum memory for the newest entries that `open` returns per group, in
+     * bytes. Each entry counts as its payload plus 400 bytes. With many groups
+     * the limit is lower, so that the total is at most 64 MiB.
+     *
+     * @default {4 MiB}
+     */
+    readonly tailBytes?: number | undefined;
+    /**
+     * Number of obsolete segments to keep, for example for debugging. The newest
+     * ones are kept.
+     *
+     * @default {0}
+     */
+    readonly retainSegments?: number | undefined;
+    /**
+     * Number of snapshots to keep per group, at least 1. If the newest snapshot
+     * is damaged, `open` uses an older one, provided that the log still has all
+     * entries after it.
+     *
+     * @default {2}
+     */
+    readonly retainSnapshots?: number | undefined;
+  } | undefined;
+}
+
+/** Adds the options that only our own tools and tests set. */
+export interface InternalWalOptions extends WalStorageOptions {
   /**
    * Storage id of a new log: 32 lower-case hexadecimal digits. Random if
    * absent. Ignored if the directory already contains a log.
@@ -78,8 +89,9 @@ export interface WalStorageOptions {
 
 /** The checked options with all defaults. */
 export type WalSettings =
-  & WithDefaults<Omit<WalStorageOptions, "storageId">>
-  & Pick<WalStorageOptions, "storageId">;
+  & WithDefaults<Omit<InternalWalOptions, "storageId" | "tuning">>
+  & WithDefaults<NonNullable<WalStorageOptions["tuning"]>>
+  & Pick<InternalWalOptions, "storageId">;
 
 const MAX_RETAINED = 1_000_000;
 
@@ -88,15 +100,20 @@ const OPTIONS = z.strictObject(
     directory: z.pipe(z.string(), z.transform((path) => resolve(path))),
     segmentBytes: z._default(wholeNumber(256, 1 << 30), 64 << 20),
     flush: z._default(z.enum(["fdatasync", "none"]), "fdatasync"),
-    tailBytes: TAIL_BYTES,
-    retainSegments: z._default(wholeNumber(0, MAX_RETAINED), 0),
-    retainSnapshots: z._default(wholeNumber(1, MAX_RETAINED), 2),
+    tuning: z.prefault(
+      z.strictObject({
+        tailBytes: TAIL_BYTES,
+        retainSegments: z._default(wholeNumber(0, MAX_RETAINED), 0),
+        retainSnapshots: z._default(wholeNumber(1, MAX_RETAINED), 2),
+      }),
+      {},
+    ),
     storageId: STORAGE_ID,
     fileSystem: z._default(
       withMethods<WalFileSystem>("open", "write", "sync", "lock"),
       nodeFileSystem,
     ),
-  } satisfies OptionShape<WalStorageOptions>,
+  } satisfies OptionShape<InternalWalOptions>,
 );
 
 /**
@@ -106,5 +123,10 @@ const OPTIONS = z.strictObject(
  * @throws {RangeError} If an option is out of range.
  */
 export function readOptions(options: WalStorageOptions): WalSettings {
-  return parseOptions("Cannot make a write-ahead log", OPTIONS, options);
+  const { tuning, ...parsed } = parseOptions(
+    "Cannot make a write-ahead log",
+    OPTIONS,
+    options,
+  );
+  return { ...parsed, ...tuning };
 }

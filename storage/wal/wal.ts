@@ -28,6 +28,7 @@ import type {
 } from "../../src/core/types.ts";
 import { closeLog, compactLog, type OpenLog, openLog } from "./open_log.ts";
 import {
+  type InternalWalOptions,
   readOptions,
   type WalSettings,
   type WalStorageOptions,
@@ -234,4 +235,9 @@ export class WalStorage implements Storage {
   close(): Promise<void> {
     return this.#lifecycle.close(closeLog);
   }
+}
+
+/** Like the constructor, whose public type omits the internal options. */
+export function createWal(options: InternalWalOptions): WalStorage {
+  return new WalStorage(options);
 }

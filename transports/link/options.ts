@@ -36,52 +36,6 @@ export interface LinkOptions {
    */
   readonly maxFrameBytes?: number | undefined;
   /**
-   * Maximum number of bytes queued for one peer, including the current write.
-   * If a frame would exceed this limit, `send` returns `false`, unless nothing
-   * else waits. While the peer is known to be unreachable, the transport
-   * instead drops the oldest frames. If a connection is stalled, heartbeats and
-   * small frames use a second connection, which has its own limit of 1 MiB.
-   * Must be at least `maxFrameBytes`.
-   *
-   * @default {32 MiB}
-   */
-  readonly maxQueueBytes?: number | undefined;
-  /**
-   * Memory for incomplete frames of all connections, in bytes. One host may use
-   * a quarter of it, or as much as one frame needs.
-   *
-   * @default {256 MiB}
-   */
-  readonly maxReceiveBytes?: number | undefined;
-  /**
-   * Time limit for connecting and the handshake, in milliseconds.
-   *
-   * @default {2_000}
-   */
-  readonly dialTimeoutMs?: number | undefined;
-  /**
-   * Time limit for the handshake of an incoming connection, in milliseconds.
-   *
-   * @default {3_000}
-   */
-  readonly handshakeTimeoutMs?: number | undefined;
-  /**
-   * Milliseconds between pings on a connection. After three consecutive pings
-   * without a response, the peer counts as unreachable. The host then holds back
-   * proposals for it.
-   *
-   * @default {250}
-   */
-  readonly keepaliveMs?: number | undefined;
-  /**
-   * Number of consecutive pings without a response after which a connection is
-   * closed. If the peer still responds on another connection, the connection is
-   * closed after six such pings.
-   *
-   * @default {20}
-   */
-  readonly maxMissedPings?: number | undefined;
-  /**
    * Closes the connection to a peer at the first ping after this many
    * milliseconds without messages. Nothing is lost, and the next message
    * reconnects. Without connections, a transport has no timers (except to renew
@@ -91,45 +45,12 @@ export interface LinkOptions {
    */
   readonly idleMs?: number | undefined;
   /**
-   * Minimum reconnect backoff in milliseconds.
-   *
-   * @default {50}
-   */
-  readonly minBackoffMs?: number | undefined;
-  /**
-   * Maximum reconnect backoff in milliseconds. A returning peer is reconnected
-   * within this time plus `dialTimeoutMs`. Keep it at or below half of the
-   * election timeout.
-   *
-   * @default {250}
-   */
-  readonly maxBackoffMs?: number | undefined;
-  /**
-   * Maximum number of inbound connections. One host may use a quarter of them,
-   * but at least 16, whatever ports it uses.
-   *
-   * @default {1_024}
-   */
-  readonly maxInbound?: number | undefined;
-  /**
-   * Maximum number of inbound connections without a finished handshake. Beyond
-   * it, each new connection replaces a random one.
-   *
-   * @default {64}
-   */
-  readonly maxHalfOpen?: number | undefined;
-  /**
    * Range of protocol versions to use. Default: all supported versions. A
    * smaller range keeps a new version disabled during a rolling upgrade.
    */
   readonly protocol?:
     | { readonly min: number; readonly max: number }
     | undefined;
-  /**
-   * Returns uniform random numbers in `[0, 1)`. They determine the backoff
-   * jitter and which connection is dropped beyond `maxHalfOpen`.
-   */
-  readonly random?: (() => number) | undefined;
   /**
    * A shared secret with at least 32 random bytes in UTF-8, or a list of two.
    * Both hosts of a connection must prove that they know a common secret, and
@@ -147,7 +68,99 @@ export interface LinkOptions {
    * is refused, because it is the value of a missing environment variable.
    */
   readonly secret?: Secrets | (() => Secrets | undefined) | undefined;
+  /**
+   * Timeouts and resource limits of connections.
+   *
+   * These options carry no compatibility promise: any release may change them.
+   */
+  readonly tuning?: {
+    /**
+     * Maximum number of bytes queued for one peer, including the current write.
+     * If a frame would exceed this limit, `send` returns `false`, unless nothing
+     * else waits. While the peer is known to be unreachable, the transport
+     * instead drops the oldest frames. If a connection is stalled, heartbeats and
+     * small frames use a second connection, which has its own limit of 1 MiB.
+     * Must be at least `maxFrameBytes`.
+     *
+     * @default {32 MiB}
+     */
+    readonly maxQueueBytes?: number | undefined;
+    /**
+     * Memory for incomplete frames of all connections, in bytes. One host may use
+     * a quarter of it, or as much as one frame needs.
+     *
+     * @default {256 MiB}
+     */
+    readonly maxReceiveBytes?: number | undefined;
+    /**
+     * Time limit for connecting and the handshake, in milliseconds.
+     *
+     * @default {2_000}
+     */
+    readonly dialTimeoutMs?: number | undefined;
+    /**
+     * Time limit for the handshake of an incoming connection, in milliseconds.
+     *
+     * @default {3_000}
+     */
+    readonly handshakeTimeoutMs?: number | undefined;
+    /**
+     * Milliseconds between pings on a connection. After three consecutive pings
+     * without a response, the peer counts as unreachable. The host then holds back
+     * proposals for it.
+     *
+     * @default {250}
+     */
+    readonly keepaliveMs?: number | undefined;
+    /**
+     * Number of consecutive pings without a response after which a connection is
+     * closed. If the peer still responds on another connection, the connection is
+     * closed after six such pings.
+     *
+     * @default {20}
+     */
+    readonly maxMissedPings?: number | undefined;
+    /**
+     * Minimum reconnect backoff in milliseconds.
+     *
+     * @default {50}
+     */
+    readonly minBackoffMs?: number | undefined;
+    /**
+     * Maximum reconnect backoff in milliseconds. A returning peer is reconnected
+     * within this time plus `dialTimeoutMs`. Keep it at or below half of the
+     * election timeout.
+     *
+     * @default {250}
+     */
+    readonly maxBackoffMs?: number | undefined;
+    /**
+     * Maximum number of inbound connections. One host may use a quarter of them,
+     * but at least 16, whatever ports it uses.
+     *
+     * @default {1_024}
+     */
+    readonly maxInbound?: number | undefined;
+    /**
+     * Maximum number of inbound connections without a finished handshake. Beyond
+     * it, each new connection replaces a random one.
+     *
+     * @default {64}
+     */
+    readonly maxHalfOpen?: number | undefined;
+  } | undefined;
 }
+
+/** Adds the option that only our own tests set. */
+export interface InternalLinkOptions extends LinkOptions {
+  /**
+   * Returns uniform random numbers in `[0, 1)`. They determine the backoff
+   * jitter and which connection is dropped beyond `maxHalfOpen`.
+   */
+  readonly random?: (() => number) | undefined;
+}
+
+type Tuning = WithDefaults<NonNullable<LinkOptions["tuning"]>>;
 
 /**
  * One shared secret, or a list of one or two.
@@ -162,9 +175,7 @@ export type Secrets = string | readonly string[];
  * @internal
  */
 export interface LinkConfig
-  extends
-    WithDefaults<Omit<LinkOptions, "idleMs" | "listen" | "secret">>,
-    Pick<LinkOptions, "idleMs" | "listen"> {
+  extends Omit<ParsedOptions, "secret" | "tuning">, Tuning {
   readonly clock: TimerClock;
   /** Returns the current secrets. Throws if they are not valid. */
   readonly secrets: (() => readonly string[]) | undefined;
@@ -184,11 +195,14 @@ const MAX_VERSION = 65_535;
 const MIN_SECRET_BYTES = 32;
 
 type ParsedOptions =
-  & WithDefaults<Omit<LinkOptions, "idleMs" | "listen" | "secret">>
+  & WithDefaults<
+    Pick<InternalLinkOptions, "maxFrameBytes" | "protocol" | "random">
+  >
+  & { readonly tuning: Tuning }
   & Pick<LinkOptions, "idleMs" | "listen" | "secret">;
 
 /** The schemas of {@linkcode LinkOptions}, which each transport extends. */
-export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
+export const LINK_OPTIONS: OptionShape<InternalLinkOptions, ParsedOptions> = {
   listen: z.optional(z.union([text(), z.literal(false)], {
     error: '"host:port" or false',
   })),
@@ -196,17 +210,22 @@ export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
     wholeNumber(4_096, MAX_FRAME_LIMIT),
     DEFAULT_MAX_FRAME_BYTES,
   ),
-  maxQueueBytes: z._default(wholeNumber(), 32 << 20),
-  maxReceiveBytes: z._default(wholeNumber(), 256 << 20),
-  dialTimeoutMs: z._default(wholeNumber(1, MAX_MS), 2_000),
-  handshakeTimeoutMs: z._default(wholeNumber(1, MAX_MS), 3_000),
-  keepaliveMs: z._default(wholeNumber(1, MAX_MS), 250),
-  maxMissedPings: z._default(wholeNumber(1, 1_000), 20),
   idleMs: z.optional(wholeNumber(1, MAX_MS)),
-  minBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 50),
-  maxBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 250),
-  maxInbound: z._default(wholeNumber(), 1_024),
-  maxHalfOpen: z._default(wholeNumber(), 64),
+  tuning: z.prefault(
+    z.strictObject({
+      maxQueueBytes: z._default(wholeNumber(), 32 << 20),
+      maxReceiveBytes: z._default(wholeNumber(), 256 << 20),
+      dialTimeoutMs: z._default(wholeNumber(1, MAX_MS), 2_000),
+      handshakeTimeoutMs: z._default(wholeNumber(1, MAX_MS), 3_000),
+      keepaliveMs: z._default(wholeNumber(1, MAX_MS), 250),
+      maxMissedPings: z._default(wholeNumber(1, 1_000), 20),
+      minBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 50),
+      maxBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 250),
+      maxInbound: z._default(wholeNumber(), 1_024),
+      maxHalfOpen: z._default(wholeNumber(), 64),
+    }),
+    {},
+  ),
   protocol: z._default(
     z.strictObject({
       min: wholeNumber(1, MAX_VERSION),
@@ -227,23 +246,25 @@ export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
  * @throws {RangeError} If a value is out of range or contradicts another one.
  */
 export function resolveLinkOptions(
-  options: LinkOptions,
+  options: InternalLinkOptions,
   clock: TimerClock = systemClock(),
 ): LinkConfig {
-  const { secret: _secret, ...parsed } = parseOptions(
+  const { secret: _secret, tuning, ...parsed } = parseOptions(
     CONFIGURING,
     z.object(LINK_OPTIONS),
     options,
   );
   const relations = z.object({
-    maxQueueBytes: wholeNumber(parsed.maxFrameBytes),
-    maxReceiveBytes: wholeNumber(parsed.maxFrameBytes),
-    maxBackoffMs: wholeNumber(parsed.minBackoffMs, MAX_BACKOFF_MS),
+    tuning: z.object({
+      maxQueueBytes: wholeNumber(parsed.maxFrameBytes),
+      maxReceiveBytes: wholeNumber(parsed.maxFrameBytes),
+      maxBackoffMs: wholeNumber(tuning.minBackoffMs, MAX_BACKOFF_MS),
+    }),
     protocol: z.object({ max: wholeNumber(parsed.protocol.min, MAX_VERSION) }),
   });
-  parseOptions(CONFIGURING, relations, parsed);
+  parseOptions(CONFIGURING, relations, { ...parsed, tuning });
   if (typeof parsed.listen === "string") checkListenAddress(parsed.listen);
-  return { ...parsed, clock, secrets: resolveSecrets(options) };
+  return { ...parsed, ...tuning, clock, secrets: resolveSecrets(options) };
 }
 
 /**

@@ -179,11 +179,12 @@ export async function serve(
     await server.close(0);
     throw error;
   };
-  const machine = new KvMachine({
+  const kvOptions = {
     history: config.history,
     historyBytes: config["history-bytes"],
-    shareValues: true,
-  });
+    shareValues: true, // Internal: see `InternalKvOptions`.
+  };
+  const machine = new KvMachine(kvOptions);
   const group = await startMember(config, host, machine, asked).catch(undo);
   log.fields = { member: group.id };
   const warn = (line: string) => log.warn(`member ${group.id}: ${line}`);
@@ -377,8 +378,10 @@ function makeTransport(
   const shared = {
     ...secret && { secret },
     insecure: config.insecure,
-    maxInbound: Math.floor(files * 2 / 3),
-    maxHalfOpen: Math.min(Math.floor(files / 3), 64),
+    tuning: {
+      maxInbound: Math.floor(files * 2 / 3),
+      maxHalfOpen: Math.min(Math.floor(files / 3), 64),
+    },
   };
   if (config.transport === "websocket") return webSocketTransport(shared, ca);
   if (tls !== undefined && secret === undefined && "Deno" in globalThis) {

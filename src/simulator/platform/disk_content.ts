@@ -80,7 +80,7 @@ export class MemoryContent implements DiskContent {
     this.#parts = parts;
     this.#storage = storage.attach({
       onFlush: () => this.#flush(),
-      tailBytes: parts.tailBytes,
+      tuning: { tailBytes: parts.tailBytes },
     });
   }
 

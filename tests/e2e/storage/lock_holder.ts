@@ -10,13 +10,13 @@ import process from "node:process";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { lockDirectory } from "../../../storage/node/lock.ts";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
-import { WalStorage } from "../../../storage/wal/mod.ts";
+import { createWal } from "../../../storage/wal/wal.ts";
 
 const [directory = "", ...words] = process.argv.slice(2);
 const patienceMs = words.includes("patient") ? Infinity : 200;
 const timing = { renewMs: 20, trustMs: 100, patienceMs };
 const lock = (path: string) => lockDirectory(path, timing);
-const storage = new WalStorage({
+const storage = createWal({
   directory,
   segmentBytes: 4096,
   fileSystem: { ...nodeFileSystem(), lock },

@@ -18,7 +18,9 @@ const CONNECTIONS = 1_000;
 it("the TCP transport needs less than 32 KiB for a connection without a handshake (H132)", async () => {
   const address = await freeAddress();
   const deployment = "d";
-  const transport = new TcpTransport({ maxHalfOpen: CONNECTIONS + 1 });
+  const transport = new TcpTransport({
+    tuning: { maxHalfOpen: CONNECTIONS + 1 },
+  });
   const target = new Host(transport, { deployment, address });
   await target.start();
   const { host: hostname, port } = parseAddress(address);

@@ -189,7 +189,7 @@ describe("MemoryNetwork", () => {
   }
 
   it("drops frames beyond the queue limit of a receiver (H126)", async () => {
-    const { a, b, deliver } = await manual({ maxQueueBytes: 64 });
+    const { a, b, deliver } = await manual({ tuning: { maxQueueBytes: 64 } });
     const taken = [1, 2, 3].map((round) => a.send("b", beat(round)));
     assertEquals(taken, [true, true, false]);
     deliver();
@@ -198,7 +198,7 @@ describe("MemoryNetwork", () => {
   });
 
   it("delivers a frame larger than the queue limit if the queue is empty", async () => {
-    const { a, b, deliver } = await manual({ maxQueueBytes: 1 });
+    const { a, b, deliver } = await manual({ tuning: { maxQueueBytes: 1 } });
     assertEquals([1, 2].map((round) => a.send("b", beat(round))), [
       true,
       false,

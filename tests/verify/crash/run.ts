@@ -40,8 +40,10 @@ export async function recordRun(seed: number): Promise<RecordedRun> {
   const random = new Random(seed);
   const options: LogOptions = {
     segmentBytes: 300 + random.below(4) * 400,
-    retainSegments: random.chance(0.2) ? 1 : 0,
-    retainSnapshots: 1 + random.below(2),
+    tuning: {
+      retainSegments: random.chance(0.2) ? 1 : 0,
+      retainSnapshots: 1 + random.below(2),
+    },
   };
   const run = new Run(random);
   for (let life = 0; life < LIVES; life++) {

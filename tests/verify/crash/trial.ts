@@ -4,10 +4,8 @@
  * @module
  */
 import { crc32 } from "node:zlib";
-import {
-  WalStorage,
-  type WalStorageOptions,
-} from "../../../storage/wal/mod.ts";
+import type { WalStorageOptions } from "../../../storage/wal/mod.ts";
+import { createWal, type WalStorage } from "../../../storage/wal/wal.ts";
 import {
   DEPLOYMENT,
   DIRECTORY,
@@ -28,7 +26,7 @@ import type { Random } from "../../support/random.ts";
 /** Options for the logs of a run. */
 export type LogOptions = Pick<
   WalStorageOptions,
-  "segmentBytes" | "retainSegments" | "retainSnapshots"
+  "segmentBytes" | "tuning"
 >;
 
 /**
@@ -53,7 +51,7 @@ export const EMPTY_DISK: Image = { files: new Map(), folders: new Set() };
 
 /** Creates a log on a recorded disk. */
 export function logOn(disk: Recorder, options: LogOptions): WalStorage {
-  return new WalStorage({
+  return createWal({
     ...options,
     directory: DIRECTORY,
     fileSystem: disk,

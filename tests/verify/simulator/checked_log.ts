@@ -10,10 +10,8 @@ import type {
 } from "../../../src/contracts/storage.ts";
 import type { GroupId, LogIndex } from "../../../src/core/types.ts";
 import { fail } from "../../../src/simulator/base/violation.ts";
-import {
-  WalStorage,
-  type WalStorageOptions,
-} from "../../../storage/wal/mod.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
+import type { InternalWalOptions } from "../../../storage/wal/options.ts";
 import type { Image } from "../crash/recorder.ts";
 
 export interface WrittenCommand {
@@ -34,7 +32,7 @@ export class CheckedLog extends WalStorage {
 
   /** @param durable Returns the disk without its unflushed changes. */
   constructor(
-    options: WalStorageOptions,
+    options: InternalWalOptions,
     commands: WrittenCommand[],
     durable: () => Image,
   ) {

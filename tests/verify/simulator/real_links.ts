@@ -59,9 +59,7 @@ const REDIAL_MS = 1_000;
  */
 const SMALL_QUEUES: LinkOptions = {
   maxFrameBytes: 4_096,
-  maxQueueBytes: 4_096,
-  keepaliveMs: 1_000,
-  maxMissedPings: 8,
+  tuning: { maxQueueBytes: 4_096, keepaliveMs: 1_000, maxMissedPings: 8 },
 };
 /** Maximum number of frames that wait for a peer that is known to be down. */
 const MAX_WAITING_FRAMES = 16;
@@ -129,8 +127,10 @@ class RealLinks implements HostNetwork {
       isSilent: (host) => this.#silent.has(host),
     };
     this.#options = {
-      keepaliveMs: random.pick([300, 1_000, 1_000]),
-      maxMissedPings: random.pick([3, 5]),
+      tuning: {
+        keepaliveMs: random.pick([300, 1_000, 1_000]),
+        maxMissedPings: random.pick([3, 5]),
+      },
       ...isSmall ? SMALL_QUEUES : {},
     };
     network.alsoCarries(() => this.#onTheirWay());

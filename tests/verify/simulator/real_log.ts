@@ -61,10 +61,11 @@ export class LogContent implements DiskContent {
   open(): Storage {
     this.#files ??= new LiveFiles(this.#image, this.#random, this.#parts);
     const files = this.#files;
+    const { retainSnapshots, ...fixed } = this.#setting.options;
     const options = {
-      ...this.#setting.options,
+      ...fixed,
       directory: DIRECTORY,
-      tailBytes: this.#parts.tailBytes,
+      tuning: { retainSnapshots, tailBytes: this.#parts.tailBytes },
       fileSystem: files,
     };
     const { commands } = this.#setting;

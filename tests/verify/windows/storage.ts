@@ -12,7 +12,6 @@ import { extname, join } from "node:path";
 import process from "node:process";
 import { defineMachine } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
-import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import * as z from "zod";
 import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
@@ -22,6 +21,7 @@ import {
   type WalFileSystem,
 } from "../../../storage/node/file_system.ts";
 import { lockDirectory } from "../../../storage/node/lock.ts";
+import { createWal } from "../../../storage/wal/wal.ts";
 
 /** With this lease, an opening that waits for it never ends. */
 const ENDLESS_LEASE = { renewMs: 1_000, trustMs: 4_000, patienceMs: 2 ** 30 };
@@ -51,7 +51,7 @@ function start(directory: string, options: StartOptions = {}) {
     id,
     members: ids.map((id) => ({ id, address: `member:${id}` })),
     machine: newList(),
-    storage: new WalStorage({ directory, fileSystem, segmentBytes: 4_096 }),
+    storage: createWal({ directory, fileSystem, segmentBytes: 4_096 }),
     transport: network.transport(),
     snapshots: { entries: 20, trailing: 0 },
     limits: { timeoutMs: 60_000 },

@@ -151,13 +151,13 @@ describe("KvStorage in Deno KV", () => {
     const path = temporaryFile();
     const open = () => openDenoKv(path);
     const log = [...commands(1, 1, 1500), command(1, 1501, 3_000_000)];
-    const first = new KvStorage({ open, tailBytes: 64 << 20 });
+    const first = new KvStorage({ open, tuning: { tailBytes: 64 << 20 } });
     await first.open({ deployment: DEPLOYMENT });
     await first.write([createGroup(1), append(1, log)]);
     const rewritten = commands(2, 1, 1502, 2000);
     await first.write([append(1, rewritten)]);
     await first.close();
-    const second = new KvStorage({ open, tailBytes: 64 << 20 });
+    const second = new KvStorage({ open, tuning: { tailBytes: 64 << 20 } });
     const { groups } = await second.open({ deployment: DEPLOYMENT });
     assertEquals(groups[0]?.tail, rewritten);
     await second.close();

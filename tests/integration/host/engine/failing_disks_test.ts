@@ -7,7 +7,7 @@ import { systemClock } from "../../../../src/util/clock.ts";
 import type { HostEvent } from "../../../../src/contracts/status.ts";
 import { RaftHost } from "../../../../src/host/raft_host.ts";
 import type { WalFileSystem } from "../../../../storage/node/file_system.ts";
-import { WalStorage } from "../../../../storage/wal/mod.ts";
+import { createWal } from "../../../../storage/wal/wal.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
@@ -59,7 +59,7 @@ class Trio {
       log: false,
       deployment: "disks",
       address: addressOf(id),
-      storage: new WalStorage({
+      storage: createWal({
         segmentBytes: 1 << 20,
         directory: place?.directory ?? directory,
         fileSystem: place?.fileSystem,

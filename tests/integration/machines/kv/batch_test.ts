@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import type { InternalKvOptions } from "../../../../src/machines/kv/machine.ts";
 import {
   KV_LIMITS,
   type KvCommand,
@@ -10,6 +11,8 @@ import {
 } from "../../../../src/machines/kv/mod.ts";
 import type { KvSingleResult } from "../../../../src/machines/kv/types.ts";
 import { utf8 } from "../../../support/rsm/support.ts";
+
+const SHARING: InternalKvOptions = { shareValues: true };
 
 function run(machine: KvMachine, ...commands: KvCommand[]): KvResult[] {
   return machine.apply(
@@ -81,7 +84,7 @@ describe("KvMachine batch", () => {
   });
 
   it("stops before a command that could make the results too large", () => {
-    const machine = new KvMachine({ shareValues: true });
+    const machine = new KvMachine(SHARING);
     run(machine, { type: "put", key: "big", value: new Uint8Array(600_000) });
     const write: KvSingleCommand = { type: "delete", key: "a" };
     const read: KvSingleCommand = {
@@ -134,7 +137,7 @@ describe("KvMachine batch", () => {
   });
 
   it("stores no value that retains the whole batch's buffer", () => {
-    const machine = new KvMachine({ shareValues: true });
+    const machine = new KvMachine(SHARING);
     const buffer = new Uint8Array(100_000).fill(7);
     runBatch(machine, [
       { type: "put", key: "small", value: buffer.subarray(0, 10) },

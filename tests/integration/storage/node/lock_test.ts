@@ -20,6 +20,7 @@ import {
   lockHolder,
 } from "../../../../storage/node/lock.ts";
 import { createGroup } from "../../../../src/testing/suites/storage_samples.ts";
+import { createWal } from "../../../../storage/wal/wal.ts";
 import { DEPLOYMENT } from "../../../support/storage/wal/fixtures.ts";
 import { sendSignal } from "../../../support/processes.ts";
 import { requires } from "../../../support/requires.ts";
@@ -49,7 +50,7 @@ async function open(directory: string): Promise<WalStorage> {
 
 /** Opens a log with one group that checks its lock at every write. */
 async function openWatchful(directory: string): Promise<WalStorage> {
-  const storage = new WalStorage({
+  const storage = createWal({
     directory,
     segmentBytes: 4096,
     fileSystem: {
@@ -327,7 +328,7 @@ describe("Lock of a data directory", () => {
         log: false,
         deployment: DEPLOYMENT,
         address,
-        storage: new WalStorage({
+        storage: createWal({
           directory,
           fileSystem: {
             ...nodeFileSystem(),
@@ -407,7 +408,7 @@ describe("Lock of a data directory", () => {
     inFolder(async (directory) => {
       const real = nodeFileSystem();
       let isTaken = false;
-      const storage = new WalStorage({
+      const storage = createWal({
         directory,
         segmentBytes: 4096,
         fileSystem: {

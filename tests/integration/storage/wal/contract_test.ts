@@ -17,8 +17,8 @@ import {
   type StorageUnderTest,
 } from "../../../../src/testing/mod.ts";
 import { nodeFileSystem } from "../../../../storage/node/file_system.ts";
-import { WalStorage } from "../../../../storage/wal/mod.ts";
 import { commands } from "../../../../src/testing/suites/storage_samples.ts";
+import { createWal, type WalStorage } from "../../../../storage/wal/wal.ts";
 import {
   FakeFileSystem,
   SystemError,
@@ -92,7 +92,7 @@ class RealDisk implements StorageUnderTest {
       removal.then(over, over);
       return removal;
     };
-    this.#last = new WalStorage({
+    this.#last = createWal({
       directory: this.#directory(),
       segmentBytes: 64 << 10,
       fileSystem: { ...real, sync, unlinkLater },

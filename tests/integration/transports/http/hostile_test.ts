@@ -31,6 +31,7 @@ import {
   PATH,
 } from "../../../support/transports/http/http_peer.ts";
 import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { mergeOptions } from "../../../support/transports/options.ts";
 import { encodeHello } from "../../../support/transports/tcp/tcp_peer.ts";
 import { drawFrom } from "../../../support/random.ts";
 import { RawListener, RawSocket } from "../../../support/raw_sockets.ts";
@@ -44,7 +45,7 @@ const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
 
 async function host(options: HttpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
-  const made = new Host(new HttpTransport({ ...PATIENT, ...options }), {
+  const made = new Host(new HttpTransport(mergeOptions(PATIENT, options)), {
     deployment: DEPLOYMENT,
     address,
     clientAddress: undefined,
@@ -59,10 +60,13 @@ let good: Host;
 /** Starts a target and a correct peer before the tests of a `describe`. */
 function startHosts(options: HttpTransportOptions = {}): void {
   before(async () => {
-    const limits = { maxHalfOpen: 8, maxFrameBytes: MAX_FRAME_BYTES };
-    target = await host({ ...limits, ...options });
+    const limits = {
+      tuning: { maxHalfOpen: 8 },
+      maxFrameBytes: MAX_FRAME_BYTES,
+    };
+    target = await host(mergeOptions(limits, options));
     // On a busy host, responses to pings can be late.
-    good = await host({ keepaliveMs: 2_000 });
+    good = await host({ tuning: { keepaliveMs: 2_000 } });
     await good.connect(target);
   });
   after(() => Promise.all([target.transport.close(), good.transport.close()]));
@@ -229,7 +233,7 @@ describe("the HTTP port", () => {
 describe("the HTTP port's timeout", () => {
   // Only these tests use such a short limit, because a short pause of the
   // machine can exceed it.
-  startHosts({ handshakeTimeoutMs: 500 });
+  startHosts({ tuning: { handshakeTimeoutMs: 500 } });
 
   it("disconnects a client that opens a stream and sends nothing", async () => {
     const count = target.refusals.length;
@@ -328,7 +332,7 @@ describe("a peer of the HTTP transport", () => {
 
   it("is reported as unreachable if it accepts a connection and stays silent (H128)", async () => {
     const listener = await RawListener.open();
-    const options = { dialTimeoutMs: 100 };
+    const options = { tuning: { dialTimeoutMs: 100 } };
     const reason = await stateAfter(listener.address, "unreachable", options);
     assert(reason.includes("timed out"), reason);
     await listener.close();
@@ -336,7 +340,7 @@ describe("a peer of the HTTP transport", () => {
 
   it("is reported as unreachable if it does not respond to a stream (H128)", async () => {
     const silent = await serve(() => {});
-    const options = { dialTimeoutMs: 100 };
+    const options = { tuning: { dialTimeoutMs: 100 } };
     const reason = await stateAfter(silent.address, "unreachable", options);
     assert(reason.includes("timed out"), reason);
     await silent.close();
@@ -386,7 +390,10 @@ describe("a peer of the HTTP transport", () => {
         );
       });
     });
-    const options = { maxFrameBytes: 1 << 20, maxQueueBytes: 2 << 20 };
+    const options = {
+      maxFrameBytes: 1 << 20,
+      tuning: { maxQueueBytes: 2 << 20 },
+    };
     const dialler = await host(options);
     const data = new Uint8Array(256 << 10);
     const message = {

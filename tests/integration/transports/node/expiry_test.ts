@@ -50,7 +50,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     const listen = await freeAddress();
     const from = mock.method(TlsSource, "from");
     // No ping and no automatic check runs during a test.
-    const timing = { ...PATIENT, keepaliveMs: 60_000 };
+    const timing = { tuning: { ...PATIENT.tuning, keepaliveMs: 60_000 } };
     const transport = new Transport({
       ...timing,
       ...SECRET_FOR_TLS,

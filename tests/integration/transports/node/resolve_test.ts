@@ -27,6 +27,7 @@ import { microtasks } from "../../../support/host/world.ts";
 import { CA, HOSTS, OTHER_CA } from "../../../support/certificates.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { freePorts, PATIENT } from "../../../support/ports.ts";
+import { mergeOptions } from "../../../support/transports/options.ts";
 import { translateAddresses } from "./address_translation.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
@@ -84,10 +85,9 @@ async function start(
 ): Promise<Host> {
   const listen = `127.0.0.1:${await assignLocalPort(ip)}`;
   const transport = create({
-    ...PATIENT,
     ...options.tls && SECRET_FOR_TLS,
     listen,
-    ...options,
+    ...mergeOptions(PATIENT, options),
   });
   const host = new Host(transport, { deployment, address: `${name}:${port}` });
   closers.push(() => transport.close());
@@ -167,7 +167,10 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
 
     it("closes its own connections, and leaves the message connection alone", async () => {
       // A host may have 16 connections. On a busy host, pongs can be late.
-      const options = { secret: SECRET, maxInbound: 16, keepaliveMs: 2_000 };
+      const options = {
+        secret: SECRET,
+        tuning: { maxInbound: 16, keepaliveMs: 2_000 },
+      };
       const a = await start(create, "127.0.0.2", options);
       const b = await start(create, "127.0.0.3", options);
       await a.connect(b);
@@ -205,13 +208,17 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
     });
 
     it("gives up on a host that stays silent", async () => {
-      const host = await start(create, "127.0.0.2", { dialTimeoutMs: 50 });
+      const host = await start(create, "127.0.0.2", {
+        tuning: { dialTimeoutMs: 50 },
+      });
       await startHostile("127.0.0.3", () => {});
       await assertFails(resolve(host, "127.0.0.3"), "unreachable", "timed out");
     });
 
     it("rejects when the transport closes", async () => {
-      const host = await start(create, "127.0.0.2", { dialTimeoutMs: 600_000 });
+      const host = await start(create, "127.0.0.2", {
+        tuning: { dialTimeoutMs: 600_000 },
+      });
       let isAsked = false;
       await startHostile("127.0.0.3", () => isAsked = true);
       const failing = assertFails(

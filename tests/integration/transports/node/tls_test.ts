@@ -13,6 +13,7 @@ import {
   Host,
 } from "../../../../src/testing/suites/transport_host.ts";
 import { HttpTransport } from "../../../../transports/http/mod.ts";
+import type { InternalLinkOptions } from "../../../../transports/link/options.ts";
 import { checkTlsCredentials } from "../../../../transports/node/credentials.ts";
 import {
   TcpTransport,
@@ -36,10 +37,11 @@ import { parseAddress } from "../../../../transports/link/channel.ts";
 import { listenOn } from "../../../../transports/node/sockets.ts";
 import { RawSocket } from "../../../support/raw_sockets.ts";
 import { shakeHands } from "../../../support/transports/handshake.ts";
+import { mergeOptions } from "../../../support/transports/options.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 /** Options that both transports have. */
-type Options = TcpTransportOptions;
+type Options = TcpTransportOptions & InternalLinkOptions;
 
 /** A host that trusts its own authority, which the others do not know. */
 const UNTRUSTED = { ...HOSTS.untrusted, ca: CA + OTHER_CA };
@@ -55,9 +57,14 @@ class Network {
   /** Starts a host. */
   async host(options: Options, name?: string): Promise<Host> {
     const address = await freeAddress();
-    const timing = { ...PATIENT, minBackoffMs: 5, maxBackoffMs: 10 };
+    const timing = {
+      tuning: { ...PATIENT.tuning, minBackoffMs: 5, maxBackoffMs: 10 },
+    };
     const host = new Host(
-      new this.#Transport({ ...timing, ...SECRET_FOR_TLS, ...options }),
+      new this.#Transport({
+        ...SECRET_FOR_TLS,
+        ...mergeOptions(timing, options),
+      }),
       {
         deployment: "d",
         address: name === undefined
@@ -81,7 +88,10 @@ class Network {
   ): Promise<void> {
     const target = await this.host({ tls: HOSTS.host, ...options });
     // On a busy host, responses to pings can be late.
-    const good = await this.host({ tls: HOSTS.host, keepaliveMs: 2_000 });
+    const good = await this.host({
+      tls: HOSTS.host,
+      tuning: { keepaliveMs: 2_000 },
+    });
     try {
       await good.connect(target);
       await body(target);
@@ -341,7 +351,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
 
     it("closes the connections of peers whose authority was removed from `ca`", async () => {
       let ca = CA + OTHER_CA;
-      const options = { keepaliveMs: 20, maxMissedPings: 10 };
+      const options = { tuning: { keepaliveMs: 20, maxMissedPings: 10 } };
       const tls = () => ({ ...HOSTS.host, ca });
       const host = await network.host({ ...options, tls });
       const [old, current] = await Promise.all([
@@ -403,7 +413,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
 
     it("reports invalid new credentials while idle, yet still stops trusting a removed CA", async () => {
       let tls = { ...HOSTS.host, ca: CA + OTHER_CA };
-      const options = { keepaliveMs: 20, maxMissedPings: 10 };
+      const options = { tuning: { keepaliveMs: 20, maxMissedPings: 10 } };
       const host = await network.host({ ...options, tls: () => tls });
       tls = { ...HOSTS.expired, ca: CA };
       await refusal(host, ["ownCredentials", "until Jan  1 00:00:00 2021"]);
@@ -444,7 +454,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
 
     it("limits the number and the duration of TLS handshakes", () =>
       network.withTarget(
-        { maxHalfOpen: 3, handshakeTimeoutMs: 2_000 },
+        { tuning: { maxHalfOpen: 3, handshakeTimeoutMs: 2_000 } },
         async (target) => {
           const sockets: RawSocket[] = [];
           for (let i = 0; i < 8; i++) {
@@ -463,7 +473,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
 
     it("drops a random TLS handshake if there are too many", () =>
       network.withTarget(
-        { maxHalfOpen: 2, random: () => 0.9 },
+        { tuning: { maxHalfOpen: 2 }, random: () => 0.9 },
         async (target) => {
           const sockets: RawSocket[] = [];
           for (let i = 0; i < 3; i++) {

@@ -21,6 +21,7 @@ import type { TcpTransportOptions } from "../../../../transports/tcp/mod.ts";
 import { damagedFrame } from "../../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
 import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { mergeOptions } from "../../../support/transports/options.ts";
 import {
   completeHandshake,
   encodeHello,
@@ -35,7 +36,7 @@ const FROM = "attacker:1";
 
 async function host(options: TcpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
-  const made = new Host(new TcpTransport({ ...PATIENT, ...options }), {
+  const made = new Host(new TcpTransport(mergeOptions(PATIENT, options)), {
     deployment: DEPLOYMENT,
     address,
     clientAddress: undefined,
@@ -58,7 +59,7 @@ class Scene {
 
   static async open(options: TcpTransportOptions = {}): Promise<Scene> {
     // On a busy host, responses to pings can be late.
-    const good = await host({ keepaliveMs: 2_000 });
+    const good = await host({ tuning: { keepaliveMs: 2_000 } });
     const scene = new Scene(await host(options), good);
     await scene.good.connect(scene.target);
     return scene;
@@ -226,7 +227,7 @@ describe("the limits of the TCP port", () => {
   }
 
   it("end a handshake that takes too long", () =>
-    withScene({ handshakeTimeoutMs: 100 }, async (scene) => {
+    withScene({ tuning: { handshakeTimeoutMs: 100 } }, async (scene) => {
       const socket = await RawSocket.open(scene.target.address);
       socket.write(encodeHello(scene.peer).subarray(0, 9));
       await socket.closed();
@@ -236,7 +237,7 @@ describe("the limits of the TCP port", () => {
     }));
 
   it("close silent connections to make room for new ones", () =>
-    withScene({ maxHalfOpen: 3 }, async (scene) => {
+    withScene({ tuning: { maxHalfOpen: 3 } }, async (scene) => {
       const silent: RawSocket[] = [];
       for (let i = 0; i < 10; i++) {
         silent.push(await RawSocket.open(scene.target.address));
@@ -249,7 +250,7 @@ describe("the limits of the TCP port", () => {
     }));
 
   it("restrict the number of connections", () =>
-    withScene({ maxInbound: 3 }, async (scene) => {
+    withScene({ tuning: { maxInbound: 3 } }, async (scene) => {
       const peers = [
         await completeHandshake(scene.peer),
         await completeHandshake(scene.peer),
@@ -262,7 +263,7 @@ describe("the limits of the TCP port", () => {
     }));
 
   it("restrict the number of connections from one host, whatever ports it claims", () =>
-    withScene({ maxInbound: 32 }, async (scene) => {
+    withScene({ tuning: { maxInbound: 32 } }, async (scene) => {
       const open = (host: string, port: number) =>
         completeHandshake({ ...scene.peer, from: `${host}:${port}` });
       const sockets: RawSocket[] = [];
@@ -279,7 +280,10 @@ describe("the limits of the TCP port", () => {
     }));
 
   it("restrict the memory for the incomplete frames of one host", () => {
-    const options = { maxFrameBytes: 1 << 20, maxReceiveBytes: 2 << 20 };
+    const options = {
+      maxFrameBytes: 1 << 20,
+      tuning: { maxReceiveBytes: 2 << 20 },
+    };
     return withScene(options, async (scene) => {
       const sockets: RawSocket[] = [];
       for (let count = 1; count <= 3; count++) {
@@ -303,7 +307,7 @@ describe("the limits of the TCP port", () => {
   });
 
   it("restrict the total memory for the incomplete frames of all connections", () =>
-    withScene({ maxReceiveBytes: 16 << 20 }, async (scene) => {
+    withScene({ tuning: { maxReceiveBytes: 16 << 20 } }, async (scene) => {
       const header = new Uint8Array([0, 0xf0, 0, 0, FRAME_KIND.messages]);
       const half = new Uint8Array(8 << 20);
       const sockets: RawSocket[] = [];
@@ -320,21 +324,26 @@ describe("the limits of the TCP port", () => {
     }));
 
   it("close the connection of a peer that has disappeared", () =>
-    withScene({ keepaliveMs: 20, maxMissedPings: 1 }, async (scene) => {
-      await scene.target.transport.close();
-      const target = await host({ keepaliveMs: 20, maxMissedPings: 1 });
-      const silent = await completeHandshake({
-        ...scene.peer,
-        target: target.address,
-      });
-      await silent.closed();
-      await target.transport.close();
-    }));
+    withScene(
+      { tuning: { keepaliveMs: 20, maxMissedPings: 1 } },
+      async (scene) => {
+        await scene.target.transport.close();
+        const target = await host({
+          tuning: { keepaliveMs: 20, maxMissedPings: 1 },
+        });
+        const silent = await completeHandshake({
+          ...scene.peer,
+          target: target.address,
+        });
+        await silent.closed();
+        await target.transport.close();
+      },
+    ));
 });
 
 describe("a peer of the TCP transport", () => {
   it("is reported as unreachable if it reads everything and acknowledges no pings (H128)", async () => {
-    const options = { keepaliveMs: 20, maxMissedPings: 2 };
+    const options = { tuning: { keepaliveMs: 20, maxMissedPings: 2 } };
     const dialler = await host(options);
     const listener = await RawListener.open();
     listener.onData = (socket, bytes) => {
@@ -362,7 +371,7 @@ describe("a peer of the TCP transport", () => {
    */
   async function overtakes(envelopes: readonly Envelope[]): Promise<void> {
     // The dialler does not close the first connection during the test.
-    const dialler = await host({ keepaliveMs: 60_000 });
+    const dialler = await host({ tuning: { keepaliveMs: 60_000 } });
     const listener = await RawListener.open();
     let first: unknown;
     let hasOvertaken = false;
@@ -406,7 +415,7 @@ describe("a peer of the TCP transport", () => {
   });
 
   it("is reported as late if it does not acknowledge three pings, and as connected when it responds again", async () => {
-    const dialler = await host({ keepaliveMs: 20 });
+    const dialler = await host({ tuning: { keepaliveMs: 20 } });
     const listener = await RawListener.open();
     const states = () =>
       dialler.states(listener.address).map((state) =>
@@ -432,7 +441,7 @@ describe("a peer of the TCP transport", () => {
   it("cannot make the sender's queue exceed its limit, even if the peer reads nothing (H36, H126)", async () => {
     const dialler = await host({
       maxFrameBytes: 1 << 20,
-      maxQueueBytes: 2 << 20,
+      tuning: { maxQueueBytes: 2 << 20 },
     });
     const listener = await RawListener.open();
     listener.onData = (socket, bytes) => {
@@ -466,7 +475,10 @@ describe("a peer of the TCP transport", () => {
   it("does not get a message that `send` refused because the queue was full (H104)", async () => {
     const target = await host();
     const size = 1 << 20;
-    const dialler = await host({ maxFrameBytes: size, maxQueueBytes: size });
+    const dialler = await host({
+      maxFrameBytes: size,
+      tuning: { maxQueueBytes: size },
+    });
     await dialler.connect(target);
     const data = new Uint8Array(300 << 10);
     const message = {
@@ -495,7 +507,9 @@ describe("a peer of the TCP transport", () => {
   });
 
   it("gets the state `rejected` if it refuses the hello, and is dialled again after a pause", async () => {
-    const dialler = await host({ minBackoffMs: 5, maxBackoffMs: 10 });
+    const dialler = await host({
+      tuning: { minBackoffMs: 5, maxBackoffMs: 10 },
+    });
     const listener = await RawListener.open();
     listener.onData = (socket) => {
       const refusal = { code: "wrongDeployment", message: "not yours" };

@@ -151,7 +151,7 @@ describe("WebSocketTransport", () => {
     const early = new WebSocketTransport({
       secret,
       connect: () => near,
-      dialTimeoutMs: 60_000,
+      tuning: { dialTimeoutMs: 60_000 },
     });
     const [a, b] = [hostAt("ws://a/", early), hostAt("ws://b/", late)];
     late.accept(far);
@@ -167,7 +167,7 @@ describe("WebSocketTransport", () => {
     const transport = new WebSocketTransport({
       secret,
       connect,
-      maxHalfOpen: 1,
+      tuning: { maxHalfOpen: 1 },
     });
     const [first, second, third] = [connect(), connect(), connect()];
     transport.accept(first);

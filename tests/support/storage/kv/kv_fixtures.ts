@@ -28,11 +28,8 @@ export function storageOn(
   data: MemoryKv,
   options: Partial<KvStorageOptions> = {},
 ): KvStorage {
-  return new KvStorage({
-    open: () => data.open(),
-    storageId: STORAGE_ID,
-    ...options,
-  });
+  const defaults = { open: () => data.open(), storageId: STORAGE_ID };
+  return new KvStorage({ ...defaults, ...options });
 }
 
 /** Opens the data, returns everything in it and closes it. */

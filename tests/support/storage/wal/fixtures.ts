@@ -3,10 +3,6 @@ import { Buffer } from "node:buffer";
 import { join, resolve } from "node:path";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import {
-  WalStorage,
-  type WalStorageOptions,
-} from "../../../../storage/wal/mod.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -20,6 +16,8 @@ import {
   createGroup,
   RICH_CONF,
 } from "../../../../src/testing/suites/storage_samples.ts";
+import type { InternalWalOptions } from "../../../../storage/wal/options.ts";
+import { createWal, type WalStorage } from "../../../../storage/wal/wal.ts";
 import type { FakeFileSystem } from "./fake_file_system.ts";
 
 /** The directory of every fake log. On Windows, it starts with a drive. */
@@ -32,9 +30,9 @@ export const STORAGE_ID: string = "0123456789abcdef".repeat(2);
 /** Creates a log on a fake disk. */
 export function walOn(
   fileSystem: FakeFileSystem,
-  options: Partial<WalStorageOptions> = {},
+  options: Partial<InternalWalOptions> = {},
 ): WalStorage {
-  return new WalStorage({
+  return createWal({
     directory: DIRECTORY,
     segmentBytes: SEGMENT_BYTES,
     fileSystem,

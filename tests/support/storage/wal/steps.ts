@@ -8,10 +8,8 @@ import {
   createGroup,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import type {
-  WalStorage,
-  WalStorageOptions,
-} from "../../../../storage/wal/mod.ts";
+import type { WalStorage } from "../../../../storage/wal/mod.ts";
+import type { InternalWalOptions } from "../../../../storage/wal/options.ts";
 import { FakeFileSystem } from "./fake_file_system.ts";
 import { DEPLOYMENT, walOn } from "./fixtures.ts";
 
@@ -28,7 +26,7 @@ export async function waitForIdle(): Promise<void> {
 /** Opens a log on a fake disk. */
 export async function openOn(
   disk: FakeFileSystem,
-  options: Partial<WalStorageOptions> = {},
+  options: Partial<InternalWalOptions> = {},
 ): Promise<WalStorage> {
   const storage = walOn(disk, options);
   await storage.open({ deployment: DEPLOYMENT });
@@ -44,7 +42,7 @@ export async function openOn(
 export async function newLog(
   { entries = 0, groups = 1, ...options }:
     & { readonly entries?: number; readonly groups?: number }
-    & Partial<WalStorageOptions> = {},
+    & Partial<InternalWalOptions> = {},
 ): Promise<{ readonly disk: FakeFileSystem; readonly storage: WalStorage }> {
   const disk = new FakeFileSystem();
   const storage = await openOn(disk, options);

@@ -18,6 +18,7 @@ import type {
 import { withToken } from "../../../../transports/websocket/token.ts";
 import { WebSockets } from "../../../../transports/websocket/sockets.ts";
 import { actRawOver } from "../link/raw_peer.ts";
+import { mergeOptions } from "../options.ts";
 import { checkTap } from "../tap.ts";
 
 /** A runtime and a server. */
@@ -30,11 +31,14 @@ export interface Platform
 const CLOSED = 3;
 const COMMON = {
   secret: "a shared secret with 32 bytes or more",
-  dialTimeoutMs: 5_000,
+  tuning: { dialTimeoutMs: 5_000 },
 };
 
 /** Makes links close between the steps of a case. */
-export const SOON_IDLE = { idleMs: 1, keepaliveMs: 5, maxMissedPings: 1_000 };
+export const SOON_IDLE = {
+  idleMs: 1,
+  tuning: { keepaliveMs: 5, maxMissedPings: 1_000 },
+};
 
 /** Returns the contract suite, and the cases that only concern WebSockets. */
 export function webSocketCases(
@@ -43,7 +47,8 @@ export function webSocketCases(
 ): TestCase[] {
   const suite: TransportSuiteOptions = {
     ...platform,
-    create: (setup) => platform.create({ ...COMMON, ...options, ...setup }),
+    create: (setup) =>
+      platform.create(mergeOptions(COMMON, mergeOptions(options, setup))),
     actRaw: actRawOver(
       new WebSockets(
         (url, signal) =>

@@ -21,6 +21,7 @@ import {
 import { freeAddress, isPortFree, PATIENT } from "../../ports.ts";
 import { until } from "../../waiting.ts";
 import { restoreFetchGlobals } from "../../fetch_globals.ts";
+import { mergeOptions } from "../options.ts";
 
 type Stop = () => unknown;
 /** Starts a server for the path `/raft`. */
@@ -138,7 +139,10 @@ export class Served extends WebSocketTransport {
   #stop: Stop | undefined;
 
   constructor(serve: Serve, options: WebSocketTransportOptions) {
-    super({ ...PATIENT, connect: USES_WS ? connect : undefined, ...options });
+    super({
+      connect: USES_WS ? connect : undefined,
+      ...mergeOptions(PATIENT, options),
+    });
     this.#serve = serve;
   }
 

@@ -1,3 +1,4 @@
+import type { InternalKvOptions } from "../../../../src/machines/kv/machine.ts";
 import { machineWith } from "../../../support/machines/kv/support.ts";
 import { describe, it } from "node:test";
 import {
@@ -30,6 +31,8 @@ import {
 import { refOf } from "../../../support/rsm/runner_support.ts";
 import { below, seededRandom } from "../../../support/random.ts";
 import { assertMentions } from "../../../support/messages.ts";
+
+const SHARING: InternalKvOptions = { shareValues: true };
 
 const any: KvExpectation = { type: "any" };
 const absent: KvExpectation = { type: "absent" };
@@ -285,7 +288,7 @@ describe("KvMachine get", () => {
   });
 
   it("returns the stored bytes without copying if shareValues is set", () => {
-    const machine = new KvMachine({ shareValues: true });
+    const machine = new KvMachine(SHARING);
     const value = utf8("value");
     const command = { type: "put", key: "a", value } as const;
     const read = { type: "txn", then: [{ type: "get", key: "a" }] } as const;
@@ -559,7 +562,7 @@ describe("KvMachine under a MachineRunner", () => {
   });
 
   it("frees the memory of replaced values, although values share buffers", () => {
-    const machine = machineWith({ history: 10, shareValues: true });
+    const machine = machineWith({ history: 10, ...SHARING });
     const random = seededRandom(7);
     const keys = 1_000;
     const value = new Uint8Array(100);

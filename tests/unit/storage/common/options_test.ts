@@ -12,9 +12,14 @@ const open = () => new MemoryKv().open();
 describe("The constructor of a storage", () => {
   const outOfRange: Readonly<Record<string, () => unknown>> = {
     segmentBytes: () => new WalStorage({ directory, segmentBytes: 255 }),
-    retainSnapshots: () => new WalStorage({ directory, retainSnapshots: 0 }),
-    storageId: () => new KvStorage({ open, storageId: "0F" }),
-    tailBytes: () => new KvStorage({ open, tailBytes: (64 << 20) + 1 }),
+    retainSnapshots: () =>
+      new WalStorage({ directory, tuning: { retainSnapshots: 0 } }),
+    storageId: () => {
+      const options = { open, storageId: "0F" };
+      return new KvStorage(options);
+    },
+    tailBytes: () =>
+      new KvStorage({ open, tuning: { tailBytes: (64 << 20) + 1 } }),
   };
   for (const [name, create] of Object.entries(outOfRange)) {
     it(`names ${name} if it is out of range`, () => {
@@ -23,8 +28,8 @@ describe("The constructor of a storage", () => {
   }
 
   it("suggests the right name for a misspelled option", () => {
-    const options = { directory, tailByte: 1 };
-    assertThrows(() => new WalStorage(options), TypeError, '"tailBytes"');
+    const options = { directory, segmentByte: 1 };
+    assertThrows(() => new WalStorage(options), TypeError, '"segmentBytes"');
   });
 });
 

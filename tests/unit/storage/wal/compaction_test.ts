@@ -174,7 +174,10 @@ describe("WalStorage with obsolete segments", () => {
   });
 
   it("keeps the newest obsolete segments if retainSegments is set", async () => {
-    const { disk, storage } = await newLog({ retainSegments: 3, entries: 40 });
+    const { disk, storage } = await newLog({
+      tuning: { retainSegments: 3 },
+      entries: 40,
+    });
     const newest = segments(disk).at(-1) ?? 0;
     await dropThrough(storage, 1, 40);
     await waitForIdle();

@@ -42,7 +42,7 @@ function filesWith(disk: FakeFileSystem, text: string): string[] {
 
 describe("A purge of the write-ahead log", () => {
   it("durably removes entries, destroyed groups and every kind of old snapshot", async () => {
-    const { disk, storage } = await openUsed({ retainSegments: 3 });
+    const { disk, storage } = await openUsed({ tuning: { retainSegments: 3 } });
     await storage.write([createGroup(2), append(2, [entry(1, "secret")])]);
     await storage.destroyGroup(2);
     const [old = ""] = filesWith(disk, "secret")

@@ -82,7 +82,7 @@ describe("WalStorage index files", () => {
 
   it("let open() read only a small part of each full segment", async () => {
     const disk = new FakeFileSystem();
-    const options = { segmentBytes: 64 << 10, tailBytes: 0 };
+    const options = { segmentBytes: 64 << 10, tuning: { tailBytes: 0 } };
     const storage = await openOn(disk, options);
     await storage.write([createGroup(1)]);
     for (let index = 1; index <= 40; index++) {

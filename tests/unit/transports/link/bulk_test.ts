@@ -177,7 +177,7 @@ describe("a slow snapshot transfer", () => {
     const said: Uint8Array[] = [];
     const receiving = feed(host, [], {
       said,
-      config: resolveLinkOptions({ keepaliveMs: 1_000 }, clock),
+      config: resolveLinkOptions({ tuning: { keepaliveMs: 1_000 } }, clock),
     });
     for (let second = 1; second <= 5; second++) {
       await microtasks();

@@ -342,7 +342,7 @@ describe("a peer", () => {
   it("receives a snapshot on a slow network, even if one chunk takes 2.6 s", async () => {
     const network = new Network();
     // A transfer fails if no data arrives for 1 s.
-    const setup = { keepaliveMs: 25 };
+    const setup = { tuning: { keepaliveMs: 25 } };
     const from = await network.host("a:1", setup);
     const to = await network.host("b:1", setup);
     network.condition = "slow";
@@ -359,7 +359,7 @@ describe("a peer", () => {
   it("is not treated as silent while the chunks of a snapshot arrive (H66)", async () => {
     const network = new Network();
     // A silent connection ends after 60 ms. The chunks take at least 200 ms.
-    const setup = { keepaliveMs: 20, maxMissedPings: 1 };
+    const setup = { tuning: { keepaliveMs: 20, maxMissedPings: 1 } };
     const from = await network.host("a:1", setup);
     const to = await network.host("b:1", setup);
     const { bytes, transfer } = sampleSnapshot();

@@ -62,7 +62,10 @@ describe("With idleMs, a link", () => {
 
   it("delivers frames once and in order if they race with the close", async () => {
     // A round trip takes 200 ms, so several pings are in flight.
-    const { network, from, to } = await pair({ idleMs: 10, keepaliveMs: 70 });
+    const { network, from, to } = await pair({
+      idleMs: 10,
+      tuning: { keepaliveMs: 70 },
+    });
     network.condition = "distant";
     const groups = Array.from({ length: 60 }, (_, at) => at + 1);
     for (const group of groups) {
@@ -121,7 +124,7 @@ describe("With idleMs, a link", () => {
   it("stays open until the frames on its second connection are delivered", async () => {
     const { network, from, to, send } = await pair({
       idleMs: 150,
-      keepaliveMs: 100,
+      tuning: { keepaliveMs: 100 },
     });
     await network.run(200, send);
     const [main] = network.dials;

@@ -353,19 +353,22 @@ describe("the options of a network transport", () => {
       const options of [
         { maxFrameBytes: 0 },
         { maxFrameBytes: 2 ** 31 },
-        { maxFrameBytes: 1 << 20, maxQueueBytes: 1 << 19 },
-        { maxFrameBytes: 1 << 20, maxReceiveBytes: 1 << 19 },
-        { keepaliveMs: 0 },
-        { keepaliveMs: 1.5 },
-        { dialTimeoutMs: 2 ** 31 },
-        { maxMissedPings: 10_000_000 },
-        { minBackoffMs: 300 },
-        { maxHalfOpen: NaN },
+        { maxFrameBytes: 1 << 20, tuning: { maxQueueBytes: 1 << 19 } },
+        { maxFrameBytes: 1 << 20, tuning: { maxReceiveBytes: 1 << 19 } },
+        { tuning: { keepaliveMs: 0 } },
+        { tuning: { keepaliveMs: 1.5 } },
+        { tuning: { dialTimeoutMs: 2 ** 31 } },
+        { tuning: { maxMissedPings: 10_000_000 } },
+        { tuning: { minBackoffMs: 300 } },
+        { tuning: { maxHalfOpen: NaN } },
         { protocol: { min: 2, max: 1 } },
         { protocol: { min: 0, max: 1 } },
       ]
     ) assertThrows(() => new TcpTransport(options), RangeError, "Cannot");
-    new TcpTransport({ maxFrameBytes: 1 << 20, maxQueueBytes: 1 << 20 });
+    new TcpTransport({
+      maxFrameBytes: 1 << 20,
+      tuning: { maxQueueBytes: 1 << 20 },
+    });
   });
 
   it("leave enough room in a frame for a command of `maxCommandBytes`", () => {

@@ -102,9 +102,9 @@ export class Network {
     };
     const options = {
       maxFrameBytes: 1 << 20,
-      maxQueueBytes: 2 << 20,
       random: this.#random,
       ...setup,
+      tuning: { maxQueueBytes: 2 << 20, ...setup.tuning },
     };
     const transport = new LinkTransport(
       sockets,

@@ -49,10 +49,9 @@ async function host(
 ): Promise<Host> {
   const made = new Host(
     new TcpTransport({
-      ...PATIENT,
       ...!isOpen && { secret: SECRET },
-      minBackoffMs: 5,
       ...options,
+      tuning: { ...PATIENT.tuning, minBackoffMs: 5, ...options.tuning },
     }),
     {
       deployment: DEPLOYMENT,
@@ -283,7 +282,7 @@ describe("A host with a shared secret", () => {
   });
 
   it("disconnects a peer that authenticates but sends no hello", async () => {
-    const target = await host({ handshakeTimeoutMs: 1_000 });
+    const target = await host({ tuning: { handshakeTimeoutMs: 1_000 } });
     let attempts = 1;
     // If the machine pauses, the exchange of proofs can exceed its time limit.
     const connect = () =>
@@ -300,7 +299,7 @@ describe("A host with a shared secret", () => {
   });
 
   it("limits the number of peers that authenticate but send no hello", async () => {
-    const target = await host({ maxHalfOpen: 2 });
+    const target = await host({ tuning: { maxHalfOpen: 2 } });
     const peers = [];
     for (let i = 0; i < 5; i++) {
       peers.push(await connectWithSecret(target.address));

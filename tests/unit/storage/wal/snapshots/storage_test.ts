@@ -43,7 +43,10 @@ async function failure(action: () => Promise<unknown>): Promise<RaftError> {
 
 describe("WalStorage with snapshots", () => {
   it("removes the oldest snapshots if there are more than retainSnapshots", async () => {
-    const { disk, storage } = await newLog({ retainSnapshots: 3, entries: 20 });
+    const { disk, storage } = await newLog({
+      tuning: { retainSnapshots: 3 },
+      entries: 20,
+    });
     for (const index of [2, 5, 9, 14, 20]) {
       await takeSnapshot(storage, 1, metaAt(index, 1));
     }
@@ -56,7 +59,10 @@ describe("WalStorage with snapshots", () => {
   });
 
   it("removes an old snapshot only after the log is durable up to the new snapshot (H54)", async () => {
-    const { disk, storage } = await newLog({ retainSnapshots: 1, entries: 3 });
+    const { disk, storage } = await newLog({
+      tuning: { retainSnapshots: 1 },
+      entries: 3,
+    });
     await takeSnapshot(storage, 1, metaAt(2, 1));
     await storage.compact(1, 2);
     await storage.write([append(1, [command(1, 4)])], { sync: false });
