@@ -32,7 +32,11 @@ import type {
 } from "./base/workload.ts";
 import { runLiveness } from "./liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
-import type { SimOptions, SimOverrides } from "./options/options.ts";
+import type {
+  InternalSimOptions,
+  SimOptions,
+  SimOverrides,
+} from "./options/options.ts";
 import { applyOverrides } from "./options/overrides.ts";
 import { Simulation, type SimulationExtras } from "./simulation.ts";
 import type { TraceLine } from "./world/world.ts";
@@ -264,7 +268,7 @@ export function simulate<
 >(
   options: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
 ): Promise<SimResult> {
-  return simulateWith({}, options);
+  return simulateWith({}, options, drawPublicOptions);
 }
 
 interface RunExtras extends SimulationExtras {
@@ -283,6 +287,7 @@ export async function simulateWith<
 >(
   extras: Omit<RunExtras, "onEvent">,
   given: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
+  draw: (seed: number) => InternalSimOptions = drawOptions,
 ): Promise<SimResult> {
   const {
     checkHistory,
@@ -297,7 +302,7 @@ export async function simulateWith<
   for (const create of [machine, upgrade]) {
     if (create) checkMachine("Cannot start a simulation", create(new Map()));
   }
-  const options = applyOverrides(fitAnyMachine(drawOptions(seed)), overrides);
+  const options = applyOverrides(fitAnyMachine(draw(seed)), overrides);
   const workload: AnyWorkload = {
     // A machine without an owner parses the commands of both releases.
     machine: (disk, owner) =>
@@ -312,7 +317,7 @@ export async function simulateWith<
 
 /** Runs the fault phase and the recovery phase, then checks the histories. */
 export async function runWorkload(
-  options: SimOptions,
+  options: InternalSimOptions,
   workload: AnyWorkload,
   { addActors, ...extras }: RunExtras,
 ): Promise<SimResult> {
@@ -346,6 +351,14 @@ export async function runWorkload(
     marks: simulation.marks.counts(),
     problems: [...simulation.problems.values()],
   };
+}
+
+/** Only drawn options can be overridden, so this also refuses the internal ones. */
+function drawPublicOptions(seed: number): SimOptions {
+  const options = drawOptions(seed);
+  const { durableMachine: _durable, realParts: _real, ...host } = options.host;
+  const { byApi: _byApi, ...protocol } = options.protocol;
+  return { ...options, host, protocol };
 }
 
 function fitAnyMachine(options: SimOptions): SimOptions {

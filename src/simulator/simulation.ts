@@ -8,7 +8,7 @@ import { SimRandom } from "./base/prng.ts";
 import type { AnyWorkload } from "./base/workload.ts";
 import { EmptyHosts } from "./faults/empty_hosts.ts";
 import { Nemesis } from "./faults/nemesis.ts";
-import type { SimOptions } from "./options/options.ts";
+import type { InternalSimOptions } from "./options/options.ts";
 import { Autopilots } from "./workloads/autopilots.ts";
 import { SimClients } from "./workloads/clients.ts";
 import { FeedReader } from "./workloads/feed_reader.ts";
@@ -50,7 +50,7 @@ export class Simulation extends World {
   readonly #actors: readonly GroupActors[];
 
   constructor(
-    options: SimOptions,
+    options: InternalSimOptions,
     workload: AnyWorkload,
     extras: SimulationExtras,
   ) {

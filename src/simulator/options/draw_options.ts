@@ -12,7 +12,7 @@ import {
   type DiskOptions,
   FAULT_KINDS,
   type FaultOptions,
-  type HostOptions,
+  type InternalSimOptions,
   type LimitOptions,
   LOSS_KINDS,
   type MemberFlags,
@@ -20,10 +20,8 @@ import {
   OTHER_KINDS,
   PARTITION_SHAPES,
   type ProtocolFaultKind,
-  type ProtocolOptions,
   RIVAL_KINDS,
   type SessionOptions,
-  type SimOptions,
   TAIL_SHAPES,
 } from "./options.ts";
 import { SimRandom } from "../base/prng.ts";
@@ -46,7 +44,7 @@ const MAX_MEMBERS = 7;
 
 const MAX_JOINERS = 8;
 
-export function drawOptions(seed: number): SimOptions {
+export function drawOptions(seed: number): InternalSimOptions {
   const stream = (label: string) => new SimRandom(seed).fork(label);
   const random = stream("options");
   const members = random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 6, 7]);
@@ -92,7 +90,10 @@ function drawWitnessCount(random: SimRandom): number {
  * Closes idle links in some runs, with slow clients so that groups quiesce
  * often.
  */
-function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
+function withIdleLinks(
+  random: SimRandom,
+  options: InternalSimOptions,
+): InternalSimOptions {
   if (options.host.realParts || !random.chance(0.15)) return options;
   const { clients, core, flags, host } = options;
   const { electionTicks = DEFAULT_CONFIG.electionTicks } = core;
@@ -212,7 +213,7 @@ function drawDisk(random: SimRandom): DiskOptions {
 
 function drawHost(
   random: SimRandom,
-): Omit<HostOptions, "hasSmallQuotas" | "witnessCount"> {
+): Omit<InternalSimOptions["host"], "hasSmallQuotas" | "witnessCount"> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),
@@ -287,7 +288,7 @@ function drawProtocol(
   random: SimRandom,
   members: number,
   electionMs: number,
-): ProtocolOptions {
+): InternalSimOptions["protocol"] {
   const changes = random.chance(0.7);
   const membership = [...CHANGE_KINDS, ...RIVAL_KINDS].filter(() =>
     random.chance(0.6)
@@ -347,7 +348,10 @@ function drawLimits(random: SimRandom): LimitOptions {
  * Enables leases in some runs. Leases need clocks with a small drift and
  * members that check their quorum (thesis §6.4.1).
  */
-function withLeases(random: SimRandom, options: SimOptions): SimOptions {
+function withLeases(
+  random: SimRandom,
+  options: InternalSimOptions,
+): InternalSimOptions {
   if (!random.chance(0.4)) return options;
   const { clock, flags, protocol } = options;
   return {

@@ -125,19 +125,6 @@ export interface HostOptions {
   readonly applyMs: number;
   /** Maximum bytes of log entries that a group loads at a restart. */
   readonly restoreTailBytes: number;
-  /**
-   * Whether the machine of our own workloads keeps its state across a crash.
-   * `simulate` ignores it.
-   *
-   * @ignore
-   */
-  readonly durableMachine: boolean;
-  /**
-   * Whether hosts use the `SimParts` of the run. `simulate` has none.
-   *
-   * @ignore
-   */
-  readonly realParts: boolean;
   /** Idle timeout after which a link closes silently, or 0 for none. */
   readonly idleMs: number;
   /**
@@ -384,13 +371,6 @@ export interface ProtocolOptions {
   readonly maxMembers: number;
   /** Maximum number of members over the whole run. */
   readonly maxIds: number;
-  /**
-   * If false, our own tests call the core directly, instead of the public API.
-   * `simulate` ignores it.
-   *
-   * @ignore
-   */
-  readonly byApi: boolean;
   /** Whether every member runs the autopilot. */
   readonly autopilot: boolean;
   /**
@@ -512,3 +492,17 @@ export type Overrides<T> = T extends readonly unknown[] ? T
 
 /** Fixed values for some options. The seed determines the others. */
 export type SimOverrides = Overrides<Omit<SimOptions, "seed">>;
+
+/** Adds the options that take effect only with the extras of our own tests. */
+export interface InternalSimOptions extends SimOptions {
+  readonly host: HostOptions & {
+    /** Whether the machine of our own workloads keeps its state across a crash. */
+    readonly durableMachine?: boolean;
+    /** Whether hosts use the `SimParts` of the run. */
+    readonly realParts?: boolean;
+  };
+  readonly protocol: ProtocolOptions & {
+    /** If false, our own tests call the core directly, instead of the public API. */
+    readonly byApi?: boolean;
+  };
+}

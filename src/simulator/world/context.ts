@@ -20,7 +20,7 @@ import type { MemberChecks } from "../checks/member_checks.ts";
 import type { MemberView } from "../checks/member_view.ts";
 import type { Oracle } from "../checks/oracle.ts";
 import type { SessionChecks } from "../checks/session_checks.ts";
-import type { SimOptions } from "../options/options.ts";
+import type { InternalSimOptions } from "../options/options.ts";
 import type { NewDiskContent } from "../platform/disk_content.ts";
 import type { SimNetwork } from "../platform/network.ts";
 import type { HostNetwork, WiringParts } from "../platform/wiring.ts";
@@ -58,7 +58,7 @@ export interface SimParts {
 
 /** What all parts of a run share. */
 export interface RunContext {
-  readonly options: SimOptions;
+  readonly options: InternalSimOptions;
   readonly workload: AnyWorkload;
   readonly hooks: SimHooks;
   readonly parts: SimParts;

@@ -13,7 +13,7 @@ import { SimRandom } from "../base/prng.ts";
 import { hashBytes, TraceHash } from "../base/trace_hash.ts";
 import { type SimEvent, VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
-import type { SimOptions } from "../options/options.ts";
+import type { InternalSimOptions } from "../options/options.ts";
 import type { SimIdleLinks } from "../platform/idle_links.ts";
 import { SimNetwork } from "../platform/network.ts";
 import {
@@ -99,7 +99,7 @@ const STEP_ALLOWANCE_TICKS = 500;
 const CALM_CHUNK_MS = 5;
 
 export class World implements Cluster {
-  readonly options: SimOptions;
+  readonly options: InternalSimOptions;
   readonly workload: AnyWorkload;
   readonly hooks: SimHooks;
   readonly parts: SimParts;
@@ -124,7 +124,7 @@ export class World implements Cluster {
   readonly #onEvent: ((line: TraceLine) => void) | undefined;
 
   constructor(
-    options: SimOptions,
+    options: InternalSimOptions,
     workload: AnyWorkload,
     { hooks = {}, onEvent, parts = {} }: WorldExtras,
   ) {

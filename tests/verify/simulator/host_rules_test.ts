@@ -3,16 +3,15 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
-import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./fixtures.ts";
 import { replace } from "./bugs.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
 
 /**
  * Operators that use the public API. The only faults are pauses and isolated
  * leaders.
  */
-const OPERATORS: SimOverrides = {
+const OPERATORS: BuiltinOverrides = {
   members: 3,
   groups: 1,
   ticks: 600,

@@ -7,11 +7,7 @@ import { Tracker } from "../../../src/core/tracker.ts";
 import type { Entry, MemberId } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
 import { Peers } from "../../../src/host/context/peers.ts";
-import {
-  type SimOverrides,
-  simulate,
-  type SimulateOptions,
-} from "../../../src/simulator/mod.ts";
+import { simulate, type SimulateOptions } from "../../../src/simulator/mod.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import {
@@ -22,23 +18,32 @@ import {
 } from "./workloads/registers.ts";
 import { findFailure } from "./fixtures.ts";
 import { startBug } from "./bugs.ts";
-import { type BuiltinRun, runBuiltin } from "./run_builtin.ts";
+import {
+  type BuiltinOverrides,
+  type BuiltinRun,
+  runBuiltin,
+} from "./run_builtin.ts";
 import { changeMessages } from "../../support/simulator/hooks.ts";
 
 const SEEDS = 25;
 
 /** Options for runs with many protocol events and few other faults. */
-const BUSY = {
+const PUBLIC_BUSY = {
   members: 3,
   groups: 1,
   ticks: 600,
   protocol: {
-    byApi: false,
     gapMs: 600,
     maxMembers: 7,
     maxIds: 11,
     snapshots: { everyCount: 5, trailingCount: 2, sendMs: 100 },
   },
+} as const;
+
+/** Only `runBuiltin` can call the core directly. */
+const BUSY = {
+  ...PUBLIC_BUSY,
+  protocol: { ...PUBLIC_BUSY.protocol, byApi: false },
 } as const;
 
 const WORKLOAD = registerWorkload({
@@ -59,7 +64,7 @@ async function assertFinds<C, R, Q, A>(
     SEEDS,
     (seed) =>
       "machine" in run
-        ? simulate({ overrides: BUSY, ...run, seed })
+        ? simulate({ overrides: PUBLIC_BUSY, ...run, seed })
         : runBuiltin({ overrides: BUSY, ...run, seed }),
     (failure) => failure.check === check,
   );
@@ -85,7 +90,7 @@ async function withPatch(
   }
 }
 
-function busyWith(...kinds: ProtocolFaultKind[]): SimOverrides {
+function busyWith(...kinds: ProtocolFaultKind[]): BuiltinOverrides {
   return { ...BUSY, protocol: { ...BUSY.protocol, kinds } };
 }
 
@@ -216,7 +221,7 @@ describe("Simulator with a broken protocol", () => {
       ...WORKLOAD,
       machine: () => new Keeping(),
       overrides: {
-        ...BUSY,
+        ...PUBLIC_BUSY,
         faults: { kinds: ["partition"], gapMs: 2_000 },
       },
     });

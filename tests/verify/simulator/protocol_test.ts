@@ -2,10 +2,9 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { Mark } from "./marks.ts";
-import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import { reachMarks } from "./fixtures.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */
 const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {
@@ -56,7 +55,7 @@ const SEEDS = 15;
  * Figure 8 needs four consecutive elections with specific winners. One seed in
  * eight gets that far with pre-vote and check-quorum, and one in two without.
  */
-const EASY_ELECTIONS: SimOverrides = {
+const EASY_ELECTIONS: BuiltinOverrides = {
   flags: [1, 2, 3].map(() => [{ preVote: false, checkQuorum: false }]),
 };
 
@@ -64,7 +63,7 @@ const EASY_ELECTIONS: SimOverrides = {
 function asked(
   kinds: readonly ProtocolFaultKind[],
   byApi: boolean,
-): SimOverrides {
+): BuiltinOverrides {
   const isInstall = kinds.includes("installCrash");
   return {
     ...kinds.includes("figureEight") && EASY_ELECTIONS,

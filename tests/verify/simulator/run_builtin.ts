@@ -8,8 +8,8 @@ import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import type { AnyWorkload } from "../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type {
+  InternalSimOptions,
   Overrides,
-  SimOptions,
 } from "../../../src/simulator/options/options.ts";
 import { applyOverrides } from "../../../src/simulator/options/overrides.ts";
 import {
@@ -41,8 +41,8 @@ import {
   setUpWrongStates,
 } from "./workloads/wrong_states.ts";
 
-interface BuiltinOptions extends SimOptions {
-  readonly host: SimOptions["host"] & {
+interface BuiltinOptions extends InternalSimOptions {
+  readonly host: InternalSimOptions["host"] & {
     /** Runs the bank instead of the registers. */
     readonly definedMachine: boolean;
     /** Makes the leader execute register commands and replicate their effects. */
@@ -110,7 +110,7 @@ export function resolveOptions(
     );
   }
   // The autopilot and the attacks on the core would get in each other's way.
-  const { autopilot, byApi } = options.protocol;
+  const { autopilot, byApi = true } = options.protocol;
   return {
     ...options,
     faults: { ...options.faults, kinds },
@@ -139,7 +139,7 @@ function createWorkload(options: BuiltinOptions): AnyWorkload {
     return bankWorkload(releaseCount, drawFault(options));
   }
   const random = new SimRandom(seed).fork("workload");
-  const shares = drawRegisterShares(random, host.durableMachine);
+  const shares = drawRegisterShares(random, host.durableMachine ?? false);
   const workload = registerWorkload(shares);
   return host.forkingMachine
     ? { ...workload, ...forkingRegisters(shares, releaseCount), releaseCount }

@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import { simulate } from "../../../src/simulator/mod.ts";
 import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { simulateWith } from "../../../src/simulator/simulate.ts";
 import type { World } from "../../../src/simulator/world/world.ts";
@@ -12,7 +12,7 @@ import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { SessionOptions } from "../../../src/simulator/options/options.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { reachMarks } from "./fixtures.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
 
 const OPTIONS: SessionOptions = {
   clientRate: 1,
@@ -68,7 +68,7 @@ function checkSums(history: AdderHistory): void {
 function marksOf(
   sessions: Partial<SessionOptions>,
   wanted: readonly Mark[],
-  more: SimOverrides = {},
+  more: BuiltinOverrides = {},
 ): Promise<Coverage> {
   const overrides = {
     ticks: 500,

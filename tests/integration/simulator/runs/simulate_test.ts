@@ -1,7 +1,12 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import type { SimOverrides, SimResult } from "../../../../src/simulator/mod.ts";
+import {
+  type SimOverrides,
+  type SimResult,
+  simulate,
+} from "../../../../src/simulator/mod.ts";
+import { adding } from "../../../verify/simulator/adder.ts";
 import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
 
 const TICKS = 200;
@@ -55,6 +60,24 @@ describe("simulate()", () => {
       const { failure, okCount } = await run(1, { members, groups: 1 });
       assertEquals(failure, undefined, `${members} members`);
       assert(okCount > 0);
+    }
+  });
+
+  it("refuses the options that only our own tests can use", async () => {
+    const internal: SimOverrides[] = [
+      // @ts-expect-error: not a public option
+      { host: { durableMachine: true } },
+      // @ts-expect-error: not a public option
+      { host: { realParts: true } },
+      // @ts-expect-error: not a public option
+      { protocol: { byApi: true } },
+    ];
+    for (const overrides of internal) {
+      await assertRejects(
+        () => simulate({ ...adding(), seed: 1, overrides }),
+        TypeError,
+        "no option",
+      );
     }
   });
 });

@@ -21,11 +21,11 @@ import {
   fail,
 } from "../../../../src/simulator/base/violation.ts";
 import { VirtualTime } from "../../../../src/simulator/base/virtual_time.ts";
+import type { InternalSimOptions } from "../../../../src/simulator/options/options.ts";
 import {
   CALM_NETWORK,
   SimNetwork,
 } from "../../../../src/simulator/platform/network.ts";
-import type { SimOptions } from "../../../../src/simulator/options/options.ts";
 import {
   SimClock,
   SimProcess,
@@ -71,7 +71,7 @@ const PLANNED: readonly RaftErrorCode[] = [
 ];
 
 export class Deployment {
-  readonly options: SimOptions;
+  readonly options: InternalSimOptions;
   readonly parts: SimParts;
   readonly marks: MarkCounter<ScenarioMark> = new MarkCounter();
   readonly time: VirtualTime;
@@ -90,7 +90,7 @@ export class Deployment {
   readonly #hash = new TraceHash();
   #userCount = 0;
 
-  constructor(options: SimOptions, parts: SimParts, program: Program) {
+  constructor(options: InternalSimOptions, parts: SimParts, program: Program) {
     this.options = options;
     this.parts = options.host.realParts ? parts : {};
     this.program = program;
