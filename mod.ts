@@ -109,13 +109,19 @@ export type {
   SessionProposeOptions,
 } from "./src/host/calls/session.ts";
 export type {
+  AppliedConf,
   ConfState,
+  Entry,
   GroupId,
+  HardState,
   LogIndex,
   MemberAddress,
   MemberId,
+  MemberStorageId,
   Role,
+  SnapshotMeta,
   Term,
+  TermRun,
 } from "./src/core/types.ts";
 export type { ProgressState } from "./src/core/progress.ts";
 export type {

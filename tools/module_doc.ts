@@ -12,6 +12,11 @@ export function readModuleDoc(file: string): string {
   return /^@module$/m.test(text) ? text : "";
 }
 
+/** Whether a module's doc comment exempts it from the compatibility promise. */
+export function isExperimental(file: string): boolean {
+  return /^@experimental\b/m.test(readModuleDoc(file));
+}
+
 /** Lists the modules of the library, with forward slashes. */
 export function listLibraryFiles(): string[] {
   return globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])

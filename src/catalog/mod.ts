@@ -3,6 +3,8 @@
  * groups is replicated, and every host that calls {@linkcode startCatalog}
  * follows it.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example Create a group
  * ```ts
  * import { defineMachine, RaftHost } from "@balsa/raft";
@@ -30,6 +32,7 @@
  * await host.stop();
  * ```
  *
+ * @experimental
  * @module
  */
 export { startCatalog } from "./catalog.ts";

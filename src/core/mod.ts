@@ -2,6 +2,8 @@
  * The Raft protocol as a pure, synchronous state machine, for programs that
  * have their own event loop, storage and network.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * A {@linkcode RawNode} takes ticks, messages and proposals. It returns a
  * {@linkcode Ready}: what to write, what to send before and after the write,
  * and what to apply. It reads no clock and does no I/O. The caller provides the
@@ -40,6 +42,7 @@
  * assert.equal(node.appliedIndex, 1);
  * ```
  *
+ * @experimental
  * @module
  */
 export { type CoreConfig, DEFAULT_CONFIG } from "./config.ts";

@@ -4,6 +4,8 @@
  * module needs no `nodejs_compat`. It is tested under workerd, but not on
  * Cloudflare's network.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example A counter in three regions
  * ```ts
  * import { defineMachine } from "@balsa/raft";
@@ -26,6 +28,7 @@
  * export default worker;
  * ```
  *
+ * @experimental
  * @module
  */
 export type { DurableClient, DurableWriteOptions } from "./durable_client.ts";

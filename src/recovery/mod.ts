@@ -2,6 +2,8 @@
  * Downloads, verifies and restores backups. To inspect or repair a data
  * directory, use the command line; see `docs/runbooks/index.md`.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example Verify a backup before you rely on it
  * ```ts
  * import { defineMachine } from "@balsa/raft";
@@ -23,6 +25,7 @@
  * console.log(await verifyBackup(`${folder}/backup`));
  * ```
  *
+ * @experimental
  * @module
  */
 export type { ProgressListener } from "./copy_group.ts";

@@ -1,6 +1,8 @@
 /**
  * Deterministic simulation testing for your state machine.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * {@linkcode simulate} runs whole clusters in virtual time, injects crashes,
  * partitions and disk faults, and checks safety after every event. When the
  * faults stop, the cluster must recover. A seed produces the same run on every
@@ -30,6 +32,7 @@
  * assert.equal((await run(1)).hash, hash);
  * ```
  *
+ * @experimental
  * @module
  */
 export {

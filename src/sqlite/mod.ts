@@ -2,6 +2,8 @@
  * A highly available SQLite database with serializable transactions, on Deno,
  * Bun and Node 24. The group replicates the changed pages instead of the SQL.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
  * import { openDatabase } from "@balsa/raft/sqlite";
@@ -19,7 +21,7 @@
  * assert.deepEqual(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
  * ```
  *
- * @experimental The API may change in any release.
+ * @experimental
  * @module
  */
 import * as z from "zod/mini";

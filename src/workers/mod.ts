@@ -3,6 +3,8 @@
  * thread starts a {@linkcode WorkerHost}, and each worker calls
  * {@linkcode runWorker}. See `docs/guides/multi-raft.md`.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example A key-value store in a worker thread
  * ```ts
  * import { KvMachine } from "@balsa/raft/machines/kv";
@@ -36,6 +38,7 @@
  * }
  * ```
  *
+ * @experimental
  * @module
  */
 export { WorkerHost, type WorkerHostOptions } from "./worker_host.ts";

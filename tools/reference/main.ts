@@ -5,6 +5,7 @@
  * @module
  */
 import { commands, commonFlags } from "./cli.ts";
+import { experimentalList } from "./entry_points.ts";
 import { errorTables } from "./errors.ts";
 import { limitTables } from "./limits.ts";
 import { updatePages } from "./markdown.ts";
@@ -17,6 +18,7 @@ const library = await sampleLibrary();
 
 updatePages({
   "docs/reference/admin-api.md": [adminRoutes(library.openApi)],
+  "docs/reference/entry-points.md": [experimentalList()],
   "docs/reference/cli.md": [commonFlags(), commands()],
   "docs/reference/errors.md": errorTables(),
   "docs/reference/limits.md": [limitTables()],

@@ -7,7 +7,7 @@ import { execFileSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import { join, relative } from "node:path/posix";
 import { pathToFileURL } from "node:url";
-import { readModuleDoc } from "../module_doc.ts";
+import { isExperimental, readModuleDoc } from "../module_doc.ts";
 import { readEntryPoints } from "../packages.ts";
 import { filesIn, write } from "./files.ts";
 import type { Hosting } from "./pages.ts";
@@ -29,9 +29,10 @@ function publicModules() {
 export function apiIndex(base: string): string {
   const link = (text: string, path: string) =>
     `<a href="${base}api/${path}" target="_self">${text}</a>`;
-  const rows = publicModules().map(({ doc, name }) => {
+  const rows = publicModules().map(({ doc, file, name }) => {
     const [summary] = doc.replaceAll("\n", " ").split(/(?<=\.) /);
-    return `| ${link(SCOPE + name, `${name}/`)} | ${summary} |`;
+    const mark = isExperimental(file) ? " (experimental)" : "";
+    return `| ${link(SCOPE + name, `${name}/`)}${mark} | ${summary} |`;
   });
   return [
     "# API reference\n",

@@ -3,6 +3,8 @@
  * and the link layer adds the handshake, authentication, bounded queues, pings,
  * reconnects and resumable snapshots. See `docs/guides/transports.md`.
  *
+ * This entry point is **experimental**: its API may change in any release.
+ *
  * @example A transport over Unix sockets
  * ```ts
  * import { once } from "node:events";
@@ -27,6 +29,7 @@
  * }, { secret });
  * ```
  *
+ * @experimental
  * @module
  */
 import * as z from "zod/mini";

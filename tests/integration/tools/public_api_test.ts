@@ -6,7 +6,8 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
+import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints } from "../../../tools/packages.ts";
 
 /** An export in the output of `deno doc --json`. */
@@ -20,6 +21,20 @@ interface DocSymbol {
 }
 
 const symbolsOf = new Map<string, readonly DocSymbol[]>();
+
+/** Returns the exported names of the stable or the experimental entry points. */
+function exportsOf(kind: "stable" | "experimental"): Record<string, string[]> {
+  return Object.fromEntries(
+    [...readEntryPoints()]
+      .filter(([, file]) => isExperimental(file) === (kind === "experimental"))
+      .map((
+        [specifier],
+      ) => [
+        specifier,
+        (symbolsOf.get(specifier) ?? []).map(({ name }) => name).sort(),
+      ]),
+  );
+}
 
 describe("The entry points", () => {
   before(() => {
@@ -46,14 +61,20 @@ describe("The entry points", () => {
   });
 
   it("export the names in public_api.json", () => {
-    const found = [...symbolsOf].map((
-      [specifier, symbols],
-    ) => [specifier, symbols.map(({ name }) => name).sort()]);
+    const found = {
+      stable: exportsOf("stable"),
+      experimental: exportsOf("experimental"),
+    };
     const listed = readFileSync(
       "tests/integration/tools/public_api.json",
       "utf8",
     );
-    assertEquals(Object.fromEntries(found), JSON.parse(listed));
+    assertEquals(found, JSON.parse(listed));
+  });
+
+  it("export fewer than 280 distinct stable names", () => {
+    const { size } = new Set(Object.values(exportsOf("stable")).flat());
+    assert(size < 280, `${size} names`);
   });
 
   it("never export two different declarations under the same name", () => {
