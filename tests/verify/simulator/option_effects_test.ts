@@ -43,7 +43,7 @@ const OTHER_VALUES: Readonly<Record<string, unknown>> = {
 const newNotes = defineMachine({
   state: { text: "" },
   commands: { add: { run: (state) => (state.text += "x".repeat(200)).length } },
-  queries: { size: { run: (state) => state.text.length } },
+  queries: { size: (state) => state.text.length },
 });
 
 /** Returns the result and the times of the events. Stops at an unexpected one. */

@@ -15,7 +15,6 @@ import {
   metaAt,
   RICH_CONF,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { KvStorage } from "../../../../storage/kv/mod.ts";
 import {
   EPOCH_KEY,
   IDENTITY_KEY,
@@ -198,8 +197,7 @@ function fromText(text: string): MemoryKv {
 async function journaled(): Promise<MemoryKv> {
   const data = new MemoryKv({ limits: SMALL_LIMITS });
   let left: MemoryKv | undefined;
-  const storage = new KvStorage({
-    storageId: STORAGE_ID,
+  const storage = storageOn(data, {
     open: async () => {
       const kv = await data.open();
       return {
