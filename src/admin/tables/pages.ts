@@ -32,7 +32,7 @@ import {
   type TimerRow,
   TIMERS,
 } from "../../machines/define/timers/timer_table.ts";
-import { Problem } from "../problem.ts";
+import { HttpError } from "../http_error.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
 
 /** A running member, or a backup. */
