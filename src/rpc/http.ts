@@ -179,6 +179,8 @@ export function toFailure(
   const code = error?.code as RaftErrorCode;
   const { issues, message, outcome } = error ?? {};
   const sent = new RaftError(code, `${message}`, { issues, outcome });
+  // A later release marks a new code for a whole request with this outcome.
+  isFromMember ||= outcome === "notAppended";
   if (typeof sent.httpStatus === "number" || isFromMember && error) {
     return { error: sent };
   }

@@ -164,4 +164,18 @@ describe("A client", () => {
     assertEquals(await failure(queries.total()), "later undefined");
     assertEquals(world.asked.length, 1);
   });
+
+  test("passes on a later code that refuses a whole request, too", async (world) => {
+    const error = { code: "later", message: "No", outcome: "notAppended" };
+    for (const status of [409, 503]) {
+      let requests = 0;
+      const { queries } = world.client({
+        fetch:
+          () => (requests++,
+            Promise.resolve(Response.json({ error }, { status }))),
+      });
+      const [code] = (await failure(queries.total())).split(" ");
+      assertEquals([code, requests], ["later", 1]);
+    }
+  });
 });
