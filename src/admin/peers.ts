@@ -82,7 +82,7 @@ export function shareOperation<Input, Output>(
     const response = await view.host.request(address, name, request, {
       timeoutMs,
     }).then(responseSchema.parse).catch((error) => {
-      const reason = isRaftError(error, "unsupported")
+      const reason = isRaftError(error, "responderFailed")
         ? `it may have no admin app: ${error.message}`
         : messageOf(error);
       throw unavailable(

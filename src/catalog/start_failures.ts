@@ -76,7 +76,7 @@ export class StartFailures {
       .request(address, START_FAILED, group, { timeoutMs: ASK_MS })
       .then(
         (answer) => answer === true,
-        (error) => isRaftError(error, "unsupported") || undefined,
+        (error) => isRaftError(error, "responderFailed") || undefined,
       );
   }
 }

@@ -234,6 +234,11 @@ export type RaftErrorCode =
   /** This host cannot listen on its address. Choose a free, local address. */
   | "listenFailed"
   /**
+   * The responder of a `host.request` threw, or is not registered yet. Retry once
+   * the other host is ready.
+   */
+  | "responderFailed"
+  /**
    * A host does not respond, or no voter took over the leadership. Try again.
    */
   | "unreachable";
@@ -417,6 +422,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   frameTooLarge: 502,
   handshakeRefused: 502,
   listenFailed: 500,
+  responderFailed: 503,
   unreachable: 503,
 };
 

@@ -562,7 +562,7 @@ export interface GroupHost {
    * @param data Sent as JSON of at most 1 MiB, like the response.
    * @param options `timeoutMs` is 5 s by default.
    * @throws {TypeError | RangeError} If an argument is wrong.
-   * @throws {RaftError} `timeout` if no response arrives in time, `unsupported`
+   * @throws {RaftError} `timeout` if no response arrives in time, `responderFailed`
    * if the other host has no such responder or the responder throws, `tooLarge`,
    * `stopped`.
    */

@@ -117,7 +117,9 @@ export class HostRequests {
     try {
       const value = decode(message.data);
       if (message.kind === "response") return sent.resolve(value);
-      sent.reject(new RaftError("unsupported", `"${address}" says: ${value}`));
+      sent.reject(
+        new RaftError("responderFailed", `"${address}" says: ${value}`),
+      );
     } catch (cause) {
       const text = `Cannot decode the response of "${address}"`;
       sent.reject(new RaftError("malformedFrame", text, { cause }));

@@ -60,7 +60,11 @@ describe("A request between hosts", () => {
         large: "expected at most",
       };
       for (const [name, text] of Object.entries(texts)) {
-        assertFailure(await world.error(ask(world, name)), "unsupported", text);
+        assertFailure(
+          await world.error(ask(world, name)),
+          "responderFailed",
+          text,
+        );
       }
     }));
 
