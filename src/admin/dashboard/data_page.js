@@ -202,8 +202,16 @@ function chooseColumns({ actions, columns, rows }) {
   }));
   // Timers and SQL rows already have columns, and fields share no shape.
   if (!actions.includes("delete")) return plain;
-  const all = new Set(rows.flatMap(({ value }) => propertiesOf(value)));
-  const names = [...all].slice(0, MAX_PROPERTY_COLUMNS);
+  const counts = new Map();
+  for (const name of rows.flatMap(({ value }) => propertiesOf(value))) {
+    counts.set(name, (counts.get(name) ?? 0) + 1);
+  }
+  // One odd row must not take all columns.
+  const common = [...counts.keys()].sort((a, b) =>
+    counts.get(b) - counts.get(a)
+  )
+    .slice(0, MAX_PROPERTY_COLUMNS);
+  const names = [...counts.keys()].filter((name) => common.includes(name));
   const spread = names.map((name) => ({
     heading: createHeading(name, [...columns, "other", "actions"]),
     render: ({ value }) =>

@@ -214,7 +214,9 @@ it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
       [`${markup}\u202e`]: markup,
       ["n".repeat(999)]: "\u202e",
     }],
-    many: [Object.fromEntries(numbers.map((it) => [`p${it}`, it]))],
+    many: [Object.fromEntries(numbers.map((it) => [`p${it}`, it])), { a: 1 }, {
+      a: 2,
+    }],
   };
   await using cluster = await startTestCluster(defineMachine({
     state: Object.fromEntries(
@@ -275,7 +277,8 @@ it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
   await capture("hostile");
   const [headings] = await read("many");
   assertEquals(headings, [
-    ...numbers.slice(0, 20).map((it) => `p${it}`),
+    ...numbers.slice(0, 19).map((it) => `p${it}`),
+    "a",
     "other",
   ]);
   await capture("many");
