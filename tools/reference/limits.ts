@@ -102,7 +102,7 @@ const GROUPS: Row[] = [
     "Split it",
   ],
   [
-    "Command, row, field, event, result",
+    "Command, its result, row, field, event",
     values(MAX_VALUES),
     "tooLarge",
     "Split it",
@@ -212,12 +212,14 @@ const MACHINES: Row[] = [
   ["Input", values(MAX_INPUT_VALUES), "tooLarge", "Split it"],
   [
     "Work per call",
-    `Like querying ${count(MAX_ROWS)} rows of 1 kB; writes cost more`,
+    `Like scanning ${
+      count(MAX_ROWS)
+    } rows of 1 kB; returning or writing them costs more`,
     "tooLarge",
     "Paginate, or continue in a timer",
   ],
   [
-    "Time per call",
+    "Time per call, checked as it uses the state",
     `${BACKSTOP * 100}% of the election timeout, at least ${
       BACKSTOP * MIN_ELECTION_MS
     } ms`,
@@ -232,7 +234,12 @@ const MACHINES: Row[] = [
   ],
   ["Row nesting", `${RULES.maxDepth} levels`, "HandlerBugError", "Flatten it"],
   ["Key", characters(MAX_KEY_LENGTH), "HandlerBugError", "Hash it"],
-  ["Indexed values", characters(MAX_KEY_LENGTH), "tooLong", "Hash them"],
+  [
+    "Indexed values together",
+    `About ${characters(MAX_KEY_LENGTH)}`,
+    "tooLong",
+    "Hash them",
+  ],
   [
     "`HandlerError` data",
     size(MAX_ERROR_DATA_BYTES),
