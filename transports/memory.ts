@@ -34,11 +34,15 @@ export interface MemoryNetworkOptions {
    * Runs `deliver` after the current call has returned. At most one `deliver`
    * is pending. By default, `deliver` runs in a separate task, so that timers
    * and I/O can run in between.
+   *
+   * @ignore
    */
   readonly schedule?: ((deliver: () => void) => void) | undefined;
   /**
    * Whether to encode and decode every frame, as a real network does. By
    * default, messages are only copied.
+   *
+   * @ignore
    */
   readonly wire?: boolean | undefined;
   /**
@@ -59,7 +63,11 @@ export interface MemoryNetworkOptions {
 
 /** Options of one transport. */
 export interface MemoryTransportOptions {
-  /** Range of protocol versions to use. Default: all supported versions. */
+  /**
+   * Range of protocol versions to use. Default: all supported versions.
+   *
+   * @ignore
+   */
   readonly protocol?:
     | { readonly min: number; readonly max: number }
     | undefined;

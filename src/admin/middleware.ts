@@ -164,11 +164,11 @@ export function refuseInvalid(
 /** Creates the response for a failed request. */
 export function respondToError(error: Error, context: Context): Response {
   // The validator throws this if a body is not JSON.
-  const problem = isHttpException(error)
+  const failure = isHttpException(error)
     ? new HttpError(error.status, malformedCode(context), error.message)
     : error;
   const { body, headers, status } = describeFailure(
-    problem,
+    failure,
     context.req.method,
   );
   const bytes = new TextEncoder().encode(JSON.stringify(body));

@@ -83,9 +83,9 @@ export interface BackupScheduleOptions {
   /** Ends the schedule, and aborts a running backup. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * Provides time and timers.
+   * For our own tests.
    *
-   * @default {systemClock()}
+   * @ignore
    */
   readonly clock?: Clock | undefined;
 }

@@ -3,7 +3,8 @@
  * groups is replicated, and every host that calls {@linkcode startCatalog}
  * follows it.
  *
- * This entry point is **experimental**: its API may change in any release.
+ * This entry point is **experimental**: its API and its data formats may change
+ * in any release.
  *
  * @example Create a group
  * ```ts

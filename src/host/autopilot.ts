@@ -79,9 +79,9 @@ export interface AutopilotOptions {
   /** Ends the autopilot. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * Provides time and timers.
+   * For our own tests.
    *
-   * @default {systemClock()}
+   * @ignore
    */
   readonly clock?: Clock | undefined;
 }

@@ -2,7 +2,8 @@
  * A highly available SQLite database with serializable transactions, on Deno,
  * Bun and Node 24. The group replicates the changed pages instead of the SQL.
  *
- * This entry point is **experimental**: its API may change in any release.
+ * This entry point is **experimental**: its API and its data formats may change
+ * in any release.
  *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts

@@ -30,7 +30,8 @@ export interface LinkOptions {
   /**
    * Maximum size of a frame in bytes. It must be at least 1 KiB larger than
    * `maxEntryBytes` and `maxAppendBytes` of all groups. All hosts of a
-   * deployment must use the same value.
+   * deployment must use the same value. Above 32 MiB, also raise
+   * `tuning.maxQueueBytes`.
    *
    * @default {16 MiB}
    */
@@ -47,6 +48,8 @@ export interface LinkOptions {
   /**
    * Range of protocol versions to use. Default: all supported versions. A
    * smaller range keeps a new version disabled during a rolling upgrade.
+   *
+   * @ignore
    */
   readonly protocol?:
     | { readonly min: number; readonly max: number }

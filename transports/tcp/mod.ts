@@ -12,7 +12,7 @@
  * ```ts
  * import { TcpTransport } from "@balsa/raft/transports/tcp";
  *
- * const transport = new TcpTransport({ idleMs: 60_000 });
+ * const transport = new TcpTransport();
  * ```
  *
  * @module

@@ -10,7 +10,7 @@ import {
   type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../../src/simulator/checks/linearizability.ts";
+} from "../../support/simulator/linearizability.ts";
 
 /** The value of a key; `null` if the key does not exist. */
 export type Value = string | null;

@@ -1,6 +1,7 @@
 /**
  * Turns each request to the leader of a defined machine into an effect. Its writes
- * are staged at once, so the next request sees them before they commit.
+ * are staged at once, so the next request sees them before they commit. Commands
+ * and batches have their own runners; the library's own requests run here.
  *
  * @module
  */
@@ -201,7 +202,7 @@ export class Fork implements MachineFork {
     const { effect: [, writes, events], transaction } = this.#guard(
       name,
       () => {
-        // Each attempt needs a transaction and an input of its own.
+        // The guard may repeat this, so each run takes the timer anew.
         const { timers, transaction } = this.#openTimers(now);
         const call = { name, input: timers.takeDue(id)?.input };
         const input = parseInput(commands.findHandler(name), call);

@@ -31,7 +31,7 @@ import {
 import { countCrashes, type Settlement } from "../timers/timers.ts";
 import { type Outcome, performTask, type TaskCall } from "./perform_task.ts";
 
-/** Limits the results that the host hashes in `dueCommands`. */
+/** A plan with this many requests gets no more results, because the host hashes them. */
 const MAX_SETTLEMENTS = 32;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
 const SUSPECT_ATTEMPTS = 2;
@@ -81,7 +81,7 @@ export class TaskRunner {
   #open: ReadonlySet<string> = new Set();
   /** The number of leadership transfers in progress. */
   #transfers = 0;
-  /** The callers of {@linkcode drain}. */
+  /** The callers of {@linkcode drain}. Never emptied, because no task may begin again. */
   readonly #onDrained: (() => void)[] = [];
   /** Resolves when the latest function has been called. */
   #started = Promise.resolve();

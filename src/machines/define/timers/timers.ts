@@ -1,5 +1,5 @@
 /**
- * Decides what becomes of a timer or task that is due. It fires exactly once,
+ * Decides what becomes of a timer or task that is due. A timer fires exactly once,
  * because one effect both deletes its row and contains the writes of its command.
  *
  * | If it                           | it is                                    |

@@ -4,7 +4,7 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../src/simulator/checks/linearizability.ts";
+} from "../../../support/simulator/linearizability.ts";
 import { SimRandom } from "../../../../src/simulator/mod.ts";
 
 type Input = { readonly write: number } | "read";

@@ -9,7 +9,7 @@ import {
   type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../src/simulator/checks/linearizability.ts";
+} from "../../../support/simulator/linearizability.ts";
 import type {
   KvAnswer,
   KvCommand,

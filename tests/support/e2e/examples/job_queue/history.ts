@@ -14,7 +14,7 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../../src/simulator/checks/linearizability.ts";
+} from "../../../simulator/linearizability.ts";
 
 export type Stats = Record<"ready" | "claimed" | "done" | "dead", number>;
 
