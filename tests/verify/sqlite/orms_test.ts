@@ -7,14 +7,12 @@ import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
 import type { Calls } from "./orms_member.ts";
 
 const program = "tests/verify/sqlite/orms_member.ts";
+/** Kysely does not retry, so no turn may expire on a busy host. */
+const patient = { program, turnMs: 10_000 };
 
 describe("Drizzle and Kysely", () => {
   it("count to 90 in concurrent transactions on three members", async () => {
-    // Kysely does not retry, so no turn may expire on a busy host.
-    await using cluster = await startCluster<Calls>({
-      program,
-      turnMs: 10_000,
-    });
+    await using cluster = await startCluster<Calls>(patient);
     const one = cluster.member(1);
     await one.exec("CREATE TABLE t (n); INSERT INTO t VALUES (0)");
     const numbers = [...Array(90).keys()];
@@ -29,8 +27,8 @@ describe("Drizzle and Kysely", () => {
     await cluster.assertAgreement();
   });
 
-  it("migrate, return rows, roll back and report a conflict", async () => {
-    await using cluster = await startCluster<Calls>({ program });
+  it("migrate on all members at once, return rows and roll back", async () => {
+    await using cluster = await startCluster<Calls>(patient);
     const members = IDS.map((id) => cluster.member(id));
     const applied = await Promise.all(members.map((it) => it.runMigrator()));
     assertEquals(applied.sort(), [0, 0, 1]);
@@ -38,7 +36,11 @@ describe("Drizzle and Kysely", () => {
       await member.checkDrizzle();
       await member.checkKysely();
     }
+  });
 
+  it("report a conflict", async () => {
+    await using cluster = await startCluster<Calls>({ program });
+    await cluster.member(1).runMigrator();
     const [leader, follower] = await cluster.byRole();
     const [fast, slow] = [cluster.member(leader), cluster.member(follower)];
     await fast.run("INSERT INTO t VALUES (0)");
