@@ -149,11 +149,12 @@ for (const runtime of RUNTIMES) {
         t.diagnostic(
           `${await sent}; the longest write took ${Math.round(longestMs)} ms`,
         );
-        const problems = await cluster.listProblems();
-        assert(
-          problems.filter((it) => /^(?:frozen|crashed)/.test(it)).length <= 1,
-          `${problems}`,
-        );
+        // A starved member is silent until its guard fires, but a frozen one forever.
+        const problems = await cluster.until("two live members", async () => {
+          const all = await cluster.listProblems();
+          const lost = all.filter((it) => /^(?:frozen|crashed)/.test(it));
+          return lost.length <= 1 && all;
+        });
         assert(problems.includes(`handlerStopped ${name}`), `${problems}`);
         await writer.commands.add({ step: 1 }, PATIENT);
       });
