@@ -246,7 +246,10 @@ export class Table<
         "Cannot delete a range: its bounds are missing, empty or infinite. To delete all rows, call clear()",
       );
     }
-    if (Object.values(range).includes(undefined) || hasMissingPart(range)) {
+    if (
+      Object.values(range as object).includes(undefined) ||
+      hasMissingPart(range)
+    ) {
       throw new TypeError(
         "Cannot delete a range: an option or a part of a key is missing. Check the input, or leave the option out",
       );
