@@ -378,8 +378,11 @@ describe("serve", () => {
 
   it("exits with 2 if it has no address and its data directory is empty", async () => {
     const data = temporaryDirectory();
-    const { code, err } = await start(["serve", "--id", "1", "--data", data])
-      .end();
+    const [http] = await freePorts(1);
+    const { code, err } = await start([
+      ...["serve", "--id", "1", "--data", data],
+      ...["--http", `127.0.0.1:${http}`],
+    ]).end();
     assertEquals(code, 2, err);
     assertStringIncludes(err, "--members (or BALSA_MEMBERS) is missing");
   });
