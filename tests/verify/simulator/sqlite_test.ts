@@ -18,7 +18,7 @@ it("the sqlite scenario covers forwarding, rejections, multi-part writes and res
     ...KINDS.map((kind) => `${kind} ok`),
     "batch overdrawn",
     "transaction overdrawn",
-    "conflict notAppended",
+    "writeConflict notAppended",
     "timeout notAppended",
     "timeout unknown",
     "forwarded",
