@@ -80,6 +80,7 @@ describe("a cluster with a client CA", () => {
     const [port] = await freePorts(1);
     const member = startProgram([
       ...["serve", "--id=1", `--data=${join(directory, "alone")}`],
+      "--http=127.0.0.1:0",
       `--members=1=127.0.0.1:${port}`,
       ...["tls", "http-tls"].flatMap((name) => [
         file(`${name}-cert`, HOSTS.host.cert),
