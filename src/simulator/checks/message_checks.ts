@@ -199,6 +199,9 @@ export class MessageChecks {
     // initial members.
     const isOutsider = !this.#members.some(({ id }) => id === to);
     if (reason === "otherGroup" && isOutsider) return;
+    // A member that has lost its own disk can only compare the lists.
+    const isEmptied = member.loss?.wasInjected === true;
+    if (reason === "otherMembers" && isOutsider && isEmptied) return;
     if (reason !== "removed") return this.#checkLost(member, to);
     const { conf } = this.#oracle.committed.lastConf;
     if (conf.removed.includes(to) && version <= conf.version) return;

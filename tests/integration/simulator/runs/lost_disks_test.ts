@@ -99,6 +99,15 @@ describe("Members with a lost disk (H80)", () => {
       () => checks.check(first, { ...notice, to: 2 }),
       "tells member 2 that the disk of 2 was replaced",
     );
+    // An emptied member truthfully tells an outsider that their lists differ.
+    const mismatch = { ...notice, reason: "otherMembers", to: 1_001 } as const;
+    assertExists(third);
+    checks.check(third, { ...mismatch, from: 3 });
+    assertViolation(() => checks.check(first, mismatch), "1001");
+    assertViolation(
+      () => checks.check(third, { ...notice, from: 3, to: 1_001 }),
+      "1001",
+    );
   });
 });
 
