@@ -59,7 +59,7 @@ function encodeResult(result: unknown, maxEntryBytes: number) {
 }
 
 /**
- * The text is replicated and logged. Errors of `fetch` contain the URL, whose
+ * The text is replicated and logged. `fetch` errors contain the URL, whose
  * user, path and query often hold a secret.
  */
 function describeFailure(error: unknown, maxEntryBytes: number): string {

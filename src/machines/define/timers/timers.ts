@@ -160,7 +160,7 @@ export class Timers {
       return this.#table.setAttempts(id, [crashes + 1, term]);
     }
     const reason = "it has blocked or crashed several leaders in a row";
-    // One of a task's attempts becomes a failure, so that their sum stays the same.
+    // A task's attempt number is its failures plus its attempts, and must not repeat.
     const failed = fail(timer, Number(isTask), reason);
     this.#blame(failed, isTask ? afterTaskCrash : afterCrash, lastTerm);
     // The retry gets a single attempt.
