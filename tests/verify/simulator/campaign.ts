@@ -71,6 +71,19 @@ export async function withScenarios(main: SeedReport): Promise<SeedReport> {
 }
 
 /**
+ * Returns one worker's seeds. Those with scenarios take much longer, so they are
+ * dealt first; otherwise, one of two workers would get all of them.
+ */
+export function selectShare(
+  seeds: readonly number[],
+  { number, of }: NonNullable<SimArguments["share"]>,
+): number[] {
+  const slow = seeds.filter((seed) => seed % SCENARIO_SEEDS === 0);
+  const fast = seeds.filter((seed) => seed % SCENARIO_SEEDS !== 0);
+  return [...slow, ...fast].filter((_, index) => index % of === number - 1);
+}
+
+/**
  * Runs seeds in worker processes. Calls `onReport` for each result as it
  * arrives.
  */

@@ -16,6 +16,7 @@ import {
   reportOf,
   runInWorkers,
   type SeedReport,
+  selectShare,
   summarize,
   withScenarios,
 } from "./campaign.ts";
@@ -184,10 +185,7 @@ async function runMany(
 ): Promise<number> {
   const seeds = Array.from({ length: through - from + 1 }, (_, i) => from + i);
   if (args.share !== undefined) {
-    const { of, number } = args.share;
-    for (let i = number - 1; i < seeds.length; i += of) {
-      const seed = seeds[i];
-      if (seed === undefined) break;
+    for (const seed of selectShare(seeds, args.share)) {
       const report = reportOf(await runSeed(seed, args));
       const isAlone = args.scenario !== undefined || args.machine !== "lists";
       console.log(

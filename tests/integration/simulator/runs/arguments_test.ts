@@ -1,8 +1,10 @@
 import { describe, it } from "node:test";
-import { assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import { parseArguments } from "../../../verify/simulator/arguments.ts";
 import {
+  SCENARIO_SEEDS,
   type SeedReport,
+  selectShare,
   summarize,
 } from "../../../verify/simulator/campaign.ts";
 import { ALL_MARKS, noMarks } from "../../../verify/simulator/marks.ts";
@@ -78,6 +80,23 @@ describe("parseArguments()", () => {
       ] as const
     ) {
       assertThrows(() => parseArguments(words), TypeError, reason);
+    }
+  });
+});
+
+describe("selectShare()", () => {
+  it("gives each seed to one worker, and spreads the scenarios evenly", () => {
+    const seeds = Array.from({ length: 235 }, (_, i) => 7 + i);
+    for (let of = 1; of <= 12; of++) {
+      const shares = Array.from(
+        { length: of },
+        (_, i) => selectShare(seeds, { number: i + 1, of }),
+      );
+      assertEquals(shares.flat().sort((left, right) => left - right), seeds);
+      const counts = shares.map((share) =>
+        share.filter((seed) => seed % SCENARIO_SEEDS === 0).length
+      );
+      assert(Math.max(...counts) - Math.min(...counts) <= 1, `${counts}`);
     }
   });
 });
