@@ -181,7 +181,7 @@ export const TABLES: readonly Mutant[] = [
   {
     id: "handler-swallows-its-budget",
     hazard: "–",
-    what: "a handler that catches `tooSlow` commits half of its work",
+    what: "a handler hides `tooSlow` behind an error of its own",
     tests: HARM_TESTS,
     patches: [{
       file: `${DEFINE}/state/state_view.ts`,

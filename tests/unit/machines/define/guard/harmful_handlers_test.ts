@@ -4,6 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
 import {
   defineMachine,
+  HandlerError,
   type ReadonlyState,
   Table,
 } from "../../../../../mod.ts";
@@ -31,7 +32,8 @@ function jobs(onStep: (label: string, step: number) => void) {
         state.rows.get(step);
       }
     } catch {
-      // This must not hide that the budget is exceeded.
+      // Neither returning nor throwing may hide that the budget is exceeded.
+      if (label === "throws") throw new HandlerError("scanFailed");
     }
   };
   return defineMachine({
@@ -208,17 +210,19 @@ describe("healthy timers", () => {
 });
 
 describe("the backstop on the wall clock", () => {
-  it("fails only the slow command or query, even if it catches the error", () => {
+  it("fails only the slow command or query, even if it catches or replaces the error", () => {
     let spend = () => {};
-    const newMachine = jobs((label) => label === "slow" && spend());
+    const newMachine = jobs((label) => label !== "fast" && spend());
     return withTrio(newMachine, async ({ follower, world }) => {
       spend = () => world.clock.skip(15);
       const { commands, queries } = follower;
-      const [slow, fast] = [commands.work("slow"), commands.work("fast")];
-      assertCode(await world.error(slow), "tooSlow", "work", "limit");
-      await world.value(fast);
-      assertCode(await world.error(queries.scan("slow")), "tooSlow", "scan");
-      assertEquals(await world.value(queries.count()), 1);
+      for (const label of ["returns", "throws"]) {
+        const [slow, fast] = [commands.work(label), commands.work("fast")];
+        assertCode(await world.error(slow), "tooSlow", "work", "limit");
+        await world.value(fast);
+        assertCode(await world.error(queries.scan(label)), "tooSlow", "scan");
+      }
+      assertEquals(await world.value(queries.count()), 2);
     });
   });
 
