@@ -132,11 +132,11 @@ export class MachineProblems {
         : tasks.has(name)
         ? `a task ${name} has failed and is being retried: fix the cause`
         : `a timer of the command ${name} has failed and is being retried: fix the command`;
-      yield {
-        code: "timerFailed",
-        subject: name,
-        message: `${what}, or run "balsa timers cancel ${id}" (${reason})`,
-      };
+      // A timer that only lacks room is healthy, and cancelling it would lose work.
+      const message = reason === "storeFull" && !tasks.has(name)
+        ? `a timer of the command ${name} waits for room in the store: delete data, add memory or raise limits.maxStateBytes`
+        : `${what}, or run "balsa timers cancel ${id}" (${reason})`;
+      yield { code: "timerFailed", subject: name, message };
     }
   }
 }

@@ -214,7 +214,9 @@ describe("the quota of a defined machine", () => {
       leader.runAllDue();
       assertEquals(leader.ask("size"), ROW_COUNT - 1);
       assertEquals(leader.problems.length, 1);
-      assertMentions(present(leader.problems[0]), "timerFailed", "storeFull");
+      const problem = present(leader.problems[0]);
+      assertMentions(problem, "timerFailed", "waits for room", "maxStateBytes");
+      assert(!problem.includes("cancel"), problem);
       leader.call("edit", [["clear", 0, ROW_COUNT]]);
       clock.now += 1_000;
       leader.runAllDue();
