@@ -2,7 +2,7 @@
 import type { DefinedMachine } from "@balsa/raft";
 import fc from "fast-check";
 import { tutorialFile } from "../../e2e/docs/tutorial.ts";
-import { Deployment } from "./deployment.ts";
+import { Deployment, QUOTA } from "./deployment.ts";
 import type { Journal } from "./journal.ts";
 import { type Action, actionsOn, Service, TENANT, TENANTS } from "./service.ts";
 
@@ -132,13 +132,18 @@ export class Webhooks extends Service {
     }
   }
 
-  /** The chains must end long before the retention makes room. */
+  /**
+   * The chains must end long before the retention makes room, unless its timers,
+   * one for each delivery, have used up the whole reserve.
+   */
   override async finish(): Promise<void> {
     const { site } = this;
     site.journal.reach("full webhooks drained", site.isFull);
     await this.stabilize();
     await this.advance(3_600_000);
-    site.journal.equal("2: a chain of tasks goes on", await this.drain(), []);
+    if (site.bytes < 1.25 * QUOTA) {
+      site.journal.equal("2: a chain of tasks goes on", await this.drain(), []);
+    }
     await super.finish();
   }
 
