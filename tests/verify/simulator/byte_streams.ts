@@ -419,12 +419,13 @@ function isInsideFrame(bytes: Uint8Array, at: number): boolean {
 /**
  * Corrupts a byte that the protocol can detect: any byte of a checksummed
  * snapshot chunk, and otherwise a byte of the frame header or message count.
+ * The count can be as short as one byte.
  */
 function damage(bytes: Uint8Array, random: SimRandom): void {
   const kind = bytes[4];
   const guardedBytes = kind === FRAME_KIND.snapshotChunk
     ? bytes.length
-    : FRAME_HEADER_BYTES + (kind === FRAME_KIND.messages ? 3 : 0);
+    : FRAME_HEADER_BYTES + (kind === FRAME_KIND.messages ? 1 : 0);
   const at = random.below(Math.min(bytes.length, guardedBytes));
   bytes[at] = (bytes[at] ?? 0) ^ random.between(1, 255);
 }
