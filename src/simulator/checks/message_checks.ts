@@ -199,7 +199,7 @@ export class MessageChecks {
     // initial members.
     const isOutsider = !this.#members.some(({ id }) => id === to);
     if (reason === "otherGroup" && isOutsider) return;
-    // A member that has lost its own disk can only compare the lists.
+    // After a disk loss, a member has no log and compares only the initial members.
     const isEmptied = member.loss?.wasInjected === true;
     if (reason === "otherMembers" && isOutsider && isEmptied) return;
     if (reason !== "removed") return this.#checkLost(member, to);

@@ -72,7 +72,7 @@ export async function withScenarios(main: SeedReport): Promise<SeedReport> {
 
 /**
  * Returns one worker's seeds. Those with scenarios take much longer, so they are
- * dealt first; otherwise, one of two workers would get all of them.
+ * assigned first; otherwise, one of two workers would get all of them.
  */
 export function selectShare(
   seeds: readonly number[],

@@ -99,7 +99,7 @@ describe("Members with a lost disk (H80)", () => {
       () => checks.check(first, { ...notice, to: 2 }),
       "tells member 2 that the disk of 2 was replaced",
     );
-    // An emptied member truthfully tells an outsider that their lists differ.
+    // After a disk loss, `otherMembers` is the correct reply to an outsider.
     const mismatch = { ...notice, reason: "otherMembers", to: 1_001 } as const;
     assertExists(third);
     checks.check(third, { ...mismatch, from: 3 });

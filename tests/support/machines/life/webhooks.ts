@@ -133,8 +133,8 @@ export class Webhooks extends Service {
   }
 
   /**
-   * The chains must end long before the retention makes room, unless its timers,
-   * one for each delivery, have used up the whole reserve.
+   * Task chains must finish without waiting for old deliveries to expire, unless
+   * the expiry timers have exhausted the reserve.
    */
   override async finish(): Promise<void> {
     const { site } = this;

@@ -32,7 +32,7 @@ function jobs(onStep: (label: string, step: number) => void) {
         state.rows.get(step);
       }
     } catch {
-      // Neither returning nor throwing may hide that the budget is exceeded.
+      // The call must fail with `tooSlow` even if we swallow or replace the error.
       if (label === "throws") throw new HandlerError("scanFailed");
     }
   };
