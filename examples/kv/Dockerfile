@@ -5,8 +5,10 @@ COPY . .
 RUN npx -y deno@2.9.6 task build:bun
 
 FROM debian:bookworm-slim
+# The watchdog could not kill process 1.
+RUN apt-get update && apt-get install -y tini && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/dist/kv /usr/local/bin/kv
 COPY --from=build /src/dist/kv.NOTICES.txt /usr/share/doc/kv/
 RUN install -d -o nobody /data
 USER nobody
-ENTRYPOINT ["kv", "serve", "--data=/data/member"]
+ENTRYPOINT ["tini", "--", "kv", "serve", "--data=/data/member"]

@@ -27,6 +27,7 @@ import { onStopRequest } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
 import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
+import { startWatchdog } from "./watchdog.ts";
 
 /** Options of {@linkcode shutDownOnSignal}. */
 export interface ShutdownOptions {
@@ -71,6 +72,15 @@ export interface ShutdownOptions {
    * @default {true}
    */
   readonly exit?: boolean | undefined;
+  /**
+   * Whether to start a thread that kills the process when a handler, schema or
+   * migration of `defineMachine` has computed for 5 s without returning. It first
+   * prints the name to standard error. The thread needs about 15 MiB, and is idle
+   * while an inspector is open.
+   *
+   * @default {true}
+   */
+  readonly watchdog?: boolean | undefined;
 }
 
 /**
@@ -110,6 +120,7 @@ const OPTIONS = z.strictObject(
     graceMs: z._default(wholeNumber(0, MAX_MS), 5_000),
     signal: z.optional(abortSignal()),
     exit: z._default(z.boolean(), true),
+    watchdog: z._default(z.boolean(), true),
   } satisfies OptionShape<ShutdownOptions>,
 );
 const TARGET = z.object({
@@ -130,6 +141,8 @@ type Settings = z.output<typeof OPTIONS>;
  * A second signal ends the process immediately. If your program calls `stop()`
  * itself, or `bun --hot` reloads it, only the server closes and the process
  * keeps running.
+ *
+ * A watchdog thread kills the process if a handler never returns.
  *
  * See `docs/deployment/production.md`.
  *
@@ -174,7 +187,9 @@ export function shutDownOnSignal(
   const { member } = parseOptions(ACTION, TARGET, {
     member: widenCatalog(target),
   });
-  return new Shutdown(member, parseOptions(ACTION, OPTIONS, options)).run();
+  const settings = parseOptions(ACTION, OPTIONS, options);
+  if (settings.watchdog) startWatchdog(logOf(member));
+  return new Shutdown(member, settings).run();
 }
 
 class Shutdown {

@@ -17,6 +17,7 @@ import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../contracts/transport.ts";
+import { createCallSlot, getCallSlots } from "../util/running_call.ts";
 import { type CallContext, clone, RpcChannel } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";
@@ -67,6 +68,7 @@ export class GroupThread {
   readonly #log: Log;
   readonly #clock = systemClock();
   readonly #viewClock = new ViewClock(this.#clock);
+  readonly #callSlot = createCallSlot();
   #lastGroup = 0;
   #tickMs = 0;
   /** Longest election timeout of the groups that were started, in ticks. */
@@ -134,7 +136,8 @@ export class GroupThread {
     this.#tickMs = options.tuning.tickMs;
     // Clone now: the message is queued until the worker listens, and the caller
     // may mutate `data` meanwhile.
-    const args = [this.#number, clone(options)];
+    const args = [this.#number, clone(options), this.#callSlot];
+    getCallSlots().workers.add(this.#callSlot);
     const timer = this.#clock.setTimer(() => {
       if (this.rpc.isOpen) return;
       this.#ended(`it did not call runWorker() within ${LOAD_MS / 1_000} s`);
@@ -253,6 +256,7 @@ export class GroupThread {
     } finally {
       this.#clock.clearTimer(timer);
       this.rpc.close(new RaftError("stopped", "The host has stopped"));
+      getCallSlots().workers.delete(this.#callSlot);
       await this.#thread.terminate();
     }
   }
@@ -280,6 +284,8 @@ export class GroupThread {
   }
 
   #ended(reason: string): void {
+    // A thread that dies in a handler leaves its call unfinished.
+    getCallSlots().workers.delete(this.#callSlot);
     if (this.rpc.closedBy !== null) return;
     const error = new RaftError(
       "machineFailed",

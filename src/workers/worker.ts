@@ -28,6 +28,7 @@ import type {
   Transport,
   TransportHandler,
 } from "../contracts/transport.ts";
+import { type CallSlot, getCallSlots } from "../util/running_call.ts";
 import { type CallContext, type Port, RpcChannel } from "./rpc_channel.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
@@ -158,7 +159,9 @@ class GroupRunner<D> {
     _context: CallContext,
     worker: number,
     options: SharedOptions & { readonly data: D },
+    callSlot: CallSlot,
   ): Promise<WorkerStarted> {
+    getCallSlots().own = callSlot;
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;

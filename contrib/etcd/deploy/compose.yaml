@@ -28,6 +28,7 @@ x-member: &member
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  init: true
   restart: unless-stopped
   mem_limit: 1g
   # --drain + --timeout + 15 s

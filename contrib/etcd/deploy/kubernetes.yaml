@@ -62,6 +62,7 @@ spec:
       labels:
         app: kv
     spec:
+      shareProcessNamespace: true # Provides an init process.
       # --drain + --timeout + 15 s
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false

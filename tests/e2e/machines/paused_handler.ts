@@ -1,14 +1,16 @@
 /**
  * Calls a handler that pauses while it fills a module's `Map`, and prints the
- * result. With the argument `breakpoint`, it pauses in the debugger, on members
- * that would otherwise guard it. With `signal`, it stops its own process.
+ * result. With the argument `breakpoint`, it pauses in the debugger. With
+ * `signal`, it stops its own process. Another thread computes meanwhile, which the
+ * watchdog must not blame on the handler.
  *
  * @module
  */
 import { once } from "node:events";
 import process from "node:process";
+import { Worker } from "node:worker_threads";
 import { defineMachine } from "../../../mod.ts";
-import { startMember } from "../../../src/member/mod.ts";
+import { shutDownOnSignal, startMember } from "../../../src/member/mod.ts";
 import {
   MemoryNetwork,
   MemoryStorage,
@@ -40,10 +42,7 @@ const newShop = defineMachine({
   },
 });
 
-const options = {
-  limits: { timeoutMs: 60_000 },
-  tuning: { alwaysGuard: isDebugged },
-};
+const options = { limits: { timeoutMs: 60_000 } };
 const sole = await startMember({
   ...options,
   id: 1,
@@ -52,22 +51,25 @@ const sole = await startMember({
   storage: new MemoryStorage(),
   transport: new MemoryNetwork().transport(),
 });
+shutDownOnSignal(sole);
 await sole.ready;
 const members = [sole];
 if (isDebugged) {
   // On a busy computer, an election would run the handler again.
-  const tuning = { ...options.tuning, tickMs: 100 };
+  const tuning = { tickMs: 100 };
   members.push(
     await (await startTestCluster(newShop, { ...options, tuning })).leader(),
   );
   console.log("ready");
   await once(process.stdin, "data");
 }
+const busy = new Worker("for (;;);", { eval: true, execArgv: [] });
 const results = [];
 for (const member of members) {
   prices.clear();
   startCount = 0;
   const size = await member.commands.sum();
   results.push({ size, startCount, problems: member.problems() });
+  void busy.terminate();
 }
 console.log(JSON.stringify(results));

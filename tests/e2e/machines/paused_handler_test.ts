@@ -9,7 +9,8 @@ import { freeAddress } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 
 const PROGRAM = "tests/e2e/machines/paused_handler.ts";
-const PAUSE_MS = 3_000;
+/** Two pauses exceed the watchdog's limit. */
+const PAUSE_MS = 3_500;
 const INTACT = { size: 100, startCount: 1, problems: [] };
 
 async function readResults(child: TestProcess): Promise<unknown> {
@@ -72,9 +73,6 @@ for (const runtime of RUNTIMES) {
       child.write("go\n");
       assertEquals(await readResults(child), [INTACT, INTACT]);
       assertEquals(seen, [30, 60, 30, 60]);
-      const { err } = await child.signal("SIGKILL");
-      // Only the two leaders have run a handler.
-      assertEquals(err.match(/an inspector is open/g)?.length, 2, err);
     });
   });
 }

@@ -4,12 +4,13 @@
  *
  * @module
  */
+import { writeSync } from "node:fs";
 import process from "node:process";
 import { serve } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
-import { startMember } from "../../../src/member/mod.ts";
+import { shutDownOnSignal, startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 
 const input = z.object({ step: z.number(), end: z.number().default(10) });
@@ -20,16 +21,45 @@ function walk({ end, step }: z.output<typeof input>): number {
   return at;
 }
 
+function pause(): void {
+  writeSync(1, "pausing\n");
+  process.kill(process.pid, "SIGSTOP");
+}
+
+const cache = new Map<number, number>();
+
 export const newWalker = defineMachine({
   state: { total: 0 },
-  commands: { add: { input, run: (state, it) => state.total += walk(it) } },
+  commands: {
+    add: { input, run: (state, it) => state.total += walk(it) },
+    schedule: {
+      input: z.int(),
+      run(_, count, ctx) {
+        for (let at = 0; at < count; at++) ctx.after(500, "add", { step: 0 });
+      },
+    },
+    /** Adds 100, unless it finds a cache that an interrupted call has left behind. */
+    fill: {
+      input: z.object({ pauseIn: z.int().optional() }),
+      run(state, { pauseIn }) {
+        if (cache.size === 0) {
+          for (let item = 0; item < 100; item++) {
+            cache.set(item, walk({ step: 1, end: 1_000 }));
+            if (item === 50 && pauseIn === process.pid) pause();
+          }
+        }
+        state.total += cache.size;
+        cache.clear();
+      },
+    },
+  },
   queries: {
     walk: { input, run: (_, it) => walk(it) },
     total: (state) => state.total,
   },
 });
 
-const { alwaysGuard, directory, id, members, port } = JSON.parse(
+const { directory, id, members, port } = JSON.parse(
   process.argv[2] ?? "",
 );
 const member = await startMember({
@@ -37,13 +67,14 @@ const member = await startMember({
   id,
   members,
   machine: newWalker(),
-  tuning: { alwaysGuard },
 });
 const rpc = rpcApp(member, {
-  expose: ["add", "walk", "total"],
+  expose: ["add", "fill", "schedule", "walk", "total"],
   authorize: () => "anyone",
 });
 const app = new Hono()
   .get("/problems", (c) => c.json(member.problems()))
+  .get("/role", (c) => c.json(member.status().role))
   .route("/", rpc);
-serve({ fetch: app.fetch, hostname: "127.0.0.1", port });
+const server = serve({ fetch: app.fetch, hostname: "127.0.0.1", port });
+shutDownOnSignal(member, { server });

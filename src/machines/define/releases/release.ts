@@ -9,6 +9,7 @@ import { SCHEMA } from "../../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
 import { describeFound } from "../../../util/describe_value.ts";
 import { isObject } from "../../../util/is_object.ts";
+import { runWatched } from "../../../util/running_call.ts";
 import { type Field, parseField } from "../state/field.ts";
 import { fingerprint } from "../state/fingerprint.ts";
 import { createValidator, type RowValidator } from "../state/row_schema.ts";
@@ -249,7 +250,7 @@ function parseTasks({ commands, tasks }: Definition): Release["tasks"] {
           `${ACTION}: tasks.${name}.report is "${task.report}", expected the name of a command`,
         );
       }
-      return [name, { ...task, parse: input ? toParser(input) : refuseInput }];
+      return [name, { ...task, parse: createInputParser(name, input) }];
     }),
   );
 }
@@ -263,10 +264,20 @@ function parseHandlers(
       input: input === ANYTHING
         ? run.length === 2 ? "unchecked" : "none"
         : input ?? "none",
-      parse: input === undefined ? refuseInput : toParser(input),
+      parse: createInputParser(name, input),
       run,
     }]),
   );
+}
+
+function createInputParser(
+  name: string,
+  schema: Schema<unknown> | undefined,
+): Handler<never>["parse"] {
+  if (schema === undefined) return refuseInput;
+  const parse = toParser(schema);
+  const schemaName = `the input schema of ${name}`;
+  return (input) => runWatched(schemaName, () => parse(input));
 }
 
 /**

@@ -6,6 +6,7 @@
 import { encodeCborBriefly } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { isPlainObject } from "../../../util/realm.ts";
+import { runWatched } from "../../../util/running_call.ts";
 import { withoutPromise } from "../state/state_view.ts";
 import type { RowMigration } from "../state/transaction.ts";
 import { copyValue } from "../store/values.ts";
@@ -22,9 +23,12 @@ type Outcome = Readonly<Record<"before" | "after", readonly string[]>>;
 export function guardMigration(
   version: number,
   table: string,
-  convert: RowMigration["migrate"],
+  migrate: RowMigration["migrate"],
 ): RowMigration {
-  const subject = `The function migrations[${version}].${table}`;
+  const path = `migrations[${version}].${table}`;
+  const subject = `The function ${path}`;
+  const convert: typeof migrate = (row, key) =>
+    runWatched(path, () => migrate(row, key));
   // The probe costs more than most migrations. Rows with the same properties
   // before and after have taken the same path, so one of them stands for all.
   const approved: Outcome[] = [];

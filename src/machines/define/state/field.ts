@@ -17,6 +17,7 @@ import { type Schema, toParser } from "../../../contracts/state_machine.ts";
 import { copyBytes } from "../../../util/bytes.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
+import { runWatched } from "../../../util/running_call.ts";
 import { type Bounds, encodeKey, toBounds } from "../store/keys.ts";
 import { FIELDS } from "../store/store.ts";
 import { encodeBriefly } from "../store/values.ts";
@@ -119,10 +120,11 @@ export function parseField(
   const constraint = schema ?? shape;
   const parse = schema && toParser(schema);
   const key = encodeKey(name);
+  const schemaName = `the schema of state.${name}`;
   const validate = (value: unknown) => {
     try {
       if (parse === undefined) assertShape(shape, value, []);
-      else assertValid(parse, value);
+      else runWatched(schemaName, () => assertValid(parse, value));
     } catch (cause) {
       throw new RowError([FIELDS, key], `Invalid state.${name}`, cause);
     }

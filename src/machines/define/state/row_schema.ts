@@ -16,6 +16,7 @@ import {
 import { isObject } from "../../../util/is_object.ts";
 import { isSame } from "../../../util/is_same.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
+import { runWatched } from "../../../util/running_call.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
 
@@ -43,9 +44,10 @@ export function createValidator(
   schemas: TableSchemas,
 ): RowValidator {
   const parsers = { key: toParser(schemas.key), row: toParser(schemas.row) };
+  const name = `the schema of state.${table}`;
   const validate = (part: "key" | "row", key: unknown, value: unknown) => {
     try {
-      assertValid(parsers[part], value);
+      runWatched(name, () => assertValid(parsers[part], value));
     } catch (cause) {
       const subject = `Invalid ${part} at state.${table}[${
         JSON.stringify(key)
