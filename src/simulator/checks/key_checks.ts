@@ -50,8 +50,6 @@ export class KeyChecks {
   applied(call: NamedCall, outcome: CallOutcome): boolean {
     const id = digestKey(call);
     const first = this.#stored.get(id);
-    // A call can be stopped even while its key is looked up.
-    if (outcome.declined === "tooSlow") return false;
     if (first === undefined) {
       this.#add(id, call, outcome);
       return false;

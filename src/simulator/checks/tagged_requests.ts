@@ -60,7 +60,7 @@ export function keepFirst(untagged: Untagged, count: number): Untagged {
   return { ...untagged, request: toRequest(batch), batch };
 }
 
-export function toRequest(batch: Batch<unknown>): NamedCall {
+function toRequest(batch: Batch<unknown>): NamedCall {
   const calls = batch.calls.map((call) => encodeCbor([call]));
   return encodeBatch({ ...batch, calls });
 }

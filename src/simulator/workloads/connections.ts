@@ -33,7 +33,6 @@ const DECLINED: readonly string[] = [
   "keyReused",
   "tooManyKeys",
   "storeFull",
-  "tooSlow",
 ];
 
 interface CallLimits {

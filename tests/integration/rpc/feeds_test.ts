@@ -78,7 +78,7 @@ async function start(
   );
   await world.value(member.ready);
   // Handlers are timed by the real clock, even in a world.
-  limitTime(machine, { electionMs: 600_000 });
+  limitTime(machine, 600_000);
   let callerCount = 0;
   // Two apps of one member share their work too.
   const apps = [1, 2].map(() =>

@@ -249,7 +249,6 @@ const defineOrder: readonly string[] = [
   "releases/",
   "timers/",
   "state/",
-  "guard/",
   "store/",
 ];
 

@@ -23,7 +23,6 @@ const ETCD_TESTS = "contrib/etcd/tests";
 const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/unit", [
     "codec",
-    "machines/define/guard/guard",
     "machines/define/state/inspect",
     "machines/define/realms",
     "member",

@@ -19,8 +19,6 @@ const HOOKS = Object.keys(
     drainTasks: true,
     fork: true,
     handBackTasks: true,
-    guardCall: true,
-    guardQueries: true,
     isRepair: true,
     isScanning: true,
     isWorking: true,

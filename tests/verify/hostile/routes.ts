@@ -155,7 +155,7 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
     const row = `"table":${or('"rows"')},"key":${any()},"etag":${or('""')}`;
     const call = () => or(`{"name":${or('"echo"')},"input":${any()}}`);
     const list = or(`[${call()},null,${call()}]`);
-    const hints = or(`{"isFailover":${or("true")},"later":${any()}}`);
+    const hints = or(`{"isExact":${or("true")},"later":${any()}}`);
     const read = `{"name":${or('"cursor"')}}`;
     const bodies = [
       `{"type":${or('"command"')},"calls":${list},"once":${or(once)}}`,

@@ -29,8 +29,6 @@ export interface Load {
   readonly expects?: readonly string[];
   /** The code of a problem that a member must list at some time. */
   readonly problem?: string;
-  /** True if a handler never returns, so that its member may be deposed. */
-  readonly isRunaway?: boolean;
   /** Replaces the default `limits` of the members. */
   readonly limits?: object;
 }
@@ -40,7 +38,6 @@ const LEVELS = ["linearizable", "lease", "stale"];
 const CHUNKED = { "transfer-encoding": "chunked" };
 const LAST_EVENT = "the end";
 const REFUSED = "tooLarge|invalidCommand|badRequest";
-const STOPPED = "handlerStopped";
 
 function listOf(count: number, item: string): string {
   return `[${Array(count).fill(item)}]`;
@@ -321,7 +318,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
     async run(it) {
       await fireTimers(
         it,
-        { count: it.about(250), name: "work", input: 0 },
+        { count: it.about(250), ms: 0 },
         10,
       );
       await sleep(SUSTAIN_MS);
@@ -329,8 +326,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
   },
   "timers:slow": {
     expects: ["ok", "received"],
-    run: (it) =>
-      fireTimers(it, { count: it.about(30), name: "work", input: 50 }),
+    run: (it) => fireTimers(it, { count: it.about(30), ms: 50 }),
   },
   "queries:cheap": {
     run: (it) =>
@@ -660,32 +656,6 @@ export const LOADS: Readonly<Record<string, Load>> = {
       requireOk(await it.operate("/backup"), "back up a full store");
       requireOk(await it.call("clear"), "clear a full store");
       requireOk(await it.call("fill", { from: 0, count: 9 }), "write again");
-    },
-  },
-  "runaway:query": {
-    isRunaway: true,
-    expects: ["tooSlow"],
-    problem: STOPPED,
-    // Like a client that fails over.
-    async run(it) {
-      for (const to of it.members) {
-        await it.call("search", 0, { consistency: it.pick(LEVELS) }, to);
-      }
-    },
-  },
-  "runaway:command": {
-    isRunaway: true,
-    // The handler blocks the leader for longer than the election timeout.
-    expects: ["tooSlow|leadershipLost"],
-    problem: STOPPED,
-    run: (it) => it.call("loop", 0, {}, it.pick(it.members)),
-  },
-  "runaway:timer": {
-    isRunaway: true,
-    problem: STOPPED,
-    async run(it) {
-      await it.call("schedule", { count: 1, name: "loop", input: 0 });
-      await sleep(3 * SUSTAIN_MS);
     },
   },
 };

@@ -24,17 +24,10 @@ export function itemsOf({ bytes, count }: Shape): unknown[] {
   );
 }
 
-/** Never touches the state, so only the guard could end it. */
+/** Never touches the state, so no limit can end it. */
 function spin(ms: number): void {
   const end = performance.now() + ms;
   while (performance.now() < end);
-}
-
-/** Never returns if `step` is 0. */
-function countUp(step: number): number {
-  let total = 0;
-  while (total < 100) total += step;
-  return total;
 }
 
 export const newService = defineMachine({
@@ -61,7 +54,6 @@ export const newService = defineMachine({
     },
     add: { run: (state) => ++state.total },
     work: { input: z.number(), run: (_, ms) => spin(ms) },
-    loop: { input: z.number(), run: (_, step) => countUp(step) },
     fail: {
       input: z.enum(["refusal", "bug"]),
       run(_, how, { id }) {
@@ -111,13 +103,9 @@ export const newService = defineMachine({
     },
     announce: { input: z.string(), run: (_, text, { emit }) => emit(text) },
     schedule: {
-      input: z.object({
-        count: z.int(),
-        name: z.enum(["work", "loop"]),
-        input: z.number(),
-      }),
-      run(_, { count, input, name }, { after }) {
-        for (let at = 0; at < count; at++) after(0, name, input);
+      input: z.object({ count: z.int(), ms: z.number() }),
+      run(_, { count, ms }, { after }) {
+        for (let at = 0; at < count; at++) after(0, "work", ms);
         after(1, "announce", "fired");
       },
     },
@@ -126,7 +114,6 @@ export const newService = defineMachine({
     note: (state) => state.note,
     cursor: (_state, _: void, { cursor }) => cursor,
     think: { input: z.number(), run: (_, ms) => spin(ms) },
-    search: { input: z.number(), run: (_, step) => countUp(step) },
     inspect: { input: z.unknown(), run() {} },
     list: { input: SHAPE, run: (_, shape) => itemsOf(shape) },
     scan: {

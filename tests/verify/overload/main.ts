@@ -1,7 +1,7 @@
 /**
- * `deno task verify overload`: checks that whatever callers send and handlers do,
- * a group keeps serving and its members' memory stays bounded. Exits with 1 if
- * any load breaks this rule.
+ * `deno task verify overload`: checks that under heavy calls and slow handlers, a
+ * group keeps serving and its members' memory stays bounded. Exits with 1 if any
+ * load breaks this rule.
  *
  * @module
  */
@@ -22,11 +22,11 @@ const USAGE = `deno task verify overload -- [--runtime deno|bun|node|mixed]
 KIND is a load, a group such as feeds, or loads joined by + to run them at once.
 The loads: ${Object.keys(LOADS).join(", ")}, mixtures.`;
 
-/** Leaves out the loads that excuse an election or make other calls fail. */
+/** Leaves out the loads that make other calls fail. */
 function drawMixtures(seed: number): string[][] {
   const draw = drawFrom(seed);
   const names = Object.entries(LOADS)
-    .filter(([, { isRunaway, limits }]) => !isRunaway && limits === undefined)
+    .filter(([, { limits }]) => limits === undefined)
     .map(([name]) => name);
   const take = () => names.splice(draw(names.length), 1);
   return Array.from(

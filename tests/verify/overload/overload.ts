@@ -43,8 +43,6 @@ const MAX_BYTES = 768 << 20;
 const FURTHER_LOAD_BYTES = 128 << 20;
 /** Half of the election timeout. A longer turn is a fault on a follower too. */
 const MAX_TURN_MS = 500;
-/** How soon the group must serve again after a handler that never returns. */
-const RECOVERY_MS = 5_000;
 const FROZEN_MS = 15_000;
 const ATTACK_MS = 60_000;
 /** An election that the end of a load has caused shows within this time. */
@@ -74,11 +72,7 @@ export async function runLoads(
       secret: "the secret of a cluster under overload",
       admin: { listen: victimOf(id).admin, token: TOKEN },
       limits: Object.assign({}, ...loads.map(({ limits }) => limits)),
-      tuning: {
-        leaseReads: true,
-        // `endless_handlers_test.ts` covers the default, which lets one member freeze.
-        alwaysGuard: loads.some(({ isRunaway }) => isRunaway),
-      },
+      tuning: { leaseReads: true },
     };
     const args = [victimOf(id).rpc, JSON.stringify(options)];
     return new RpcClient(cluster.launch(id, args));
@@ -188,15 +182,9 @@ class Observer {
 
   judge(loads: readonly Load[], outcomes: readonly Outcomes[]): string[] {
     const violations = [...this.#failures];
-    if (loads.some(({ isRunaway }) => isRunaway)) {
-      if (this.slowestMs > RECOVERY_MS) {
-        violations.push(`the group did not serve within ${RECOVERY_MS} ms`);
-      }
-    } else {
-      if (this.#hasElected) violations.push("there was an election");
-      if (this.turns.cpuMs > MAX_TURN_MS) {
-        violations.push(`a turn took more than ${MAX_TURN_MS} ms of CPU time`);
-      }
+    if (this.#hasElected) violations.push("there was an election");
+    if (this.turns.cpuMs > MAX_TURN_MS) {
+      violations.push(`a turn took more than ${MAX_TURN_MS} ms of CPU time`);
     }
     for (const [at, counts] of outcomes.entries()) {
       const { expects = ["ok"], problem } = present(loads[at]);

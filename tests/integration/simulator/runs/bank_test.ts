@@ -67,7 +67,7 @@ describe("The simulated bank", () => {
     });
   }
 
-  it("handles concurrent `member.commands` calls with timeouts, aborts, stops and retries", async () => {
+  it("handles concurrent `member.commands` calls with timeouts, aborts and retries", async () => {
     const overrides = {
       ...busyBank(1),
       clients: {
@@ -89,8 +89,6 @@ describe("The simulated bank", () => {
         "commandTimedOut",
         "commandAborted",
         "batchCopyCommitted",
-        "commandStopped",
-        "starvedCallRepeated",
       ],
       (seed) => runBuiltin({ seed, overrides }),
     );

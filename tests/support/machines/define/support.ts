@@ -8,7 +8,6 @@ import { assertEquals, assertInstanceOf } from "@std/assert";
 import type { GroupOf } from "../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import {
-  type CallLimits,
   internalsOf,
   type MachineFork,
   type MachineInternals,
@@ -64,15 +63,9 @@ export function hooksOf(
   return internalsOf(machine) as ReturnType<typeof hooksOf>;
 }
 
-/** Sets the time limits of a member of a complete group, with default timing. */
-export function limitTime(machine: object, limits?: Partial<CallLimits>): void {
-  hooksOf(machine).limitCallTime({
-    electionMs: 1_000,
-    alwaysGuard: false,
-    lacksVoter: () => false,
-    logInspector() {},
-    ...limits,
-  });
+/** Sets the time limit of a member with this election timeout. */
+export function limitTime(machine: object, electionMs = 1_000): void {
+  hooksOf(machine).limitCallTime(electionMs);
 }
 
 export async function snapshotBytes(

@@ -49,8 +49,6 @@ Object.assign(globalThis, {
 performance.now = () => clock.now();
 Date.now = () => Math.floor(clock.wallNow());
 Math.random = () => random();
-// The guard measures real time. Without `node:vm` there is none, as on Workers.
-Object.assign(process, { getBuiltinModule: undefined });
 Object.assign(crypto, {
   getRandomValues(array: Uint32Array) {
     for (const at of array.keys()) array[at] = random() * 2 ** 32;

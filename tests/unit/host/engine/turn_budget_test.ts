@@ -42,12 +42,11 @@ interface Burst {
 }
 
 /** A machine whose queries and requests are the time that they take. */
-function costlyMachine(clock: ManualClock, isGuarded: boolean): TestMachine {
+function costlyMachine(clock: ManualClock): TestMachine {
   const spend = (costMs: unknown) => clock.skip(Number(costMs));
   const query = (costMs: unknown) => (spend(costMs), []);
   return setInternals(Object.assign(new Journal(), { query }), {
     fork: () => ({ execute: (costMs) => (spend(costMs), "done") }),
-    guardQueries: isGuarded ? (work) => void work() : undefined,
   });
 }
 
@@ -57,7 +56,7 @@ async function startGroup(
   group: number,
   heartbeatTicks = 1,
 ): Promise<TestGroup[]> {
-  const machines = [1, 2, 3].map(() => costlyMachine(world.clock, group === 2));
+  const machines = [1, 2, 3].map(() => costlyMachine(world.clock));
   const tuning = { heartbeatTicks, leaseReads: true };
   const { leader, members } = await world.ledGroup({ group, machines, tuning });
   await world.value(leader.transferLeadership(1));

@@ -102,8 +102,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/admitted_calls.ts",
-      find: `{ consistency, hints, `,
-      replace: `{ consistency = "stale", hints, `,
+      find: `{ consistency, once, `,
+      replace: `{ consistency = "stale", once, `,
     }],
   },
   {

@@ -12,7 +12,7 @@ const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
 const FORK = "src/machines/define/leader/fork_state.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
-const slowTests = ["tests/unit/machines/define/guard/slow_handlers_test.ts"];
+const slowTests = ["tests/unit/machines/define/leader/slow_handlers_test.ts"];
 const tests = ["tests/unit/host/context/executor_test.ts"];
 
 /** All mutants of this file. */

@@ -78,7 +78,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "retry-forgets-attempts",
     hazard: "–",
     what: "retrying a harmful timer costs several failovers",
-    tests: ["tests/unit/machines/define/guard/harmful_handlers_test.ts"],
+    tests: ["tests/unit/machines/define/leader/harmful_handlers_test.ts"],
     patches: [{
       file: "src/machines/define/timers/timers.ts",
       find: `{ ...timer, strikes }`,

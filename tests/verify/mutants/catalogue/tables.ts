@@ -10,9 +10,8 @@ const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/integration/machines/define/model_test.ts"];
 const HARM_TESTS = [
-  "tests/unit/machines/define/guard/harmful_handlers_test.ts",
+  "tests/unit/machines/define/leader/harmful_handlers_test.ts",
 ];
-const GUARD_TESTS = ["tests/unit/machines/define/guard/guard_test.ts"];
 const TIMER_TESTS = ["tests/unit/machines/define/timers/timers_test.ts"];
 const CHECK_TESTS = [
   "tests/unit/machines/define/releases/release_check_test.ts",
@@ -190,47 +189,14 @@ export const TABLES: readonly Mutant[] = [
     }],
   },
   {
-    id: "no-rebuild-after-a-stop",
-    hazard: "–",
-    what: "a leader keeps a staged store that an interruption has torn",
-    tests: GUARD_TESTS,
-    patches: [{
-      file: `${DEFINE}/leader/batch_runner.ts`,
-      find: `this.#state.rebuild(finished.flatMap((one) => one.writes));`,
-      replace: ``,
-    }],
-  },
-  {
-    id: "interrupted-call-keeps-its-input",
+    id: "repeated-call-keeps-its-input",
     hazard: "–",
     what: "a call that runs again sees what its first attempt did to the input",
-    tests: GUARD_TESTS,
+    tests: ["tests/integration/machines/define/store/indexes_test.ts"],
     patches: [{
       file: `${DEFINE}/leader/batch_runner.ts`,
-      find: `({ calls } = decodeBatch(input));`,
-      replace: `{}`,
-    }],
-  },
-  {
-    id: "stop-breaks-the-codec",
-    hazard: "–",
-    what: "a stop leaves the CBOR codec in the middle of a value",
-    tests: GUARD_TESTS,
-    patches: [{
-      file: `${DEFINE}/guard/watchdog.ts`,
-      find: `resetCbor();`,
-      replace: ``,
-    }],
-  },
-  {
-    id: "starved-call-is-stopped",
-    hazard: "–",
-    what: "wall time alone fails a call on a starved host",
-    tests: GUARD_TESTS,
-    patches: [{
-      file: `${DEFINE}/guard/guard.ts`,
-      find: `cpuMs >= allowedCpuMs`,
-      replace: `limitMs >= allowedCpuMs`,
+      find: `exactly(runNext, reload)`,
+      replace: `exactly(runNext)`,
     }],
   },
   {
@@ -239,20 +205,9 @@ export const TABLES: readonly Mutant[] = [
     what: "a pause of the process fails a small handler",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/guard/work_budget.ts`,
+      file: `${DEFINE}/state/work_budget.ts`,
       find: `this.#elapsedMs - this.#longestGapMs`,
       replace: `this.#elapsedMs`,
-    }],
-  },
-  {
-    id: "silent-voter-leaves-calls-unguarded",
-    hazard: "–",
-    what: "a call that has frozen one member can freeze the next",
-    tests: GUARD_TESTS,
-    patches: [{
-      file: "src/host/context/context.ts",
-      find: `core.isSilent(id)`,
-      replace: `false`,
     }],
   },
   {

@@ -1,11 +1,10 @@
 /**
- * Stops some handlers of a defined machine halfway, and verifies every effect.
- * The handlers must depend only on the state, the request, the clocks and the
- * random numbers.
+ * Verifies every effect of a defined machine. Its handlers must depend only on
+ * the state, the request, the clocks and the random numbers.
  *
  * @module
  */
-import type { BatchReply, CallOutcome } from "../../../../src/codec/batch.ts";
+import type { BatchReply } from "../../../../src/codec/batch.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import type {
   NamedCall,
@@ -13,11 +12,7 @@ import type {
 } from "../../../../src/contracts/named_calls.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
-import {
-  type Effect,
-  FIRE,
-  parseEffect,
-} from "../../../../src/machines/define/calls.ts";
+import { FIRE, parseEffect } from "../../../../src/machines/define/calls.ts";
 import { TableMachine } from "../../../../src/machines/define/machine.ts";
 import {
   FIELDS,
@@ -28,8 +23,6 @@ import { isUnfit } from "../../../../src/rsm/versions.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
   splitReply,
-  toRequest,
-  type Untagged,
 } from "../../../../src/simulator/checks/tagged_requests.ts";
 import {
   describeRequest,
@@ -38,14 +31,10 @@ import {
   type Handlers,
 } from "../../../../src/simulator/world/handlers.ts";
 import { withVirtualGlobals } from "../../../../src/testing/virtual_globals.ts";
-import {
-  describeBoth,
-  describeData,
-} from "../../../../src/util/describe_data.ts";
+import { describeBoth } from "../../../../src/util/describe_data.ts";
 import { isRecord } from "../../../../src/util/is_object.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import { seededRandom } from "../../../../src/util/random.ts";
-import { HandlerStops, RewindableRandom } from "./handler_stops.ts";
 import { checkQuota } from "./quota_checks.ts";
 
 /** A committed effect, and the calls that have made it. */
@@ -59,12 +48,11 @@ export interface LoggedEffect {
 export interface AuditParts {
   /**
    * Shared by all members: the executions that nobody has verified yet, who ran
-   * them, the size of that member's indexes, and whether a handler was stopped.
+   * them, and the size of that member's indexes.
    */
   readonly unverified: WeakMap<
     Execution,
     {
-      readonly hasStop: boolean;
       readonly overheadBytes: number;
       readonly leader: Handlers;
     }
@@ -88,41 +76,23 @@ export class EffectAudit implements HandlerAudit {
   readonly #handlers: Handlers;
   readonly #own: TableMachine;
   readonly #parts: AuditParts;
-  readonly #stops: HandlerStops;
-  /** Number of stops before the current request. */
-  #stopCount = 0;
   /** The writes of the effect that is being applied. */
   #writes: readonly Write[] | undefined;
 
   constructor(handlers: Handlers, parts: AuditParts) {
-    const { own, parts: { random, world } } = handlers;
+    const { own } = handlers;
     if (!(own instanceof TableMachine)) {
       throw new TypeError("Cannot audit a machine that is not defined");
     }
-    const { commands = [], queries = [] } = internalsOf(own).names ?? {};
     this.#handlers = handlers;
     this.#own = own;
     this.#parts = parts;
-    this.#stops = new HandlerStops(
-      own.guard,
-      [...commands, ...queries],
-      world,
-      random,
-    );
-  }
-
-  executes(random: () => number): () => number {
-    this.#stopCount = this.#stops.count;
-    this.#stops.numbers = new RewindableRandom(random);
-    return this.#stops.numbers.next;
   }
 
   executed(execution: Execution): void {
     const { onTimer, unverified } = this.#parts;
     const { request } = execution;
-    this.#stops.numbers = undefined;
     unverified.set(execution, {
-      hasStop: this.#stops.count !== this.#stopCount,
       overheadBytes: this.#own.overheadBytes,
       leader: this.#handlers,
     });
@@ -163,16 +133,13 @@ export class EffectAudit implements HandlerAudit {
     const { unverified } = this.#parts;
     const { release, world } = this.#handlers.parts;
     if (execution.release !== release) return;
-    const { hasStop, overheadBytes = 0, leader } = unverified.get(execution) ??
+    const { overheadBytes = 0, leader } = unverified.get(execution) ??
       {};
     // An upgrade may store initial values that only the leader's process knows.
     const tables = parseEffect(effect)[1].map(([table]) => table);
     const isUpgrade = tables.includes(META) && tables.includes(FIELDS);
     if (isUpgrade && leader !== this.#handlers) return;
     if (!unverified.delete(execution)) return;
-    if (hasStop && execution.batch === undefined) {
-      return this.#checkStoppedTimer(parseEffect(effect), index);
-    }
     const machine = withVirtualGlobals(this.#own, {
       wallNow: () => execution.wallNow,
       now: () => execution.now,
@@ -183,21 +150,16 @@ export class EffectAudit implements HandlerAudit {
     // A leader counts the overhead of its applied state, which may be behind.
     const lag = this.#own.overheadBytes - overheadBytes;
     this.quota = (scale) => scale * execution.quota + lag;
-    this.#stops.isSuspended = true;
     let expected = internalsOf(machine).fork?.().execute(
-      omitStopped(execution, outcomes).request,
+      execution.request,
       execution.place,
     );
-    this.#stops.isSuspended = false;
     this.quota = undefined;
     if (execution.batch !== undefined) {
       // The load is a measurement of the leader's time, which does not repeat.
-      const { load, value: found = [] } = parseEffect(effect)[0] as BatchReply;
+      const { load } = parseEffect(effect)[0] as BatchReply;
       const [reply, ...changes] = parseEffect(expected);
-      // The stopped calls have not run this time, and differ only in their errors.
-      const value = splitReply(execution, reply).map((outcome, at) =>
-        hasStop && found[at]?.declined === "tooSlow" ? found[at] : outcome
-      );
+      const value = splitReply(execution, reply);
       expected = [load === undefined ? { value } : { value, load }, ...changes];
     }
     world.marks.hit("effectRepeated");
@@ -210,31 +172,4 @@ export class EffectAudit implements HandlerAudit {
       } at index ${index} is ${found}, but the state before this entry gives ${wanted}`,
     );
   }
-
-  /** Only Balsa's own tables may change, unless the effect carries an upgrade. */
-  #checkStoppedTimer([, writes, events]: Effect, index: LogIndex): void {
-    this.#handlers.parts.world.marks.hit("timerStopped");
-    const tables = writes.map(([table]) => table);
-    const isUnchanged = tables.includes(META) ||
-      tables.every((table) => table.startsWith("$") && table !== FIELDS);
-    if (isUnchanged && events.length === 0) return;
-    fail(
-      "stateMachineSafety",
-      `The timer at index ${index} was stopped, but has the effect ${
-        describeData([writes, events])
-      }`,
-    );
-  }
-}
-
-/** Replaces the stopped calls of a batch by calls that can have no effect. */
-function omitStopped(
-  untagged: Untagged,
-  outcomes: readonly CallOutcome[],
-): Untagged {
-  if (untagged.batch === undefined) return untagged;
-  const calls = untagged.batch.calls.map((call, at) =>
-    outcomes[at]?.declined === "tooSlow" ? { name: "$stopped" } : call
-  );
-  return { ...untagged, request: toRequest({ ...untagged.batch, calls }) };
 }

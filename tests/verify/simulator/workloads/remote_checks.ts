@@ -125,8 +125,7 @@ export class RemoteCommand {
     if (expected === undefined) {
       this.#fail(`is denied, but has reached the log at index ${index}`);
     }
-    // The simulator does not keep the calls that were stopped.
-    if (caller !== expected && outcome.declined !== "tooSlow") {
+    if (caller !== expected) {
       this.#fail(`ran at index ${index} for the caller ${caller}`);
     }
     const first = this.#decision ??= decision;
