@@ -6,8 +6,8 @@
  * | ------------------------------- | ---------------------------------------- |
  * | does not fit this release       | *deferred*, which counts no failure      |
  * | throws                          | *postponed* with a short backoff         |
- * | is too large                    | *set aside* with a long one              |
- * | is too slow, or crashes leaders | set aside, and *blamed* as a culprit     |
+ * | is too large or too slow        | *set aside* with a long one              |
+ * | blocks or crashes leaders       | set aside, and *blamed* as a culprit     |
  *
  * Several culprits trip a circuit breaker, which pauses all timers with that name.
  *
@@ -16,8 +16,9 @@
 import * as z from "zod/mini";
 import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
-import { isRaftError, messageOf } from "../../../contracts/errors.ts";
+import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
+import { isOverLimit } from "../guard/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
   type Attempts,
@@ -35,7 +36,7 @@ const BRIEF_ERROR_BYTES = 64;
 const MAX_ATTEMPTS = 3;
 const HOUR_MS = 3_600_000;
 /**
- * Once this many timers have harmed a leader, each culprit pauses all timers with
+ * Once this many timers have crashed a leader, each culprit pauses all timers with
  * its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const MAX_CULPRITS = 3;
@@ -139,11 +140,9 @@ export class Timers {
     const timer = this.#table.find(id, this.#now);
     if (timer === undefined) return;
     const failed = fail(timer, 1, reason);
-    if (isRaftError(error, "tooSlow")) this.#blame(failed, afterOverLimit);
-    else if (isRaftError(error, "tooLarge")) {
-      // The size is that of one timer's data, and says nothing about the others.
-      this.#setAside(failed, afterOverLimit);
-    } else this.#postpone(failed, timer.failures);
+    // The leader has survived, so the others with this name need not pause.
+    if (isOverLimit(error)) this.#setAside(failed, afterOverLimit);
+    else this.#postpone(failed, timer.failures);
   }
 
   /** Sets the timer aside if too many earlier attempts have never finished. */
@@ -233,7 +232,7 @@ export class Timers {
     if (now >= pausedUntil || timer.strikes) return false;
     // A successful retry of a culprit may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
-    const error = "others with this name have harmed a leader";
+    const error = "others with this name have blocked or crashed a leader";
     this.#table.move({ ...timer, error, strikes: 0 }, now, until);
     return true;
   }
@@ -266,15 +265,15 @@ export class Timers {
     this.#table.move({ ...timer, strikes: strikes + 1 }, this.#now, until);
   }
 
-  /** @param crash The term in which the timer crashed its leader, or 0. */
-  #blame(timer: FailedTimer, backoff: Backoff, crash: Term = 0): void {
+  /** @param crash The term in which the timer crashed its leader. */
+  #blame(timer: FailedTimer, backoff: Backoff, crash: Term): void {
     const { error, name, strikes } = timer;
     this.#setAside(timer, backoff);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes) return;
     const [known, until, , lastCrash] = this.#table.getBreaker(name);
     // A crash has one culprit at most, however many tasks it has interrupted.
-    if (this.#now < until || crash > 0 && crash === lastCrash) return;
+    if (this.#now < until || crash === lastCrash) return;
     const excess = known + 1 - MAX_CULPRITS;
     const pausedUntil = excess < 0 ? 0 : this.#now + backoff(excess);
     this.#table.setBreaker(name, [known + 1, pausedUntil, error, crash]);

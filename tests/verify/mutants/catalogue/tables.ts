@@ -178,6 +178,17 @@ export const TABLES: readonly Mutant[] = [
     }],
   },
   {
+    id: "slow-timers-pause-their-command",
+    hazard: "–",
+    what: "timers that exceed a limit delay the healthy ones of their command",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers/timers.ts`,
+      find: `this.#setAside(failed, afterOverLimit)`,
+      replace: `this.#blame(failed, afterOverLimit, NaN)`,
+    }],
+  },
+  {
     id: "handler-swallows-its-budget",
     hazard: "–",
     what: "a handler hides `tooSlow` behind an error of its own",

@@ -236,18 +236,16 @@ describe("the backstop on the wall clock", () => {
       assertEquals(leader.events, ["a"]);
     }));
 
-  it("sets aside a backlog of slow timers after three runs", () =>
+  it("sets slow timers aside without pausing the others of their command", () =>
     withWallClock((clock) => {
-      let runCount = 0;
-      const leader = new Leader(jobs((_, step) => {
-        if (step === 0) runCount++;
-        clock.now += 15;
+      const leader = new Leader(jobs((label) => {
+        if (label === "slow") clock.now += 15;
       }));
       limitTime(leader.machine);
-      leader.call("start", new Array(20).fill("a"));
+      leader.call("start", ["slow", "slow", "slow", "slow", "a"]);
       leader.runAllDue();
-      assertEquals(runCount, 3);
-      assertEachMentions(listSetAside(leader), ["work", "700 ms"]);
+      assertEquals(leader.events, ["a"]);
+      assertEachMentions(listSetAside(leader), ["work", "4 in all", "700 ms"]);
     }));
 });
 
