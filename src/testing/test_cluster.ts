@@ -89,7 +89,7 @@ export interface TestCluster<NewMachine extends () => unknown>
    * migration.
    *
    * The retries and timeouts of tasks follow this clock too. Before it moves, running
-   * tasks get up to a second of real time to finish.
+   * tasks and pending calls get up to a second of real time to finish.
    *
    * Without a majority, only the clock moves, and the timers fire late.
    */
@@ -181,8 +181,8 @@ const DEPLOYMENT = "balsa";
 const TIMING = { tickMs: 10, electionTicks: 10 };
 /** Number of polls before falling back to a timer, which is much slower. */
 const FAST_POLLS = 200;
-/** How long `advance` waits for running tasks before each step, in real time. */
-const TASK_WAIT_MS = 1_000;
+/** How long `advance` waits for running tasks and calls, in real time. */
+const PATIENCE_MS = 1_000;
 
 /** The members check these options themselves. */
 function passThrough<Name extends keyof TestClusterOptions>() {
@@ -225,6 +225,11 @@ class Cluster<NewMachine extends () => unknown>
   readonly #instances: Instance[] = [];
   /** Milliseconds by which the clock has advanced. */
   #elapsed = 0;
+  /**
+   * Counts the steps of `advance`. Each asks anew what is due, because `work`
+   * changes that even while the clock stands still.
+   */
+  #step = 0;
   /** Concurrent calls of `advance` run one after another, so they add up. */
   #advancing: Promise<unknown> = Promise.resolve();
 
@@ -238,6 +243,10 @@ class Cluster<NewMachine extends () => unknown>
 
   get now(): number {
     return this.#settings.now + this.#elapsed;
+  }
+
+  get #timeoutMs(): number {
+    return this.#settings.limits?.timeoutMs ?? 10_000;
   }
 
   async start(newMachine: NewMachine): Promise<void> {
@@ -327,10 +336,10 @@ class Cluster<NewMachine extends () => unknown>
     const own = newMachine() as AnyMachine;
     checkMachine(ACTION, own);
     // The host calls `dueCommands` again after every state or leader change.
-    let latest: { at: number; due: DueCommands<unknown> } | undefined;
+    let latest: { step: number; due: DueCommands<unknown> } | undefined;
     const dueCommands: AnyMachine["dueCommands"] = (_, term, __, version) => {
       const due = own.dueCommands?.(this.#elapsed, term, 0, version);
-      latest = { at: this.#elapsed, due: due ?? { commands: [] } };
+      latest = { step: this.#step, due: due ?? { commands: [] } };
       // Only `advance` makes commands due, so the host needs no timer.
       return due?.nextAt === undefined ? due : { commands: due.commands };
     };
@@ -361,7 +370,7 @@ class Cluster<NewMachine extends () => unknown>
       problems.log = DEFAULT_LOG.ofMember(group.group, id);
     }
     const due = () => {
-      if (latest?.at === this.#elapsed) return latest.due;
+      if (latest?.step === this.#step) return latest.due;
       LocalGroup.memberOf(group)?.checkTimeouts();
       return undefined;
     };
@@ -391,12 +400,16 @@ class Cluster<NewMachine extends () => unknown>
 
   async #advance(ms: number): Promise<void> {
     const end = this.#elapsed + ms;
+    const patienceMs = Math.min(PATIENCE_MS, this.#timeoutMs / 2);
+    // Not renewed, or a background load would slow down every step.
+    const callsUntil = this.#realClock.now() + patienceMs;
     for (;;) {
+      this.#step++;
       // A task that hangs must not keep its timeout from coming.
-      const patientUntil = this.#realClock.now() + TASK_WAIT_MS;
+      const tasksUntil = this.#realClock.now() + patienceMs;
       const nextAt = await this.#until(
         "fire the timers",
-        () => this.#nextAt(patientUntil),
+        () => this.#nextAt(tasksUntil, callsUntil),
       );
       if (this.#elapsed === end) return await this.#catchUp();
       const next = Math.max(Math.ceil(nextAt), this.#elapsed + 1);
@@ -405,14 +418,19 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   /** Returns when the next command is due, once all due ones are applied. */
-  #nextAt(patientUntil: number): number | undefined {
+  #nextAt(tasksUntil: number, callsUntil: number): number | undefined {
     if (!this.#hasMajority()) return Infinity;
     const leader = this.#leader();
     // A call to a follower can resolve before the leader has applied its timer.
     if (!leader || this.#instances.some(isAheadOf(leader))) return undefined;
     const due = leader.due();
     const isWorking = internalsOf(leader.machine).isWorking?.();
-    if (isWorking && this.#realClock.now() < patientUntil) return undefined;
+    const now = this.#realClock.now();
+    if (isWorking && now < tasksUntil) return undefined;
+    // A call that the test has not awaited may still schedule a timer.
+    if (now < callsUntil && this.#reachedBy(leader).some(hasCalls)) {
+      return undefined;
+    }
     return due?.commands.length === 0 ? due.nextAt ?? Infinity : undefined;
   }
 
@@ -472,7 +490,7 @@ class Cluster<NewMachine extends () => unknown>
   /** Polls until `find` returns a value. */
   async #until<T>(action: string, find: () => T | undefined): Promise<T> {
     const clock = this.#realClock;
-    const { timeoutMs = 10_000 } = this.#settings.limits ?? {};
+    const timeoutMs = this.#timeoutMs;
     const deadline = clock.now() + timeoutMs;
     for (let polls = 0; clock.now() < deadline; polls++) {
       const found = find();
@@ -499,6 +517,10 @@ function isAheadOf(leader: Instance): (other: Instance) => boolean {
   // Unlike the status, this index moves in the turn that calls `dueCommands`.
   const applied = leader.context.core.appliedIndex;
   return ({ context }) => context.runner.appliedIndex > applied;
+}
+
+function hasCalls({ group }: Instance): boolean {
+  return Boolean(LocalGroup.memberOf(group)?.pendingCount);
 }
 
 function addressOf(id: MemberId): string {

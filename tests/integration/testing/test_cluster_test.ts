@@ -37,6 +37,12 @@ const newAlarm = defineMachine({
   },
 });
 
+const newSender = defineMachine({
+  state: {},
+  tasks: { send: {} },
+  commands: { add: { run: (_, __, ctx) => ctx.after(0, "send") } },
+});
+
 describe("startTestCluster", () => {
   // Node 20 has no `await using`.
   let running: AsyncDisposable | undefined;
@@ -187,11 +193,6 @@ describe("startTestCluster", () => {
   });
 
   it("does not count a stop of all members as a crash of a task", async () => {
-    const newSender = defineMachine({
-      state: {},
-      tasks: { send: {} },
-      commands: { add: { run: (_, __, ctx) => ctx.after(0, "send") } },
-    });
     const cluster = await start(newSender, { size: 1 });
     const nextAttempt = () =>
       new Promise((resolve) =>
@@ -204,6 +205,45 @@ describe("startTestCluster", () => {
     await cluster.stop();
     await cluster.restart(1);
     assertEquals(await nextAttempt(), 1);
+  });
+
+  for (const size of [1, 3]) {
+    it(`waits for a worker that has just started, in a group of ${size}`, async () => {
+      const cluster = await start(newSender, { now: 0, size });
+      const leader = await cluster.leader();
+      const times: number[] = [];
+      await leader.commands.add();
+      void leader.work({
+        send() {
+          if (times.push(cluster.now) === 1) throw new Error("Not yet");
+        },
+      });
+      await cluster.advance(60 * MINUTE);
+      assertEquals(times, [0, 1_000]);
+    });
+
+    it(`waits for calls and leader jobs that have just started, in a group of ${size}`, async () => {
+      const cluster = await start(newAlarm, { now: 0, size });
+      const leader = await cluster.leader();
+      const { commands, queries } = cluster.member(leader.id % size + 1);
+      const set = () => commands.set({ inMs: 1 });
+      await Promise.all([set(), cluster.advance(100)]);
+      await Promise.all([queries.rings().then(set), cluster.advance(100)]);
+      void leader.whileLeading(set);
+      await cluster.advance(100);
+      assertEquals(await queries.rings(), [1, 101, 201]);
+    });
+  }
+
+  it("advances past a call that never ends", async () => {
+    const limits = { timeoutMs: 1_000 };
+    const cluster = await start(newAlarm, { limits, size: 1 });
+    const { commands, queries } = cluster.member(1);
+    const timeoutMs = 60 * MINUTE;
+    await commands.set({ inMs: 1, repeats: true }, { timeoutMs });
+    queries.rings(undefined, { minIndex: 1e6, timeoutMs }).catch(() => {});
+    await cluster.advance(100);
+    assertEquals(cluster.machine(1).inspect(({ rings }) => rings.length), 100);
   });
 
   it("restarts a member with another release, and keeps that release", async () => {
