@@ -10,7 +10,7 @@ import { suggestRepair } from "./repair.ts";
 export type RowId = readonly [table: string, key: string];
 
 /** Returns why the release rejects a record, or `undefined`. */
-export type Judge = (id: RowId) => string | undefined;
+type Judge = (id: RowId) => string | undefined;
 
 /** More rows than this are not worth repairing by hand. */
 const MAX_REPAIRS = 10;

@@ -18,7 +18,7 @@ import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
-import { isOverLimit } from "../guard/work_budget.ts";
+import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
   type Attempts,
