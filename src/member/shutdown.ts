@@ -74,9 +74,9 @@ export interface ShutdownOptions {
   readonly exit?: boolean | undefined;
   /**
    * Whether to start a thread that kills the process when a handler, schema or
-   * migration of `defineMachine` has computed for 5 s without returning. It first
-   * prints the name to standard error. The thread needs about 15 MiB, and is idle
-   * while an inspector is open.
+   * migration of `defineMachine` has run for 5 s, and the process has computed for
+   * that long. It first prints the name to standard error. The thread needs about
+   * 15 MiB, and is idle while an inspector is open.
    *
    * @default {true}
    */

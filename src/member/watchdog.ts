@@ -49,10 +49,14 @@ tick();
 function exit(codes) {
   const [name] = String.fromCharCode(...codes).split("\\0");
   const kill = () => process.kill(process.pid, "SIGKILL");
-  // Standard error may be a full pipe.
-  setTimeout(kill, ${TICK_MS});
-  write(2, "balsa: the watchdog is killing this process: " + name +
-    " has not returned after ${MAX_BUSY_MS} ms. Look for an endless loop or a slow regular expression\\n", kill);
+  const line = new TextEncoder().encode(new Date().toISOString() +
+    " balsa error: the watchdog is killing this process: " + name +
+    " has not returned after ${MAX_BUSY_MS / 1_000} s of CPU time." +
+    " Look for an endless loop or a slow regular expression\\n");
+  // Standard error may be a full pipe, on which Deno's node:fs would block.
+  setTimeout(kill, 1000);
+  if (globalThis.Deno) Deno.stderr.write(line).then(kill, kill);
+  else write(2, line, kill);
 }`;
 
 /** Watches this thread and those of its `WorkerHost`s. Later calls do nothing. */
@@ -72,11 +76,15 @@ export function startWatchdog(log: Log): void {
     // Inherited flags would load the application's preloaded modules again.
     const thread = new Worker(SOURCE, { eval: true, env: {}, execArgv: [] });
     thread.on("error", warn).unref();
-    // An inspector can open at any time, and only this thread can detect it.
-    const update = () =>
-      thread.postMessage(
-        isInspectorOpen() ? [] : [slots.own, ...slots.workers],
-      );
+    let posted: unknown[] = [];
+    const update = () => {
+      // An inspector can open at any time, and only this thread can detect it.
+      const watched = isInspectorOpen() ? [] : [slots.own, ...slots.workers];
+      const hasChanged = watched.length !== posted.length ||
+        watched.some((slot) => !posted.includes(slot));
+      if (hasChanged) thread.postMessage(watched);
+      posted = watched;
+    };
     update();
     setInterval(update, UPDATE_MS).unref();
   } catch (error) {

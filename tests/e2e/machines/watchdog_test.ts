@@ -48,6 +48,19 @@ describe("the watchdog", () => {
   });
 
   for (const runtime of RUNTIMES) {
+    it(`kills ${runtime} although nobody reads its standard error`, async () => {
+      const script =
+        'mkfifo "$0"; exec 2<>"$0"; timeout 0.5 cat /dev/zero >&2; exec "$@"';
+      await using child = await start("endless", [
+        "sh",
+        "-c",
+        script,
+        `${temporaryDirectory()}/pipe`,
+        ...commandFor(runtime, bundleOf(PROGRAM)),
+      ]);
+      assertEquals((await child.end()).signal, "SIGKILL");
+    });
+
     it(`watches the groups of a WorkerHost on ${runtime}`, () =>
       assertKilled(start("worker", commandFor(runtime, bundleOf(PROGRAM)))));
   }
