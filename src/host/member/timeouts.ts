@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isRaftError } from "../../contracts/errors.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import type { DueCommands } from "../../contracts/state_machine.ts";
@@ -32,8 +33,8 @@ const RECOVERY_MS = 5_000;
 /** The period in which this member leads in one term. */
 interface Leadership {
   readonly term: Term;
-  /** Aborts the pending proposals when the leadership ends. */
-  readonly end: AbortController;
+  /** Aborts the pending proposals when the leadership ends or one times out. */
+  end: AbortController;
   /** Digests of the commands in flight. */
   readonly proposed: Set<number>;
   /** No command is proposed before this time. */
@@ -205,7 +206,12 @@ export class Timeouts {
       };
       this.#proposals.add(runner.encodeDue(command), wait).then(
         settled,
-        () => {
+        (error) => {
+          // Withdraw the later commands too, or they would overtake the retry.
+          if (isRaftError(error, "timeout")) {
+            leadership.end.abort();
+            leadership.end = new AbortController();
+          }
           // Retry later. The machine returns the command again until it is
           // applied.
           leadership.pausedUntil = this.#context.clock.now() + RETRY_MS;

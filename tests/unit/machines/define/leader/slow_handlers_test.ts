@@ -102,6 +102,36 @@ describe("a leader with slow handlers", () => {
       assertEquals(runs.longest, 2);
     }));
 
+  it("fires timers in order although their backlog outlasts the timeout", () => {
+    const fired: number[] = [];
+    let skip = () => {};
+    const newMachine = defineMachine({
+      state: {},
+      commands: {
+        work: {
+          input: z.int(),
+          run(_, number) {
+            fired.push(number);
+            skip();
+          },
+        },
+        start: {
+          run(_, __, ctx) {
+            for (const number of upTo(200)) {
+              ctx.after(20 * number, "work", number);
+            }
+          },
+        },
+      },
+    });
+    return withTrio(newMachine, async ({ leader, world }) => {
+      skip = () => world.clock.skip(100);
+      await world.value(leader.commands.start());
+      await world.advance(30_000);
+      assertEquals(fired, upTo(200));
+    });
+  });
+
   it("runs its own calls between two forwarded messages", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
       const own = runs.inNext(() => workOn(leader, 1));
