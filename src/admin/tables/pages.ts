@@ -141,8 +141,8 @@ async function findIndexBounds(
 ): Promise<Bounds> {
   const id = `${table}.${index}`;
   const { indexes = [] } = tables.find(({ name }) => name === table) ?? {};
-  const { on } = indexes.find(({ name }) => name === index) ?? {};
-  if (on === undefined) {
+  const found = indexes.find(({ name }) => name === index);
+  if (found === undefined) {
     const why = indexes.length === 0
       ? "this member's release has no index for the table as it is stored"
       : `expected one of ${indexes.map(({ name }) => name).join(", ")}`;
@@ -158,7 +158,7 @@ async function findIndexBounds(
   }
   if (prefix === "") return ALL;
   // Whether 12 means 12 or "12" depends on the first values of the index.
-  const strings = toIndexBounds({ id, on }, { from: [""] });
+  const strings = toIndexBounds({ id, ...found }, { from: [""] });
   const { rows } = await source.scan({ table, index, ...strings, limit: 1 });
   return parseOrRefuse(() => {
     const json = parseKeyText(prefix);
@@ -166,7 +166,7 @@ async function findIndexBounds(
       /^(?:true|false|null)$/.test(prefix);
     const literal = () => rows.length > 0 ? prefix : JSON.parse(prefix);
     const values = isLiteral ? literal() : fromJson(json);
-    return toIndexBounds({ id, on }, { prefix: [values].flat() });
+    return toIndexBounds({ id, ...found }, { prefix: [values].flat() });
   });
 }
 

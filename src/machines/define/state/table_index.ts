@@ -4,13 +4,19 @@
  * @module
  */
 import { HandlerError } from "../../../contracts/named_calls.ts";
-import { encodeValue, type Index, MISSING } from "../store/indexes.ts";
+import {
+  checkLength,
+  encodeValue,
+  type Index,
+  MISSING,
+} from "../store/indexes.ts";
 import {
   afterPrefix,
   type AnyRange,
   type Bounds,
   decodeKey,
   type KeyRange,
+  MAX_KEY_LENGTH,
   narrowBounds,
 } from "../store/keys.ts";
 import { Selection } from "./selection.ts";
@@ -26,8 +32,8 @@ export interface IndexDefinition<Key, Row> {
    * key, such as `0` for the tenant. Rows with equal values are sorted by key.
    *
    * Booleans and dates sort as numbers. `null` and `undefined` sort first, but
-   * match no lookup or bound. A command fails with the `HandlerError` `tooLong` if
-   * the values of a row have more than 2,000 characters.
+   * match no lookup or bound. A call fails with the `HandlerError` `tooLong` if
+   * the values of a row, a lookup or a bound have more than 2,000 characters.
    */
   readonly on: readonly (IndexableProperty<Row> | KeyPosition<Key>)[];
   /**
@@ -185,9 +191,10 @@ function toIntervals(index: Index, range: AnyRange): Bounds[] {
  * Treats a missing value like any other, so that an operator can browse its rows.
  *
  * @throws {TypeError} If a bound is invalid.
+ * @throws {HandlerError} If it is too long.
  */
 export function toIndexBounds(
-  { id, on }: Pick<Index, "id" | "on">,
+  { id, name, on }: Index,
   { after, from, prefix, reverse, to }: AnyRange,
 ): Bounds {
   const action = `Cannot use the index ${id}`;
@@ -196,7 +203,7 @@ export function toIndexBounds(
     if (Array.isArray(values) && values.length <= on.length) {
       let bound = "t";
       for (const value of values) bound += encodeValue(id, value);
-      return bound;
+      return checkLength({ id, name }, bound);
     }
     throw new TypeError(
       `${action}: each bound must be an array of at most ${on.length} values`,
@@ -232,9 +239,15 @@ function formatPosition(entry: string): string {
   return position;
 }
 
+/** An entry holds the values and a key, and an escape has up to six characters. */
+const MAX_POSITION_LENGTH = 6 * 2 * (MAX_KEY_LENGTH + 2);
+
 /** @throws {HandlerError} Not a bug, because a position comes from a caller. */
 function parsePosition(action: string, position: unknown): string {
-  if (typeof position !== "string" || !/^t[\w.~-]+$/.test(position)) {
+  if (
+    typeof position !== "string" || position.length > MAX_POSITION_LENGTH ||
+    !/^t[\w.~-]+$/.test(position)
+  ) {
     const message = `${action}: after is not a position from entries()`;
     throw new HandlerError("invalidPosition", message);
   }

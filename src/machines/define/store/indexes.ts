@@ -84,7 +84,7 @@ export function encodeValue(id: string, value: unknown): string {
  * @throws {TypeError} If a value has the wrong type.
  */
 export function encodeValues(index: Index, key: string, row: unknown): string {
-  const { id, name, on } = index;
+  const { id, on } = index;
   let parts: string[] | undefined;
   let values = "t";
   for (const at of on) {
@@ -92,9 +92,17 @@ export function encodeValues(index: Index, key: string, row: unknown): string {
       ? encodeValue(id, Object(row)[at])
       : (parts ??= splitKey(key))[at] ?? MISSING;
   }
+  return checkLength(index, values);
+}
+
+/** @throws {HandlerError} If the encoded values of a row or a bound are too long. */
+export function checkLength(
+  { id, name }: Pick<Index, "id" | "name">,
+  values: string,
+): string {
   if (values.length <= MAX_KEY_LENGTH + 2) return values;
   const message =
-    `Cannot use the index ${id}: a row's values have more than ${MAX_KEY_LENGTH} characters`;
+    `Cannot use the index ${id}: the values have more than ${MAX_KEY_LENGTH} characters`;
   throw new HandlerError("tooLong", message, { index: name });
 }
 

@@ -283,8 +283,8 @@ function decodeWord(sortKey: string, start: number): number {
 
 /** Returns the first sort key after all those with a prefix, if there is one. */
 export function afterPrefix(prefix: string): string | null {
-  const rest = prefix.replace(/\uffff+$/, "");
-  if (rest === "") return null;
-  const last = rest.charCodeAt(rest.length - 1);
-  return rest.slice(0, -1) + String.fromCharCode(last + 1);
+  let at = prefix.length - 1;
+  while (prefix[at] === "\uffff") at--;
+  if (at < 0) return null;
+  return prefix.slice(0, at) + String.fromCharCode(prefix.charCodeAt(at) + 1);
 }

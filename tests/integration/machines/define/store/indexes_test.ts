@@ -222,7 +222,7 @@ describe("An index", () => {
       assertEquals(index.count({ prefix: ["ne"] }), 0);
       const [, , position] = present(index.first());
       assertEquals(encodeURIComponent(position), position);
-      assertEquals(mails.index("byTo").get("a", "x".repeat(9_000)), undefined);
+      assertEquals(mails.index("byTo").get("a", "x".repeat(1_900)), undefined);
       // A position comes from a caller, who must not reach another tenant with it.
       for (const after of ["t-", "tsa", "t~1ekf~"]) {
         for (const reverse of [false, true]) {
@@ -396,6 +396,17 @@ describe("An index", () => {
   it("names itself when it refuses a value or a lookup", () => {
     const leader = new Leader(release());
     const mistakes: [code: string, Work][] = [
+      ["tooLong", (it) => it.index("byTo").get("a", "\uffff".repeat(2_000))],
+      ...["prefix", "from", "to"].map((bound): [string, Work] => [
+        "tooLong",
+        (it) =>
+          it.index("byTo").count({ prefix: [], [bound]: ["x".repeat(2_000)] }),
+      ]),
+      [
+        "invalidPosition",
+        (it) =>
+          it.index("byTo").first({ prefix: [], after: "t".repeat(30_000) }),
+      ],
       ["tooLong", (mails) => mails.set(["a", 1], mail("x".repeat(2_000)))],
       ["TypeError", (mails) => mails.set(["a", 1], mail([] as never))],
       ["TypeError", (mails) => mails.set(["a", 1], mail(NaN as never))],
