@@ -48,7 +48,7 @@ function startMember(id: number, settings: Settings) {
   const needsScheme = transport === "websocket" && !settings.raft.includes("/");
   const raft = needsScheme ? `ws://${settings.raft}` : settings.raft;
   const shift = (first: string, id: number) =>
-    first.replace(/\d+$/, (port) => `${Number(port) + id - 1}`);
+    first.replace(/(?<!\d)\d+$/, (port) => `${Number(port) + id - 1}`);
 
   const args = [
     ...ownArguments(),

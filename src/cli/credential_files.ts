@@ -37,7 +37,7 @@ export function normalizeCertificates(text = ""): string {
 
 /** Returns the one or two lines of a file. */
 export function parseLines(text: string): readonly string[] {
-  const lines = text.trim().split(/\s*\n\s*/);
+  const lines = text.trim().split(/\n\s*/).map((line) => line.trimEnd());
   if (text.trim() !== "" && lines.length <= 2) return lines;
   throw new Error(
     `The file has ${

@@ -211,5 +211,5 @@ export class Reporter {
  * reveal where the server stores its data.
  */
 function withoutFolders(message: string): string {
-  return message.replace(/[^\s"']*\/(?=[^\s"'/])/g, "");
+  return message.replace(/(?<![^\s"'])[^\s"']*\/(?=[^\s"'/])/g, "");
 }
