@@ -21,8 +21,10 @@ export type Control = "begin" | "commit" | "rollback";
 export function* splitSql(sql: string): Generator<[string, string[]]> {
   let tokens: string[] = [];
   let start = 0;
+  // Cached, because a trigger can have both a long name and many semicolons.
+  let isTrigger = false;
   const isInTrigger = () =>
-    TRIGGER.test(tokens.slice(0, 4).join(" ")) &&
+    (isTrigger ||= TRIGGER.test(tokens.slice(0, 4).join(" "))) &&
     tokens.slice(-2).join("").toUpperCase() !== ";END";
   for (const { 1: token, index } of sql.matchAll(TOKEN)) {
     if (token === undefined) continue;
@@ -31,6 +33,7 @@ export function* splitSql(sql: string): Generator<[string, string[]]> {
     else if (tokens.length > 0) {
       yield [sql.slice(start, index), tokens];
       tokens = [];
+      isTrigger = false;
     }
   }
   if (tokens.length > 0) yield [sql.slice(start), tokens];

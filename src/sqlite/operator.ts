@@ -23,7 +23,7 @@ const DUMP_START = ["PRAGMA foreign_keys=OFF", "BEGIN TRANSACTION"];
 const DUMP_REST =
   /^(?:CREATE|INSERT INTO|ANALYZE|BEGIN|COMMIT|PRAGMA writable_|DELETE FROM sqlite_)/;
 const VIRTUAL_TABLE =
-  /^INSERT INTO sqlite_\w+\(type,name,tbl_name,rootpage,sql\)VALUES\('table','(.*?)','\1',0,'(CREATE VIRTUAL TABLE .*)'\)$/s;
+  /^INSERT INTO sqlite_\w+\(type,name,tbl_name,rootpage,sql\)VALUES\('table','([^']*(?:''[^']*)*)','\1',0,'(CREATE VIRTUAL TABLE .*)'\)$/s;
 const UNNEEDED =
   /^PRAGMA writable_schema=O(?:N|FF)$|^CREATE TABLE IF NOT EXISTS sqlite_sequence\(/;
 /** SQLite creates these tables only if the schema or its build uses them. */
