@@ -364,8 +364,7 @@ function toPlainParser<T>(schema: Schema<T>): (input: unknown) => T {
     const result = refusePromise(schema["~standard"].validate(input));
     if (result.issues === undefined) return result.value;
     const { issues } = result;
-    const message = issues.map(describeIssue).join("; ");
-    throw Object.assign(new TypeError(message), { issues });
+    throw Object.assign(new TypeError(describeIssues(issues)), { issues });
   };
 }
 
@@ -387,7 +386,7 @@ export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
 export function describeRefusal(cause: unknown): string {
   return isInstance(cause, Error) && "issues" in cause &&
       Array.isArray(cause.issues)
-    ? cause.issues.slice(0, 3).map(describeIssue).join("; ")
+    ? describeIssues(cause.issues)
     : messageOf(cause);
 }
 
@@ -412,8 +411,12 @@ export function listIssues(cause: unknown): InputIssue[] | undefined {
   return listed;
 }
 
-/** Describes one issue of a schema, with its path. */
-export function describeIssue({ message, path = [] }: StandardIssue): string {
+/** Describes only the first issues, because each path can repeat a long key. */
+export function describeIssues(issues: readonly StandardIssue[]): string {
+  return issues.slice(0, 3).map(describeIssue).join("; ");
+}
+
+function describeIssue({ message, path = [] }: StandardIssue): string {
   const keys = path.map((part) =>
     String(typeof part === "object" ? part.key : part)
   );
