@@ -178,6 +178,8 @@ export class Reading {
       if (isFound) count += 1;
     }
     if (limit === 0 || isPast) return;
+    // Nested transactions can have thousands of both writes and ranges.
+    this.visits += written.size;
     for (const [sortKey, bytes] of written) {
       if (!contains(range, sortKey)) continue;
       this.visit(sortKey, sortKey.length + (keysOnly ? 0 : bytes) + ITEM_BYTES);

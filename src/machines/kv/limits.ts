@@ -59,8 +59,9 @@ export const KV_LIMITS = {
   /**
    * Maximum number of keys and past changes that the comparisons and ranges of
    * one transaction visit. A key counts once for each 256 bytes or part of
-   * them, and each KiB of compared values counts as one more. This bounds how
-   * long a transaction blocks the members. Must never change.
+   * them, and each KiB of compared values counts as one more. A range also
+   * visits the transaction's earlier writes. This bounds how long a transaction
+   * blocks the members. Must never change.
    */
   maxTxnVisits: 200_000,
 

@@ -57,10 +57,12 @@ function choose(reading: Reading, txn: KvTxn): Branch {
   return { type: "branch", succeeded, steps };
 }
 
-function flatten({ steps }: Branch): Step[] {
-  return steps.flatMap((step) =>
-    step.type === "branch" ? flatten(step) : [step]
-  );
+function flatten({ steps }: Branch, all: Step[] = []): Step[] {
+  for (const step of steps) {
+    if (step.type === "branch") flatten(step, all);
+    else all.push(step);
+  }
+  return all;
 }
 
 /** Returns the first result that is not `undefined`. */

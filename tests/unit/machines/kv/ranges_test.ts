@@ -189,6 +189,20 @@ describe("nested transactions of KvMachine", () => {
     assertEquals(store.keys("", null), ["b", "c"]);
   });
 
+  it("count each earlier write as a visit of a range", () => {
+    const nest = (count: number, make: (key: string) => KvOperation) =>
+      Array.from({ length: count }, (_, outer): KvOperation => ({
+        type: "txn",
+        then: Array.from({ length: 100 }, (_, at) => make(`${outer}/${at}`)),
+      }));
+    const writes = nest(5, (key) => ({ type: "delete", key }));
+    for (const [count, expected] of [[4, "txn"], [5, "tooLarge"]] as const) {
+      const reads = nest(count, () => ({ type: "range", key: "z" }));
+      const then = [...writes, ...reads];
+      assertEquals(new Store().txn(...then).type, expected);
+    }
+  });
+
   it("change nothing if they would visit too many keys", () => {
     const store = new Store();
     const keys = Array.from(

@@ -61,8 +61,8 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/machines/kv/txn_test.ts"],
     patches: [{
       file: "src/machines/kv/txn.ts",
-      find: `? flatten(step) : [step]`,
-      replace: `? [] : [step]`,
+      find: `flatten(step, all);`,
+      replace: `flatten(step);`,
     }],
   },
 ];
