@@ -149,6 +149,6 @@ function addWeight(sum: number, change: KvChange): number {
 
 /** Returns a lease with its sorted keys, omitting reserved ones. */
 export function toLeaseItem({ id, keys, ttlMs }: Lease): KvLeaseItem {
-  const all = [...keys].sort().map(fromSortKey);
+  const all = keys.map(fromSortKey);
   return { lease: id, ttlMs, keys: all.filter((key) => !isReserved(key)) };
 }

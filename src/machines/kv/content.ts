@@ -81,8 +81,8 @@ export class Content {
       if (lease === 0) continue;
       const keys = this.leases.get(lease)?.keys;
       if (keys === undefined) return { type: "noSuchLease", lease };
-      if (keys.has(toSortKey(key))) continue;
-      const size = (sizes.get(lease) ?? keys.size) + 1;
+      if (this.store.get(toSortKey(key))?.lease === lease) continue;
+      const size = (sizes.get(lease) ?? keys.length) + 1;
       if (size > KV_LIMITS.maxLeaseKeys) return { type: "leaseFull", lease };
       sizes.set(lease, size);
     }

@@ -7,6 +7,7 @@
  * @module
  */
 import { hashInteger, hashInteger64, hashText } from "../../codec/hash.ts";
+import { bisect } from "../../util/search.ts";
 import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
 /**
@@ -33,8 +34,11 @@ export interface Lease {
    * no-op if the lease was renewed in the meantime.
    */
   renewals: number;
-  /** The keys that belong to the lease, as sort keys (see `key_order.ts`). */
-  readonly keys: Set<string>;
+  /**
+   * The sort keys that belong to the lease, in order. In a `Set`, keys of 16 KiB
+   * or more would collide, because V8 hashes only their length.
+   */
+  readonly keys: string[];
   /** The lock that the lease holds or waits for. */
   lock: Lock | undefined;
   /**
@@ -162,7 +166,7 @@ export class Leases {
       id,
       ttlMs,
       renewals,
-      keys: new Set(),
+      keys: [],
       lock: undefined,
       isWaiting: false,
       expiresAt: undefined,
@@ -200,8 +204,11 @@ export class Leases {
   /** Moves a key from one lease to another. 0 means no lease. */
   move(sortKey: string, from: KvLeaseId, to: KvLeaseId): void {
     if (from === to) return;
-    this.#leases.get(from)?.keys.delete(sortKey);
-    this.#leases.get(to)?.keys.add(sortKey);
+    const isBefore = (key: string) => key < sortKey;
+    const source = this.#leases.get(from)?.keys;
+    const target = this.#leases.get(to)?.keys;
+    source?.splice(bisect(source, isBefore), 1);
+    target?.splice(bisect(target, isBefore), 0, sortKey);
   }
 
   /** Adds a client to the queue of a lock. Returns the lock. */
@@ -292,7 +299,7 @@ export class Leases {
       const { expiresAt = Infinity, keys } = lease;
       this.#earliest = Math.min(this.#earliest, expiresAt);
       if (expiresAt > this.#cutoff) continue;
-      size += 1 + keys.size;
+      size += 1 + keys.length;
       this.#hasBacklog = size > STEP_SIZE && this.#ending.size > 0;
       if (this.#hasBacklog) return;
       this.#ending.add(lease);

@@ -25,8 +25,8 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/machines/kv/model_test.ts"],
     patches: [{
       file: "src/machines/kv/leases.ts",
-      find: `this.#leases.get(from)?.keys.delete(sortKey);`,
-      replace: `if (to === 0) this.#leases.get(from)?.keys.delete(sortKey);`,
+      find: `source?.splice(bisect(source, isBefore), 1);`,
+      replace: `if (to === 0) source?.splice(bisect(source, isBefore), 1);`,
     }],
   },
   {
