@@ -36,6 +36,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "docs:reference": denoRun("tools/reference/main.ts", "--check"),
   "docs:etcd": denoRun("contrib/etcd/docs/generate.ts", "--check"),
   "docs:lint": denoRun("tools/doc_lint.ts"),
+  "regexps": [deno, "test", "-A", "--no-check", config, "tools/regexp_lint.ts"],
   "format": [deno, "fmt", "--check"],
 };
 
