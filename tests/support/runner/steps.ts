@@ -184,6 +184,7 @@ export const STEPS: readonly Step[] = [
       `--seed ${seed} --frames 40000 --connections 1000`,
       `--seed ${seed} --frames 4000 --connections 400 --transport websocket --runtime workerd`,
       `--seed ${seed} --routes`,
+      "--growth",
     ],
   }),
   campaign({

@@ -12,6 +12,7 @@ import { Worker } from "node:worker_threads";
 import { requires } from "../../support/requires.ts";
 import { isTransport } from "../../support/e2e/examples/kv/cluster.ts";
 import { buildProgram, isForm } from "../../support/e2e/examples/kv/program.ts";
+import { checkGrowth } from "./growth.ts";
 import { runHostile } from "./hostile.ts";
 import { startObject } from "./object_member.ts";
 import { attackRoutes } from "./routes.ts";
@@ -19,9 +20,10 @@ import type { Work } from "./thread.ts";
 
 const USAGE = `deno task verify hostile -- [--runtime deno|bun|node|exe|workerd]
   [--transport tcp|http|websocket] [--tls] [--frames N] [--rate FRAMES_PER_SECOND]
-  [--connections N] [--seed N] [--routes]
+  [--connections N] [--seed N] [--routes] [--growth [--only NAME]]
 
 --routes attacks rpcApp and the data routes instead, on deno, bun or node.
+--growth checks instead that the cost of a value is linear in its size, on deno.
 --runtime workerd needs --transport websocket. It attacks a witness in a Durable
 Object beside two servers on Deno. --tls is only for tcp and http.`;
 
@@ -37,6 +39,12 @@ async function inThread<T>(work: Work): Promise<T> {
   }
 }
 
+/** Returns the exit code. */
+function report(violations: readonly string[]): number {
+  for (const it of violations) console.error(`violation: ${it}`);
+  return violations.length === 0 ? 0 : 1;
+}
+
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
@@ -48,6 +56,8 @@ async function main(): Promise<number> {
       connections: { type: "string", default: "10000" },
       seed: { type: "string", default: `${Date.now() % 1_000_000}` },
       routes: { type: "boolean", default: false },
+      growth: { type: "boolean", default: false },
+      only: { type: "string" },
       help: { type: "boolean", default: false },
     },
   });
@@ -68,12 +78,11 @@ async function main(): Promise<number> {
     console.error(USAGE);
     return values.help ? 0 : 2;
   }
+  if (values.growth) return report(await checkGrowth(values.only));
   if (values.routes) {
     if (hasObject || form === "exe") throw new Error(USAGE);
     console.log(`runtime ${runtime}, seed ${seed}`);
-    const violations = await attackRoutes(form, seed);
-    for (const it of violations) console.error(`violation: ${it}`);
-    return violations.length === 0 ? 0 : 1;
+    return report(await attackRoutes(form, seed));
   }
   if (hasObject && requires("procps").skip) return 1;
   const security = values.tls ? " with TLS" : "";
