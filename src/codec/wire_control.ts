@@ -10,12 +10,6 @@ import { struct } from "./struct.ts";
 import { bytes, snapshotMeta } from "./wire_messages.ts";
 
 /**
- * Payload of an unsolicited pong, which reports that the peer is still
- * receiving the frames ahead of the next ping.
- */
-export const RECEIVING = 1;
-
-/**
  * Payload of the ping that precedes closing an idle connection, and of its
  * pong. Unlike other pongs, this one identifies its ping, and so proves that
  * all earlier frames were delivered.
@@ -61,7 +55,7 @@ export const CONTROL_FRAMES = {
   address: struct({ address }, HANDSHAKE),
 
   ping: z.literal([0, IDLE]),
-  pong: z.literal([0, RECEIVING, IDLE]),
+  pong: z.literal([0, IDLE]),
 
   /** Announces a snapshot. `SnapshotTransfer` explains the fields. */
   snapshotStart: struct({

@@ -12,6 +12,9 @@ import type { Envelope } from "./transport.ts";
 /** Bytes added to the payload size of each envelope. */
 const OVERHEAD_BYTES = 32;
 
+/** The lowest throughput at which a connection counts as working. */
+export const MIN_BYTES_PER_MS = 20;
+
 /** Returns false for host-to-host requests and responses. */
 export function isForMember(envelope: Envelope): envelope is Envelope<Message> {
   return envelope.message.type !== "host";
@@ -36,12 +39,19 @@ export function envelopesBytes(envelopes: readonly Envelope[]): number {
 }
 
 /**
- * Returns true for an unordered envelope without payload, such as a heartbeat
- * or a vote.
+ * Returns true for a small message that may overtake data, such as a heartbeat or
+ * a vote. Even an empty append must keep its place, or it would be rejected.
  */
-export function isUrgent(envelope: Envelope): boolean {
-  return envelope.isOrdered !== true &&
-    envelopeBytes(envelope) === OVERHEAD_BYTES;
+export function isUrgent({ isOrdered, message }: Envelope): boolean {
+  switch (message.type) {
+    case "appendEntries":
+    case "propose":
+    case "proposeResponse":
+    case "host":
+      return false;
+    default:
+      return isOrdered !== true;
+  }
 }
 
 /** Returns `undefined` for a release that has passed its check. */

@@ -1,6 +1,6 @@
 /**
- * Flow control. Limits the appends to one member: how many are in flight, how
- * large they are, and when the leader may send the same entries again.
+ * Flow control. Limits the appends to one member: how many are in flight, and how
+ * large they are.
  *
  * @module
  */
@@ -170,93 +170,5 @@ export class BatchSize {
   /** Called when appends in flight will not be acknowledged. */
   forget(): void {
     this.#cutAt = 0;
-  }
-}
-
-/**
- * Limits of the estimated speed of a connection, in bytes per tick. With ticks
- * of 50 ms, they are 40 Mbit/s and 2.5 Mbit/s.
- */
-const MAX_BYTES_PER_TICK = 256 << 10;
-const MIN_BYTES_PER_TICK = 16 << 10;
-
-/**
- * Estimates whether large appends are still in transit to a follower. Small
- * messages can overtake them, so the response to a later message does not prove
- * that they are lost, and retransmitting too early could saturate the
- * connection. Has no effect if `adaptiveFlow` is off.
- *
- * The estimated bandwidth halves with each retransmission, and grows by a
- * quarter when entries arrive earlier than expected.
- */
-export class Delivery {
-  /** Bytes of entries that may still be in transit. */
-  bytes = 0;
-  /**
-   * Whether the follower has rejected an append because it lacks earlier
-   * entries. Later entries cannot fill the gap, so they do not add to `bytes`.
-   */
-  hasGap = false;
-  /** Index of the last entry that was sent. */
-  #lastIndex = 0;
-  #bytesPerTick: number;
-  readonly #maxBytesPerTick: number;
-
-  constructor(config: CoreConfig) {
-    const { adaptiveFlow } = resolveProfile(config);
-    this.#maxBytesPerTick = adaptiveFlow ? MAX_BYTES_PER_TICK : Infinity;
-    this.#bytesPerTick = this.#maxBytesPerTick;
-  }
-
-  /** Called when `count` entries from `first` on are sent. */
-  sent(first: LogIndex, count: number, bytes: number): void {
-    if (count === 0) return;
-    if (!this.hasGap) this.bytes += bytes;
-    if (first <= this.#lastIndex) {
-      this.#bytesPerTick = Math.max(this.#bytesPerTick / 2, MIN_BYTES_PER_TICK);
-    }
-    this.#lastIndex = first + count - 1;
-  }
-
-  /**
-   * Called when the transport has refused the entries after `index`. `bytes` is
-   * the size of the earlier entries that may still be in transit.
-   */
-  unsent(index: LogIndex, bytes: number): void {
-    this.bytes = Math.min(this.bytes, bytes);
-    this.#lastIndex = Math.min(this.#lastIndex, index);
-  }
-
-  /** Records an acknowledgement, after which `bytes` may remain in transit. */
-  arrived(bytes: number): void {
-    if (this.isPending) {
-      const faster = 1.25 * this.#bytesPerTick;
-      this.#bytesPerTick = Math.min(faster, this.#maxBytesPerTick);
-    }
-    this.restart(bytes);
-  }
-
-  /** Resets the estimate to `bytes` in transit. */
-  restart(bytes: number): void {
-    this.bytes = bytes;
-    this.hasGap = false;
-  }
-
-  /**
-   * Records that nothing is in transit, so that the next retransmission is not
-   * blamed on a slow connection.
-   */
-  forget(): void {
-    this.restart(0);
-    this.#lastIndex = 0;
-  }
-
-  /** Whether it is too early to retransmit. */
-  get isPending(): boolean {
-    return this.bytes >= this.#bytesPerTick;
-  }
-
-  tick(): void {
-    this.bytes = Math.max(0, this.bytes - this.#bytesPerTick);
   }
 }

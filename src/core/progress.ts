@@ -5,7 +5,7 @@
  * @module
  */
 import type { CoreConfig } from "./config.ts";
-import { BatchSize, Delivery, Inflights } from "./flow.ts";
+import { BatchSize, Inflights } from "./flow.ts";
 import { assertInvariant } from "./invariant.ts";
 import { Milestones } from "./milestones.ts";
 import type { LogIndex } from "./types.ts";
@@ -64,8 +64,6 @@ export class Progress {
   readonly inflights: Inflights;
   /** Maximum size of an append. */
   readonly batch: BatchSize;
-  /** Estimates whether large appends are still in transit. */
-  readonly delivery: Delivery;
   /**
    * Whether the member has lost entries that it had acknowledged (H80).
    *
@@ -116,7 +114,6 @@ export class Progress {
       options.config.maxInflightBytes,
     );
     this.batch = new BatchSize(options.config);
-    this.delivery = new Delivery(options.config);
   }
 
   /**
@@ -155,7 +152,6 @@ export class Progress {
     const isDenial = this.state === "probe" && rejected > 0 &&
       rejected === this.matchIndex && this.nextIndex === rejected + 1;
     if (!isDenial) return false;
-    this.delivery.forget();
     if (this.loss === "none") this.loss = "suspected";
     else if (isRecheck) this.loss = "proven";
     this.flowPaused = true;
@@ -225,14 +221,11 @@ export class Progress {
     );
     this.sentCommit = Math.min(this.sentCommit, this.nextIndex - 1);
     this.flowPaused = false;
-    // Nothing is in transit: the rejected append was the only one sent.
-    this.delivery.forget();
     return true;
   }
 
   /** Records that an append with this many entries and bytes was sent. */
   sentEntries(count: number, bytes: number): void {
-    this.delivery.sent(this.nextIndex, count, bytes);
     if (this.state === "replicate") {
       if (count > 0) {
         this.nextIndex += count;
@@ -257,7 +250,6 @@ export class Progress {
     this.sentCommit = Math.min(this.sentCommit, this.matchIndex);
     this.flowPaused = true;
     this.inflights.freeAfter(last);
-    this.delivery.unsent(last, this.inflights.bytes);
     this.batch.shrink();
   }
 
@@ -276,7 +268,6 @@ export class Progress {
     this.state = state;
     this.inflights.reset();
     this.batch.forget();
-    this.delivery.restart(0);
     this.loadId = 0;
   }
 }

@@ -30,6 +30,12 @@ import {
 } from "./types.ts";
 
 /**
+ * A probe is repeated at each heartbeat until it is answered, so it leaves out
+ * entries that would fill a slow link with copies.
+ */
+const MAX_PROBE_BYTES = 1 << 10;
+
+/**
  * Appends commands to the leader's log and sends them to the followers. Either
  * all or none are appended.
  *
@@ -102,6 +108,14 @@ export function maybeSendAppend(
     ? { entries: [], bytes: 0 }
     : log.entriesFrom(progress.nextIndex, progress.batch.bytes);
   if (slice === "compacted") return maybeSendSnapshot(raft, to, progress);
+  // A member that has lost its log leaves `probe` only by storing entries.
+  const isProbe = progress.state === "probe" && !progress.lostLog &&
+    raft.profile.adaptiveFlow;
+  if (isProbe && (slice === "evicted" || slice.bytes > MAX_PROBE_BYTES)) {
+    sendAppend(raft, to, progress, [], 0);
+    progress.flowPaused = true;
+    return true;
+  }
   if (slice === "evicted") {
     requestLoad(raft, to, progress);
     return false;
@@ -282,10 +296,7 @@ function maybeSendSnapshot(
 /** See `RawNode.reportUnreachable`. */
 export function reportUnreachable(raft: Raft, peer: MemberId): void {
   const progress = raft.tracker.progress.get(peer);
-  if (raft.role !== "leader" || progress === undefined) return;
-  // Whatever was in transit is lost.
-  progress.delivery.forget();
-  if (progress.state !== "replicate") return;
+  if (raft.role !== "leader" || progress?.state !== "replicate") return;
   progress.batch.shrink();
   progress.becomeProbe();
 }
@@ -367,11 +378,6 @@ function handleRejection(
     progress.newestAtDenial = raft.log.lastIndex;
     return;
   }
-  // The rejected append may have overtaken the entries that the member lacks.
-  if (progress.state === "replicate" && progress.delivery.isPending) {
-    progress.delivery.hasGap = true;
-    return;
-  }
   // Skip all entries with terms that the follower cannot have.
   const probe = hintTerm > 0
     ? raft.log.runs.findConflictByTerm(hintIndex, hintTerm).index
@@ -398,11 +404,9 @@ function handleAcknowledgement(
   progress.loss = "none";
   progress.batch.acknowledged(index);
   if (progress.state === "probe") {
-    progress.delivery.arrived(0);
     progress.becomeReplicate();
   } else if (progress.state === "replicate") {
     progress.inflights.freeThrough(index);
-    progress.delivery.arrived(progress.inflights.bytes);
   } else if (progress.matchIndex + 1 >= raft.log.firstIndex) {
     progress.becomeReplicate();
   }
@@ -453,7 +457,6 @@ export function handleHeartbeatResponse(
   message: HeartbeatResponse,
 ): void {
   progress.recentActive = true;
-  if (progress.state === "probe" && progress.delivery.isPending) return;
   progress.flowPaused = false;
   if (progress.matchIndex < raft.log.lastIndex || progress.state === "probe") {
     maybeSendAppend(raft, message.from, "always");

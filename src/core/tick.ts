@@ -14,11 +14,7 @@ import { maybeLeaveJoint, maybePromote } from "./membership.ts";
 import { maybeQuiesce, ping } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import { beginRound } from "./reads.ts";
-import {
-  afterCommit,
-  reportUnreachable,
-  sendToWitnesses,
-} from "./replication.ts";
+import { afterCommit, sendToWitnesses } from "./replication.ts";
 import { tickHandOver, tickStall } from "./transfer.ts";
 
 /**
@@ -89,19 +85,13 @@ function tickLeader(raft: Raft): void {
  * Steps down if the leader has not heard from a quorum since the last check.
  */
 function checkQuorum(raft: Raft): void {
-  const { config, profile } = raft;
-  if (!config.checkQuorum) return;
+  if (!raft.config.checkQuorum) return;
   if (!raft.tracker.quorumActive(raft.id)) {
     raft.becomeFollower(raft.term, null);
     return;
   }
   for (const [id, progress] of raft.tracker.progress) {
-    if (id === raft.id) continue;
-    if (!progress.recentActive && profile.adaptiveFlow) {
-      // Fall back to probing, since appends may be getting lost.
-      reportUnreachable(raft, id);
-    }
-    progress.recentActive = false;
+    if (id !== raft.id) progress.recentActive = false;
   }
 }
 
@@ -115,8 +105,7 @@ function tickMembers(raft: Raft): void {
   for (const id of tracker.members) {
     const progress = tracker.progress.get(id);
     if (id === raft.id || progress === undefined) continue;
-    const { delivery, matchIndex, catchUp } = progress;
-    delivery.tick();
+    const { matchIndex, catchUp } = progress;
     catchUp.tick(matchIndex, log.lastIndex, config.electionTicks);
   }
   // Witnesses get an entry only after all up-to-date data voters have it, so

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { MIN_BYTES_PER_MS } from "../../src/contracts/envelopes.ts";
 import {
   isRaftError,
   messageOf,
@@ -16,7 +17,7 @@ import {
   FRAME_KIND,
   MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
-import { type Hello, IDLE, RECEIVING } from "../../src/codec/wire_control.ts";
+import { type Hello, IDLE } from "../../src/codec/wire_control.ts";
 import { LinkBreaks } from "../../src/contracts/link_breaks.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import { receiveSnapshot } from "./bulk.ts";
@@ -33,7 +34,6 @@ import {
   type SecretChannels,
   WrongSecretError,
 } from "./secret.ts";
-import { MIN_BYTES_PER_MS } from "./timing.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {
@@ -49,7 +49,6 @@ import type { LinkConfig } from "./options.ts";
 
 const PONG = encodeControlFrame("pong", 0);
 const IDLE_PONG = encodeControlFrame("pong", IDLE);
-const PROGRESS = encodeControlFrame("pong", RECEIVING);
 
 /** A frame of this size carries data, and not just heartbeats. */
 const PROGRESS_BYTES = 16 << 10;
@@ -402,9 +401,9 @@ export class Inbound {
     for (;;) {
       const frame = reader.poll();
       if (frame === undefined) {
+        this.#confirm(connection);
         if (!await reader.fill() || this.#closed) return;
         connection.silentSweeps = 0;
-        this.#confirm(connection);
       } else {
         this.#noteProgress(connection, hello, frame);
         this.#handleFrame(connection, hello, frame);
@@ -458,8 +457,8 @@ export class Inbound {
    */
   #confirm(connection: Connection): void {
     const { clock, keepaliveMs } = this.#context.config;
-    const isLate = clock.now() - connection.respondedAtMs > 2 * keepaliveMs;
-    if (isLate) this.#respond(connection, PROGRESS);
+    const isLate = clock.now() - connection.respondedAtMs > keepaliveMs;
+    if (isLate) this.#respond(connection, PONG);
   }
 
   #respond(connection: Connection, frame: Uint8Array): void {

@@ -16,7 +16,8 @@ import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
 import { Inbound } from "./inbound.ts";
 import type { LinkConfig } from "./options.ts";
-import { type LinkContext, OutboundLink } from "./outbound.ts";
+import type { LinkContext } from "./outbound.ts";
+import { PeerLink } from "./peer_link.ts";
 import { type FindIps, resolveHosts } from "./resolve.ts";
 import { SecretChannels } from "./secret.ts";
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
@@ -65,7 +66,7 @@ export class LinkTransport implements Transport {
    * Outbound links by address. Links to unreachable peers are removed when they
    * give up, because unknown hosts can claim any address (H126).
    */
-  readonly #links = new Map<string, OutboundLink>();
+  readonly #links = new Map<string, PeerLink>();
   /** Aborted by `close`. */
   readonly #closing = new AbortController();
   /** Outbound snapshots and calls of `resolve`. `close` waits for them. */
@@ -160,7 +161,13 @@ export class LinkTransport implements Transport {
     if (started === undefined || this.#closed !== undefined) return false;
     let link = this.#links.get(address);
     if (link === undefined) {
-      link = new OutboundLink(address, started.context);
+      link = new PeerLink(address, started.context, {
+        onState: (state) => this.#peerState(address, state),
+        onEnd: () => {
+          this.#links.delete(address);
+          started.inbound.scheduleSweeps();
+        },
+      });
       this.#links.set(address, link);
       started.inbound.scheduleSweeps();
     }
@@ -255,13 +262,8 @@ export class LinkTransport implements Transport {
       budget,
       tasks,
       secretChannels: this.#secretChannels,
-      peerState: (address, state) => this.#peerState(address, state),
-      gaveUp: (address, link) => {
-        if (this.#links.get(address) === link) this.#links.delete(address);
-        inbound.scheduleSweeps();
-      },
     };
-    const inbound: Inbound = new Inbound({
+    const inbound = new Inbound({
       ...context,
       handler,
       contact: (address) => this.#links.get(address)?.contact(),
@@ -355,7 +357,6 @@ export class LinkTransport implements Transport {
     // have ended.
     await listening.close();
     await this.#sockets.credentials?.settled();
-    this.#links.clear();
   }
 
   #peerState(address: string, state: PeerState): void {

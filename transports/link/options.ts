@@ -81,8 +81,8 @@ export interface LinkOptions {
      * Maximum number of bytes queued for one peer, including the current write.
      * If a frame would exceed this limit, `send` returns `false`, unless nothing
      * else waits. While the peer is known to be unreachable, the transport
-     * instead drops the oldest frames. If a connection is stalled, heartbeats and
-     * small frames use a second connection, which has its own limit of 1 MiB.
+     * instead drops the oldest frames. Heartbeats and votes have a connection of
+     * their own, with a limit of 1 MiB.
      * Must be at least `maxFrameBytes`.
      *
      * @default {32 MiB}
@@ -117,8 +117,7 @@ export interface LinkOptions {
     readonly keepaliveMs?: number | undefined;
     /**
      * Number of consecutive pings without a response after which a connection is
-     * closed. If the peer still responds on another connection, the connection is
-     * closed after six such pings.
+     * closed.
      *
      * @default {20}
      */

@@ -32,7 +32,7 @@ import { type CipherState, HandshakeState } from "./noise.ts";
 
 /**
  * A receiver sees progress only in whole records. With larger ones, a peer on a
- * link near `MIN_BYTES_PER_MS` would be reported as unreachable.
+ * slow link would be reported as unreachable.
  */
 const MAX_PAYLOAD_BYTES = 32 << 10;
 /**

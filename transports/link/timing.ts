@@ -6,9 +6,6 @@
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 
-/** Minimum throughput, below which both hosts give up on a large frame. */
-export const MIN_BYTES_PER_MS = 50;
-
 /** Exponential backoff with jitter. */
 export class Backoff {
   readonly #minMs: number;

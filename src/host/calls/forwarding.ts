@@ -13,6 +13,7 @@
  *
  * @module
  */
+import { MIN_BYTES_PER_MS } from "../../contracts/envelopes.ts";
 import type { EntryId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { type Proposal, RESEND_MS } from "./proposal.ts";
 
@@ -38,8 +39,8 @@ interface Request<R> extends Sent {
    * Some may have been settled or resent since, so check `stage` before use.
    */
   readonly proposals: readonly Proposal<R>[];
-  /** Time of the first tick after the request was sent. */
-  sentAt: number | null;
+  /** When it would have arrived on the slowest link. Set at the next tick. */
+  arrivesBy: number | null;
   /** When to stop waiting for a response. `null` unless it may be lost. */
   giveUpAt: number | null;
   /**
@@ -61,7 +62,7 @@ export class ForwardedRequests<R> {
     this.#requests.set(requestId, {
       ...sent,
       proposals,
-      sentAt: null,
+      arrivesBy: null,
       giveUpAt: null,
       mayBeSkipped: false,
     });
@@ -138,15 +139,18 @@ export class ForwardedRequests<R> {
    */
   takeOverdue(now: number): Proposal<R>[] {
     const overdue: Proposal<R>[] = [];
+    // A copy would only queue behind the requests that are still in transit.
+    let bytes = 0;
     for (const [requestId, request] of this.#requests) {
-      request.sentAt ??= now;
+      for (const proposal of request.proposals) bytes += proposal.data.length;
+      request.arrivesBy ??= now + Math.floor(bytes / MIN_BYTES_PER_MS);
       if (request.mayBeSkipped) request.giveUpAt ??= now + RESPONSE_GRACE_MS;
       if (request.giveUpAt !== null && now >= request.giveUpAt) {
         this.#requests.delete(requestId);
         for (const proposal of request.proposals) overdue.push(proposal);
         continue;
       }
-      const waitedMs = now - request.sentAt;
+      const waitedMs = now - request.arrivesBy;
       if (waitedMs < RESEND_MS) continue;
       // Keep the request, because the leader may only be slow.
       for (const proposal of request.proposals) {

@@ -1,0 +1,120 @@
+/**
+ * Sends messages to one peer over two connections, so that heartbeats and votes
+ * never wait behind data.
+ *
+ * The *data connection* carries entries and proposals in order, and its state is
+ * that of the link. The *control connection* carries the rest. It opens once the
+ * link is in use, and closes when all groups have quiesced. Whenever it is not
+ * available, the data connection carries everything.
+ *
+ * @module
+ */
+import { envelopesBytes, isUrgent } from "../../src/contracts/envelopes.ts";
+import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
+import {
+  type ConnectionEvents,
+  type LinkContext,
+  OutboundConnection,
+} from "./outbound.ts";
+
+/**
+ * Data beyond this waits for the control connection's first dial, which would take
+ * seconds on a saturated link. At 1 Mbit/s, this much delays a heartbeat by 260 ms.
+ */
+const MAX_SHARED_BYTES = 32 << 10;
+const CONTROL_IDLE_MS = 10_000;
+const CONTROL_QUEUE_BYTES = 1 << 20;
+
+export class PeerLink {
+  readonly #address: string;
+  readonly #context: LinkContext;
+  readonly #events: ConnectionEvents;
+  #data: OutboundConnection | undefined;
+  #control: OutboundConnection | undefined;
+  /** Bytes of data since the last control connection ended. */
+  #dataBytes = 0;
+
+  constructor(address: string, context: LinkContext, events: ConnectionEvents) {
+    this.#address = address;
+    this.#context = context;
+    this.#events = events;
+  }
+
+  /** See `Transport.send`. */
+  send(envelopes: readonly Envelope[]): boolean {
+    const data = this.#data ??= this.#createData();
+    const rest = envelopes.filter((envelope) => !isUrgent(envelope));
+    this.#dataBytes += envelopesBytes(rest);
+    if (!this.#control?.isResponding) {
+      if (envelopes.length > 0) this.#dialControl();
+      return data.send(envelopes);
+    }
+    // Even an empty list keeps a connection open.
+    const isUrgentQueued = this.#control.send(envelopes.filter(isUrgent));
+    const isRestQueued = data.send(rest);
+    // A proposal that will arrive must not be reported as dropped.
+    return rest.length > 0 ? isRestQueued : isUrgentQueued;
+  }
+
+  contact(): void {
+    this.#data?.contact();
+    this.#control?.contact();
+  }
+
+  suspect(reason: string): void {
+    this.#data?.suspect(reason);
+  }
+
+  close(): void {
+    this.#data?.close();
+    this.#control?.close();
+  }
+
+  #dialControl(): void {
+    if (!this.#data?.isConnected) return;
+    const isBulk = this.#dataBytes > MAX_SHARED_BYTES;
+    // With `idleMs`, links reopen often, and a Durable Object pays for each socket.
+    if (!isBulk && this.#context.config.idleMs !== undefined) return;
+    this.#control ??= this.#createControl();
+    this.#control.send([]);
+    this.#data.holdData(isBulk && this.#control.isUntried);
+  }
+
+  #createData(): OutboundConnection {
+    return new OutboundConnection(this.#address, this.#context, {
+      onState: (state) => this.#onDataState(state),
+      onEnd: () => {
+        this.#data = undefined;
+        if (this.#control === undefined) this.#events.onEnd();
+      },
+    });
+  }
+
+  #onDataState(state: PeerState): void {
+    if (this.#data?.isConnected) {
+      if (this.#dataBytes > MAX_SHARED_BYTES) this.#dialControl();
+    } else if (!this.#control?.isResponding) {
+      // One dial at a time is enough for a peer that is down.
+      this.#control?.close();
+    }
+    this.#events.onState(state);
+  }
+
+  #createControl(): OutboundConnection {
+    const { idleMs = CONTROL_IDLE_MS, maxQueueBytes } = this.#context.config;
+    const config = {
+      ...this.#context.config,
+      idleMs,
+      maxQueueBytes: Math.min(maxQueueBytes, CONTROL_QUEUE_BYTES),
+    };
+    return new OutboundConnection(this.#address, { ...this.#context, config }, {
+      onState: () => this.#data?.holdData(false),
+      onEnd: () => {
+        this.#control = undefined;
+        this.#dataBytes = 0;
+        if (this.#data === undefined) this.#events.onEnd();
+        else this.#data.holdData(false);
+      },
+    });
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * The frames that wait for one connection.
+ *
+ * @module
+ */
+import {
+  envelopeBytes,
+  envelopesBytes,
+  isUrgent,
+} from "../../src/contracts/envelopes.ts";
+import type { Envelope } from "../../src/contracts/transport.ts";
+import type { GroupId } from "../../src/core/types.ts";
+
+/** A group's share of one write ends with the message that reaches this size. */
+const SHARE_BYTES = 64 << 10;
+
+type Frame = readonly Envelope[];
+
+export class SendQueue {
+  #frames: Frame[] = [];
+  #bytes = 0;
+
+  get length(): number {
+    return this.#frames.length;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  push(frame: Frame): void {
+    this.#frames.push(frame);
+    this.#bytes += envelopesBytes(frame);
+  }
+
+  dropOldest(): void {
+    this.#bytes -= envelopesBytes(this.#frames.shift() ?? []);
+  }
+
+  clear(): void {
+    this.#frames = [];
+    this.#bytes = 0;
+  }
+
+  /**
+   * Removes the oldest messages of each group, so that one group's backlog does not
+   * hold up the others (H110).
+   */
+  takeShares(): Frame[] {
+    if (this.#bytes <= SHARE_BYTES) {
+      this.#bytes = 0;
+      return this.#frames.splice(0);
+    }
+    const shares = new Map<GroupId, number>();
+    return this.#take((envelope) => {
+      const bytes = shares.get(envelope.group) ?? 0;
+      shares.set(envelope.group, bytes + envelopeBytes(envelope));
+      return bytes < SHARE_BYTES;
+    });
+  }
+
+  takeUrgent(): Frame[] {
+    return this.#take(isUrgent);
+  }
+
+  #take(isTaken: (envelope: Envelope) => boolean): Frame[] {
+    const frames: Frame[] = [];
+    for (const frame of this.#frames.splice(0)) {
+      const taken: Envelope[] = [];
+      const left: Envelope[] = [];
+      for (const envelope of frame) {
+        (isTaken(envelope) ? taken : left).push(envelope);
+      }
+      if (taken.length > 0) frames.push(taken);
+      if (left.length > 0) this.#frames.push(left);
+      this.#bytes -= envelopesBytes(taken);
+    }
+    return frames;
+  }
+}
