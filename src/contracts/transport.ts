@@ -215,6 +215,9 @@ export interface CredentialStatus {
  *    An incomplete snapshot never looks complete to the receiver. All bytes
  *    that arrive before a connection breaks are correct.
  *
+ * Reordered appends are safe, but the leader then sends their entries again. For
+ * slow links, keep each group's appends in order, and let heartbeats bypass them.
+ *
  * **Order of calls.** `start` comes first and `close` comes last. Only
  * `checkAddress` may be called before `start`. The transport calls the
  * {@linkcode TransportHandler} only between `start` and `close`.

@@ -147,6 +147,10 @@ export class Host implements TransportHandler {
     return this.identity.address;
   }
 
+  get envelopes(): Envelope[] {
+    return this.received.flatMap(({ envelopes }) => envelopes);
+  }
+
   start(): Promise<void> {
     return this.transport.start(this.identity, this);
   }
@@ -162,12 +166,16 @@ export class Host implements TransportHandler {
 
   /** Sends a frame until it has arrived, and returns the receiver's copy. */
   async deliver(peer: Host, frame: readonly Envelope[]): Promise<unknown> {
-    const find = () => peer.received.find((it) => isSame(it.envelopes, frame));
+    // A transport may split a frame.
+    const find = () =>
+      frame.map((sent) =>
+        peer.envelopes.find((envelope) => isSame(envelope, sent))
+      );
     await eventually("the frame arrives unchanged", () => {
       this.transport.send(peer.address, frame);
-      return find() !== undefined;
+      return !find().includes(undefined);
     });
-    return find()?.envelopes;
+    return find();
   }
 
   /** All reported states of the peer at `address`, oldest first. */

@@ -74,11 +74,11 @@ const MESSAGE_CASES: TransportCases = {
     await a.connect(b);
     await a.connect(c);
     for (const frame of frames) await a.deliver(b, frame);
-    const sent = [...frames, HELLO];
-    for (const { envelopes } of b.received) {
+    const sent = [...frames, HELLO].flat();
+    for (const envelope of b.envelopes) {
       check(
-        sent.some((frame) => isSame(frame, envelopes)),
-        "a frame was delivered that was never sent",
+        sent.some((original) => isSame(original, envelope)),
+        "a message was delivered that was never sent",
       );
     }
     const strays = c.received.filter(({ envelopes }) =>

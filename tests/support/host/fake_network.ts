@@ -132,6 +132,19 @@ export class FakeNetwork {
     this.drop = () => false;
   }
 
+  /** Drops the appends to `address` that reach `index`, and all later ones. */
+  dropEntries(address: string, index: number): void {
+    this.drop = (frame) => {
+      const envelopes = frame.envelopes.filter(({ message }) =>
+        frame.to !== address || message.type !== "appendEntries" ||
+        (message.entries.at(-1)?.index ?? 0) < index
+      );
+      if (envelopes.length === frame.envelopes.length) return false;
+      this.#queue.push({ ...frame, envelopes });
+      return true;
+    };
+  }
+
   /** Sends a frame as if `from` were the verified address of its sender. */
   inject(
     from: string,

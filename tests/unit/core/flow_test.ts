@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { BatchSize, Delivery } from "../../../src/core/flow.ts";
+import { BatchSize } from "../../../src/core/flow.ts";
 import { resolveConfig } from "../../../src/core/config.ts";
 import {
   entryBytes,
@@ -49,7 +49,7 @@ function lagging(count: number): [FakeHostCluster, Timeline] {
 
 /**
  * Creates a group whose leader has just sent an entry of 4 MiB to member 3.
- * Appends with entries to member 3 do not arrive, but are added to `sent`. All
+ * Appends to member 3 do not arrive, but are added to `sent`. All
  * other messages arrive.
  */
 function sendingLargeEntry(
@@ -59,8 +59,7 @@ function sendingLargeEntry(
   cluster.elect(1);
   const sent: Message[] = [];
   cluster.drop = (m) => {
-    const isHeld = m.type === "appendEntries" && m.to === 3 &&
-      m.entries.length > 0;
+    const isHeld = m.type === "appendEntries" && m.to === 3;
     if (isHeld) sent.push(m);
     return isHeld;
   };
@@ -116,24 +115,6 @@ describe("BatchSize", () => {
   });
 });
 
-describe("Delivery", () => {
-  it("lowers its bandwidth estimate only after a retransmission", () => {
-    const delivery = new Delivery(resolveConfig({}));
-    // The follower lacks many entries, so it rejects the first probe.
-    delivery.sent(1_001, 1, 10);
-    delivery.forget();
-    for (let first = 101; first <= 1_001; first += 100) {
-      delivery.sent(first, 100, 100 * KIB);
-      delivery.arrived(0);
-    }
-    delivery.sent(1_101, 1, 200 * KIB);
-    assertEquals(delivery.isPending, false);
-    delivery.arrived(0);
-    delivery.sent(1_101, 1, 200 * KIB);
-    assertEquals(delivery.isPending, true);
-  });
-});
-
 describe("a leader's flow control", () => {
   it("starts with small appends and doubles their size while the follower accepts them", () => {
     const [cluster, time] = lagging(1_500);
@@ -174,39 +155,20 @@ describe("a leader's flow control", () => {
     assertEquals(progressOf(divergent, 2).batchBytes, 32 * KIB);
   });
 
-  it("does not retransmit a large entry that is still in transit", () => {
+  it("sends a large entry once, however long it is in transit", () => {
     for (const state of ["probe", "replicate"]) {
       const { cluster, time, sent } = sendingLargeEntry(state);
-      time.pass(10);
-      assertEquals(sent.length, 1, `sent in ${state}`);
-      cluster.drop = () => false;
-      for (const message of sent) cluster.node(3).step(message);
-      cluster.settle();
+      const arrived: Message[] = [];
+      for (let round = 0; round < 3; round++) {
+        time.pass(100);
+        for (const message of sent.splice(0)) {
+          arrived.push(message);
+          cluster.node(3).step(message);
+        }
+      }
+      assertEquals(appendSizes(arrived, 3).length, 1, `sent in ${state}`);
       assertEquals(progressOf(cluster, 3).matchIndex, 2);
     }
-  });
-
-  it("rarely retransmits large entries on a very slow connection", () => {
-    const { cluster, time, sent } = sendingLargeEntry("replicate");
-    // The connection delivers 64 KiB per tick.
-    let arrived = 0;
-    let copies = 0;
-    for (let tick = 0; tick < 2_000 && progressOf(cluster, 3).matchIndex < 9;) {
-      tick++;
-      time.pass(1);
-      const next = sent[arrived];
-      if (next === undefined || tick < 64 * (arrived + 1)) continue;
-      arrived++;
-      cluster.node(3).step(next);
-      cluster.settle();
-      copies = sent.length;
-      if (cluster.node(1).lastIndex < 9) {
-        cluster.node(1).propose([new Uint8Array(4_096 * KIB - 32)]);
-        cluster.settle();
-      }
-    }
-    assertEquals(progressOf(cluster, 3).matchIndex, 9);
-    assert(copies <= 14, `${copies} copies of 8 entries`);
   });
 
   it("sends each entry once even if the connection's queue fills up", () => {
@@ -271,7 +233,7 @@ describe("a leader's flow control", () => {
     assertEquals(progressOf(cluster, 3).matchIndex, 2);
   });
 
-  it("sends a silent follower only heartbeats and one probe (H36)", () => {
+  it("sends an unreachable follower only heartbeats and one probe (H36)", () => {
     const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
@@ -281,9 +243,7 @@ describe("a leader's flow control", () => {
       if (m.to === 3) sent.push(m);
       return m.to === 3 || m.from === 3;
     };
-    // The leader notices after a full quorum check period that member 3 is
-    // silent.
-    time.pass(20);
+    cluster.node(1).reportUnreachable(3);
     assertEquals(progressOf(cluster, 3).state, "probe");
     assertEquals(progressOf(cluster, 3).batchBytes, before / 2);
     sent.length = 0;

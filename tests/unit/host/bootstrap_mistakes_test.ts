@@ -33,14 +33,8 @@ describe("an initial member that starts late", () => {
       }
       const update = [at(3, addressOf(4))];
       await world.value(leader.changeMembership({ update }, { force: true }));
-      let appends = 0;
       // Deliver only the first entries.
-      world.network.drop = ({ to, envelopes }) =>
-        to === addressOf(4) &&
-        envelopes.some(({ message }) =>
-          message.type === "appendEntries" && message.entries.length > 0 &&
-          appends++ > 0
-        );
+      world.network.dropEntries(addressOf(4), 10);
       const late = await world.member(4, new Journal(), {
         id: 3,
         members: [at(1), at(2), ...update],

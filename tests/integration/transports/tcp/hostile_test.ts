@@ -8,7 +8,6 @@ import {
   eventually,
   Host,
 } from "../../../../src/testing/suites/transport_host.ts";
-import type { Envelope } from "../../../../src/contracts/transport.ts";
 import {
   encodeControlFrame,
   encodeFrame,
@@ -59,7 +58,11 @@ class Scene {
 
   static async open(options: TcpTransportOptions = {}): Promise<Scene> {
     // On a busy host, responses to pings can be late.
-    const good = await host({ tuning: { keepaliveMs: 2_000 } });
+    const good = await host({
+      tuning: { keepaliveMs: 2_000 },
+      // This keeps it on one connection, because the tests count them.
+      idleMs: 3_600_000,
+    });
     const scene = new Scene(await host(options), good);
     await scene.good.connect(scene.target);
     return scene;
@@ -363,55 +366,6 @@ describe("a peer of the TCP transport", () => {
     });
     await dialler.transport.close();
     await listener.close();
-  });
-
-  /**
-   * Sends the same envelopes repeatedly, until one of them has arrived on a
-   * second connection because the first one is stalled.
-   */
-  async function overtakes(envelopes: readonly Envelope[]): Promise<void> {
-    // The dialler does not close the first connection during the test.
-    const dialler = await host({ tuning: { keepaliveMs: 60_000 } });
-    const listener = await RawListener.open();
-    let first: unknown;
-    let hasOvertaken = false;
-    listener.onData = (socket, bytes) => {
-      first ??= socket;
-      // Accept the hello, but acknowledge no pings.
-      if (bytes[4] === FRAME_KIND.hello) {
-        socket.write(
-          encodeControlFrame("accept", ACCEPT),
-        );
-      } else if (socket !== first) {
-        hasOvertaken ||= bytes[4] === FRAME_KIND.messages;
-      }
-    };
-    await eventually("a frame has overtaken the others", () => {
-      dialler.transport.send(listener.address, envelopes);
-      return hasOvertaken;
-    });
-    const states = dialler.states(listener.address);
-    assertEquals(states.map(({ type }) => type), ["connected"]);
-    await dialler.transport.close();
-    await listener.close();
-  }
-
-  it("gets small frames on a second connection while the first one is stalled", () =>
-    overtakes([{ group: 1, message: SAMPLES.heartbeat }]));
-
-  it("gets any number of heartbeats on a second connection while the first one is stalled", () =>
-    overtakes(Array.from({ length: 600 }, (_, at) => ({
-      group: at + 1,
-      message: SAMPLES.heartbeat,
-    }))));
-
-  it("gets heartbeats on a second connection even if the same frame has many entries", () => {
-    const data = new Uint8Array(32 << 10);
-    const entries = [{ type: "command", term: 1, index: 8, data } as const];
-    return overtakes([
-      { group: 1, message: { ...SAMPLES.appendEntries, entries } },
-      { group: 2, message: SAMPLES.heartbeat },
-    ]);
   });
 
   it("is reported as late if it does not acknowledge three pings, and as connected when it responds again", async () => {

@@ -127,11 +127,14 @@ function ownCases({ connect }: Platform): TransportCases {
       const frames = [1, 3 << 20, 2].map((
         bytes,
       ) => [sampleAppend(1, new Uint8Array(bytes).fill(7))]);
-      for (const [at, frame] of frames.entries()) {
+      for (const frame of frames) {
+        const before = sockets.length;
         check(a.transport.send(b.address, frame), "a frame was dropped");
         await eventually(
           "the socket closes",
-          () => sockets[at]?.readyState === CLOSED,
+          () =>
+            sockets.length > before &&
+            sockets.every(({ readyState }) => readyState === CLOSED),
         );
       }
       check(

@@ -39,16 +39,18 @@ describe("an unreachable peer", () => {
       await world.advance(200);
       const sent: number[] = [];
       const held: FakeFrame[] = [];
-      // Heartbeats overtake the entries.
+      // Heartbeats overtake the appends.
       world.network.drop = (frame) => {
-        const entries = frame.to !== addressOf(peer)
-          ? []
-          : frame.envelopes.flatMap(({ message }) =>
-            message.type === "appendEntries" ? message.entries : []
-          );
-        sent.push(...entries.map(({ index }) => index));
-        if (entries.length > 0) held.push(frame);
-        return entries.length > 0;
+        const appends = frame.envelopes.map(({ message }) => message)
+          .filter((message) => message.type === "appendEntries");
+        if (frame.to !== addressOf(peer) || appends.length === 0) return false;
+        sent.push(
+          ...appends.flatMap(({ entries }) => entries).map(({ index }) =>
+            index
+          ),
+        );
+        held.push(frame);
+        return true;
       };
       await world.value(leader.propose("b".repeat(1 << 20)));
       world.network.full.add(addressOf(peer));

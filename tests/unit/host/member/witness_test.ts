@@ -148,12 +148,7 @@ describe("a witness (thesis §11.7.2)", () => {
       const machine = new Watched();
       const witness = await world.member(3, machine, joining);
       const change = leader.status().lastIndex + 1;
-      world.network.drop = ({ to, envelopes }) =>
-        to === addressOf(3) && witness.status().lastIndex > 0 &&
-        envelopes.some(({ message }) =>
-          message.type === "appendEntries" &&
-          message.entries.some(({ index }) => index >= change)
-        );
+      world.network.dropEntries(addressOf(3), change);
       const added = addWitness(leader);
       await world.until(
         "the witness has applied a part of the log",

@@ -14,7 +14,10 @@ describe("A receiver", () => {
     const listed = () => to.transport.problems?.().map((one) => one.subject);
     const send = () => from.transport.send(to.address, BEAT);
     await network.run(50, send);
-    await network.run(3_000, () => network.dials.at(-1)?.destroy());
+    await network.run(
+      3_000,
+      () => network.dials.forEach((end) => end.destroy()),
+    );
     assertEquals(listed(), ["from a:1"]);
     await network.run(500, send);
     assertEquals(listed(), []);

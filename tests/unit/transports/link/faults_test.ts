@@ -81,7 +81,7 @@ describe("a peer", () => {
     });
   }
 
-  it("gets a new connection within 2 s if the old one loses all data", async () => {
+  it("gets a new connection after `maxMissedPings` if the old one loses all data", async () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
     await network.run(1_000, send);
@@ -89,9 +89,8 @@ describe("a peer", () => {
     const states = () => from.states(to.address).map(describeState);
     await network.run(1_500, send);
     assertEquals(states(), ["connected", "late responses to pings"]);
-    await network.run(500, send);
+    await network.run(4_000, send);
     assertEquals(states().slice(2), ["no response to pings", "connected"]);
-    // Large frames never use the second connection.
     from.transport.send(to.address, entryOf(1 << 19));
     await network.run(10);
     assertEquals(to.received.at(-1)?.envelopes[0]?.group, 2);
@@ -131,23 +130,20 @@ describe("a peer", () => {
     from.transport.send(to.address, BEAT);
     from.transport.send(other.address, BEAT);
     await network.run(10);
-    const [, healthy] = network.dials;
+    const [stuck] = network.dials;
+    assert(stuck);
+    stuck.condition = "stuck";
     const frame = entryOf(10_000);
     let taken = 0;
     let sent = 0;
     await network.run(4_000, () => {
-      for (const end of network.dials) {
-        if (end !== healthy) end.condition = "stuck";
-      }
       for (let i = 0; i < 10; i++) {
         if (from.transport.send(to.address, frame)) taken++;
       }
       assert(from.transport.send(other.address, BEAT));
       sent++;
     });
-    // The main connection queues at most 2 MiB. The second connection, for
-    // small frames, queues at most 1 MiB.
-    assert(taken * 10_000 <= 3 << 20, `${taken} frames were taken`);
+    assert(taken * 10_000 <= 2 << 20, `${taken} frames were taken`);
     assertEquals(other.received.length, 1 + sent);
   });
 
@@ -178,10 +174,10 @@ describe("a peer", () => {
     assertEquals(responses.length, requestId);
   });
 
-  it("never gets order-sensitive messages over the second connection", async () => {
+  it("never gets order-sensitive messages over the control connection", async () => {
     const { network, from, to } = await pair();
     await network.run(200, () => from.transport.send(to.address, BEAT));
-    for (const end of network.dials) end.condition = "lost";
+    for (const end of network.dials.slice(0, 1)) end.condition = "lost";
     await network.run(400, () => from.transport.send(to.address, BEAT));
     const ordered = { group: 2, isOrdered: true, message: SAMPLES.heartbeat };
     const unordered = { group: 3, message: SAMPLES.heartbeat };
@@ -201,17 +197,48 @@ describe("a peer", () => {
     assertEquals(to.received.flatMap(({ envelopes }) => envelopes), BEAT);
   });
 
-  it("with high latency gets all messages on one connection", async () => {
+  for (const idleMs of [undefined, 500]) {
+    it(`gets heartbeats at once, and appends in order, on a saturated link with idleMs ${idleMs}`, async () => {
+      const network = new Network();
+      const from = await network.host("a:1", { idleMs });
+      const to = await network.host("b:1", { idleMs });
+      network.condition = "slow";
+      const appends = [900_000, 1, 100_000, 1].flatMap(entryOf);
+      const inGroup = (id: number) =>
+        to.envelopes.filter(({ group }) => group === id);
+      from.transport.send(to.address, [...appends, ...BEAT]);
+      await network.run(1_000, () => from.transport.send(to.address, BEAT));
+      assertEquals([inGroup(1).length, inGroup(2).length], [101, 0]);
+      await network.run(10_000);
+      assertEquals(inGroup(2), appends);
+      assertEquals(from.states(to.address).map(describeState), ["connected"]);
+    });
+  }
+
+  it("gets the entries of a small group ahead of another group's backlog (H110)", async () => {
     const { network, from, to } = await pair();
-    network.condition = "distant";
-    // The second message leaves just before the response to an earlier ping
-    // arrives.
-    for (const ms of [640, 570, 130, 500]) {
-      from.transport.send(to.address, BEAT);
-      await network.run(ms);
+    network.condition = "slow";
+    for (let i = 0; i < 15; i++) {
+      from.transport.send(to.address, entryOf(100_000));
     }
-    assertEquals(to.received.length, 4);
-    assertEquals(network.dials.length, 1);
+    await network.run(100);
+    from.transport.send(to.address, [{
+      group: 3,
+      message: SAMPLES.appendEntries,
+    }]);
+    await network.run(2_500);
+    assertEquals(to.envelopes.map(({ group }) => group), [2, 2, 3]);
+  });
+
+  it("keeps only one connection while no messages flow", async () => {
+    const { network, from, to } = await pair();
+    from.transport.send(to.address, []);
+    await network.run(100);
+    const { timerCount } = network.clock;
+    await network.run(100, () => from.transport.send(to.address, BEAT));
+    assertEquals(network.clock.timerCount, timerCount + 1);
+    await network.run(11_000);
+    assertEquals(network.clock.timerCount, timerCount);
   });
 
   it("with high latency can connect during a flood of unknown connections", async () => {

@@ -35,7 +35,7 @@ describe("The end of a peer's connection", () => {
         await network.run(50, send);
         to.transport.send(from.address, BEAT);
         await network.run(50);
-        network.dials[0]?.destroy();
+        for (const end of network.dials.slice(0, -1)) end.destroy();
         await network.run(500);
         assertEquals(
           statesOf(to, from.address).slice(1),
@@ -110,33 +110,16 @@ describe("With idleMs, a link", () => {
     assertEquals(to.received.length, 1);
   });
 
-  it("reuses its second connection across stalls, and closes it when idle", async () => {
-    const { network, send } = await pair({ idleMs: 500 });
-    for (const condition of ["clear", "distant", "clear", "distant"] as const) {
-      const [main] = network.dials;
-      if (main?.other) main.condition = main.other.condition = condition;
-      await network.run(condition === "clear" ? 11_000 : 1_000, send);
-    }
-    await network.run(1_500);
-    assertEquals([network.dials.length, network.clock.timerCount], [2, 0]);
-  });
-
-  it("stays open until the frames on its second connection are delivered", async () => {
-    const { network, from, to, send } = await pair({
-      idleMs: 150,
-      tuning: { keepaliveMs: 100 },
-    });
+  it("opens a control connection only for bulk data, and closes it once it has delivered everything", async () => {
+    const { network, from, to, send } = await pair({ idleMs: 150 });
     await network.run(200, send);
-    const [main] = network.dials;
-    assert(main?.other);
-    main.condition = main.other.condition = "distant";
-    send();
-    await network.run(120);
+    assertEquals(network.dials.length, 1);
     network.condition = "slow";
-    const frame = [sampleAppend(1, new Uint8Array(15_000))];
-    for (let i = 0; i < 5; i++) from.transport.send(to.address, frame);
-    await network.run(3_000);
-    assertEquals([network.dials.length, to.received.length], [2, 26]);
+    from.transport.send(to.address, [sampleAppend(1, new Uint8Array(40_000))]);
+    await network.run(50);
+    for (let count = 0; count < 3_000; count++) send();
+    await network.run(4_000);
+    assertEquals([network.dials.length, to.received.length], [2, 3_021]);
     assertEquals(network.clock.timerCount, 0);
   });
 

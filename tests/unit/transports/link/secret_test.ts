@@ -63,10 +63,7 @@ async function host(
   return made;
 }
 
-/**
- * Returns an ordered message. If the process pauses, a host may send other
- * messages on a second connection, where they can overtake earlier ones.
- */
+/** Returns an ordered message, which stays on the data connection. */
 function messageOf(term: number): Parameters<Host["transport"]["send"]>[1] {
   const message = { type: "timeoutNow", from: 1, to: 2, term } as const;
   return [{ group: 1, isOrdered: true, message }];

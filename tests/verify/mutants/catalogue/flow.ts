@@ -74,14 +74,25 @@ export const FLOW: readonly Mutant[] = [
     ],
   },
   {
+    id: "probe-repeats-large-entries",
+    hazard: "H36",
+    what: "each heartbeat adds a copy of a large entry to a slow link",
+    tests: ["tests/unit/core/flow_test.ts"],
+    patches: [{
+      file: REPLICATION,
+      find: `slice.bytes > MAX_PROBE_BYTES`,
+      replace: `false`,
+    }],
+  },
+  {
     id: "full-window-not-reopened",
     hazard: "H32",
     what: "a heartbeat respond does not resume appends to a paused follower",
     patches: [{
       file: REPLICATION,
-      find: `progress.delivery.isPending) return;
+      find: `progress.recentActive = true;
   progress.flowPaused = false;`,
-      replace: `progress.delivery.isPending) return;`,
+      replace: `progress.recentActive = true;`,
     }],
   },
   {

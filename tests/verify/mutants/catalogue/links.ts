@@ -225,9 +225,9 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     tests: HOSTILE_TESTS,
     patches: [{
       file: OUTBOUND,
-      find: `if (waiting > 0 && queued > this.#maxQueueBytes) return false;`,
-      replace: `if (waiting > 0 && queued > this.#maxQueueBytes) {
-      this.#enqueue(frames);
+      find: `if (waiting > 0 && waiting + bytes > maxQueueBytes) return false;`,
+      replace: `if (waiting > 0 && waiting + bytes > maxQueueBytes) {
+      this.#queue.push(envelopes);
       return false;
     }`,
     }],
@@ -235,11 +235,11 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   {
     id: "ordered-message-overtakes",
     hazard: "H104",
-    what: "a proposal uses the second connection, whose loss nobody reports",
+    what: "a proposal uses the control connection, whose loss nobody reports",
     tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
-      file: OUTBOUND,
-      find: `!hasOrdered(envelopes)`,
+      file: "src/contracts/envelopes.ts",
+      find: `isOrdered !== true`,
       replace: `true`,
     }],
   },
@@ -368,14 +368,14 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "idle-link-drops-second",
-    hazard: "H126",
-    what: "an idle link closes while its second connection has frames",
-    tests: IDLE_TESTS,
+    id: "data-precedes-control-connection",
+    hazard: "H110",
+    what: "heartbeats wait behind data while the control connection opens",
+    tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
-      file: OUTBOUND,
-      find: `second === undefined || !second.#running`,
-      replace: `second === undefined || second.#running`,
+      file: "transports/link/peer_link.ts",
+      find: `isBulk && this.#control.isUntried`,
+      replace: `false`,
     }],
   },
   {
