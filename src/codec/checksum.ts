@@ -41,6 +41,20 @@ export function crc32(bytes: Uint8Array, seed = 0): number {
 }
 
 /**
+ * Returns the CRC-32 of `bytes` from `start` up to `end`. For a short range, the
+ * loop is faster than creating a view and calling zlib.
+ */
+export function crc32Range(
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+): number {
+  return end - start <= 32
+    ? portableCrc32(bytes, 0, start, end)
+    : crc32(bytes.subarray(start, end));
+}
+
+/**
  * Returns zlib's implementation, which is many times faster. An import of
  * `node:zlib` would keep this module from loading in browsers.
  */
@@ -50,9 +64,14 @@ function nativeCrc32(): Crc32 | undefined {
 }
 
 /** Computes the same result as {@linkcode crc32} on runtimes without zlib. */
-export function portableCrc32(bytes: Uint8Array, seed: number): number {
+export function portableCrc32(
+  bytes: Uint8Array,
+  seed: number,
+  start = 0,
+  end: number = bytes.length,
+): number {
   let value = ~seed;
-  for (let at = 0; at < bytes.length; at++) {
+  for (let at = start; at < end; at++) {
     const index = (value ^ (bytes[at] ?? 0)) & 0xff;
     value = (value >>> 8) ^ (TABLE[index] ?? 0);
   }

@@ -1,7 +1,16 @@
 /**
- * Frames, the unit of the network protocol. A frame has four bytes for the
- * length, one byte for version and kind, and one CBOR item. The length does not
- * include its own four bytes.
+ * Frames, the unit of the network protocol. A frame is a header and a body,
+ * which is one CBOR item. The integers of the header are big-endian:
+ *
+ * ```text
+ * 0  u32  length of the rest of the frame
+ * 4  u8   version and kind
+ * 5  u32  CRC-32 of the body; 0 in an encrypted record, which has a tag instead
+ * 9  u32  CRC-32 of bytes 0..9
+ * ```
+ *
+ * The header has its own checksum so that a damaged length cannot make the
+ * receiver wait for bytes that never come.
  *
  * cbor-x encodes and decodes the item, and zod validates it with the schemas of
  * `wire_messages.ts` and `wire_control.ts`. No decoded value shares memory with
@@ -15,6 +24,7 @@ import { RaftError } from "../contracts/errors.ts";
 import type { Envelope } from "../contracts/transport.ts";
 import { decodeStrictCbor } from "./cbor.ts";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
+import { crc32Range } from "./checksum.ts";
 import {
   MINOR_RELEASE,
   type ProtocolRange,
@@ -36,7 +46,11 @@ import {
 import { ENVELOPE } from "./wire_messages.ts";
 
 /** Length of the header, which precedes the CBOR item. */
-export const FRAME_HEADER_BYTES = 5;
+export const FRAME_HEADER_BYTES = 13;
+/** The length that a frame with an empty body declares. */
+export const MIN_FRAME_LENGTH: number = FRAME_HEADER_BYTES - 4;
+const BODY_CHECKSUM_AT = 5;
+const HEADER_CHECKSUM_AT = 9;
 
 /**
  * Default for the maximum length of a frame. Twice the default maximum size of
@@ -100,10 +114,9 @@ const MAX_ENCODER_BYTES = 4 << 20;
 /** Returns a frame in its own buffer. `item` is not validated. */
 export function encodeRawFrame(kind: number, item: unknown): Uint8Array {
   const body: Uint8Array = encoder.encode(item);
-  const length = 1 + body.length;
-  const frame = new Uint8Array(4 + length);
-  frame.set([length >> 24, length >> 16, length >> 8, length, kind]);
+  const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length);
   frame.set(body, FRAME_HEADER_BYTES);
+  writeHeader(frame, kind);
   // All encoders of the process share one buffer, including the application's.
   body.fill(0);
   if (body.buffer.byteLength > MAX_ENCODER_BYTES) {
@@ -112,6 +125,40 @@ export function encodeRawFrame(kind: number, item: unknown): Uint8Array {
     encoder.useBuffer(buffer ?? new Uint8Array(8_192));
   }
   return frame;
+}
+
+/** Fills in the header of a frame whose body is already in place. */
+export function writeHeader(frame: Uint8Array, kind: number): void {
+  writeUint32(frame, 0, frame.length - 4);
+  frame[4] = kind;
+  const checksum = bodyChecksum(kind, frame, FRAME_HEADER_BYTES);
+  writeUint32(frame, BODY_CHECKSUM_AT, checksum);
+  writeUint32(frame, HEADER_CHECKSUM_AT, headerChecksum(frame));
+}
+
+/** @throws {RaftError} `malformedFrame` if the header is damaged. */
+export function verifyHeader(header: Uint8Array): void {
+  if (readLength(header, HEADER_CHECKSUM_AT) !== headerChecksum(header)) {
+    throw malformed("its header is damaged (wrong checksum)");
+  }
+}
+
+/** @throws {RaftError} `malformedFrame` if the body is damaged. */
+export function verifyBody(header: Uint8Array, body: Uint8Array): void {
+  const checksum = bodyChecksum(header[4] ?? 0, body, 0);
+  if (readLength(header, BODY_CHECKSUM_AT) !== checksum) {
+    throw malformed("its body is damaged (wrong checksum)");
+  }
+}
+
+function headerChecksum(header: Uint8Array): number {
+  return crc32Range(header, 0, HEADER_CHECKSUM_AT);
+}
+
+function bodyChecksum(kind: number, bytes: Uint8Array, start: number): number {
+  return kind === FRAME_KIND.record
+    ? 0
+    : crc32Range(bytes, start, bytes.length);
 }
 
 /** Encodes a frame that manages a connection. */
@@ -187,7 +234,15 @@ function hasTooManyItems(frame: Uint8Array): boolean {
   }
 }
 
-/** Reads the length from the first four bytes of a frame. */
+/** A `DataView` would cost more than the checksums of a small frame. */
+function writeUint32(bytes: Uint8Array, at: number, value: number): void {
+  bytes[at] = value >>> 24;
+  bytes[at + 1] = value >>> 16;
+  bytes[at + 2] = value >>> 8;
+  bytes[at + 3] = value;
+}
+
+/** Reads a big-endian u32, such as the length at the start of a frame. */
 export function readLength(bytes: Uint8Array, at: number): number {
   return (bytes[at] ?? 0) * 0x100_0000 + ((bytes[at + 1] ?? 0) << 16) +
     ((bytes[at + 2] ?? 0) << 8) + (bytes[at + 3] ?? 0);
@@ -203,9 +258,6 @@ export function decodeFrame(
   limits: FrameLimits = {},
 ): Envelope[] {
   const maxBytes = limits.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES;
-  if (frame.length < FRAME_HEADER_BYTES) {
-    throw malformed("it is shorter than its header");
-  }
   const declared = readLength(frame, 0);
   if (declared > maxBytes) {
     throw new RaftError(
@@ -213,13 +265,19 @@ export function decodeFrame(
       `Cannot decode a frame: it declares ${declared} bytes, expected at most ${maxBytes}`,
     );
   }
+  if (frame.length < FRAME_HEADER_BYTES) {
+    throw malformed("it is shorter than its header");
+  }
   if (declared !== frame.length - 4) {
     throw malformed(`it declares ${declared} bytes, found ${frame.length - 4}`);
   }
   if (frame[4] !== FRAME_KIND.messages) {
     throw malformed(`its kind is ${frame[4]}, expected messages`);
   }
-  return decodeEnvelopes(frame.subarray(FRAME_HEADER_BYTES));
+  const body = frame.subarray(FRAME_HEADER_BYTES);
+  verifyHeader(frame);
+  verifyBody(frame, body);
+  return decodeEnvelopes(body);
 }
 
 const ENVELOPES = list(z.unknown(), MAX_FRAME_ENVELOPES);

@@ -19,7 +19,6 @@ export const IDLE = 2;
 const text = z.string().check(z.maxLength(512));
 const name = text.check(z.minLength(1));
 const version = id.check(z.maximum(0xffff));
-const crc32 = natural.check(z.maximum(0xffff_ffff));
 
 /** All versions share the handshake, and may only append fields to it (H136). */
 const HANDSHAKE = { isExtensible: true };
@@ -72,9 +71,8 @@ export const CONTROL_FRAMES = {
   }),
   /** Asks for the data from this offset on. */
   snapshotWanted: struct({ offset: natural }),
-  /** `checksum` covers all data of this transfer, including this chunk. */
-  snapshotChunk: struct({ offset: natural, bytes, checksum: crc32 }),
-  snapshotEnd: struct({ length: natural, checksum: crc32 }),
+  snapshotChunk: struct({ offset: natural, bytes }),
+  snapshotEnd: struct({ length: natural }),
   /** `reason` explains why the snapshot was not accepted. */
   snapshotAck: struct({ isAccepted: z.boolean(), reason: text }),
 };

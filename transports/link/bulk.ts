@@ -1,6 +1,6 @@
 /**
  * Transfers a snapshot on its own connection. The sender announces it, the
- * receiver replies with the offset to resume from, and checksummed chunks
+ * receiver replies with the offset to resume from, and the chunks
  * follow up to an end frame, which the receiver acknowledges. Throughout, the
  * receiver sends pongs so that a busy disk does not look like a dead peer.
  *
@@ -15,7 +15,6 @@ import {
 } from "../../src/codec/wire.ts";
 import { withResolvers } from "../../src/util/tasks.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
-import { crc32 } from "../../src/codec/checksum.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {
@@ -204,14 +203,12 @@ async function writeSnapshot(
 ): Promise<void> {
   await write(channel, encodeControlFrame("snapshotStart", transfer));
   let offset = await wanted;
-  let checksum = 0;
   for await (const bytes of splitChunks(transfer.chunks(offset), cut)) {
-    checksum = crc32(bytes, checksum);
-    const chunk = { offset, bytes, checksum };
+    const chunk = { offset, bytes };
     await write(channel, encodeControlFrame("snapshotChunk", chunk));
     offset += bytes.length;
   }
-  const end = { length: offset, checksum };
+  const end = { length: offset };
   await write(channel, encodeControlFrame("snapshotEnd", end));
 }
 
@@ -343,7 +340,7 @@ async function take(
 
 /** State of a transfer. */
 interface Progress {
-  /** True if the end frame arrived with the right length and checksum. */
+  /** True if the end frame arrived with the right length. */
   isWhole: boolean;
   /** The protocol violation of the sender, if there was one. */
   violation: RaftError | undefined;
@@ -369,7 +366,6 @@ async function* readCheckedChunks(
 ): AsyncGenerator<Uint8Array> {
   await ask(fromOffset);
   let offset = fromOffset;
-  let checksum = 0;
   for (;;) {
     const frame = await watchdog.next(reader);
     if (frame === null) {
@@ -377,31 +373,27 @@ async function* readCheckedChunks(
     }
     if (frame.kind === FRAME_KIND.snapshotEnd) {
       const end = decodeControl("snapshotEnd", frame.body);
-      if (end.length !== offset || end.checksum !== checksum) {
-        throw damaged(end.length, offset);
+      if (end.length !== offset) {
+        throw outOfOrder(end.length, offset);
       }
       return;
     }
     if (frame.kind !== FRAME_KIND.snapshotChunk) throw misplaced(frame.kind);
     const chunk = decodeControl("snapshotChunk", frame.body);
     const { bytes, offset: at } = chunk;
-    checksum = crc32(bytes, checksum);
-    // A partial snapshot outlives a broken connection, so verify each chunk
-    // before using it (H65).
-    const isWhole = chunk.checksum === checksum;
     // A member receives one snapshot at a time. Refuse empty chunks, because
     // they would let a sender block other snapshots forever.
     const isEmpty = bytes.length === 0;
-    if (at !== offset || !isWhole || isEmpty) throw damaged(at, offset);
+    if (at !== offset || isEmpty) throw outOfOrder(at, offset);
     offset += bytes.length;
     yield bytes;
   }
 }
 
-function damaged(declared: number, counted: number): RaftError {
+function outOfOrder(declared: number, counted: number): RaftError {
   return new RaftError(
     "malformedFrame",
-    `Cannot receive a snapshot: the data at offset ${declared} is damaged, empty or out of order, expected offset ${counted}`,
+    `Cannot receive a snapshot: the data at offset ${declared} is empty or out of order, expected offset ${counted}`,
   );
 }
 

@@ -1,11 +1,18 @@
 /**
- * Splits a byte stream into frames. It allocates memory only in proportion to
- * the bytes that have arrived, whatever length a frame declares (H132).
+ * Splits a byte stream into frames, and verifies their checksums. It allocates
+ * memory only in proportion to the bytes that have arrived, whatever length a
+ * frame declares (H132).
  *
  * @module
  */
 import { RaftError } from "../../src/contracts/errors.ts";
-import { FRAME_HEADER_BYTES, readLength } from "../../src/codec/wire.ts";
+import {
+  FRAME_HEADER_BYTES,
+  MIN_FRAME_LENGTH,
+  readLength,
+  verifyBody,
+  verifyHeader,
+} from "../../src/codec/wire.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /** A frame from a channel. */
@@ -66,9 +73,7 @@ export class FrameReader {
   /** The latest chunk from the channel. Bytes before `#at` are already used. */
   #chunk: Uint8Array = NOTHING;
   #at = 0;
-  /**
-   * The header of the current frame. It is complete when `#headerLength` is 5.
-   */
+  /** The header of the current frame. */
   readonly #header = new Uint8Array(FRAME_HEADER_BYTES);
   #headerLength = 0;
   /**
@@ -119,13 +124,11 @@ export class FrameReader {
    */
   poll(): Frame | undefined {
     if (!this.#pollHeader()) return undefined;
-    const length = this.#bodyLength();
+    const length = this.pendingBytes - MIN_FRAME_LENGTH;
     const available = this.#chunk.length - this.#at;
-    const kind = this.#header[4] ?? 0;
     if (this.#part === undefined && available >= length) {
       const body = this.#chunk.subarray(this.#at, this.#at += length);
-      this.#headerLength = 0;
-      return { kind, body };
+      return this.#finish(body);
     }
     const part = this.#room(length, Math.min(available, length));
     const wanted = Math.min(available, length - this.#partLength);
@@ -137,9 +140,8 @@ export class FrameReader {
     this.#partLength += wanted;
     if (this.#partLength < length) return undefined;
     this.dispose();
-    this.#headerLength = 0;
     this.#provenBytes = Math.max(this.#provenBytes, length);
-    return { kind, body: part };
+    return this.#finish(part);
   }
 
   /** Reads the next chunk from the channel. Returns `false` at the end. */
@@ -169,17 +171,28 @@ export class FrameReader {
     this.#checkCount = 0;
   }
 
+  #finish(body: Uint8Array): Frame {
+    verifyBody(this.#header, body);
+    this.#headerLength = 0;
+    return { kind: this.#header[4] ?? 0, body };
+  }
+
   #pollHeader(): boolean {
     while (this.#headerLength < FRAME_HEADER_BYTES) {
       const byte = this.#chunk[this.#at];
       if (byte === undefined) return false;
       this.#at++;
-      this.#header[this.#headerLength++] = byte;
+      this.#header[this.#headerLength] = byte;
+      const length = this.#headerLength + 1;
+      // A peer with another protocol may never send a whole header.
+      if (length === 4) this.#checkLength();
+      if (length === FRAME_HEADER_BYTES) verifyHeader(this.#header);
+      this.#headerLength = length;
     }
     return true;
   }
 
-  #bodyLength(): number {
+  #checkLength(): void {
     const declared = readLength(this.#header, 0);
     if (declared > this.maxBytes) {
       throw new RaftError(
@@ -189,13 +202,12 @@ export class FrameReader {
           : `Cannot read a frame: its length is ${declared} bytes, expected at most ${this.maxBytes}`,
       );
     }
-    if (declared < 1) {
+    if (declared < MIN_FRAME_LENGTH) {
       throw new RaftError(
         "malformedFrame",
-        "Cannot read a frame: it has no kind",
+        "Cannot read a frame: it is shorter than its header",
       );
     }
-    return declared - 1;
   }
 
   /** Returns a buffer with room for `more` bytes. It grows by doubling. */

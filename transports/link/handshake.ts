@@ -31,6 +31,7 @@ import {
   WrongSecretError,
 } from "./secret.ts";
 import { withDeadline } from "./timing.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import type { TransportIdentity } from "../../src/contracts/transport.ts";
 import type { LinkConfig } from "./options.ts";
 import { toUtf8Text } from "../../src/util/utf8_text.ts";
@@ -324,4 +325,13 @@ function findRefusal(
     };
   }
   return null;
+}
+
+/** Returns the refusal for an error that the peer has caused. */
+export function toRefusal(error: unknown): Refusal | undefined {
+  if (error instanceof WrongSecretError) return error;
+  if (!isRaftError(error)) return undefined;
+  const { code, message } = error;
+  const isViolation = code === "malformedFrame" || code === "frameTooLarge";
+  return isViolation ? { code, message } : undefined;
 }

@@ -5,11 +5,7 @@
  * @module
  */
 import { MIN_BYTES_PER_MS } from "../../src/contracts/envelopes.ts";
-import {
-  isRaftError,
-  messageOf,
-  RaftError,
-} from "../../src/contracts/errors.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
   decodeControl,
   decodeEnvelopes,
@@ -26,14 +22,10 @@ import {
   checkHello,
   type HandshakeResult,
   readHello,
-  type Refusal,
   refuse,
+  toRefusal,
 } from "./handshake.ts";
-import {
-  SecretAcceptor,
-  type SecretChannels,
-  WrongSecretError,
-} from "./secret.ts";
+import { SecretAcceptor, type SecretChannels } from "./secret.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {
@@ -525,13 +517,4 @@ async function write(connection: Connection, pong: Uint8Array): Promise<void> {
   } finally {
     connection.isResponding = false;
   }
-}
-
-/** Returns the refusal for an error that the peer has caused. */
-function toRefusal(error: unknown): Refusal | undefined {
-  if (error instanceof WrongSecretError) return error;
-  if (!isRaftError(error)) return undefined;
-  const { code, message } = error;
-  const isViolation = code === "malformedFrame" || code === "frameTooLarge";
-  return isViolation ? { code, message } : undefined;
 }

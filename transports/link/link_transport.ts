@@ -262,6 +262,8 @@ export class LinkTransport implements Transport {
       budget,
       tasks,
       secretChannels: this.#secretChannels,
+      refused: (address, { code, message }) =>
+        this.#refused(address, code, message),
     };
     const inbound = new Inbound({
       ...context,

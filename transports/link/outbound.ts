@@ -18,7 +18,13 @@ import {
 import { IDLE } from "../../src/codec/wire_control.ts";
 import { joinBytes } from "../../src/util/bytes.ts";
 import { type ByteChannel, DialError, RejectedError } from "./channel.ts";
-import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
+import {
+  type Dialler,
+  openChannel,
+  type OpenedChannel,
+  type Refusal,
+  toRefusal,
+} from "./handshake.ts";
 import { SendQueue } from "./send_queue.ts";
 import { Backoff } from "./timing.ts";
 import { sleep, Ticker } from "../../src/util/timers.ts";
@@ -53,6 +59,8 @@ const IDLE_PING = encodeControlFrame("ping", IDLE);
 /** The parts of the transport that a link uses. */
 export interface LinkContext extends Dialler {
   readonly tasks: Tasks;
+  /** Reports a response that is damaged or violates the protocol. */
+  readonly refused: (address: string, refusal: Refusal) => void;
 }
 
 export interface ConnectionEvents {
@@ -305,6 +313,8 @@ export class OutboundConnection {
       this.#hangsFromMs = Infinity;
       if (signal.aborted) return undefined;
       const reason = messageOf(error);
+      const refusal = isRaftError(error) && toRefusal(error);
+      if (refusal) this.#context.refused(this.#address, refusal);
       const isRejected = error instanceof RejectedError || isRaftError(error);
       const refused = error instanceof DialError && error.refused;
       // Drop the queued messages, because the host now considers them lost.
@@ -347,8 +357,10 @@ export class OutboundConnection {
         if (pong === IDLE) this.#isConfirming = false;
         if (this.#isQuiet && !this.#isConfirming) return this.close();
       }
-    } catch {
-      // An error has the same effect as a normal end: the link dials again.
+    } catch (error) {
+      // The link dials again, as after a normal end.
+      const refusal = toRefusal(error);
+      if (refusal) this.#context.refused(this.#address, refusal);
     } finally {
       ticker.stop();
       reader.dispose();

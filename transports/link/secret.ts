@@ -23,7 +23,12 @@
 import { hmac } from "@noble/hashes/hmac.js";
 import { sha256 } from "@noble/hashes/sha2.js";
 import { utf8ToBytes } from "@noble/hashes/utils.js";
-import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../src/codec/wire.ts";
+import {
+  FRAME_HEADER_BYTES,
+  FRAME_KIND,
+  MIN_FRAME_LENGTH,
+  writeHeader,
+} from "../../src/codec/wire.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { TAG_BYTES } from "./aes_gcm.ts";
 import { type ByteChannel, RejectedError, respondToHello } from "./channel.ts";
@@ -189,7 +194,7 @@ export class RecordChannel implements ByteChannel {
     this.#channel = channel;
     this.#reader = reader;
     this.#ciphers = ciphers;
-    reader.maxBytes = 1 + TAG_BYTES + MAX_PAYLOAD_BYTES;
+    reader.maxBytes = MIN_FRAME_LENGTH + TAG_BYTES + MAX_PAYLOAD_BYTES;
   }
 
   async read(): Promise<Uint8Array | null> {
@@ -250,7 +255,6 @@ function encodeFrames(
   let length = bodies.length * FRAME_HEADER_BYTES;
   for (const parts of bodies) for (const part of parts) length += part.length;
   const frames = new Uint8Array(length);
-  const view = new DataView(frames.buffer);
   let end = 0;
   for (const parts of bodies) {
     const start = end;
@@ -259,8 +263,7 @@ function encodeFrames(
       frames.set(part, end);
       end += part.length;
     }
-    view.setUint32(start, end - start - 4);
-    view.setUint8(start + 4, kind);
+    writeHeader(frames.subarray(start, end), kind);
   }
   return frames;
 }

@@ -284,7 +284,7 @@ async function closesOn(
   check(lost.length === 0, "the connection of another peer was lost");
 }
 
-/** A message frame of length 2 whose CBOR map is cut off. */
+/** A message frame that is shorter than its header. */
 const MALFORMED = new Uint8Array([0, 0, 0, 2, 0x11, 0xa1]);
 /** A frame that declares a length of 4 GiB - 1 and has no body. */
 const OVERSIZED = new Uint8Array([0xff, 0xff, 0xff, 0xff, 0x11]);

@@ -10,6 +10,8 @@ import {
   encodeRawFrame,
   FRAME_HEADER_BYTES,
   FRAME_KIND,
+  MIN_FRAME_LENGTH,
+  writeHeader,
 } from "../../../src/codec/wire.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../random.ts";
@@ -58,7 +60,7 @@ export function damagedFrame(draw: Draw): Uint8Array {
       return encodeRawFrame(FRAME_KIND.messages, replaceItem(draw, item));
     }
     default:
-      return flipBits(draw, pick(draw).slice());
+      return withHeader(flipBits(draw, pick(draw).slice(FRAME_HEADER_BYTES)));
   }
 }
 
@@ -68,6 +70,14 @@ export function damage(draw: Draw, frame: Uint8Array): Uint8Array {
     const copy = change(draw, frame);
     if (Buffer.compare(copy, frame) !== 0) return copy;
   }
+}
+
+/** Like {@linkcode damage}, but usually with valid checksums, as an attacker would. */
+export function tamper(draw: Draw, frame: Uint8Array): Uint8Array {
+  // `slice` would not copy a `Buffer`.
+  const copy = new Uint8Array(frame);
+  if (draw(4) === 0) return damage(draw, copy);
+  return withHeader(damage(draw, copy.subarray(FRAME_HEADER_BYTES)), frame[4]);
 }
 
 function change(draw: Draw, frame: Uint8Array): Uint8Array {
@@ -96,16 +106,28 @@ function randomBytes(draw: Draw, length: number): Uint8Array {
   return Uint8Array.from({ length }, () => draw(256));
 }
 
-function withHeader(body: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(5 + body.length);
-  new DataView(frame.buffer).setUint32(0, body.length + 1);
-  frame[4] = FRAME_KIND.messages;
-  frame.set(body, 5);
+/** Returns a frame with valid checksums, so that any body reaches the decoder. */
+export function withHeader(
+  body: ArrayLike<number>,
+  kind: number = FRAME_KIND.messages,
+): Uint8Array {
+  const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length);
+  frame.set(body, FRAME_HEADER_BYTES);
+  writeHeader(frame, kind);
   return frame;
 }
 
+/** Returns only the header of a frame of messages that declares `length`. */
+export function headerFor(length: number): Uint8Array {
+  const body = new Uint8Array(length - MIN_FRAME_LENGTH);
+  return withHeader(body).slice(0, FRAME_HEADER_BYTES);
+}
+
 function splice(draw: Draw, left: Uint8Array, right: Uint8Array): Uint8Array {
-  const head = left.subarray(5, 5 + draw(left.length));
+  const head = left.subarray(
+    FRAME_HEADER_BYTES,
+    FRAME_HEADER_BYTES + draw(left.length),
+  );
   const tail = right.subarray(draw(right.length));
   return new Uint8Array([...head, ...tail]);
 }

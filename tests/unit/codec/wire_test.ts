@@ -21,6 +21,7 @@ import {
   FRAME_HEADER_BYTES,
   FRAME_KIND,
 } from "../../../src/codec/wire.ts";
+import { withHeader } from "../../support/codec/wire_fuzz.ts";
 import type { Entry } from "../../../src/core/types.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
 import {
@@ -97,7 +98,7 @@ describe("The schemas", () => {
 
 describe("decodeControl()", () => {
   it("returns bytes that are independent of the frame (H121)", () => {
-    const chunk = { offset: 0, bytes: Uint8Array.of(1, 2), checksum: 3 };
+    const chunk = { offset: 0, bytes: Uint8Array.of(1, 2) };
     const frame = encodeControlFrame("snapshotChunk", chunk);
     const body = frame.subarray(FRAME_HEADER_BYTES);
     const decoded = decodeControl("snapshotChunk", body);
@@ -109,7 +110,9 @@ describe("decodeControl()", () => {
     for (const unit of ["a", "é", "語", "🌳"]) {
       for (const count of [0, 1, 23, 24, 63, 64, 256]) {
         const ack = { isAccepted: false, reason: unit.repeat(count) };
-        const body = encodeControlFrame("snapshotAck", ack).subarray(5);
+        const body = encodeControlFrame("snapshotAck", ack).subarray(
+          FRAME_HEADER_BYTES,
+        );
         assertEquals(decodeControl("snapshotAck", body), ack);
       }
     }
@@ -253,8 +256,7 @@ describe("decodeFrame()", () => {
         [0x1c],
       ]
     ) {
-      const header = [0, 0, 0, item.length + 2, FRAME_KIND.messages];
-      const frame = new Uint8Array([...header, 0x81, ...item]);
+      const frame = withHeader([0x81, ...item]);
       // The scanner gives this reason, so cbor-x has not seen the item.
       assertThrows(() => decodeFrame(frame), RaftError, "Cannot decode CBOR");
     }
@@ -267,25 +269,18 @@ describe("decodeFrame()", () => {
       [0x5a, 0xff, 0xff, 0xff, 0xff],
       [0x7a, 0x7f, 0xff, 0xff, 0xff],
     ];
-    for (const body of counts) {
-      assertMalformed(
-        new Uint8Array([
-          0,
-          0,
-          0,
-          body.length + 1,
-          FRAME_KIND.messages,
-          ...body,
-        ]),
-      );
+    for (const body of counts) assertMalformed(withHeader(body));
+    assertMalformed(withHeader(new Uint8Array(1_000_000).fill(0x81)));
+    const many = new Uint8Array(3_999_995);
+    many.set([0x9a, 0, 0x3d, 0x08, 0xf6]);
+    assertMalformed(withHeader(many));
+  });
+
+  it("rejects a frame with any damaged byte", () => {
+    const frame = encodeFrame(ALL);
+    for (const [at, byte] of frame.entries()) {
+      assertThrows(() => decodeFrame(frame.with(at, byte ^ 1)), RaftError);
     }
-    const nested = new Uint8Array(1_000_000).fill(0x81);
-    nested.set([0, 0x0f, 0x42, 0x3c, FRAME_KIND.messages]);
-    assertMalformed(nested);
-    const many = new Uint8Array(4_000_000);
-    many.set([0, 0x3d, 0x08, 0xfc, FRAME_KIND.messages]);
-    many.set([0x9a, 0, 0x3d, 0x08, 0xf6], 5);
-    assertMalformed(many);
   });
 
   it("rejects a length above the limit with frameTooLarge (H132)", () => {
@@ -309,9 +304,8 @@ describe("decodeFrame()", () => {
       assertMalformed(frame.subarray(0, length));
     }
     assertMalformed(new Uint8Array([...frame, 0]));
-    for (let length = 6; length < frame.length; length++) {
-      const honest = frame.slice(0, length);
-      honest[3] = length - 4;
+    for (let length = FRAME_HEADER_BYTES; length < frame.length; length++) {
+      const honest = withHeader(frame.subarray(FRAME_HEADER_BYTES, length));
       assertMalformed(honest);
     }
   });

@@ -18,6 +18,8 @@ import {
   decodeFrame,
   encodeFrame,
   FRAME_HEADER_BYTES,
+  FRAME_KIND,
+  writeHeader,
 } from "../../../src/codec/wire.ts";
 import {
   leave,
@@ -29,7 +31,7 @@ import {
   SecretDialler,
 } from "../../support/transports/link/secret_peer.ts";
 import { encodeHello } from "../../support/transports/tcp/tcp_peer.ts";
-import { damage } from "../../support/codec/wire_fuzz.ts";
+import { damage, tamper } from "../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
@@ -217,8 +219,8 @@ async function hostileFrames(
   const hello = helloOfUnknownPeer(target, draw);
   if (kind === 1) {
     const bytes = draw(2) === 0
-      ? damage(draw, dialler.record(hello))
-      : dialler.record(damage(draw, hello));
+      ? tamper(draw, dialler.record(hello))
+      : dialler.record(tamper(draw, hello));
     return { bytes, total: 1, damaged: 1 };
   }
   const frames: Uint8Array[] = [];
@@ -229,7 +231,7 @@ async function hostileFrames(
     frames.push(isIntact ? frame : damageContent(draw, frame));
     if (!isIntact) damaged++;
   }
-  frames.push(damage(draw, strangeFrame(draw, OTHER_CLUSTER_ID)));
+  frames.push(tamper(draw, strangeFrame(draw, OTHER_CLUSTER_ID)));
   const records = [hello, Buffer.concat(frames)].map((payload) =>
     dialler.record(payload)
   );
@@ -245,7 +247,7 @@ function firstFrame(
   const { address, deployment, member, secret } = target;
   const intact = (bytes: Uint8Array) => ({ bytes, total: 1, damaged: 0 });
   const damaged = (bytes: Uint8Array) => (
-    { bytes: damage(draw, bytes), total: 1, damaged: 1 }
+    { bytes: tamper(draw, bytes), total: 1, damaged: 1 }
   );
   switch (draw(8)) {
     case 0:
@@ -318,6 +320,7 @@ function damageContent(draw: Draw, frame: Uint8Array): Uint8Array {
     const copy = frame.slice();
     const at = FRAME_HEADER_BYTES + draw(frame.length - FRAME_HEADER_BYTES);
     copy[at] = (copy[at] ?? 0) ^ (1 << draw(8));
+    writeHeader(copy, FRAME_KIND.messages);
     try {
       if (decodeFrame(copy).every(isHarmless)) return copy;
     } catch {

@@ -14,11 +14,7 @@ import type {
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
 import type { SimProcess } from "../../../src/simulator/platform/process.ts";
 import type { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
-import {
-  FRAME_HEADER_BYTES,
-  FRAME_KIND,
-  readLength,
-} from "../../../src/codec/wire.ts";
+import { FRAME_KIND, readLength } from "../../../src/codec/wire.ts";
 import type { DuplexLike } from "../../../transports/link/duplex_channel.ts";
 
 /** Initial retransmission delay, which doubles with each attempt. */
@@ -416,16 +412,8 @@ function isInsideFrame(bytes: Uint8Array, at: number): boolean {
   return start > at;
 }
 
-/**
- * Corrupts a byte that the protocol can detect: any byte of a checksummed
- * snapshot chunk, and otherwise a byte of the frame header or message count.
- * The count can be as short as one byte.
- */
+/** Corrupts any one byte. */
 function damage(bytes: Uint8Array, random: SimRandom): void {
-  const kind = bytes[4];
-  const guardedBytes = kind === FRAME_KIND.snapshotChunk
-    ? bytes.length
-    : FRAME_HEADER_BYTES + (kind === FRAME_KIND.messages ? 1 : 0);
-  const at = random.below(Math.min(bytes.length, guardedBytes));
+  const at = random.below(bytes.length);
   bytes[at] = (bytes[at] ?? 0) ^ random.between(1, 255);
 }

@@ -17,7 +17,7 @@ import {
 } from "../../../../src/codec/wire.ts";
 import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../../transports/tcp/mod.ts";
-import { damagedFrame } from "../../../support/codec/wire_fuzz.ts";
+import { damagedFrame, headerFor } from "../../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
 import { freeAddress, PATIENT } from "../../../support/ports.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
@@ -292,7 +292,7 @@ describe("the limits of the TCP port", () => {
       for (let count = 1; count <= 3; count++) {
         const socket = await completeHandshake(scene.peer);
         sockets.push(socket);
-        socket.write(new Uint8Array([0, 15, 0, 0, FRAME_KIND.messages]));
+        socket.write(headerFor(960 << 10));
         socket.write(new Uint8Array(900 << 10));
       }
       await eventually("two refusals", () => scene.codes().length === 2);
@@ -311,7 +311,7 @@ describe("the limits of the TCP port", () => {
 
   it("restrict the total memory for the incomplete frames of all connections", () =>
     withScene({ tuning: { maxReceiveBytes: 16 << 20 } }, async (scene) => {
-      const header = new Uint8Array([0, 0xf0, 0, 0, FRAME_KIND.messages]);
+      const header = headerFor(15 << 20);
       const half = new Uint8Array(8 << 20);
       const sockets: RawSocket[] = [];
       for (let i = 0; i < 3; i++) {

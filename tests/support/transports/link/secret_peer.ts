@@ -9,6 +9,7 @@ import {
   createHmac,
   randomBytes,
 } from "node:crypto";
+import { crc32 } from "node:zlib";
 import { x25519 } from "@noble/curves/ed25519.js";
 import type { RawPeer } from "../../../../src/testing/suites/transport_host.ts";
 import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../../../src/codec/wire.ts";
@@ -21,7 +22,7 @@ import type { ConnectionOptions } from "node:tls";
 export const SECRET = "a shared secret with 32 bytes or more";
 
 /** Length of the acceptor's proof, a frame with 48 bytes. */
-export const RESPONSE_BYTES = 53;
+export const RESPONSE_BYTES = 61;
 const NOTHING = new Uint8Array(0);
 
 /** The dialler's end of a connection with a shared secret. */
@@ -46,7 +47,7 @@ export class SecretDialler {
 
   /** Calculates the keys from the frame with the acceptor's proof. */
   finish(response: Uint8Array): void {
-    const peerKey = response.subarray(5, 37);
+    const peerKey = response.subarray(13, 45);
     this.#mixHash(peerKey);
     this.#mixKey(peerKey);
     const key = this.#mixKey(x25519.getSharedSecret(this.#privateKey, peerKey));
@@ -65,7 +66,7 @@ export class SecretDialler {
   /** Returns the kind of the frame at the start of the acceptor's first record. */
   peekKind(record: Uint8Array): number | undefined {
     // In counter mode, encrypting again decrypts.
-    return encrypt(this.#receiveKey, 0n, record.subarray(5))[4];
+    return encrypt(this.#receiveKey, 0n, record.subarray(13))[4];
   }
 
   #mixHash(data: Uint8Array): void {
@@ -102,9 +103,11 @@ function mac(key: string | Uint8Array, data: Uint8Array): Uint8Array {
 }
 
 function toFrame(kind: number, body: Uint8Array): Buffer {
-  const header = Buffer.alloc(5);
-  header.writeUInt32BE(1 + body.length);
+  const header = Buffer.alloc(13);
+  header.writeUInt32BE(9 + body.length);
   header[4] = kind;
+  header.writeUInt32BE(kind === 6 ? 0 : crc32(body), 5);
+  header.writeUInt32BE(crc32(header.subarray(0, 9)), 9);
   return Buffer.concat([header, body]);
 }
 

@@ -1,7 +1,6 @@
 /**
  * Tests snapshot transfers: broken connections and partial snapshots (H65).
  */
-import { crc32 } from "node:zlib";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
@@ -45,8 +44,8 @@ function chunkFrame(...content: readonly unknown[]): Uint8Array {
   return encodeRawFrame(FRAME_KIND.snapshotChunk, content);
 }
 
-function end(offset: number, checksum: number): Uint8Array {
-  return encodeControlFrame("snapshotEnd", { length: offset, checksum });
+function end(offset: number): Uint8Array {
+  return encodeControlFrame("snapshotEnd", { length: offset });
 }
 
 /** Sends frames to a host and returns its responses. */
@@ -84,9 +83,9 @@ const AB = new Uint8Array([...A, ...B]);
 describe("a snapshot transfer", () => {
   it("keeps only undamaged data", async () => {
     const host = receiver();
-    const spoilt = chunkFrame(3, B, crc32(AB) ^ 1);
+    const spoilt = chunkFrame(3, B).with(-1, 6);
     const error = await assertRejects(
-      () => feed(host, [chunkFrame(0, A, crc32(A)), spoilt]),
+      () => feed(host, [chunkFrame(0, A), spoilt]),
       RaftError,
     );
     assertEquals(error.code, "malformedFrame");
@@ -95,19 +94,19 @@ describe("a snapshot transfer", () => {
 
   it("can resume only where the retained data ends", async () => {
     const host = receiver();
-    await feed(host, [chunkFrame(0, A, crc32(A))]);
+    await feed(host, [chunkFrame(0, A)]);
     assertEquals(host.kept, A);
     for (const at of [0, 2, 4]) {
       const error = await assertRejects(
-        () => feed(host, [chunkFrame(at, B, crc32(B))]),
+        () => feed(host, [chunkFrame(at, B)]),
         RaftError,
       );
       assertEquals(error.code, "malformedFrame");
       assertEquals(host.kept, A);
     }
     const said = await feed(host, [
-      chunkFrame(3, B, crc32(B)),
-      end(5, crc32(B)),
+      chunkFrame(3, B),
+      end(5),
     ]);
     assertEquals(said, [
       encodeControlFrame("snapshotWanted", { offset: 3 }),
@@ -117,23 +116,17 @@ describe("a snapshot transfer", () => {
   });
 
   it("is not complete without a correct end frame (H65)", async () => {
-    const ends = [[], [end(4, crc32(AB))], [end(5, crc32(AB) ^ 1)]];
+    const ends = [[], [end(4)]];
     for (const last of ends) {
       const host = receiver();
-      const frames = [chunkFrame(0, AB, crc32(AB)), ...last];
+      const frames = [chunkFrame(0, AB), ...last];
       await feed(host, frames).catch(() => {});
       assertEquals(host.snapshots, []);
     }
   });
 
-  it("requires a checksum in every chunk", async () => {
-    const host = receiver();
-    await assertRejects(() => feed(host, [chunkFrame(0, A)]), RaftError);
-    assertEquals(host.kept.length, 0);
-  });
-
   it("is refused if it contains an empty chunk", async () => {
-    const empty = chunkFrame(0, new Uint8Array(0), 0);
+    const empty = chunkFrame(0, new Uint8Array(0));
     const error = await assertRejects(
       () => feed(receiver(), [empty]),
       RaftError,

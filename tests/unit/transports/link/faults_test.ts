@@ -12,7 +12,7 @@ import {
   SAMPLES,
   sampleSnapshot,
 } from "../../../../src/testing/suites/transport_samples.ts";
-import { FRAME_KIND } from "../../../../src/codec/wire.ts";
+import { headerFor } from "../../../support/codec/wire_fuzz.ts";
 import { encodeHello } from "../../../support/transports/tcp/tcp_peer.ts";
 import { Network, SLOW_BYTES_PER_MS } from "./network.ts";
 
@@ -346,7 +346,7 @@ describe("a peer", () => {
     const peer = network.open(to.address);
     const identity = { deployment: "tests", from: "a:1", target: to.address };
     await peer.write(encodeHello(identity));
-    await peer.write(new Uint8Array([0, 8, 0, 0, FRAME_KIND.messages]));
+    await peer.write(headerFor(512 << 10));
     for (let seconds = 0; seconds < 10; seconds++) {
       await network.run(1_000);
       await peer.write(new Uint8Array(1_000));

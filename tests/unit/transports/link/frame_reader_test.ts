@@ -2,7 +2,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import { encodeRawFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
+import {
+  encodeRawFrame,
+  FRAME_HEADER_BYTES,
+  FRAME_KIND,
+} from "../../../../src/codec/wire.ts";
 import { isSameBytes } from "../../../../src/util/bytes.ts";
 import type { ByteChannel } from "../../../../transports/link/channel.ts";
 import {
@@ -65,12 +69,32 @@ describe("FrameReader", () => {
         const found = await reader.next();
         assertEquals(found?.kind, FRAME_KIND.ping);
         // `assertEquals` would take minutes to describe a difference in 70 kB.
-        assert(found && isSameBytes(found.body, frame.subarray(5)));
+        assert(
+          found && isSameBytes(found.body, frame.subarray(FRAME_HEADER_BYTES)),
+        );
       }
       assertEquals(await reader.next(), null);
       assertEquals(reader.isMidFrame, false);
     });
   }
+
+  it("refuses any flipped bit, and a damaged header without waiting for the body", async () => {
+    for (const bodyBytes of [1, 100]) {
+      const frame = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(bodyBytes));
+      for (const [at, byte] of frame.entries()) {
+        const end = at < FRAME_HEADER_BYTES ? FRAME_HEADER_BYTES : frame.length;
+        for (let bit = 0; bit < 8; bit++) {
+          const bytes = frame.with(at, byte ^ (1 << bit)).subarray(0, end);
+          for (const size of [7, end]) {
+            await assertRejects(
+              () => readerOf(cut(bytes, size)).next(),
+              RaftError,
+            );
+          }
+        }
+      }
+    }
+  });
 
   it("refuses a length of 4 GiB without allocating memory for it (H132)", async () => {
     const reader = readerOf([new Uint8Array([255, 255, 255, 255, 1])]);
@@ -78,14 +102,15 @@ describe("FrameReader", () => {
     assertEquals(error.code, "frameTooLarge");
   });
 
-  it("refuses a frame without a kind", async () => {
+  it("refuses a frame that is shorter than its header", async () => {
     const reader = readerOf([new Uint8Array(5)]);
     const error = await assertRejects(() => reader.next(), RaftError);
     assertEquals(error.code, "malformedFrame");
   });
 
   it("allocates memory for received bytes, not for the declared length", async () => {
-    const header = new Uint8Array([0x3f, 0xff, 0xff, 0xff, 1, 7, 7, 7]);
+    const header = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(1 << 20))
+      .subarray(0, FRAME_HEADER_BYTES + 3);
     const options = { maxBytes: 1 << 30, budget: 64 << 10 };
     const reader = readerOf([header], options);
     assertEquals(await reader.next(), null);

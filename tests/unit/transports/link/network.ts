@@ -1,4 +1,5 @@
 /** Hosts with simulated connections and a simulated clock. */
+import type { Clock } from "../../../../src/util/clock.ts";
 import { Host } from "../../../../src/testing/suites/transport_host.ts";
 import {
   type ByteChannel,
@@ -26,6 +27,8 @@ class End implements ByteChannel {
   readonly remote = "test";
   condition: Condition;
   other: End | undefined;
+  /** Changes the bytes that arrive here. */
+  edit: (bytes: Uint8Array) => Uint8Array | null = (bytes) => bytes;
   readonly #clock: ManualClock;
   readonly #arrived: Uint8Array[] = [];
   #wake: () => void = () => {};
@@ -77,7 +80,8 @@ class End implements ByteChannel {
   }
 
   arrive(bytes: Uint8Array): void {
-    this.#arrived.push(bytes);
+    const edited = this.edit(bytes);
+    if (edited !== null) this.#arrived.push(edited);
     this.#wake();
   }
 }
@@ -89,12 +93,24 @@ export class Network {
   readonly dials: End[] = [];
   /** The condition of new connections. */
   condition: Condition = "clear";
+  /** Changes the bytes of a connection, in both directions. `null` drops them. */
+  edit: (
+    bytes: Uint8Array,
+    dialler: string,
+    acceptor: string,
+  ) => Uint8Array | null = (
+    bytes,
+  ) => bytes;
   readonly #listeners = new Map<string, ListenEvents>();
   readonly #random = seededRandom(1);
 
-  async host(address: string, setup: LinkOptions = {}): Promise<Host> {
+  transport(
+    address: string,
+    setup: LinkOptions = {},
+    clock: Clock = this.clock,
+  ): LinkTransport {
     const sockets: SocketFactory = {
-      dial: (at, signal) => this.#dial(at, signal),
+      dial: (at, signal) => this.#dial(address, at, signal),
       listen: (at, events) => {
         this.#listeners.set(at, events);
         return Promise.resolve({ close: () => Promise.resolve() });
@@ -106,10 +122,14 @@ export class Network {
       ...setup,
       tuning: { maxQueueBytes: 2 << 20, ...setup.tuning },
     };
-    const transport = new LinkTransport(
+    return new LinkTransport(
       sockets,
-      resolveLinkOptions(options, this.clock),
+      resolveLinkOptions(options, clock),
     );
+  }
+
+  async host(address: string, setup: LinkOptions = {}): Promise<Host> {
+    const transport = this.transport(address, setup);
     const host = new Host(transport, { deployment: "tests", address });
     await host.start();
     return host;
@@ -154,7 +174,11 @@ export class Network {
     return near;
   }
 
-  #dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
+  #dial(
+    from: string,
+    address: string,
+    signal: AbortSignal,
+  ): Promise<ByteChannel> {
     const near = new End(this.clock, this.condition);
     this.dials.push(near);
     const listener = this.#listeners.get(address);
@@ -171,6 +195,7 @@ export class Network {
     const far = new End(this.clock, isDistant ? "distant" : "clear");
     near.other = far;
     far.other = near;
+    near.edit = far.edit = (bytes) => this.edit(bytes, from, address);
     listener.accept(far);
     return Promise.resolve(near);
   }

@@ -8,7 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import { Host } from "../../../../src/testing/suites/transport_host.ts";
 import { encodeFrame } from "../../../../src/codec/wire.ts";
 import { TcpTransport } from "../../../../transports/tcp/mod.ts";
-import { damage, usedBytes } from "../../../support/codec/wire_fuzz.ts";
+import { tamper, usedBytes } from "../../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
 import { freeAddress } from "../../../support/ports.ts";
 import {
@@ -44,7 +44,7 @@ async function attack(target: string, draw: Draw): Promise<void> {
   const stage = draw(3);
   if (stage === 0) {
     const socket = await RawSocket.open(target);
-    socket.write(damage(draw, new SecretDialler().proof));
+    socket.write(tamper(draw, new SecretDialler().proof));
     socket.write(FILLER);
     return await socket.closed();
   }
@@ -52,10 +52,10 @@ async function attack(target: string, draw: Draw): Promise<void> {
   const hello = encodeHello({ target, from: FROM, deployment: DEPLOYMENT });
   const first = dialler.record(hello);
   if (stage === 1) {
-    socket.write(damage(draw, first));
+    socket.write(tamper(draw, first));
   } else {
     socket.write(first);
-    socket.write(damage(draw, dialler.record(encodeFrame([MESSAGE]))));
+    socket.write(tamper(draw, dialler.record(encodeFrame([MESSAGE]))));
   }
   socket.write(FILLER);
   await socket.closed();

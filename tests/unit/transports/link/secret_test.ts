@@ -9,7 +9,12 @@ import {
   eventually,
   Host,
 } from "../../../../src/testing/suites/transport_host.ts";
-import { encodeFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
+import {
+  encodeFrame,
+  FRAME_HEADER_BYTES,
+  FRAME_KIND,
+} from "../../../../src/codec/wire.ts";
+import { withHeader } from "../../../support/codec/wire_fuzz.ts";
 import type { ByteChannel } from "../../../../transports/link/channel.ts";
 import {
   ByteBudget,
@@ -317,7 +322,7 @@ describe("A host with a shared secret", () => {
     });
     isReadable = false;
     const socket = await RawSocket.open(target.address);
-    socket.write(new Uint8Array([0, 0, 0, 1, FRAME_KIND.diallerProof]));
+    socket.write(withHeader([], FRAME_KIND.diallerProof));
     await socket.closed();
     assertEquals((await socket.read(1)).length, 0);
     assertEquals(target.refusals, [{
@@ -447,7 +452,7 @@ function flip(frame: Uint8Array, at: number): Uint8Array {
   const changed = frame.slice();
   const index = at < 0 ? frame.length + at : at;
   changed[index] = (changed[index] ?? 0) ^ 1;
-  return changed;
+  return withHeader(changed.subarray(FRAME_HEADER_BYTES), changed[4]);
 }
 
 describe("An attacker between two hosts with a shared secret", () => {
@@ -457,22 +462,25 @@ describe("An attacker between two hosts with a shared secret", () => {
       at === 3 ? edit(frame) : [frame];
   const strange = encodeFrame(messageOf(999_999));
   const attacks: Readonly<Record<string, Edit>> = {
-    "change the payload of a record": third((frame) => [flip(frame, 5)]),
+    "change the payload of a record": third((
+      frame,
+    ) => [flip(frame, FRAME_HEADER_BYTES)]),
     "change the tag of a record": third((frame) => [flip(frame, -1)]),
     "change the kind of a record": third((frame) => [flip(frame, 4)]),
     "insert a frame": third((frame) => [strange, frame]),
     "insert a record": third((frame) => [
-      new Uint8Array([0, 0, 0, 33 + strange.length, 6, ...new Uint8Array(32)]),
-      strange,
+      withHeader([...new Uint8Array(32), ...strange], FRAME_KIND.record),
       frame,
     ]),
     "shorten a record": third((
       frame,
-    ) => [Uint8Array.of(0, 0, 0, 17, ...frame.subarray(4, 21))]),
+    ) => [
+      withHeader(frame.subarray(FRAME_HEADER_BYTES).slice(0, 16), frame[4]),
+    ]),
     "change the dialler's key": (
       frame,
       at,
-    ) => [at === 0 ? flip(frame, 5) : frame],
+    ) => [at === 0 ? flip(frame, FRAME_HEADER_BYTES) : frame],
     "remove a record": third(() => []),
     "repeat a record": third((frame) => [frame, frame]),
     "exchange two records": (frame, at) => {
@@ -544,9 +552,8 @@ describe("An attacker between two hosts with a shared secret", () => {
   it("cannot reflect a host's proof back to it", async () => {
     const [dialler, listener] = [await host(), await RawListener.open()];
     listener.onData = (socket, bytes) => {
-      const reflected = bytes.slice();
-      reflected[4] = FRAME_KIND.acceptorProof;
-      socket.write(reflected);
+      const proof = bytes.subarray(FRAME_HEADER_BYTES);
+      socket.write(withHeader(proof, FRAME_KIND.acceptorProof));
     };
     const reason = await rejection(dialler, listener.address);
     assert(reason.includes("did not prove"), reason);
