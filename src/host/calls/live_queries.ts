@@ -57,6 +57,11 @@ export class LiveQueries {
     this.#group = group;
   }
 
+  /** True if the readers rely on heartbeats to notice a partition. */
+  get keepsAwake(): boolean {
+    return this.#readers.size > 0 && this.#context.idleLinks.needsHeartbeats;
+  }
+
   /** False if the group may have committed writes without this member. */
   get isCurrent(): boolean {
     const { quiesced, ready, staleMs } = this.#group.status();
@@ -129,6 +134,7 @@ export class LiveQueries {
 
   /** Without this check, a partitioned member would look like an idle group. */
   tick(): void {
+    if (this.keepsAwake) this.#context.core.wake();
     if (this.#readers.size === 0 || this.#isConfirming) return;
     if (this.isCurrent) return;
     this.#isConfirming = true;

@@ -42,6 +42,16 @@ export class IdleLinks {
   }
 
   /**
+   * True if a member with live queries must keep its group awake. Its own
+   * connections do not show whether the leader can still reach it, or a quorum.
+   * A group with witnesses accepts this risk, so that they can hibernate.
+   */
+  get needsHeartbeats(): boolean {
+    return this.#engine.idleMs !== undefined &&
+      this.#core.conf.witnesses.length === 0;
+  }
+
+  /**
    * Called for each message from the leader. Returns true if it clears
    * {@linkcode isLeaderInDoubt}.
    */

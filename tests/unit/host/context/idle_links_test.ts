@@ -5,6 +5,7 @@ import { Reporter } from "../../../../src/admin/dashboard/report.ts";
 import { Traffic } from "../../../../src/admin/dashboard/traffic.ts";
 import { HostView } from "../../../../src/admin/host_view.ts";
 import { adminApp } from "../../../../src/admin/mod.ts";
+import { LocalGroup } from "../../../../src/host/local_group.ts";
 import { call, TOKEN } from "../../../support/admin/cluster.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { codeAndOutcome } from "../../../support/host/outcomes.ts";
@@ -150,6 +151,20 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       ending.abort();
       await world.value(waiting);
       assertEquals(world.clock.timerCount, 0);
+    }));
+
+  it("lets the witness hibernate during a live query", () =>
+    withIdleGroup(async ({ world, follower }) => {
+      assert(follower instanceof LocalGroup);
+      const ending = new AbortController();
+      const reading = watch(
+        follower.liveQueries.follow(new Map(), ending.signal, () => {}).next(),
+      );
+      await world.advance(10_000);
+      world.network.sent.length = 0;
+      await world.advance(10_000);
+      assertEquals([reading().type, framesTo(world, 3)], ["pending", []]);
+      ending.abort();
     }));
 
   it("lets /readyz find a dead leader", () =>

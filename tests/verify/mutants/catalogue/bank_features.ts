@@ -70,6 +70,17 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "live-query-trusts-idle-links",
+    hazard: "H107",
+    what: "a live query looks current on a member that its leader cannot dial",
+    tests: ["tests/unit/transports/link/group_test.ts"],
+    patches: [{
+      file: "src/host/calls/live_queries.ts",
+      find: `if (this.keepsAwake) this.#context.core.wake();`,
+      replace: ``,
+    }],
+  },
+  {
     id: "live-query-without-barrier",
     hazard: "–",
     what: "a live query begins with the state of a member that is behind",
