@@ -571,7 +571,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
     group.leader()?.core?.quiesced === true ||
     // At the timeout, accept a group that has a reason to keep writing.
     round * world.electionMs >= limitMs &&
-      (group.isKeptAwake || group.awaitsLostVoter);
+      (group.isKeptAwake || group.awaitsLostVoter || group.needsHeartbeats);
   await untilEach(world, "some groups are awake although idle", isQuiesced);
   marks.hit("tailQuiesced");
   const spare = hosts.filter((host) =>

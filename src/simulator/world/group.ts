@@ -205,6 +205,15 @@ export class SimGroup implements GroupContext, MemberProgram {
     return newest;
   }
 
+  /** Whether live queries stay open until the end of the run. */
+  hasLiveReaders = false;
+
+  /** On idle links, live queries keep a group without witnesses awake. */
+  get needsHeartbeats(): boolean {
+    return this.hasLiveReaders && this.options.host.idleMs > 0 &&
+      this.oracle.committed.lastConf.conf.witnesses.length === 0;
+  }
+
   /**
    * Whether due commands may have kept the group awake. A group quiesces
    * `quiesceTicks` after its last entry, which may be a comparison of the states.

@@ -197,6 +197,7 @@ export function startLiveReaders(
   // A reader keeps its host from hibernating, so some groups have none.
   for (let left = parts.random.pick([0, 2, 3]); left > 0; left--) {
     const reader = new LiveReader(parts, () => chooseMember(parts));
+    given.group.hasLiveReaders = true;
     world.finalChecks.push(() => reader.awaitCurrent(world));
   }
 }
