@@ -132,9 +132,15 @@ export class FakeNetwork {
     this.drop = () => false;
   }
 
-  /** Drops the appends to `address` that reach `index`, and all later ones. */
+  /** Lets an empty member at `address` catch up, but not as far as `index`. */
   dropEntries(address: string, index: number): void {
+    let hasBegun = false;
     this.drop = (frame) => {
+      // The probes that find the start of its log must arrive.
+      hasBegun ||= frame.envelopes.some(({ message }) =>
+        message.type === "appendEntries" && message.prevLogIndex === 0
+      );
+      if (!hasBegun) return false;
       const envelopes = frame.envelopes.filter(({ message }) =>
         frame.to !== address || message.type !== "appendEntries" ||
         (message.entries.at(-1)?.index ?? 0) < index
