@@ -23,6 +23,7 @@ import {
   newProcess,
   newTime,
 } from "../../verify/simulator/fixtures.ts";
+import { newBottlenecks } from "../../verify/simulator/bottleneck.ts";
 import { newRealLinks } from "../../verify/simulator/real_links.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -100,7 +101,12 @@ class Readdressed implements Transport {
  */
 function casesIn(time: VirtualTime, isReal: boolean): TestCase[] {
   const parts = newNetwork(time);
-  const hosts = isReal ? newRealLinks(parts) : parts.wiring;
+  // The suite repeats large frames until they arrive, which needs a fast link.
+  const bottleneckOf = newBottlenecks(time, {
+    bytesPerMs: Infinity,
+    queueMs: 0,
+  });
+  const hosts = isReal ? newRealLinks(parts, { bottleneckOf }) : parts.wiring;
   let last = 0;
   return transportCases({
     create: () => new Readdressed(hosts, newProcess(time)),

@@ -9,6 +9,7 @@ import type { MemberId } from "../../../src/core/types.ts";
 import type { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import type {
   Carried,
+  Link,
   SimNetwork,
 } from "../../../src/simulator/platform/network.ts";
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
@@ -16,6 +17,7 @@ import type { SimProcess } from "../../../src/simulator/platform/process.ts";
 import type { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
 import { FRAME_KIND, readLength } from "../../../src/codec/wire.ts";
 import type { DuplexLike } from "../../../transports/link/duplex_channel.ts";
+import type { Bottleneck, Flow } from "./bottleneck.ts";
 
 /** Initial retransmission delay, which doubles with each attempt. */
 const RETRANSMIT_MS = 200;
@@ -49,6 +51,7 @@ export interface StreamWorld {
   readonly streams: Set<ByteStream>;
   /** Pipes with bytes in flight. */
   readonly pipes: Set<Pipe>;
+  readonly bottleneckOf: (link: Link) => Bottleneck;
   /** Returns true if a machine sends nothing at all, not even resets. */
   isSilent(host: MemberId): boolean;
 }
@@ -57,17 +60,18 @@ export interface StreamWorld {
 export interface StreamOwner {
   readonly host: MemberId;
   readonly process: SimProcess;
-  /**
-   * Removes and returns the messages that the next write may contain. Only
-   * defined for the host that opened the connection.
-   */
-  readonly takeQueued?: (() => readonly Carried[]) | undefined;
 }
 
 /** The bytes of one write. */
 interface Chunk {
   readonly bytes: Uint8Array;
-  readonly messages: readonly Carried[];
+  /** Messages that may arrive until these bytes have been read. */
+  readonly messages: Carried[];
+}
+
+/** Consecutive bytes that have left the sender. */
+interface Segment {
+  bytes: number;
   /** Time before which the bytes cannot arrive at the other machine. */
   readonly dueAt: number;
 }
@@ -79,13 +83,19 @@ export class ByteStream extends EventEmitter implements DuplexLike {
   isUnheard = true;
   isPaused: boolean;
   readonly #world: StreamWorld;
+  readonly #isDialler: boolean;
   #out: Pipe | undefined;
   #in: Pipe | undefined;
 
-  private constructor(world: StreamWorld, owner: StreamOwner) {
+  private constructor(
+    world: StreamWorld,
+    owner: StreamOwner,
+    isDialler: boolean,
+  ) {
     super();
     // The accepting host starts to read after it has accepted the connection.
-    this.isPaused = owner.takeQueued === undefined;
+    this.isPaused = !isDialler;
+    this.#isDialler = isDialler;
     this.#world = world;
     this.owner = owner;
     world.streams.add(this);
@@ -97,8 +107,8 @@ export class ByteStream extends EventEmitter implements DuplexLike {
     dialler: StreamOwner,
     acceptor: StreamOwner,
   ): readonly [ByteStream, ByteStream] {
-    const near = new ByteStream(world, dialler);
-    const far = new ByteStream(world, acceptor);
+    const near = new ByteStream(world, dialler, true);
+    const far = new ByteStream(world, acceptor, false);
     near.#out = far.#in = new Pipe(world, near, far);
     far.#out = near.#in = new Pipe(world, far, near);
     return [near, far];
@@ -156,8 +166,9 @@ export class ByteStream extends EventEmitter implements DuplexLike {
     if (!this.isOpen) return;
     this.owner.process.enter(() => {
       if (!this.#world.streams.delete(this)) return;
-      const isDialler = this.owner.takeQueued !== undefined;
-      if (isDialler && this.isUnheard) this.#world.marks.hit("handshakeCut");
+      if (this.#isDialler && this.isUnheard) {
+        this.#world.marks.hit("handshakeCut");
+      }
       // The process does not know of the connection yet.
       if (this.listenerCount("error") === 0) return;
       this.emit("error", new Error("read ECONNRESET"));
@@ -174,13 +185,16 @@ export class ByteStream extends EventEmitter implements DuplexLike {
 }
 
 /** One direction of a connection. */
-class Pipe {
+class Pipe implements Flow {
   /** Number of bytes that were written but not read yet. */
   bytes = 0;
+  unsentBytes = 0;
+  readonly link: Link;
   readonly #world: StreamWorld;
   readonly #from: ByteStream;
   readonly #to: ByteStream;
   readonly #chunks: Chunk[] = [];
+  readonly #segments: Segment[] = [];
   /** Number of bytes of the first chunk that were already read. */
   #taken = 0;
   /** A write that waits for free buffer space. */
@@ -197,6 +211,7 @@ class Pipe {
     this.#world = world;
     this.#from = from;
     this.#to = to;
+    this.link = { from: from.owner.host, to: to.owner.host };
   }
 
   /** Messages that may still arrive. */
@@ -204,24 +219,34 @@ class Pipe {
     return this.#chunks.flatMap(({ messages }) => messages);
   }
 
+  /** Notes that the unread bytes may contain these messages. */
+  mayCarry(messages: readonly Carried[]): void {
+    this.#chunks.at(-1)?.messages.push(...messages);
+  }
+
   /** Accepts bytes. Calls back when there is space for more. */
   write(bytes: Uint8Array, callback: () => void): void {
-    const { bufferBytes, network, pipes, random, time } = this.#world;
-    const kind = bytes[4];
-    const mayHold = kind === FRAME_KIND.messages || kind === FRAME_KIND.ping;
-    const messages = mayHold && this.#from.owner.takeQueued?.() || [];
+    const { bufferBytes, network, pipes, random } = this.#world;
     if (this.#state !== "open") return callback();
     if (!network.isCalm && random.chance(this.#world.damageRate)) {
       this.#world.damagedCount++;
       damage(bytes, random);
     }
-    const before = this.#chunks.at(-1)?.dueAt ?? 0;
-    const dueAt = Math.max(before, time.now + network.drawLatency());
-    this.#chunks.push({ bytes, messages, dueAt });
+    this.#chunks.push({ bytes, messages: [] });
+    this.unsentBytes += bytes.length;
     this.bytes += bytes.length;
     pipes.add(this);
     if (this.bytes <= bufferBytes) callback();
     else this.#writer = callback;
+    this.#world.bottleneckOf(this.link).send(this);
+  }
+
+  sent(bytes: number, delayMs: number): void {
+    const { network, time } = this.#world;
+    const before = this.#segments.at(-1)?.dueAt ?? 0;
+    const dueAt = Math.max(before, time.now + delayMs + network.drawLatency());
+    this.unsentBytes -= bytes;
+    this.#segments.push({ bytes, dueAt });
     this.plan(dueAt - time.now);
   }
 
@@ -235,7 +260,8 @@ class Pipe {
   /** Sends nothing more and does not retransmit. */
   silence(): void {
     this.#state = "silent";
-    if (this.#chunks.length === 0) this.drop();
+    this.unsentBytes = 0;
+    if (this.#segments.length === 0) this.drop();
   }
 
   /** Drops all bytes and resets the other end if it is reachable. */
@@ -247,15 +273,15 @@ class Pipe {
   /** Drops all bytes. */
   drop(): void {
     this.#state = "over";
-    this.#chunks.length = 0;
-    this.bytes = 0;
+    this.#chunks.length = this.#segments.length = 0;
+    this.bytes = this.unsentBytes = 0;
     this.#writer = undefined;
     this.#world.pipes.delete(this);
   }
 
   /** Schedules the next arrival if anything is in flight. */
   plan(delayMs: number): void {
-    const isIdle = this.#chunks.length === 0 && this.#state !== "ending";
+    const isIdle = this.#segments.length === 0 && this.#state !== "ending";
     if (this.#isBusy || isIdle) return;
     this.#isBusy = true;
     const { host } = this.#to.owner;
@@ -271,14 +297,14 @@ class Pipe {
    */
   #arrive(): void {
     const { network, random, time } = this.#world;
-    const { host, process } = this.#to.owner;
-    const link = { from: this.#from.owner.host, to: host };
+    const { process } = this.#to.owner;
+    const { link } = this;
     if (network.isCut(link.from, link.to)) {
       return this.#lose(CUT_RESETS_RATE);
     }
     const delayMs = Math.max(
       network.clogMs(link, time.now),
-      (this.#chunks[0]?.dueAt ?? 0) - time.now,
+      (this.#segments[0]?.dueAt ?? 0) - time.now,
     );
     if (delayMs > 0) return this.plan(delayMs);
     if (random.chance(network.lossRate)) {
@@ -310,10 +336,9 @@ class Pipe {
     if (!to.isOpen) return this.#refuse();
     if (to.isPaused) return;
     let size = 0;
-    for (const { bytes, dueAt } of this.#chunks) {
-      if (dueAt <= time.now) size += bytes.length;
+    for (const { bytes, dueAt } of this.#segments) {
+      if (dueAt <= time.now) size += bytes;
     }
-    size -= this.#taken;
     const isSplit = size > 1 && random.chance(SPLIT_RATE);
     if (isSplit) size = random.between(1, size - 1);
     if (size > 0) {
@@ -325,10 +350,11 @@ class Pipe {
       this.#writer = undefined;
       this.#from.owner.process.enter(writer);
     }
-    const next = this.#chunks[0];
+    const next = this.#segments[0];
     if (next !== undefined) {
       return this.plan(Math.max(isSplit ? 1 : 0, next.dueAt - time.now));
     }
+    if (this.unsentBytes > 0) return;
     this.#world.pipes.delete(this);
     if (this.#state === "open") return;
     const hasEnded = this.#state === "ending";
@@ -350,6 +376,14 @@ class Pipe {
       this.#chunks.shift();
     }
     this.bytes -= size;
+    this.#world.bottleneckOf(this.link).deliveredBytes += size;
+    for (let left = size; left > 0 && this.#segments[0] !== undefined;) {
+      const first = this.#segments[0];
+      const bytes = Math.min(left, first.bytes);
+      left -= bytes;
+      first.bytes -= bytes;
+      if (first.bytes === 0) this.#segments.shift();
+    }
     const rest = this.#chunks[0]?.bytes;
     if (rest !== undefined && isInsideFrame(rest, this.#taken)) {
       this.#world.marks.hit("frameInPieces");

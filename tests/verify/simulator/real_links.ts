@@ -42,6 +42,7 @@ import {
   type LinkOptions,
   resolveLinkOptions,
 } from "../../../transports/link/options.ts";
+import { MBIT, newBottlenecks } from "./bottleneck.ts";
 import {
   ByteStream,
   type StreamOwner,
@@ -64,9 +65,37 @@ const SMALL_QUEUES: LinkOptions = {
 /** Maximum number of frames that wait for a peer that is known to be down. */
 const MAX_WAITING_FRAMES = 16;
 
+/** The properties of all connections in a run. */
+export interface LinkSetup
+  extends Pick<StreamWorld, "bottleneckOf" | "bufferBytes" | "damageRate"> {
+  readonly options: LinkOptions;
+}
+
 /** Connects the hosts of a run with `transports/link`. */
-export function newRealLinks(parts: WiringParts): HostNetwork {
-  return new RealLinks(parts);
+export function newRealLinks(
+  parts: WiringParts,
+  overrides: Partial<LinkSetup> = {},
+): HostNetwork {
+  return new RealLinks(parts, { ...drawSetup(parts), ...overrides });
+}
+
+function drawSetup({ options, random, time }: WiringParts): LinkSetup {
+  const isSmall = isModest(options) && random.chance(0.7);
+  return {
+    bufferBytes: isSmall ? 200 : random.pick([200, 2_000, 64_000]),
+    damageRate: random.pick([0, 0, 0.001]),
+    options: {
+      tuning: {
+        keepaliveMs: random.pick([300, 1_000, 1_000]),
+        maxMissedPings: random.pick([3, 5]),
+      },
+      ...isSmall ? SMALL_QUEUES : {},
+    },
+    bottleneckOf: newBottlenecks(time, {
+      bytesPerMs: MBIT * random.pick([1, 1, 10, Infinity, Infinity]),
+      queueMs: random.pick([5, 50, 200]),
+    }),
+  };
 }
 
 /**
@@ -110,29 +139,21 @@ class RealLinks implements HostNetwork {
   /** Transports of the running processes. */
   readonly #transports = new Map<MemberId, WatchedTransport>();
 
-  constructor(parts: WiringParts) {
+  constructor(parts: WiringParts, { options, ...streams }: LinkSetup) {
     this.#parts = parts;
-    const { marks, network, options, random, time } = parts;
-    const isSmall = isModest(options) && random.chance(0.7);
+    const { marks, network, random, time } = parts;
     this.#world = {
       time,
       network,
       random,
       marks,
-      bufferBytes: isSmall ? 200 : random.pick([200, 2_000, 64_000]),
-      damageRate: random.pick([0, 0, 0.001]),
+      ...streams,
       damagedCount: 0,
       streams: new Set(),
       pipes: new Set(),
       isSilent: (host) => this.#silent.has(host),
     };
-    this.#options = {
-      tuning: {
-        keepaliveMs: random.pick([300, 1_000, 1_000]),
-        maxMissedPings: random.pick([3, 5]),
-      },
-      ...isSmall ? SMALL_QUEUES : {},
-    };
+    this.#options = options;
     network.alsoCarries(() => this.#onTheirWay());
   }
 
@@ -141,19 +162,25 @@ class RealLinks implements HostNetwork {
       parts: this.#parts,
       process,
       lifeOf: (other) => this.#transports.get(other)?.life ?? 0,
+      arrived: (envelope) =>
+        this.#transports.get(envelope.message.from)?.queues.remove(envelope),
+      abandoned: (messages) => this.#abandon(host, messages),
       isDamaged: () => this.#world.damagedCount > 0,
     };
     const options = { ...this.#options, random: () => process.random() };
-    const transport = new WatchedTransport(watch, (queues) => {
-      const sockets = this.#sockets({ host, process }, queues);
-      return new LinkTransport(sockets, resolveLinkOptions(options, process));
-    });
+    const sockets = this.#sockets({ host, process });
+    const link = new LinkTransport(
+      sockets,
+      resolveLinkOptions(options, process),
+    );
+    const transport = new WatchedTransport(watch, link);
     this.#transports.set(host, transport);
     return transport;
   }
 
   crashed(host: MemberId): void {
     this.#listeners.delete(host);
+    this.#abandon(host, this.#transports.get(host)?.queues.messages() ?? []);
     this.#transports.delete(host);
     const isClosed = this.#world.random.chance(CLOSED_RATE);
     if (!isClosed) this.#silent.add(host);
@@ -167,17 +194,24 @@ class RealLinks implements HostNetwork {
   /** Returns the messages in transit that contain log entries. */
   #onTheirWay(): Carried[] {
     return [
-      ...[...this.#transports.values()].flatMap((one) => one.queued()),
+      ...[...this.#transports.values()].flatMap((one) => one.queues.messages()),
       ...[...this.#world.pipes].flatMap((pipe) => pipe.messages()),
     ];
   }
 
-  #sockets(owner: StreamOwner, queues: Queues): SocketFactory {
+  /** Messages that their sender has given up may already be on the wire. */
+  #abandon(from: MemberId, messages: readonly Carried[]): void {
+    for (const pipe of this.#world.pipes) {
+      if (pipe.link.from !== from) continue;
+      pipe.mayCarry(
+        messages.filter(({ message }) => message.to === pipe.link.to),
+      );
+    }
+  }
+
+  #sockets(owner: StreamOwner): SocketFactory {
     return {
-      dial: (at, signal) => {
-        const takeQueued = () => queues.take(at);
-        return this.#dial({ ...owner, takeQueued }, parseAddress(at), signal);
-      },
+      dial: (at, signal) => this.#dial(owner, parseAddress(at), signal),
       listen: (at, events) =>
         Promise.resolve(
           this.#listen({ owner, port: parseAddress(at).port, events }),
@@ -265,17 +299,18 @@ class RealLinks implements HostNetwork {
   ): void {
     const { network, random, time } = this.#world;
     const { from, to } = link;
+    const queue = this.#world.bottleneckOf(link);
     const send = (delayMs: number) =>
       time.later(delayMs, { type: "dial", host: to, about: { from } }, () => {
         if (call.isOver || call.owner.process.isOver) return;
         const isLost = network.isCut(from, to) || this.#silent.has(to) ||
           random.chance(network.lossRate);
-        if (isLost) return send(REDIAL_MS);
+        if (isLost) return send(REDIAL_MS + queue.delayMs);
         const clogMs = network.clogMs(link, time.now);
         if (clogMs > 0) send(clogMs);
         else arrive();
       });
-    send(network.drawLatency());
+    send(queue.delayMs + network.drawLatency());
   }
 }
 
@@ -288,15 +323,18 @@ function channelOf(stream: ByteStream, other: MemberId): ByteChannel {
   });
 }
 
-/** Frames for one address that were not written yet. */
+/** Undelivered messages for one address that can change a log. */
 interface Queue {
-  frames: (readonly Envelope[])[];
+  frames: Carried[][];
   isConnected: boolean;
   /** True until the transport has reported a state for the address. */
   isUntried: boolean;
 }
 
-/** Frames that a process has not written yet, by the receiver's address. */
+/**
+ * The queues of a process, by the receiver's address. A message stays until it
+ * arrives, because only the transport knows when and where it writes it.
+ */
 class Queues {
   readonly #queues = new Map<string, Queue>();
 
@@ -309,25 +347,31 @@ class Queues {
     return queue;
   }
 
-  /**
-   * Removes all waiting frames. Returns only those of their messages that
-   * contain log entries.
-   */
-  take(address: string): Carried[] {
-    const queue = this.at(address);
-    const messages = changesIn(queue);
-    queue.frames = [];
-    return messages;
+  /** Removes the oldest message that equals a delivered one. */
+  remove(delivered: Carried): void {
+    const key = keyOf(delivered);
+    for (const { frames } of this.#queues.values()) {
+      for (const [position, frame] of frames.entries()) {
+        const at = frame.findIndex((one) => keyOf(one) === key);
+        if (at < 0) continue;
+        frame.splice(at, 1);
+        if (frame.length === 0) frames.splice(position, 1);
+        return;
+      }
+    }
   }
 
   messages(): Carried[] {
-    return [...this.#queues.values()].flatMap(changesIn);
+    return [...this.#queues.values()].flatMap(({ frames }) => frames.flat());
   }
 }
 
-/** Messages that can change a log. */
-function changesIn({ frames }: Queue): Carried[] {
-  return frames.flat().filter(({ message }) => mayChangeLog(message));
+/** Identifies an append or a proposed change among those of its sender. */
+function keyOf({ group, message }: Carried): string {
+  const content = message.type === "appendEntries"
+    ? [message.term, message.prevLogIndex, message.entries.length]
+    : message.type === "propose" && message.requestId;
+  return `${group} ${message.to} ${content}`;
 }
 
 /** Dependencies of {@linkcode WatchedTransport}. */
@@ -336,22 +380,26 @@ interface Watch {
   readonly process: SimProcess;
   /** The `life` of a host's running process; 0 if none is running. */
   readonly lifeOf: (host: MemberId) => number;
+  /** Called when this process receives a message that can change a log. */
+  readonly arrived: (envelope: Envelope) => void;
+  /** Called with the undelivered messages of a lost connection. */
+  readonly abandoned: (messages: readonly Carried[]) => void;
   /** Whether any byte was damaged in this run. */
   readonly isDamaged: () => boolean;
 }
 
 /** Reports the events of a transport to the checkers. */
 class WatchedTransport implements Transport {
+  readonly queues = new Queues();
   readonly #watch: Watch;
   readonly #marks: MarkCounter;
-  readonly #queues = new Queues();
   readonly #link: LinkTransport;
   #isClosed = false;
 
-  constructor(watch: Watch, newLink: (queues: Queues) => LinkTransport) {
+  constructor(watch: Watch, link: LinkTransport) {
     this.#watch = watch;
     this.#marks = watch.parts.marks;
-    this.#link = newLink(this.#queues);
+    this.#link = link;
   }
 
   /**
@@ -362,9 +410,8 @@ class WatchedTransport implements Transport {
     return this.#watch.process.life;
   }
 
-  /** Returns the messages with entries that were not written yet. */
-  queued(): Carried[] {
-    return this.#queues.messages();
+  get idleMs(): number | undefined {
+    return this.#link.idleMs;
   }
 
   start(identity: TransportIdentity, handler: TransportHandler): Promise<void> {
@@ -392,16 +439,15 @@ class WatchedTransport implements Transport {
   send(address: string, envelopes: readonly Envelope[]): boolean {
     const { parts, process } = this.#watch;
     if (process.isOver) return false;
-    const queue = this.#queues.at(address);
-    queue.frames.push(envelopes);
+    const queue = this.queues.at(address);
     const isQueued = this.#link.send(address, envelopes);
-    if (!isQueued) {
-      queue.frames.pop();
-      if (!this.#isClosed) this.#marks.hit("sendQueueFull");
-    }
-    const isTooLong = queue.frames.length > MAX_WAITING_FRAMES;
+    if (!isQueued && !this.#isClosed) this.#marks.hit("sendQueueFull");
     const isDown = !queue.isConnected && !queue.isUntried;
-    if (isDown && isTooLong) queue.frames.shift();
+    const changes = envelopes.filter(({ message }) => mayChangeLog(message));
+    if (isQueued && changes.length > 0) queue.frames.push(changes);
+    if (isDown && queue.frames.length > MAX_WAITING_FRAMES) {
+      queue.frames.shift();
+    }
     for (const envelope of envelopes) {
       // The transport may send the other messages of a refused frame.
       if (!isQueued && !isUrgent(envelope)) continue;
@@ -436,7 +482,8 @@ class WatchedTransport implements Transport {
   }
 
   #arrives({ group, message }: Envelope): void {
-    const { lifeOf, parts } = this.#watch;
+    const { arrived, lifeOf, parts } = this.#watch;
+    if (mayChangeLog(message)) arrived({ group, message });
     parts.onArrival({
       group,
       message,
@@ -450,7 +497,7 @@ class WatchedTransport implements Transport {
 
   #noteState(address: string, state: PeerState): void {
     if (state.type === "unreachable" && state.isOpen === true) return;
-    const queue = this.#queues.at(address);
+    const queue = this.queues.at(address);
     const wasConnected = queue.isConnected;
     queue.isConnected = state.type === "connected";
     if (queue.isUntried && !queue.isConnected) queue.frames = [];
@@ -458,7 +505,7 @@ class WatchedTransport implements Transport {
     if (!wasConnected || state.type !== "unreachable") return;
     // The transport drops waiting frames together with the connection.
     if (queue.frames.length > 0) this.#marks.hit("connectionLostWithQueue");
-    queue.frames = [];
+    this.#watch.abandoned(queue.frames.splice(0).flat());
     if (state.reason === "no response to pings") {
       this.#marks.hit("silentConnectionEnded");
     }
