@@ -3,13 +3,18 @@
  *
  * @module
  */
+import { BandwidthScenario } from "./scenarios/bandwidth.ts";
 import { CatalogScenario } from "./scenarios/catalog.ts";
 import { DiscoveryScenario } from "./scenarios/discovery.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
 /** The scenarios that give the same run on every runtime. */
-export const CAMPAIGN_SCENARIOS = ["catalog", "discovery"] as const;
+export const CAMPAIGN_SCENARIOS = [
+  "catalog",
+  "discovery",
+  "bandwidth",
+] as const;
 
 export const SCENARIO_NAMES = [...CAMPAIGN_SCENARIOS, "sqlite"] as const;
 
@@ -23,6 +28,10 @@ export async function simulateNamed(
   // The rest of the simulator also runs on runtimes without `node:sqlite`.
   const Scenario = name === "sqlite"
     ? (await import("./sqlite.ts")).SqliteScenario
-    : { catalog: CatalogScenario, discovery: DiscoveryScenario }[name];
+    : {
+      bandwidth: BandwidthScenario,
+      catalog: CatalogScenario,
+      discovery: DiscoveryScenario,
+    }[name];
   return await simulateScenario((...given) => new Scenario(...given), run);
 }

@@ -83,6 +83,8 @@ export class Deployment {
   readonly servers: Server[] = [];
   /** Whether the phase with faults is over. */
   isCalm = false;
+  /** See `HostTuning.spreadLeaders`. */
+  spreadLeaders = true;
   /** Called after each event of a server. If it throws, the run fails. */
   afterEvent: ((server: Server) => void) | undefined;
   /** Looks up a DNS name for a server. */
@@ -284,7 +286,8 @@ export class Server {
   }
 
   async #run(process: SimProcess): Promise<void> {
-    const { options, program, resolve, wiring } = this.#deployment;
+    const { options, program, resolve, spreadLeaders, wiring } =
+      this.#deployment;
     const transport = wiring.transport(this.number, process);
     if (resolve) {
       transport.resolve = (name) =>
@@ -301,7 +304,7 @@ export class Server {
       transport,
       clock: process,
       log: false,
-      tuning: { tickMs: options.clock.tickMs },
+      tuning: { tickMs: options.clock.tickMs, spreadLeaders },
     }));
     if (process.isOver) return;
     this.host = host;
