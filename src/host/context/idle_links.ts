@@ -68,16 +68,14 @@ export class IdleLinks {
    * sites it would otherwise step down each time it wakes. Its heartbeats still
    * come within three quarters of an election timeout.
    */
-  skipsTick(
-    now: number,
-    { electionTicks, heartbeatTicks }: CoreConfig,
-  ): boolean {
+  skipsTick({ electionTicks, heartbeatTicks }: CoreConfig): boolean {
     if (this.#wakingTicks === undefined || this.#core.quiesced) return false;
     const { conf: { voters, votersOutgoing }, id: self, role } = this.#core;
-    const electionMs = electionTicks * this.#engine.tickMs;
+    // Count only what check-quorum counts. A forwarded proposal, for example,
+    // does not show that this leader has a connection to its sender.
+    const { progress } = this.#core.status();
     const responds = (id: MemberId) =>
-      id === self ||
-      (this.#peers.lastContactMs(id, now) ?? Infinity) < electionMs;
+      id === self || progress.some((it) => it.id === id && it.recentActive);
     if (
       role !== "leader" || jointVote(voters, votersOutgoing, responds) === "won"
     ) {

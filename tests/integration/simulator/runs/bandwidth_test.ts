@@ -24,4 +24,13 @@ describe("Data crosses a slow link once and causes no election", () => {
     it(`for a large write after a quiet time: ${kind}`, () =>
       assertPasses({ ...link, bursts: [{ ...write, kind }] }));
   }
+
+  it("if a proposal wakes a distant leader whose connections have closed", () =>
+    assertPasses({
+      ...link,
+      roundTripMs: 300,
+      mbits: 3,
+      idleMs: 2_000,
+      bursts: [{ ...write, kind: "follower" }],
+    }));
 });
