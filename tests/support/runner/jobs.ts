@@ -70,7 +70,7 @@ export function denoRun(program: string, ...args: readonly string[]): string[] {
 
 /** Returns a job for a long-running program. Spaces separate its arguments. */
 export function programJob(program: string, args: string): Job {
-  const command = denoRun(program, ...args.split(" "));
+  const command = denoRun(program, ...args.split(" ").filter(Boolean));
   return { name: `${program} ${args}`, command, timeoutMinutes: 60 };
 }
 

@@ -195,6 +195,13 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => RUNTIMES.map((it) => `--seed ${seed} --runtime ${it}`),
   }),
   campaign({
+    name: "links",
+    description: "Send large commands over slow links without an election",
+    requires: ["linux"],
+    program: "tests/verify/links/main.ts",
+    runs: () => [""],
+  }),
+  campaign({
     name: "etcd",
     description: "Compare responses with a real etcd, and run etcdctl",
     requires: ["etcd"],

@@ -17,11 +17,10 @@ export interface Turns {
   readonly starvedMs: number;
 }
 
-const PERIOD_MS = 5;
 const NO_TURNS: Turns = { cpuMs: 0, gapMs: 0, starvedMs: 0 };
 
 /** Returns a function that reports the turns since its previous call. */
-export function measureTurns(): () => Turns {
+export function measureTurns(periodMs = 5): () => Turns {
   const file = openSync("/proc/thread-self/schedstat", "r");
   const buffer = Buffer.alloc(100);
   const readClocks = (): Turns => {
@@ -40,7 +39,7 @@ export function measureTurns(): () => Turns {
     });
     before = now;
   };
-  setInterval(sample, PERIOD_MS);
+  setInterval(sample, periodMs);
   return () => {
     sample();
     const turns = longest;
