@@ -52,6 +52,8 @@ const PROVEN_AFTER_MS = 1_000;
  * connection stays open, because the peer may only be busy.
  */
 const LATE_PINGS = 3;
+/** Without `idleMs`, a connection counts as unused after this long. */
+export const UNUSED_MS = 10_000;
 
 const PING = encodeControlFrame("ping", 0);
 const IDLE_PING = encodeControlFrame("ping", IDLE);
@@ -67,6 +69,8 @@ export interface ConnectionEvents {
   onState(state: PeerState): void;
   /** Called once: when closed, idle, or no longer dialling an unreachable peer. */
   onEnd(): void;
+  /** While this returns true, the connection stays open although it is idle. */
+  isNeeded?(): boolean;
 }
 
 /**
@@ -120,7 +124,7 @@ export class OutboundConnection {
   /** True if the latest report came from {@linkcode suspect}. */
   #isSuspected = false;
   #lastSendMs = 0;
-  /** Time of the latest `send`. Only kept with `idleMs`. */
+  /** Time of the latest `send`. */
   #usedAtMs = 0;
   /** True from an {@linkcode IDLE} ping until its pong. */
   #isConfirming = false;
@@ -154,11 +158,16 @@ export class OutboundConnection {
     return this.isConnected && this.#missedPings < LATE_PINGS;
   }
 
+  /** True if unused, and the peer has confirmed all frames. */
+  get isDrained(): boolean {
+    return this.#isQuiet && !this.#isConfirming;
+  }
+
   /** Queues one frame. Returns `false` if it does not fit. */
   send(envelopes: readonly Envelope[]): boolean {
-    const { idleMs, maxFrameBytes, maxQueueBytes } = this.#context.config;
+    const { maxFrameBytes, maxQueueBytes } = this.#context.config;
     if (this.#closing.signal.aborted) return false;
-    if (idleMs !== undefined) this.#usedAtMs = this.#now();
+    this.#usedAtMs = this.#now();
     this.#isQuiet = false;
     if (!this.isConnected) return this.#sendLater(envelopes);
     if (envelopes.length === 0) return true;
@@ -295,8 +304,8 @@ export class OutboundConnection {
     return !this.#isIdle() && this.#now() - this.#lastSendMs < FORGET_AFTER_MS;
   }
 
-  #isIdle(): boolean {
-    const { idleMs = Infinity } = this.#context.config;
+  #isIdle(defaultMs = Infinity): boolean {
+    const { idleMs = defaultMs } = this.#context.config;
     return this.#now() - this.#usedAtMs >= idleMs;
   }
 
@@ -355,7 +364,8 @@ export class OutboundConnection {
         if (this.#isSuspected) this.#reportState(connected);
         this.#missedPings = 0;
         if (pong === IDLE) this.#isConfirming = false;
-        if (this.#isQuiet && !this.#isConfirming) return this.close();
+        const isDone = this.isDrained && config.idleMs !== undefined;
+        if (isDone && !this.#events.isNeeded?.()) return this.close();
       }
     } catch (error) {
       // The link dials again, as after a normal end.
@@ -394,7 +404,7 @@ export class OutboundConnection {
       this.suspect("late responses to pings");
     }
     this.#missedPings++;
-    const isLast = this.#isIdle() && this.#queue.length === 0 &&
+    const isLast = this.#isIdle(UNUSED_MS) && this.#queue.length === 0 &&
       !this.#isQuiet && !this.#isConfirming;
     if (isLast) this.#isConfirming = this.#isQuiet = true;
     this.#pings.push(isLast ? IDLE_PING : PING);

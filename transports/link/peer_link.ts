@@ -15,6 +15,7 @@ import {
   type ConnectionEvents,
   type LinkContext,
   OutboundConnection,
+  UNUSED_MS,
 } from "./outbound.ts";
 
 /**
@@ -22,7 +23,6 @@ import {
  * seconds on a saturated link. At 1 Mbit/s, this much delays a heartbeat by 260 ms.
  */
 const MAX_SHARED_BYTES = 32 << 10;
-const CONTROL_IDLE_MS = 10_000;
 const CONTROL_QUEUE_BYTES = 1 << 20;
 
 export class PeerLink {
@@ -101,7 +101,7 @@ export class PeerLink {
   }
 
   #createControl(): OutboundConnection {
-    const { idleMs = CONTROL_IDLE_MS, maxQueueBytes } = this.#context.config;
+    const { idleMs = UNUSED_MS, maxQueueBytes } = this.#context.config;
     const config = {
       ...this.#context.config,
       idleMs,
@@ -109,6 +109,8 @@ export class PeerLink {
     };
     return new OutboundConnection(this.#address, { ...this.#context, config }, {
       onState: () => this.#data?.holdData(false),
+      // A group that wakes must not find its heartbeats behind data in transit.
+      isNeeded: () => this.#data?.isConnected === true && !this.#data.isDrained,
       onEnd: () => {
         this.#control = undefined;
         this.#dataBytes = 0;

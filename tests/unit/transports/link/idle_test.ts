@@ -137,3 +137,24 @@ describe("With idleMs, a link", () => {
     assertEquals(statesOf(from).at(-1), "rejected");
   });
 });
+
+describe("An unused control connection", () => {
+  for (const idleMs of [undefined, 500]) {
+    it(`stays open while data is in transit, with idleMs ${idleMs}`, async () => {
+      const { network, from, to, send } = await pair({ idleMs });
+      network.condition = "slow";
+      // These take 16 seconds.
+      const frame = [sampleAppend(1, new Uint8Array(800_000))];
+      for (let i = 0; i < 2; i++) from.transport.send(to.address, frame);
+      await network.run(12_000);
+      send();
+      await network.run(100);
+      assertEquals([network.dials.length, to.received.length], [2, 2]);
+
+      await network.run(12_000);
+      send();
+      await network.run(100);
+      assertEquals([network.dials.length, to.received.length], [3, 4]);
+    });
+  }
+});
