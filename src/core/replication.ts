@@ -399,6 +399,11 @@ function handleAcknowledgement(
   if (progress.lostLog && index <= progress.newestAtDenial) {
     return sendMissing(raft, progress, message);
   }
+  // Index 0 is also the response to a late append of an earlier term. Taking it for
+  // the answer to a probe further up would send the whole log again.
+  if (index === 0 && progress.nextIndex > 1 && raft.profile.adaptiveFlow) {
+    return;
+  }
   const probed = progress.state === "probe" && progress.matchIndex === index;
   if (!progress.maybeUpdate(index) && !probed) return;
   progress.loss = "none";

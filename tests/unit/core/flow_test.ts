@@ -155,6 +155,21 @@ describe("a leader's flow control", () => {
     assertEquals(progressOf(divergent, 2).batchBytes, 32 * KIB);
   });
 
+  it("does not resend its log when an append of its previous term arrives late", () => {
+    const { cluster, sent } = sendingLargeEntry("replicate");
+    for (const [from, to] of [[1, 2], [2, 1]] as const) {
+      cluster.node(from).transferLeadership(to);
+      cluster.settle();
+    }
+    assertEquals(leaders(cluster), [1]);
+    const [late] = sent.splice(0);
+    assert(late !== undefined);
+    cluster.node(3).step(late);
+    cluster.settle();
+    assertEquals(progressOf(cluster, 3).state, "probe");
+    assertEquals(appendSizes(sent, 3), []);
+  });
+
   it("sends a large entry once, however long it is in transit", () => {
     for (const state of ["probe", "replicate"]) {
       const { cluster, time, sent } = sendingLargeEntry(state);
