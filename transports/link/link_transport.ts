@@ -115,6 +115,7 @@ export class LinkTransport implements Transport {
   /** Returns the problems of this host's links, certificates and secrets. */
   problems(): Problem[] {
     const problems = this.#started?.inbound.problems() ?? [];
+    for (const link of this.#links.values()) problems.push(...link.problems());
     const { credentials } = this;
     if (this.#secretFailure !== undefined) {
       problems.push({ code: "secretUnreadable", message: this.#secretFailure });

@@ -42,7 +42,7 @@ export interface LinkOptions {
    * reconnects. Without connections, a transport has no timers (except to renew
    * `tls`), so a Durable Object can hibernate. Only groups with `quiesceTicks`
    * become idle. Each host closes only its outbound connections, so set this on
-   * all hosts. Default: connections stay open.
+   * all hosts. By default, one connection to each peer stays open.
    */
   readonly idleMs?: number | undefined;
   /**

@@ -10,6 +10,7 @@
  * @module
  */
 import { envelopesBytes, isUrgent } from "../../src/contracts/envelopes.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
 import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
 import {
   type ConnectionEvents,
@@ -24,6 +25,8 @@ import {
  */
 const MAX_SHARED_BYTES = 32 << 10;
 const CONTROL_QUEUE_BYTES = 1 << 20;
+/** Fewer consecutive failures of the control connection are not worth a warning. */
+const REPORTED_FAILURES = 5;
 
 export class PeerLink {
   readonly #address: string;
@@ -33,6 +36,7 @@ export class PeerLink {
   #control: OutboundConnection | undefined;
   /** Bytes of data since the last control connection ended. */
   #dataBytes = 0;
+  #controlFailures = 0;
 
   constructor(address: string, context: LinkContext, events: ConnectionEvents) {
     this.#address = address;
@@ -56,9 +60,18 @@ export class PeerLink {
     return rest.length > 0 ? isRestQueued : isUrgentQueued;
   }
 
+  problems(): Problem[] {
+    if (this.#controlFailures < REPORTED_FAILURES) return [];
+    return [{
+      code: "linkStalled",
+      subject: `heartbeats to ${this.#address}`,
+      message:
+        `this host cannot open its second connection to ${this.#address}, so large writes can delay heartbeats and cause elections. Check the connection limits of proxies and firewalls`,
+    }];
+  }
+
   contact(): void {
     this.#data?.contact();
-    this.#control?.contact();
   }
 
   suspect(reason: string): void {
@@ -91,12 +104,9 @@ export class PeerLink {
   }
 
   #onDataState(state: PeerState): void {
-    if (this.#data?.isConnected) {
-      if (this.#dataBytes > MAX_SHARED_BYTES) this.#dialControl();
-    } else if (!this.#control?.isResponding) {
-      // One dial at a time is enough for a peer that is down.
-      this.#control?.close();
-    }
+    // Heartbeats alone would keep a leader in office that cannot replicate.
+    if (!this.#data?.isConnected) this.#control?.close();
+    else if (this.#dataBytes > MAX_SHARED_BYTES) this.#dialControl();
     this.#events.onState(state);
   }
 
@@ -108,12 +118,17 @@ export class PeerLink {
       maxQueueBytes: Math.min(maxQueueBytes, CONTROL_QUEUE_BYTES),
     };
     return new OutboundConnection(this.#address, { ...this.#context, config }, {
-      onState: () => this.#data?.holdData(false),
+      onState: ({ type }) => {
+        this.#controlFailures = type === "connected"
+          ? 0
+          : this.#controlFailures + 1;
+        this.#data?.holdData(false);
+      },
       // A group that wakes must not find its heartbeats behind data in transit.
       isNeeded: () => this.#data?.isConnected === true && !this.#data.isDrained,
       onEnd: () => {
         this.#control = undefined;
-        this.#dataBytes = 0;
+        this.#dataBytes = this.#controlFailures = 0;
         if (this.#data === undefined) this.#events.onEnd();
         else this.#data.holdData(false);
       },

@@ -230,6 +230,29 @@ describe("a peer", () => {
     assertEquals(to.envelopes.map(({ group }) => group), [2, 2, 3]);
   });
 
+  it("gets no heartbeats while it cannot get entries", async () => {
+    const { network, from, to } = await pair();
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(100, send);
+    network.condition = "lost";
+    network.dials[0]?.destroy();
+    await network.run(10);
+    await network.run(1_000, send);
+    assertEquals(to.received.length, 10);
+  });
+
+  it("that allows only one connection gets everything on it, and is reported", async () => {
+    const network = new Network();
+    const from = await network.host("a:1");
+    const to = await network.host("b:1", { tuning: { maxInbound: 1 } });
+    from.transport.send(to.address, entryOf(100_000));
+    await network.run(2_000, () => from.transport.send(to.address, BEAT));
+    assertEquals(to.received.length, 201);
+    assertEquals(from.transport.problems?.().map(({ code }) => code), [
+      "linkStalled",
+    ]);
+  });
+
   it("keeps only one connection while no messages flow", async () => {
     const { network, from, to } = await pair();
     from.transport.send(to.address, []);
