@@ -33,6 +33,10 @@ export interface Case {
   readonly interruptedBytes?: number;
 }
 
+type Result<Name extends keyof Calls> = Promise<
+  Awaited<ReturnType<Calls[Name]>>
+>;
+
 class CheckedLink extends Link {
   /** The bytes of the values that have to cross. */
   neededBytes = 0;
@@ -110,12 +114,16 @@ export class Cluster {
     id: number,
     name: Name,
     ...args: Parameters<Calls[Name]>
-  ) {
+  ): Result<Name> {
     const response = present(this.#hosts.get(id)).rpc.request(name, args);
-    return response as Promise<Awaited<ReturnType<Calls[Name]>>>;
+    return response as Result<Name>;
   }
 
-  async write(id: number, bytes: number, options: WriteOptions = {}) {
+  async write(
+    id: number,
+    bytes: number,
+    options: WriteOptions = {},
+  ): Promise<void> {
     if (id !== LEADER) this.link(id, LEADER).neededBytes += bytes;
     for (const to of IDS.filter((it) => it !== LEADER)) {
       this.link(LEADER, to).neededBytes += bytes;
@@ -124,12 +132,12 @@ export class Cluster {
     this.#sum += checksum;
   }
 
-  async statuses() {
+  async statuses(): Result<"status"> {
     return (await Promise.all(IDS.map((id) => this.call(id, "status")))).flat();
   }
 
   /** Runs a case, and returns its figures and its violations of the rule. */
-  async check(one: Case) {
+  async check(one: Case): Promise<{ figures: string[]; violations: string[] }> {
     const { interruptedBytes = 0, megabitsPerSecond = 10, transfers = 0 } = one;
     await this.#settle();
     await this.call(LEADER, "transfer", LEADER);

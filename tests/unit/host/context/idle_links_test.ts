@@ -118,6 +118,18 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       assertEquals(leader.status().leader, null);
     }));
 
+  it("gives a leader as long if a follower wakes it", () =>
+    withIdleGroup(async ({ world, follower, leader }) => {
+      await world.crash(3);
+      world.network.drop = ({ from }) => from === addressOf(leader.id);
+      watch(follower.propose("b"));
+      await world.advance(2 * TICK_MS);
+      assert(!leader.status().quiesced);
+      await world.crash(follower.id);
+      await world.advance(73 * TICK_MS);
+      assertEquals(leader.status().role, "leader");
+    }));
+
   it("forwards a write without waiting for a tick if the leader is alive", () =>
     withIdleGroup(async ({ world, follower, leader }) => {
       const { lastIndex } = leader.status();
