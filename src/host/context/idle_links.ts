@@ -6,6 +6,7 @@
  * @module
  */
 import type { CoreConfig } from "../../core/config.ts";
+import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId } from "../../core/types.ts";
@@ -23,6 +24,8 @@ export class IdleLinks {
   #wasQuiesced = false;
   /** Ticks since this leader woke. `undefined` once a quorum has responded. */
   #wakingTicks: number | undefined;
+  /** The members that have answered a heartbeat since then. */
+  readonly #responders = new Set<MemberId>();
   #keeperCount = 0;
   #timer: number | undefined;
 
@@ -63,6 +66,16 @@ export class IdleLinks {
   }
 
   /**
+   * Called for each message. A proposal or a ping does not count as a response,
+   * because it proves nothing about the connection to its sender.
+   */
+  heard(message: Message): void {
+    if (this.#wakingTicks === undefined || this.#core.quiesced) return;
+    if (message.type !== "heartbeatResponse" || message.sentAt === 0) return;
+    this.#responders.add(message.from);
+  }
+
+  /**
    * Slows down the ticks of a waking leader until a quorum has responded. New
    * connections in both directions take about ten round trips, so between distant
    * sites it would otherwise step down each time it wakes. Its heartbeats still
@@ -71,11 +84,7 @@ export class IdleLinks {
   skipsTick({ electionTicks, heartbeatTicks }: CoreConfig): boolean {
     if (this.#wakingTicks === undefined || this.#core.quiesced) return false;
     const { conf: { voters, votersOutgoing }, id: self, role } = this.#core;
-    // Count only what check-quorum counts. A forwarded proposal, for example,
-    // does not show that this leader has a connection to its sender.
-    const { progress } = this.#core.status();
-    const responds = (id: MemberId) =>
-      id === self || progress.some((it) => it.id === id && it.recentActive);
+    const responds = (id: MemberId) => id === self || this.#responders.has(id);
     if (
       role !== "leader" || jointVote(voters, votersOutgoing, responds) === "won"
     ) {
@@ -93,6 +102,7 @@ export class IdleLinks {
   ticked(): void {
     if (this.#engine.idleMs !== undefined && this.#core.quiesced) {
       this.#wakingTicks = 0;
+      this.#responders.clear();
     }
   }
 

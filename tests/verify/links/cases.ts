@@ -22,6 +22,7 @@ async function repeat(count: number, work: () => Promise<void>) {
 async function writeBeside(
   work: Promise<unknown>,
   write: () => Promise<void>,
+  limitMs = 2_000,
 ): Promise<string> {
   let isDone = false;
   let slowestMs = 0;
@@ -35,7 +36,7 @@ async function writeBeside(
   };
   await Promise.all([work.finally(() => isDone = true), keepWriting()]);
   const figure = `slowest small write ${slowestMs.toFixed(0)} ms`;
-  assert(slowestMs < 2_000, figure);
+  assert(slowestMs < limitMs, figure);
   return figure;
 }
 
@@ -123,8 +124,12 @@ export const CASES: Readonly<Record<string, Case>> = {
   "small-group": {
     run: (cluster) =>
       writeBeside(
-        Promise.all([1, 2, 3].map(() => cluster.write(LEADER, 2 * MB))),
+        Promise.all(
+          Array.from({ length: 12 }, () => cluster.write(LEADER, MB)),
+        ),
         () => cluster.write(2, 100, { group: 2 }),
+        // It waits for what the socket has buffered, but not for the backlog of 10 s.
+        5_000,
       ),
   },
   "slow-follower": {
