@@ -13,9 +13,10 @@ import {
   restore,
   verifyBackup,
 } from "../recovery/restore.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
-import { formatBytes, withBar } from "./output.ts";
+import { withBar } from "./output.ts";
 
 /** `backup FILE` */
 export async function runBackup(call: Call): Promise<ExitCode> {

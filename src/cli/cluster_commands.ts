@@ -6,6 +6,7 @@
  */
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -22,7 +23,6 @@ import { type Call, type Describe, formatter } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
 import {
-  formatBytes,
   formatMs,
   formatTable,
   parseOrNull,

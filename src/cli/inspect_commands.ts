@@ -12,9 +12,10 @@ import {
   listDataFiles,
 } from "../recovery/inspect.ts";
 import { type Verification, verify } from "../recovery/verify.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
-import { formatBytes, withBar } from "./output.ts";
+import { withBar } from "./output.ts";
 
 /** `inspect DIR` */
 export async function runInspect(call: Call): Promise<ExitCode> {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
 import type { Terminal } from "./terminal.ts";
@@ -40,14 +41,6 @@ export function parseOrNull(text: string): unknown {
   } catch {
     return null;
   }
-}
-
-export function formatBytes(bytes: number): string {
-  const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
-  const unit = bytes < 1024
-    ? 0
-    : Math.min(units.length - 1, Math.floor(Math.log2(bytes) / 10));
-  return `${(bytes / 1024 ** unit).toFixed(unit === 0 ? 0 : 1)} ${units[unit]}`;
 }
 
 export function formatMs(ms: number): string {
