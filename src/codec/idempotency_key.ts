@@ -16,6 +16,6 @@ export const KEY_HEADER = {
   name: "Idempotency-Key",
   in: "header",
   description:
-    "Any non-empty text, such as a UUID, that identifies this write. A retry with the same key gets the first result. Another write with the same key fails with keyReused.",
+    "Any non-empty text, such as a UUID, that identifies this write. A retry with the same key gets the first result until the key expires. Another write with the same key fails with keyReused.",
   schema: { type: "string", minLength: 1 },
 } as const;

@@ -23,7 +23,8 @@ import { uniqueInteger } from "../util/random.ts";
 export interface RemoteCommandOptions extends WaitOptions {
   /**
    * Lets you repeat the call yourself, for example after the outcome `unknown`,
-   * and get the first result. The client's own retries need no key.
+   * and get the first result, for one hour by default. The client's own retries
+   * need no key.
    */
   readonly idempotencyKey?: string;
 }

@@ -19,6 +19,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
+import { formatBytes } from "../../util/format_bytes.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
 import type { Release } from "./releases/release.ts";
 import { Transaction } from "./state/transaction.ts";
@@ -46,7 +47,6 @@ const WARNING_RATIO = 0.8;
  * at most.
  */
 export const QUOTA_RATIO = 1 / 4;
-export const MAX_DEFAULT_BYTES = 256 << 20;
 /** Expiring this many bytes of keys takes a few milliseconds. */
 const SLICE_BYTES = 64 << 10;
 /** The application's own calls, which have no per-caller quota. */
@@ -176,14 +176,23 @@ export function* checkKeyCapacity(
 ): Generator<Problem, void> {
   const maxBytes = maxKeyBytes(release, quota);
   const [, , used, largest] = readTotals(store);
+  if (used === 0) return;
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
   const whose = used < maxBytes * WARNING_RATIO
     ? "one caller, whom the log names,"
     : "the group";
+  const keyBytes = used / (store.tree(KEYS)?.size ?? 1);
+  // A key is kept for an extra step, and its expiry is rounded up to another.
+  const lifetimeMs = release.idempotency.retentionMs + 2 * stepMs(release);
+  const rate = maxBytes / keyBytes / (lifetimeMs / 1_000);
+  const [total, single] = [rate, rate / 2].map((it) =>
+    Number(it.toPrecision(2))
+  );
+  const room = formatBytes(maxBytes);
   yield {
     code: "keysNearLimit",
     message:
-      `${whose} is running out of room for idempotency keys, after which new keys are refused. Raise idempotency.maxBytes (${maxBytes}), shorten retentionMs or return smaller results`,
+      `${whose} is running out of room for idempotency keys, after which new keys are refused. The room of ${room} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
     // The message needs no admin token, and an identity may be private.
     cause: largest === NO_CALLER
       ? undefined
@@ -228,7 +237,7 @@ function measureKey(caller: string): number {
 
 function maxKeyBytes({ idempotency }: Release, quota: number): number {
   return idempotency.maxBytes ??
-    Math.min(Math.floor(quota * QUOTA_RATIO), MAX_DEFAULT_BYTES);
+    Math.floor(quota * QUOTA_RATIO);
 }
 
 function stepMs({ idempotency }: Release): number {

@@ -110,7 +110,7 @@ export interface MachineDefinition<
      * How long a retry gets the first result, at least. A change applies only
      * to new keys.
      *
-     * @default {24 hours}
+     * @default {1 hour}
      */
     readonly retentionMs?: number | undefined;
     /**
@@ -118,7 +118,7 @@ export interface MachineDefinition<
      * result. At the limit, new keys fail with `tooManyKeys`, as do those of a
      * caller that would hold more than remains free.
      *
-     * @default {a quarter of `limits.maxStateBytes`, at most 256 MiB}
+     * @default {a quarter of `limits.maxStateBytes`}
      */
     readonly maxBytes?: number | undefined;
   } | undefined;

@@ -78,7 +78,7 @@ export interface Release {
 
 /** Longest name of a command, query, field or table. */
 export const MAX_NAME_LENGTH = 200;
-export const DEFAULT_RETENTION_MS = 24 * 3_600_000;
+export const DEFAULT_RETENTION_MS = 3_600_000;
 
 const ACTION = "Cannot define a machine";
 

@@ -24,7 +24,7 @@ const HOUR_MS = 3_600_000;
 function defineTill(idempotency = {}, isFixed = false) {
   return defineMachine({
     state: { count: 0 },
-    idempotency,
+    idempotency: { retentionMs: 24 * HOUR_MS, ...idempotency },
     event: z.string(),
     commands: {
       sell: { input: accepting<unknown>(), run: (state) => ++state.count },
@@ -194,6 +194,31 @@ describe("idempotency keys", () => {
       assertEquals(leader.call("sell"), count + 1);
     }
   });
+
+  it("are accepted again after their room is raised, or older ones expire", () =>
+    withWallClock(async (clock) => {
+      for (const caller of [undefined, "ada"]) {
+        const leader = new Leader(defineTill({ maxBytes: 5_000 }));
+        const count = fill(leader, caller);
+        await leader.restart(defineTill({ maxBytes: 10_000 }));
+        assertEquals(send(leader, "raised", { caller }), count + 1);
+        assertEquals(leader.problems, []);
+        const total = fill(leader, caller) + 1;
+        wait(leader, clock, 30);
+        assertEquals(send(leader, "waited", { caller }), total + 1);
+      }
+    }));
+
+  it("last for 60 to 75 minutes by default", () =>
+    withWallClock((clock) => {
+      const leader = new Leader(defineTill({ retentionMs: undefined }));
+      let minutes = 0;
+      for (; minutes < 100 && send(leader, "k") === 1; minutes++) {
+        clock.now += 60_000;
+        leader.runAllDue();
+      }
+      assert(minutes > 60 && minutes <= 75, `${minutes}`);
+    }));
 
   it("get a quarter of the state's quota, unless the definition sets their room", () => {
     const store = (maxBytes?: number) => {
