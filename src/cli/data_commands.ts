@@ -12,6 +12,7 @@ import {
   tablesSchema,
 } from "../admin/tables/schemas.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import { quoteWords } from "../util/quote_words.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
@@ -38,19 +39,24 @@ export async function showData(call: Call): Promise<ExitCode> {
     return await (has("key") ? printRow : printRows)(call, reader, table);
   }
   const all = await reader.list();
-  const tables = all.filter(({ name }) => name !== "$fields")
-    .map(({ indexes, isCapped, name, rowCount }) => ({
-      table: name,
-      rows: isCapped ? `${rowCount}+` : rowCount,
-      indexes: indexes?.map((index) => index.name),
+  const tables = all.map(({ bytes, indexes, isCapped, name, rowCount }) => ({
+    table: name,
+    rows: isCapped ? `${rowCount}+` : rowCount,
+    bytes,
+    indexes: indexes?.map((index) => index.name),
+  }));
+  if (call.form === "json") {
+    call.io.out(tables.map((table) => JSON.stringify(table)));
+  } else {
+    const rows = tables.map((it) => ({
+      ...it,
+      size: it.bytes === undefined ? undefined : formatBytes(it.bytes),
     }));
-  const extra = tables.some((it) => it.indexes) ? ["indexes"] : [];
-  call.io.out(
-    call.form === "json"
-      ? tables.map((table) => JSON.stringify(table))
-      : [...formatRows(["table", "rows", ...extra], tables), ""],
-  );
-  if (tables.length === all.length) return EXIT.ok;
+    const extra = (["size", "indexes"] as const)
+      .filter((column) => rows.some((row) => row[column]));
+    call.io.out([...formatRows(["table", "rows", ...extra], rows), ""]);
+  }
+  if (!all.some(({ name }) => name === "$fields")) return EXIT.ok;
   return await printRows(call, reader, "$fields");
 }
 

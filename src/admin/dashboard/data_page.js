@@ -7,7 +7,11 @@ const MAX_PROPERTY_COLUMNS = 20;
 const MAX_HEADING_LENGTH = 40;
 /** Marks a value that JSON lacks, as in src/codec/json.ts. */
 const TAG = /^\$(?:date|bigint|bytes|map|set|number|undefined)$/;
-const TITLES = new Map([["$fields", "Fields"], ["$timers", "Timers"]]);
+const TITLES = new Map([
+  ["$fields", "Fields"],
+  ["$timers", "Timers"],
+  ["$keys", "Idempotency keys"],
+]);
 
 /** For each repair: label and explanation. */
 const REPAIRS = {
@@ -118,13 +122,16 @@ function showGroups({ groups }) {
 
 function showOverview({ commands = [], queries = [], tables = [] }) {
   const hadFocus = $("#tables").contains(document.activeElement);
-  $("#tables").replaceChildren(...tables.map(({ isCapped, name, rowCount }) => {
+  $("#tables").replaceChildren(...tables.map((table) => {
+    const { bytes, isCapped, name, rowCount } = table;
     const button = create("button", TITLES.get(name) ?? escapeText(name), {
       className: "row",
+      disabled: name === "$keys",
       ariaCurrent: name === place.table,
       onclick: () => browse({ group: place.group, table: name }),
     });
-    button.append(create("span", formatCount(rowCount, isCapped)));
+    const rows = formatCount(rowCount, isCapped);
+    button.append(create("span", bytes ? `${rows} · ${size(bytes)}` : rows));
     return button;
   }));
   if (hadFocus) $("#tables [aria-current=true]")?.focus();

@@ -14,6 +14,7 @@ import {
   type StoredPage,
   type TableSize,
 } from "../../machines/define/browse.ts";
+import { KEYS } from "../../machines/define/idempotency.ts";
 import { computeEtag } from "../../machines/define/releases/repair.ts";
 import { toIndexBounds } from "../../machines/define/state/table_index.ts";
 import {
@@ -80,7 +81,8 @@ export async function readPage(
   admit: Admit = (work) => Promise.resolve(work()),
 ): Promise<PageBody> {
   const { after = "", index, limit = MAX_PAGE_ROWS, table } = query;
-  const tables = await source.list();
+  // Idempotency keys are listed only for their size. They are stored as digests.
+  const tables = (await source.list()).filter(({ name }) => name !== KEYS);
   requireTable(tables.map(({ name }) => name), table);
   const { from, to } = index === undefined
     ? await findBounds(source, query)

@@ -18,7 +18,11 @@ import {
 } from "../../contracts/named_calls.ts";
 import type { SqlOutput } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
+import {
+  LIST_TABLES,
+  SCAN_TABLE,
+  type TableSize,
+} from "../../machines/define/browse.ts";
 import { REPAIR } from "../../machines/define/calls.ts";
 import { RELEASE_ID } from "../../machines/define/state/fingerprint.ts";
 import { logOf } from "../../util/log.ts";
@@ -89,7 +93,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     const member = findMember(context, view);
     const ask = async <T>(name: string, input?: unknown) =>
       unwrapReply(await member.read({ name, input }, { timeoutMs })) as T;
-    const list: TableReader["list"] = () => ask(LIST_TABLES);
+    const list = () => ask<TableSize[]>(LIST_TABLES);
     const source: TableSource = {
       list,
       scan: (it) => ask(SCAN_TABLE, { ...it, term: member.status().term }),

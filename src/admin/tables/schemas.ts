@@ -17,6 +17,8 @@ export const tablesSchema = z.object({
     z.object({
       name: z.string(),
       rowCount: z.int(),
+      /** Absent for SQL tables, which only a full scan could measure. */
+      bytes: z.int().optional(),
       isCapped: z.boolean().optional(),
       indexes: z.array(z.object({
         name: z.string(),

@@ -7,14 +7,17 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import type { Term } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
+import { KEY_TABLES, KEYS } from "./idempotency.ts";
 import type { Release } from "./releases/release.ts";
 import { type Index, rowKeyOf } from "./store/indexes.ts";
 import { type Bounds, decodeKey } from "./store/keys.ts";
 import type { Row } from "./store/records.ts";
-import { FIELDS, type Tables } from "./store/store.ts";
+import { FIELDS, type Store, type Tables } from "./store/store.ts";
 import {
   isSetAside,
+  measureRetries,
   readAttempts,
+  TIMER_TABLES,
   type TimerRow,
   TIMERS,
 } from "./timers/timer_table.ts";
@@ -32,6 +35,8 @@ const MAX_PAGE_BYTES = 128 << 10;
 export interface TableSize {
   readonly name: string;
   readonly rowCount: number;
+  /** What counts toward the quota, including the indexes. */
+  readonly bytes: number;
   /** Those of the running release, also before a pending rename. */
   readonly indexes?: { name: string; on: Index["on"][number][] }[] | undefined;
 }
@@ -66,17 +71,28 @@ export interface StoredPage {
 
 /** @param declared Tables to list even if they are empty. */
 export function listTables(
-  store: Tables,
+  store: Store,
   declared: readonly string[] = [],
 ): TableSize[] {
   const stored = store.names.filter((name) => !name.startsWith("$"));
-  return [...new Set([...stored, ...declared].sort()), FIELDS, TIMERS]
+  return [...new Set([...stored, ...declared].sort()), FIELDS, TIMERS, KEYS]
     .map((name) => ({
       name,
       rowCount: store.tree(name)?.size ?? 0,
+      bytes: measureTable(store, name),
       indexes: indexesOf(store, name)
         ?.map(({ name, on }) => ({ name, on: [...on] })),
     }));
+}
+
+/** Timers and idempotency keys each span several internal tables. */
+function measureTable(store: Store, name: string): number {
+  const parts = [TIMER_TABLES, KEY_TABLES].find((it) => it.includes(name));
+  let bytes = name === TIMERS ? measureRetries(store) : 0;
+  for (const part of parts ?? [name]) {
+    bytes += store.bytesOf(part) + (store.indexes(part)?.bytes ?? 0);
+  }
+  return bytes;
 }
 
 /** The index of the timers is internal. */

@@ -34,6 +34,7 @@ const EXPIRY = "$keyExpiry";
 const USAGE = "$keyUsage";
 /** Has one row, the {@linkcode Totals}. */
 const TOTALS = "$keyTotals";
+export const KEY_TABLES: readonly string[] = [KEYS, EXPIRY, USAGE, TOTALS];
 const TOTALS_KEY = encodeKey("");
 
 /** The measured memory of a key's rows, without its reply and its caller. */

@@ -122,13 +122,14 @@ describe("balsa data", () => {
         call(app, `GET /groups/shop/data/rows?table=${query}`);
       assertEquals((await get("misc&limit=9999")).json.rows.length, 500);
       assertEquals((await get("links")).json.rows.length, 1);
+      assertRefused(await get("$keys"), 404, "noSuchTable");
       assertRefused(await get("$meta"), 404, "noSuchTable");
       assertRefused(await get("misc&key={}"), 400, "badRequest");
       assertRefused(await call(app, "GET /data"), 404, "noTables");
       const file = `${temporaryDirectory()}/backup`;
       await run("backup", file);
       const counts = {
-        "data": 4,
+        "data": 6,
         "data misc": 1_200,
         "data misc --limit 501": 501,
         "data misc --prefix 1": 600,
@@ -140,6 +141,7 @@ describe("balsa data", () => {
         assertEquals(new Set(live.split("\n")).size, count, line);
         assertEquals(await run(...args, "--backup", file), live);
       }
+      assertMatch(await run("data"), /^links +3 +39\d\.\d KiB$/m);
       assertMatch(await run("data", "misc"), /^1150 more/m);
     }));
 

@@ -26,6 +26,14 @@ export const SET_ASIDE = "$setAside";
 export const BREAKERS = "$breakers";
 /** Has one row, the {@linkcode Clock}. */
 const CLOCK = "$timerClock";
+export const TIMER_TABLES: readonly string[] = [
+  TIMERS,
+  POSTPONED,
+  ATTEMPTS,
+  SET_ASIDE,
+  BREAKERS,
+  CLOCK,
+];
 const CLOCK_KEY = encodeKey("");
 
 /** Clocks that differ by no more than this count as equal. */
