@@ -25,6 +25,7 @@ import {
   withMethods,
 } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { findLastBackup } from "../contracts/host_metrics.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { LocalGroup } from "../host/local_group.ts";
@@ -316,6 +317,10 @@ class Schedule {
         it.historyId === historyId && it.schedule === schedule
       );
       const nowMs = clock.wallNow();
+      // After a restart, only the destination knows of earlier backups.
+      for (const { atMs } of stored) {
+        if (atMs <= nowMs) recordBackup(source, atMs);
+      }
       const period = this.#periodAt(nowMs);
       if (stored.some(({ atMs }) => this.#periodAt(atMs) === period)) {
         this.#donePeriod = period;
@@ -332,6 +337,7 @@ class Schedule {
         index,
       });
       await upload(backup, store, name, signal);
+      recordBackup(source, nowMs);
       this.#donePeriod = period;
       const log = logOf(source.member);
       log.write("info", "backup", `${log.subject} stored the backup ${name}`);
@@ -376,6 +382,11 @@ class Schedule {
       Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
     );
   }
+}
+
+function recordBackup({ member }: BackupSource, atMs: number): void {
+  const last = findLastBackup(member);
+  if (last !== undefined) last.atMs = Math.max(last.atMs, atMs);
 }
 
 function describeOverdue(reason = "it takes longer than a period"): Problem {

@@ -26,6 +26,20 @@ export interface MeasuredGroup {
   events(): AsyncIterable<GroupEvent>;
 }
 
+/** A member's key for {@linkcode LastBackup}, which keeps it out of the public API. */
+export const LAST_BACKUP: unique symbol = Symbol("lastBackup");
+
+/** Written by the backup schedules, and read by the metrics. */
+export interface LastBackup {
+  /** On the wall clock, or 0 if the member knows of no backup. */
+  atMs: number;
+}
+
+/** Returns `undefined` for an application's stand-in for a member. */
+export function findLastBackup(member: object): LastBackup | undefined {
+  return (member as { [LAST_BACKUP]?: LastBackup })[LAST_BACKUP];
+}
+
 /** A proposal whose progress is measured. */
 export interface MeasuredWrite {
   /**

@@ -5,6 +5,7 @@
  */
 import type { CallOutcome } from "../codec/batch.ts";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
+import { LAST_BACKUP, type LastBackup } from "../contracts/host_metrics.ts";
 import {
   type ProblemList,
   type ProblemOwner,
@@ -126,6 +127,7 @@ export class LocalGroup<
 > implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
   readonly [LOG]: Log;
   readonly [PROBLEMS]: ProblemList;
+  readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly live: LiveMethods<Q, LiveOptions>;

@@ -11,10 +11,11 @@ import {
   withMethods,
 } from "../codec/options.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type {
-  HostMetrics,
-  MeasuredGroup,
-  MeasuredWrite,
+import {
+  findLastBackup,
+  type HostMetrics,
+  type MeasuredGroup,
+  type MeasuredWrite,
 } from "../contracts/host_metrics.ts";
 import type {
   GroupEvent,
@@ -168,6 +169,11 @@ const GAUGES: readonly Gauge[] = [
     "state_quota_bytes",
     "Size of the state at which new work is refused.",
     "maxStateBytes",
+  ],
+  [
+    "last_backup_timestamp_seconds",
+    "Time of the last successful scheduled backup, or 0. Take the maximum over all members.",
+    (_, group) => toSeconds(findLastBackup(group)?.atMs ?? 0),
   ],
   [
     "member_lag_entries",

@@ -4,6 +4,7 @@
  * @module
  */
 import { checkOptions } from "../codec/options.ts";
+import { LAST_BACKUP, type LastBackup } from "../contracts/host_metrics.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import type {
   EntryId,
@@ -127,6 +128,7 @@ export class RemoteGroup<C, R, Q, A, E>
   readonly #options: RemoteGroupOptions;
   /** The problems that arise on this thread, such as those of backups. */
   readonly [PROBLEMS]: ProblemList;
+  readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };
   readonly [LOG]: Log;
   /** The latest state of the member that this thread knows. */
   #view: GroupView;

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { type BackupStore, scheduleBackups } from "@balsa/raft/admin";
+import { RaftMetrics } from "@balsa/raft/metrics";
 import { verifyBackup } from "@balsa/raft/recovery";
 import { BackupDirectory } from "../../../src/recovery/backup_directory.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
@@ -108,6 +109,33 @@ describe("scheduleBackups()", () => {
       to.delete = Bucket.prototype.delete;
       await world.advance(everyMs);
       assertEquals([leader.problems(), to.names.size], [[], 1]);
+    }));
+
+  it("exports the time of the last success, also after a restart", () =>
+    withLoggedWorld(1, async (world) => {
+      const [to, metrics] = [new Bucket(), new RaftMetrics()];
+      const schedule = (member: TestGroup) => {
+        metrics.add(member);
+        void scheduleBackups(member, { to, everyMs, clock: world.clock });
+      };
+      const read = () =>
+        Number(
+          /last_backup_timestamp_seconds\{.*\} (\d+)/.exec(metrics.text())?.[1],
+        );
+      const isRecent = () =>
+        Math.abs(world.clock.wallNow() - 1_000 * read()) < everyMs;
+      schedule((await world.ledGroup()).leader);
+      assertEquals(read(), 0);
+      await world.advance(everyMs / 2);
+      assert(isRecent());
+      const first = read();
+      to.isBroken = true;
+      schedule(await world.restart(1));
+      await world.advance(2 * everyMs);
+      assertEquals(read(), first);
+      to.isBroken = false;
+      await world.advance(everyMs);
+      assert(isRecent());
     }));
 
   it("shares a destination with other schedules", () =>
