@@ -41,13 +41,12 @@ const CODE_OR_LINK = /(`+).*?\1|\[((?:[^[\]]|\[[^[\]]*\])*)\]\(([^)\s]+)\)/gs;
  */
 const TABS = /(?:^```\w+ \[.+\]\n[^`]*```\n+){2,}/gm;
 /** Files that the package lacks, so its documents name them without a link. */
-const UNPUBLISHED =
-  /(?<=\()`((?:contrib|tests)\/[\w/]+\.(?:md|yml|json))`(?=\))/g;
+const UNPUBLISHED = /(?<=\()`((?:contrib|tests)\/[\w/]+\.(?:md|json))`(?=\))/g;
 const IMAGE = /\.(?:png|svg|gif|jpg|webp)$/;
 const PLAYGROUND = /^docs\/playground(?:\/index\.html)?$/;
 /**
  * The files and folders that get a page if a document links to them. From
- * `contrib`, the library's users need only the alerts and the Grafana dashboard.
+ * `contrib`, the library's users need only the Grafana dashboard.
  */
 const READABLE =
   /^(?!contrib\/).*\.md$|^(?:examples|docs|contrib\/etcd\/deploy\/monitoring)\/|^LICENSE$/;

@@ -1,5 +1,5 @@
 # Tests of the alerts. Run them with: promtool test rules alerts_test.yml
-rule_files: [alerts.yml]
+rule_files: [../../../../docs/deployment/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: a stopped process, and a group without a leader

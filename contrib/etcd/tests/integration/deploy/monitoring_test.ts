@@ -42,7 +42,7 @@ describe(FOLDER, () => {
   });
 
   it("reads only metrics that the server exports", async () => {
-    const rules = await readFile(`${FOLDER}/alerts.yml`, "utf8");
+    const rules = await readFile("docs/deployment/alerts.yml", "utf8");
     const rule = /^ +expr: (?:\|\n((?: {10}.*\n)+)|(.*)\n)/gm;
     const alerts = [...rules.matchAll(rule)]
       .map(([, block, line]) => block ?? line ?? "");

@@ -1,6 +1,7 @@
 # Alerts for any Balsa cluster. Those that read `balsa_kv_` metrics fire only for
 # the etcd server. Add this file to `rule_files` of Prometheus.
-# After a change: promtool test rules alerts_test.yml
+# After a change in the repository:
+# promtool test rules contrib/etcd/deploy/monitoring/alerts_test.yml
 groups:
   - name: balsa
     rules:
