@@ -10,6 +10,7 @@
  *
  * @module
  */
+import { formatBytes } from "../util/format_bytes.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 
@@ -40,7 +41,7 @@ export class TooLargeError extends RangeError {
 
   constructor(found: number, most: number, unit: "bytes" | "values" = "bytes") {
     const excess = unit === "bytes"
-      ? `at least ${found} bytes, expected at most ${most}`
+      ? `at least ${formatBytes(found)}, over the limit of ${formatBytes(most)}`
       : `more than ${most} values. Split the work into smaller calls`;
     super(`The value has ${excess}`);
     this.excess = excess;

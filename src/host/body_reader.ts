@@ -11,6 +11,7 @@
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { TimerClock } from "../util/clock.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import { sleep, within } from "../util/timers.ts";
 
 const ACTION = "Cannot read the request";
@@ -237,7 +238,7 @@ export function checkValueCount(json: string): void {
 
 function checkLength(bytes: number, { maxBytes }: BodyLimits): void {
   if (bytes > maxBytes) {
-    throw refusal("tooLarge", `it has more than ${maxBytes} bytes`);
+    throw refusal("tooLarge", `it has more than ${formatBytes(maxBytes)}`);
   }
 }
 

@@ -64,6 +64,7 @@ import type {
 } from "../host/options.ts";
 import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { formatBytes } from "../util/format_bytes.ts";
 import { isObject } from "../util/is_object.ts";
 import type {
   Explanation,
@@ -409,7 +410,9 @@ export class RemoteGroup<C, R, Q, A, E>
     if (FREQUENT.has(method) && this.#isFull(bytes)) {
       throw new RaftError(
         "overloaded",
-        `Cannot serve the call: ${this.#pendingCount} calls with ${this.#pendingBytes} bytes are still waiting for their results`,
+        `Cannot serve the call: ${this.#pendingCount} calls with ${
+          formatBytes(this.#pendingBytes)
+        } are still waiting for their results`,
         { outcome: outcome("notAppended") },
       );
     }

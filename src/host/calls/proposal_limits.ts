@@ -5,6 +5,7 @@
  * @module
  */
 import type { RaftError } from "../../contracts/errors.ts";
+import { formatBytes } from "../../util/format_bytes.ts";
 import type { GroupSettings } from "../options.ts";
 import { notAppended } from "./proposal_errors.ts";
 
@@ -63,7 +64,9 @@ export function limitError(
   if (bytes > maxEntryBytes) {
     return notAppended(
       "tooLarge",
-      `the command has ${bytes} bytes, expected at most ${maxEntryBytes} (maxEntryBytes)`,
+      `the command has ${formatBytes(bytes)}, over the limit of ${
+        formatBytes(maxEntryBytes)
+      } (maxEntryBytes)`,
     );
   }
   if (pending.count >= maxPendingCount) {
@@ -75,7 +78,11 @@ export function limitError(
   if (pending.count > 0 && pending.bytes + bytes > maxPendingBytes) {
     return notAppended(
       "overloaded",
-      `${pending.bytes} bytes of commands are waiting already, the limit is ${maxPendingBytes} (maxPendingBytes)`,
+      `${
+        formatBytes(pending.bytes)
+      } of commands are waiting already, the limit is ${
+        formatBytes(maxPendingBytes)
+      } (maxPendingBytes)`,
     );
   }
   return null;

@@ -6,6 +6,7 @@
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { describeRefusal } from "../../../contracts/state_machine.ts";
+import { formatBytes } from "../../../util/format_bytes.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
 import { describeRecord, Rows } from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
@@ -56,9 +57,9 @@ export function createRowCheck(
     validate?.(key, value);
     if (length <= maxBytes) return;
     throw new RangeError(
-      `The new ${
-        describeRecord(table, key)
-      } needs up to ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
+      `The new ${describeRecord(table, key)} needs up to ${
+        formatBytes(length)
+      }, over the limit of ${formatBytes(maxBytes)} (maxEntryBytes)`,
     );
   };
 }

@@ -43,7 +43,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       assertEquals(codeAndOutcome(error), ["tooLarge", "notAppended"]);
       assertMatch(
         `${error}`,
-        /: the command has at least 2\d\d bytes, expected at most 100 \(maxEntryBytes\)$/,
+        /: the command has at least 2\d\d bytes, over the limit of 100 bytes \(maxEntryBytes\)$/,
       );
     }));
 
