@@ -234,6 +234,16 @@ describe("idempotency keys", () => {
     store(4_000);
   });
 
+  it("get the same room, however much of the quota timers reserve", () => {
+    const count = (timers: number) => {
+      const leader = new Leader(defineTill());
+      hooksOf(leader.machine).limitState(() => 80_000, () => 80_000);
+      for (let at = 0; at < timers; at++) leader.call("greet", true);
+      return fill(leader);
+    };
+    assertEquals(count(50), count(0));
+  });
+
   it("leave room for other callers, and expire in slices without a trace", () =>
     withWallClock(async (clock) => {
       const newTill = defineTill({ maxBytes: 26_000 });
