@@ -254,6 +254,10 @@ describe("rpcApp", () => {
       assertEquals((await watch("ada")).status, 200);
     }
     assertEquals((await watch("ada")).status, 503);
+    const elsewhere = await fetch(`${URLS[1]}/v1`, {
+      headers: { user: "ada" },
+    });
+    assertEquals(elsewhere.status, 200);
     const stalled = await watch("bob");
     assertEquals(stalled.status, 200);
     await sleep(64_000);

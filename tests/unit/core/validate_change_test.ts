@@ -139,6 +139,20 @@ describe("validateChange()", () => {
     );
   });
 
+  it("accepts a member again after one has left a full group", () => {
+    const learners = Array.from({ length: MAX_MEMBERS - 4 }, (_, i) => 100 + i);
+    const full = { ...CONF, learners: [4, ...learners] };
+    const add: ConfChangeStep[] = [{ type: "addLearner", id: 5 }];
+    assertEquals(verdict(add, { conf: full }), "invalidChange");
+    assertEquals(verdict([{ type: "remove", id: 100 }], { conf: full }), null);
+    const conf = {
+      ...CONF,
+      learners: [4, ...learners.slice(1)],
+      removed: [9, 100],
+    };
+    assertEquals(verdict(add, { conf }), null);
+  });
+
   it("refuses strings that would not decode once they are in the log", () => {
     for (const text of NOT_UTF8) {
       const steps: readonly ConfChangeStep[] = [

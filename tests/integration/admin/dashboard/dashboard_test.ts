@@ -5,6 +5,7 @@ import { after, before, describe, it, mock } from "node:test";
 import { gunzipSync } from "node:zlib";
 import type { GroupEvent } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
+import { MAX_PAGES } from "../../../../src/admin/dashboard/dashboard.ts";
 import { Reporter } from "../../../../src/admin/dashboard/report.ts";
 import { Traffic } from "../../../../src/admin/dashboard/traffic.ts";
 import { HostView } from "../../../../src/admin/host_view.ts";
@@ -94,6 +95,23 @@ describe("the dashboard", () => {
     assert(events?.type === "events" && Array.isArray(events.data));
     assertMatch(JSON.stringify(events.data), /is the leader of term/);
     assertMatch(JSON.stringify(state?.data), /"title":"Writes /);
+  });
+
+  it("refuses a page at the limit, until another one is closed", async () => {
+    const app = adminApp(cluster.at(1).member, { insecure: true });
+    const pages: Response[] = [];
+    const open = async () => {
+      pages.push(await app.request("/dashboard/stream"));
+      return pages.at(-1)?.status;
+    };
+    try {
+      while (pages.length < MAX_PAGES) assertEquals(await open(), 200);
+      assertEquals(await open(), 503);
+      await pages[0]?.body?.cancel();
+      assertEquals(await open(), 200);
+    } finally {
+      for (const { body } of pages) await body?.cancel();
+    }
   });
 
   it("computes the state once for all pages, and only while one is open", async () => {

@@ -152,7 +152,7 @@ describe("KvMachine batch", () => {
 });
 
 describe("KvMachine leases", () => {
-  it("have at most 10,000 keys", () => {
+  it("have at most 10,000 keys each", () => {
     const machine = new KvMachine();
     run(machine, { type: "grant", ttlMs: 1_000 });
     const write = (key: number) =>
@@ -170,5 +170,8 @@ describe("KvMachine leases", () => {
     assertEquals(run(machine, two), [full]);
     // Keys of the lease can get new values.
     assertEquals(run(machine, write(-1)).map(typeOf), ["put"]);
+    run(machine, { type: "grant", ttlMs: 1_000 });
+    const moved = { ...write(-2), lease: 2 };
+    assertEquals(run(machine, moved).map(typeOf), ["put"]);
   });
 });

@@ -294,9 +294,9 @@ describe("A task", () => {
     }
   });
 
-  it("is set aside if its result cannot be stored", async () => {
+  it("is set aside until its result can be stored", async () => {
     for (
-      const result of [
+      let result of [
         new URL("https://a"),
         "x".repeat(70_000),
         "x".repeat(3_000),
@@ -309,6 +309,10 @@ describe("A task", () => {
         await worker.advance(59_999);
         assertEquals(worker.calls, ["a1"]);
         assertMentions(worker.problems.join(), "timerSetAside", "result");
+        result = "less";
+        await worker.advance(60_000);
+        assertEquals(worker.events, ["less"]);
+        assertEquals(worker.problems.join().includes("timerSetAside"), false);
       });
     }
   });
