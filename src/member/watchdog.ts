@@ -4,12 +4,23 @@
  *
  * @module
  */
-import { setInterval } from "node:timers";
-import { Worker } from "node:worker_threads";
 import { messageOf } from "../contracts/errors.ts";
 import { isInspectorOpen } from "../util/inspector.ts";
 import type { Log } from "../util/log.ts";
 import { createCallSlot, getCallSlots } from "../util/running_call.ts";
+
+/** Reached through `process`, so that a bundle needs no `node:` module. */
+interface Builtins {
+  getBuiltinModule(id: "node:timers"): {
+    setInterval(callback: () => void, ms: number): { unref(): void };
+  };
+  getBuiltinModule(id: "node:worker_threads"): {
+    Worker: new (source: string, options: object) => {
+      on(event: "error", listener: (error: unknown) => void): { unref(): void };
+      postMessage(value: unknown): void;
+    };
+  };
+}
 
 export const MAX_BUSY_MS = 5_000;
 const TICK_MS = 250;
@@ -73,6 +84,9 @@ export function startWatchdog(log: Log): void {
     );
   try {
     slots.own = createCallSlot();
+    const process: Builtins = Reflect.get(globalThis, "process");
+    const { Worker } = process.getBuiltinModule("node:worker_threads");
+    const { setInterval } = process.getBuiltinModule("node:timers");
     // Inherited flags would load the application's preloaded modules again.
     const thread = new Worker(SOURCE, { eval: true, env: {}, execArgv: [] });
     thread.on("error", warn).unref();
