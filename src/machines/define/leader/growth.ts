@@ -2,8 +2,8 @@
  * Decides which writes a full store refuses.
  *
  * New work stops at the quota. Accepted work often has to grow before it can be
- * deleted, so it continues in a *reserve*. Each later stage of that work may use
- * more of the reserve, so that no stage can block the ones that drain it.
+ * deleted, so updates, the results of tasks and timers go on in a *reserve*. Each
+ * of these stages may use more of it than the one that feeds it.
  *
  * Only the application's own data counts here: rows, fields and the commands of
  * timers. The library's records of keys, retries and migrations have limits of
@@ -21,11 +21,8 @@ import { FIELDS, isInternal, type Tables, type Write } from "../store/store.ts";
 import { RETRY_BYTES, type TimerRow, TIMERS } from "../timers/timer_table.ts";
 
 /** The part of the reserve that each stage may use. */
-const STAGES = { new: 0, mixed: 0.2, update: 0.4, result: 0.6, timer: 1 };
+const STAGES = { new: 0, update: 0.4, result: 0.6, timer: 1 };
 export type Stage = keyof typeof STAGES;
-
-/** An update that adds more than this may be new work in disguise. */
-const MAX_UPDATE_BYTES = 1_024;
 
 /** Returns the size of the store at which a stage may no longer grow it. */
 export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
@@ -36,9 +33,8 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 
 /**
  * Returns how many bytes more the writes of one transaction add than remove, and
- * their stage if they come from a caller. Work that only adds rows or timers is
- * new. An insert that also updates a row is ambiguous, and so gets its own stage:
- * it may add a job and bump a counter, or claim a job and record a lease.
+ * their stage if they come from a caller. A command is new work if it adds more
+ * rows than it deletes, or adds timers without changing a row.
  */
 export function measureGrowth(
   store: Tables,
@@ -69,9 +65,8 @@ export function measureGrowth(
     rows += added;
     changesRow ||= added < 0 || added === 0 && value !== undefined;
   }
-  if (!changesRow && (rows > 0 || timers > 0)) return { bytes, stage: "new" };
-  const isUpdate = rows <= 0 && bytes <= MAX_UPDATE_BYTES;
-  return { bytes, stage: isUpdate ? "update" : "mixed" };
+  const isNew = rows > 0 || timers > 0 && !changesRow;
+  return { bytes, stage: isNew ? "new" : "update" };
 }
 
 function weigh(table: string, key: string, value?: Uint8Array): number {

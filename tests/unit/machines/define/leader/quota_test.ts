@@ -145,20 +145,12 @@ describe("the quota of a defined machine", () => {
         );
         const before = recountBytes(model.machine);
         const keys = model.ask("keys") as number[];
-        const lengths = keys.map((key) => model.ask("length", key));
         const undo = await readAll(model.machine.snapshot());
         model.call("edit", steps);
         const growth = recountBytes(model.machine) - before;
         const grows = growth > 0;
         const inserts = Number(model.ask("size")) > keys.length;
-        const changesRow = keys.some((key, at) =>
-          model.ask("length", key) !== lengths[at]
-        );
-        const limit = inserts && !changesRow
-          ? 1
-          : inserts || growth > 1_024
-          ? 1.05
-          : 1.1;
+        const limit = inserts ? 1 : 1.1;
         const fits = before < limit * quota || !grows;
         seen.add(`${before < quota} ${grows} ${fits}`);
         assertEquals(isAccepted(leader, steps), fits, `seed ${seed}`);
@@ -268,6 +260,52 @@ describe("the quota of a defined machine", () => {
         done: count,
       });
     }
+  });
+
+  it("drains a queue that counts its jobs in a row, and hands out five at a time", () => {
+    const leader = new Leader(defineMachine({
+      state: {
+        jobs: new Table<number, { body: string; timer?: string }>(),
+        counts: new Table<string, number>(),
+      },
+      commands: {
+        add: {
+          run({ counts, jobs }, _input, { id }) {
+            jobs.set(id, { body: "x".repeat(500) });
+            counts.set("added", (counts.get("added") ?? 0) + 1);
+          },
+        },
+        claim: {
+          run: ({ jobs }, _input, ctx) =>
+            [...jobs.entries({ limit: 5 })].map(([id, job]) => {
+              job.timer = ctx.after(30_000, "expire", id);
+              return id;
+            }),
+        },
+        expire: {
+          input: z.int(),
+          run: ({ jobs }, id) => delete jobs.get(id)?.timer,
+        },
+        ack: {
+          input: z.int(),
+          run({ jobs }, id, ctx) {
+            ctx.cancel(present(jobs.get(id)?.timer));
+            jobs.delete(id);
+          },
+        },
+      },
+      queries: { size: ({ jobs }) => jobs.size },
+    }));
+    setQuota(leader, 200_000);
+    const full = assertThrows(() => {
+      for (;;) leader.call("add");
+    });
+    assertCode(full, "storeFull");
+    const peak = bytesOf(leader);
+    while (leader.ask("size") !== 0) {
+      for (const id of leader.call("claim") as number[]) leader.call("ack", id);
+    }
+    assertAlmostEquals(peak, 200_000, 1_000);
   });
 
   it("keeps room for timers that updates cannot take, and bounds both", () =>
