@@ -1,26 +1,9 @@
-/** The machine and the tasks of the guide to a service for many tenants. */
-import type { DefinedMachine } from "@balsa/raft";
+/** The service of the tenants guide, with receivers that reject some webhooks. */
 import fc from "fast-check";
-import { tutorialFile } from "../../e2e/docs/tutorial.ts";
-import { Deployment, QUOTA } from "./deployment.ts";
+import { type NewWebhooks, newWebhooks, work } from "../tenants_guide.ts";
+import { Deployment } from "./deployment.ts";
 import type { Journal } from "./journal.ts";
 import { type Action, actionsOn, Service, TENANT, TENANTS } from "./service.ts";
-
-type NewWebhooks = () => DefinedMachine<{
-  setTenant(input: { tenant: string; url: string }): void;
-  setUser(input: { tenant: string; user: string; email: string }): void;
-  logIn(input: { tenant: string; email: string }): void;
-  publish(body: string): number;
-}, { deliveries(status: string): { body: string }[] }>;
-
-function load(file: string) {
-  const code = tutorialFile(file, "docs/guides/tenants.md")
-    .replace(/^import type .*$/gm, "");
-  return import(`data:application/typescript,${encodeURIComponent(code)}`);
-}
-
-const { newWebhooks } = await load("machine.ts");
-const { work } = await load("work.ts");
 
 /** As in the guide. */
 const MAX_ATTEMPTS = 5;
@@ -95,6 +78,12 @@ export class Webhooks extends Service {
     return !code;
   }
 
+  async fill(tenant: string, bytes: number): Promise<void> {
+    // The rejections hold up the chain, so that a backlog fills the store.
+    await this.publish(tenant, 0, 3);
+    while (!this.site.isExhausted && await this.publish(tenant, bytes, 0));
+  }
+
   async logIn(tenant: string): Promise<void> {
     const input = { tenant, email: EMAIL };
     this.model.awaitedMails.add(`${tenant}/ada`);
@@ -132,18 +121,14 @@ export class Webhooks extends Service {
     }
   }
 
-  /**
-   * Task chains must finish without waiting for old deliveries to expire, unless
-   * the expiry timers have exhausted the reserve.
-   */
+  /** Task chains must finish even in a full store. */
   override async finish(): Promise<void> {
     const { site } = this;
+    await this.fill("acme", 100);
     site.journal.reach("full webhooks drained", site.isFull);
     await this.stabilize();
     await this.advance(3_600_000);
-    if (site.bytes < 1.25 * QUOTA) {
-      site.journal.equal("2: a chain of tasks goes on", await this.drain(), []);
-    }
+    site.journal.equal("2: a chain of tasks goes on", await this.drain(), []);
     await super.finish();
   }
 
@@ -176,11 +161,11 @@ export const WEBHOOK_ACTIONS: Record<string, Action<Webhooks>> = {
     (it, { bytes, rejections, tenant }) =>
       it.publish(tenant, bytes, rejections),
   ),
-  fill: action(1, { tenant: TENANT }, async (it, { tenant }) => {
-    // The rejections hold up the chain, so that a backlog fills the store.
-    await it.publish(tenant, 0, 3);
-    while (!it.site.isExhausted && await it.publish(tenant, 2_000, 0));
-  }),
+  fill: action(
+    1,
+    { tenant: TENANT },
+    (it, { tenant }) => it.fill(tenant, 2_000),
+  ),
   logIn: action(10, { tenant: TENANT }, (it, { tenant }) => it.logIn(tenant)),
   list: action(
     40,
