@@ -32,7 +32,13 @@ const WITH_HANDLERS: readonly PropertyKey[] = [
 ];
 
 /** Hooks that read no clock, and are polled too often to replace the globals. */
-const GETTERS = ["isScanning", "isWorking", "stateBytes", "versions"];
+const GETTERS = [
+  "isScanning",
+  "isWorking",
+  "stateBytes",
+  "stateParts",
+  "versions",
+];
 
 /**
  * Returns a machine that behaves like `machine`, but sees `globals`.

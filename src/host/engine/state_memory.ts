@@ -7,8 +7,14 @@
  *
  * @module
  */
-import { RESERVE } from "../../contracts/machine_internals.ts";
+import {
+  type MachineInternals,
+  RESERVE,
+  type StatePart,
+} from "../../contracts/machine_internals.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import type { GroupId } from "../../core/types.ts";
+import { formatBytes } from "../../util/format_bytes.ts";
 import {
   type MemoryLimits,
   readMemoryLimits,
@@ -28,8 +34,8 @@ const MIN_BYTES = 16 * MIB;
 const WORKERD_BYTES = 19 * MIB;
 /** Applies if the runtime does not report its memory. */
 const ASSUMED_MEMORY = 1_024 * MIB;
-/** Reserved in equal parts, so that one group cannot starve all others. */
-const RESERVED_RATIO = 1 / 8;
+/** Guaranteed in equal parts, so that one group cannot starve all others. */
+const GUARANTEED_RATIO = 1 / 8;
 const WARNING_RATIO = 0.8;
 
 /**
@@ -47,12 +53,25 @@ export function defaultQuota(
   return Math.floor(Math.max(MIN_BYTES / threads, bytes / (1 + RESERVE)));
 }
 
+/** What the host knows of one member's state. */
+interface Usage {
+  readonly group: GroupId;
+  readonly isSharer: boolean;
+  bytes: number;
+}
+
 /** The memory for the states of one host, or of one of its worker threads. */
 export class StateMemory {
   /** The size of all states, including those that have a quota of their own. */
   usedBytes = 0;
   /** Number of members that share the default quota. */
   sharerCount = 0;
+  readonly #usages = new Set<Usage>();
+  /**
+   * The unused part of all guaranteed minimums, by scale. Every command needs
+   * this sum, and a host may have thousands of groups.
+   */
+  readonly #unused = new Map<number, number>();
   readonly #threads: number;
   readonly #readLimits: () => MemoryLimits;
   #maxBytes: number | undefined;
@@ -68,20 +87,71 @@ export class StateMemory {
     return this.#maxBytes ??= this.#findMaxBytes();
   }
 
-  /** Returns how large a state of `bytes` may become beside the others. */
-  shareOf(bytes: number, scale: number): number {
-    const { sharerCount, usedBytes } = this;
-    const maxBytes = this.maxBytes * scale;
-    const reserved = maxBytes * RESERVED_RATIO / sharerCount;
-    const taken = usedBytes - bytes + (sharerCount - 1) * reserved;
-    return Math.floor(Math.max(reserved, maxBytes - taken));
+  add(usage: Usage): void {
+    this.#usages.add(usage);
+    if (usage.isSharer) this.sharerCount++;
+    this.#unused.clear();
+  }
+
+  remove(usage: Usage): void {
+    this.resize(usage, 0);
+    this.#usages.delete(usage);
+    if (usage.isSharer) this.sharerCount--;
+    this.#unused.clear();
+  }
+
+  resize(usage: Usage, bytes: number): void {
+    for (const [scale, sum] of this.#unused) {
+      const minimum = this.#minimum(scale);
+      const change = unusedOf(usage, minimum, bytes) - unusedOf(usage, minimum);
+      this.#unused.set(scale, sum + change);
+    }
+    this.usedBytes += bytes - usage.bytes;
+    usage.bytes = bytes;
+  }
+
+  /** Returns how large a state may become beside the others. */
+  shareOf(usage: Usage, scale: number): number {
+    const taken = this.usedBytes - usage.bytes + this.#heldBack(usage, scale);
+    const left = Math.floor(this.maxBytes * scale) - taken;
+    return Math.max(this.#minimum(scale), left);
+  }
+
+  /** Says why a share is less than the host's quota, if it is. */
+  explainShare(usage: Usage): string {
+    if (!usage.isSharer || this.#usages.size <= 1) return "";
+    const whole = formatBytes(this.maxBytes);
+    const used = formatBytes(this.usedBytes - usage.bytes);
+    const held = this.#heldBack(usage, 1);
+    return `, because other groups use ${used} of the host's ${whole}` +
+      (held > 0 ? ` and are guaranteed ${formatBytes(held)} more` : "");
+  }
+
+  #minimum(scale: number): number {
+    return Math.floor(
+      this.maxBytes * scale * GUARANTEED_RATIO / this.sharerCount,
+    );
+  }
+
+  /** Returns the room that the other groups are guaranteed, and do not use yet. */
+  #heldBack(usage: Usage, scale: number): number {
+    const minimum = this.#minimum(scale);
+    let sum = this.#unused.get(scale);
+    if (sum === undefined) {
+      sum = 0;
+      for (const each of this.#usages) sum += unusedOf(each, minimum);
+      this.#unused.set(scale, sum);
+    }
+    return sum - unusedOf(usage, minimum);
   }
 
   problems(): Problem[] {
     if (this.sharerCount === 0) return [];
     const { maxBytes, usedBytes } = this;
+    const parts = () =>
+      [...this.#usages].map((it): StatePart => [`group ${it.group}`, it.bytes]);
     return [
-      ...warn("the groups of this host have", usedBytes, maxBytes),
+      ...warn("the groups of this host have", usedBytes, maxBytes, parts),
       ...this.#unknown === undefined ? [] : [this.#unknown],
     ];
   }
@@ -111,19 +181,24 @@ export class StateQuota {
   readonly #measure: () => number;
   /** The option `limits.maxStateBytes`. */
   readonly #fixedBytes: number | undefined;
-  /** This member's part of `usedBytes` of the host. */
-  #bytes = 0;
+  readonly #parts: MachineInternals["stateParts"];
+  readonly #usage: Usage;
   #isClosed = false;
 
   constructor(
     memory: StateMemory,
     measure: () => number,
     fixedBytes: number | undefined,
+    { group, stateParts }:
+      & { group: GroupId }
+      & Pick<MachineInternals, "stateParts">,
   ) {
     this.#memory = memory;
     this.#measure = measure;
     this.#fixedBytes = fixedBytes;
-    if (fixedBytes === undefined) memory.sharerCount++;
+    this.#parts = stateParts;
+    this.#usage = { group, isSharer: fixedBytes === undefined, bytes: 0 };
+    memory.add(this.#usage);
     this.update();
   }
 
@@ -140,7 +215,7 @@ export class StateQuota {
     if (this.#fixedBytes !== undefined) return this.#fixedBytes * scale;
     // A stopped member still has a status, but no share.
     if (this.#isClosed) return this.#memory.maxBytes;
-    return this.#memory.shareOf(this.#bytes, scale);
+    return this.#memory.shareOf(this.#usage, scale);
   }
 
   /** The quota if all groups of the host were equally large. */
@@ -152,40 +227,59 @@ export class StateQuota {
 
   /** Tells the host the current size of the state. */
   update(): void {
-    const bytes = this.#isClosed ? 0 : this.bytes;
-    this.#memory.usedBytes += bytes - this.#bytes;
-    this.#bytes = bytes;
+    if (!this.#isClosed) this.#memory.resize(this.#usage, this.bytes);
   }
 
   problems(): Problem[] {
     const { bytes, maxBytes } = this;
     if (bytes >= maxBytes) {
+      const size = describeSize(bytes, this.#parts?.());
+      const why = this.#isClosed ? "" : this.#memory.explainShare(this.#usage);
+      const quota = formatBytes(maxBytes) + why;
       return [{
         code: "storeFull",
         message:
-          `the state has ${bytes} bytes, and this member's quota is ${maxBytes}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${ADVICE}`,
+          `the state has ${size}, and this member's quota is ${quota}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${ADVICE}`,
       }];
     }
     // The host warns for the groups that share its quota.
     if (this.#fixedBytes === undefined) return [];
-    return warn("the state has", bytes, maxBytes);
+    return warn("the state has", bytes, maxBytes, this.#parts);
   }
 
   /** Gives the member's share back to the host. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    if (this.#fixedBytes === undefined) this.#memory.sharerCount--;
-    this.update();
+    this.#memory.remove(this.#usage);
   }
 }
 
 const ADVICE = "Delete data, add memory or raise limits.maxStateBytes";
 
-function warn(subject: string, bytes: number, maxBytes: number): Problem[] {
-  return bytes < maxBytes * WARNING_RATIO ? [] : [{
+function unusedOf(usage: Usage, minimum: number, bytes = usage.bytes): number {
+  return usage.isSharer ? Math.max(0, minimum - bytes) : 0;
+}
+
+/** Returns a size with its three largest parts. */
+function describeSize(total: number, parts: StatePart[] = []): string {
+  const largest = parts.filter(([, bytes]) => bytes > 0)
+    .sort((a, b) => b[1] - a[1]).slice(0, 3)
+    .map(([name, bytes]) => `${name}: ${formatBytes(bytes)}`).join(", ");
+  return formatBytes(total) + (largest && ` (${largest})`);
+}
+
+function warn(
+  subject: string,
+  bytes: number,
+  maxBytes: number,
+  parts?: () => StatePart[],
+): Problem[] {
+  if (bytes < maxBytes * WARNING_RATIO) return [];
+  const [size, quota] = [describeSize(bytes, parts?.()), formatBytes(maxBytes)];
+  return [{
     code: "stateNearQuota",
     message:
-      `${subject} ${bytes} bytes, and the quota is ${maxBytes}, at which commands that add data fail. ${ADVICE}`,
+      `${subject} ${size}, and the quota is ${quota}, at which commands that add data fail. ${ADVICE}`,
   }];
 }

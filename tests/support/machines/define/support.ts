@@ -52,6 +52,7 @@ type DefinedHook =
   | "limitState"
   | "shareBudget"
   | "stateBytes"
+  | "stateParts"
   | "problems"
   | "versions";
 

@@ -18,9 +18,9 @@ function newMemory(): StateMemory {
   return new StateMemory(1, () => ({ process: 800 * MIB, heap: Infinity }));
 }
 
-function addState(memory: StateMemory, fixedBytes?: number) {
+function addState(memory: StateMemory, fixedBytes?: number, group = 1) {
   let bytes = 0;
-  const quota = new StateQuota(memory, () => bytes, fixedBytes);
+  const quota = new StateQuota(memory, () => bytes, fixedBytes, { group });
   const grow = (more: number) => {
     bytes += more;
     quota.update();
@@ -30,6 +30,9 @@ function addState(memory: StateMemory, fixedBytes?: number) {
 
 const codesOf = (source: Pick<StateMemory, "problems">) =>
   source.problems().map(({ code }) => code);
+
+const messageOf = (source: Pick<StateMemory, "problems">) =>
+  source.problems().map(({ message }) => message).join();
 
 describe("the default quota", () => {
   it("follows the memory, down to a floor and up to the heap of each thread", () => {
@@ -71,6 +74,38 @@ describe("the default quota", () => {
       assert(memory.usedBytes <= 125 * MIB, `${memory.usedBytes}`);
     });
   }
+
+  it("is used up before a group is full, whose problem says by what", () => {
+    const memory = newMemory();
+    const [a, b] = [addState(memory), addState(memory, undefined, 7)];
+    b.grow(70 * MIB);
+    a.grow(30 * MIB - 1);
+    assertEquals([codesOf(a.quota), codesOf(b.quota)], [[], []]);
+    a.grow(1);
+    assertMentions(messageOf(a.quota), "30.0 MiB", "other groups use 70.0 MiB");
+    assertMentions(messageOf(memory), "group 7: 70.0 MiB, group 1: 30.0 MiB");
+    b.grow(-68 * MIB);
+    assertEquals([codesOf(a.quota), a.quota.maxBytes], [[], 93.75 * MIB]);
+    a.grow(64 * MIB);
+    assertMentions(messageOf(a.quota), "use 2.0 MiB", "4.3 MiB");
+  });
+
+  it("counts the larger of each other group's size and minimum, as groups come and go", () => {
+    const [memory, random] = [newMemory(), new Random(1)];
+    const states = [addState(memory)];
+    for (let round = 0; round < 300; round++) {
+      if (random.chance(0.1)) states.push(addState(memory));
+      if (random.chance(0.1)) states.splice(1, 1)[0]?.quota.close();
+      const state = states[random.below(states.length)];
+      state?.grow(random.below(6 * MIB) - state.quota.bytes);
+      for (const scale of [1, 1.25]) {
+        const minimum = Math.floor(scale * 100 * MIB / 8 / states.length);
+        const taken = states.filter((it) => it !== state)
+          .reduce((sum, it) => sum + Math.max(minimum, it.quota.bytes), 0);
+        assertEquals(state?.quota.scaled(scale), scale * 100 * MIB - taken);
+      }
+    }
+  });
 
   it("leaves out what other groups hold, until they stop", () => {
     const memory = newMemory();
