@@ -18,7 +18,7 @@ function runLives(...options: string[]): string {
 
 describe("the life of a service", () => {
   it("keeps all rules, and reaches every action and state", () => {
-    assertStringIncludes(runLives("--seeds", "1..24"), "24 lives are clean");
+    assertStringIncludes(runLives("--seeds", "1..28"), "28 lives are clean");
   });
 
   it("depends only on its seed", () => {

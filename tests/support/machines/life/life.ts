@@ -10,6 +10,7 @@ import { OFFICE_ACTIONS } from "./office_actions.ts";
 import { FEATURES } from "./office_machine.ts";
 import { Queue, QUEUE_ACTIONS } from "./queue.ts";
 import { type Action, COMMON_ACTIONS, type Service } from "./service.ts";
+import { SHAPE_ACTIONS, Shapes } from "./shapes.ts";
 import { WEBHOOK_ACTIONS, Webhooks } from "./webhooks.ts";
 
 const STEPS = 200;
@@ -46,6 +47,7 @@ const KINDS = [
   defineKind(Queue, QUEUE_ACTIONS),
   defineKind(Webhooks, WEBHOOK_ACTIONS),
   ...Array<typeof OFFICE>(4).fill(OFFICE),
+  defineKind(Shapes, SHAPE_ACTIONS),
 ];
 
 /** What a campaign must count at least once. */

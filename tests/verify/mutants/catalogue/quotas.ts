@@ -6,6 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 
 const QUOTA_TESTS = ["tests/unit/machines/define/leader/quota_test.ts"];
+const LIVES = ["tests/integration/machines/define/life_test.ts"];
 
 /** All mutants of this file. */
 export const QUOTAS: readonly Mutant[] = [
@@ -40,6 +41,94 @@ export const QUOTAS: readonly Mutant[] = [
       file: "src/machines/define/leader/growth.ts",
       find: `return isInternal(table) ? 0 : measureRecord(key, value);`,
       replace: `return measureRecord(key, value);`,
+    }],
+  },
+  {
+    id: "insert-hides-behind-update",
+    hazard: "–",
+    what: "an insert that also updates a row uses the reserve",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `rows > 0 || timers > 0 && !changesRow`,
+      replace: `(rows > 0 || timers > 0) && !changesRow`,
+    }],
+  },
+  {
+    id: "lone-timer-uses-reserve",
+    hazard: "–",
+    what: "a command that only adds a timer uses the reserve",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `if (table === TIMERS) timers += added;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "claim-counts-as-new",
+    hazard: "–",
+    what: "an update that starts a timer fails at the quota",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `timers > 0 && !changesRow`,
+      replace: `timers > 0`,
+    }],
+  },
+  {
+    id: "large-update-counts-as-new",
+    hazard: "–",
+    what: "a large update fails at the quota",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `isNew ? "new"`,
+      replace: `isNew || bytes > 1_024 ? "new"`,
+    }],
+  },
+  {
+    id: "updates-take-whole-reserve",
+    hazard: "–",
+    what: "updates leave no room for timers",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `update: 0.4`,
+      replace: `update: 1`,
+    }],
+  },
+  {
+    id: "timers-stop-with-updates",
+    hazard: "–",
+    what: "timers get no more of the reserve than updates",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `timer: 1 }`,
+      replace: `timer: 0.4 }`,
+    }],
+  },
+  {
+    id: "keys-use-reserve",
+    hazard: "–",
+    what: "idempotency keys take the room of updates and timers",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: ` + measureKeys(store)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "range-delete-frees-nothing",
+    hazard: "–",
+    what: "a deleted range does not offset a command's other writes",
+    tests: LIVES,
+    patches: [{
+      file: "src/machines/define/leader/growth.ts",
+      find: `bytes -= tree.measureRange(key, to);`,
+      replace: ``,
     }],
   },
 ];
