@@ -67,7 +67,11 @@ export class Freshness {
 
   /** Handles a message of the leader that the core has accepted. */
   heard(message: Message, appliedIndex: LogIndex, now: number): void {
-    if (message.type !== "appendEntries" && message.type !== "heartbeat") {
+    // After a restart, `quiesce` may be the only message that the leader sends.
+    if (
+      message.type !== "appendEntries" && message.type !== "heartbeat" &&
+      message.type !== "quiesce"
+    ) {
       return;
     }
     // The `commitIndex` of a heartbeat never exceeds this member's log.

@@ -60,6 +60,20 @@ describe("a quiesced group", () => {
       await quiescedGroup(world);
     }));
 
+  it("lets a restarted member become ready whose first message is `quiesce`", () =>
+    withWorld(3, async (world) => {
+      const members = await world.group(QUIET);
+      const [leader, { id }] = await leaderAndFollower(world, members);
+      await world.value(leader.propose("a"));
+      await world.advance(15 * TICK_MS);
+      world.network.drop = ({ to }) =>
+        to === addressOf(id) && !leader.status().quiesced;
+      const member = await world.restart(id, new Journal(), QUIET);
+      await world.until("it quiesces", () => leader.status().quiesced);
+      world.network.heal();
+      await world.value(member.ready);
+    }));
+
   it("wakes for a proposal on any member, and is quiesced again", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await quiescedGroup(world);
