@@ -19,7 +19,10 @@ export type RaftErrorCode =
    * forwarded. Retry on the member named in `leader`.
    */
   | "notLeader"
-  /** No leader was known before the deadline. Wait, then try again. */
+  /**
+   * No leader was known before the deadline, or the member behind `rpcApp` is
+   * still starting. Wait, then try again.
+   */
   | "noLeader"
   /** This member was removed, or has not joined yet. Ask another member. */
   | "notMember"

@@ -444,9 +444,11 @@ class Cluster<NewMachine extends () => unknown>
       // Other calls may keep the log growing, and a new leader may shorten it.
       const { lastIndex } = leader.context.core;
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
-      return this.#reachedBy(leader).every(({ group }) => {
-        const { appliedIndex, leader: known } = group.status();
+      return this.#reachedBy(leader).every(({ context, group }) => {
+        const { appliedIndex, leader: known, ready } = group.status();
         const { internals } = LocalGroup.memberOf(group)?.runner ?? {};
+        // `rpcApp` refuses calls until the end of the turn announces this.
+        if (ready && !context.announcer.isReady) return false;
         // A restarted member may have the whole log before it hears of the leader.
         return appliedIndex >= wanted && known === leader.group.id &&
           internals?.isScanning?.() !== true;

@@ -29,22 +29,29 @@ export type World = Awaited<ReturnType<typeof start>>;
 
 async function start(options: object) {
   const network = new MemoryNetwork();
-  const members = await Promise.all(HOSTS.map((_, at) =>
+  const storages = HOSTS.map(() => new MemoryStorage());
+  const startAt = (at: number, more = {}) =>
     startCustomMember({
       id: at + 1,
       members: HOSTS,
       machine: newCounter(),
-      storage: new MemoryStorage(),
+      storage: present(storages[at]),
       transport: network.transport(),
       sessions: { maxClients: 4, maxRetiredClients: 4 },
       log: false,
       ...options,
-    })
-  ));
+      ...more,
+    });
+  const members = await Promise.all(HOSTS.map((_, at) => startAt(at)));
   await Promise.all(members.map(({ ready }) => ready));
-  const apps = members.map((it) =>
-    new Hono().use(cors()).route("/rpc", rpcApp(it, OPTIONS))
-  );
+  const serve = (it: typeof members[number]) =>
+    new Hono().use(cors()).route("/rpc", rpcApp(it, OPTIONS));
+  const apps = members.map(serve);
+  /** Restarts the first member, without waiting until it is ready. */
+  const restart = async (more = {}) => {
+    await members[0]?.stop();
+    apps[0] = serve(members[0] = await startAt(0, more));
+  };
   const asked: number[] = [];
   const fetch = async (url: string, init: RequestInit = { headers }) => {
     asked.push(position(url));
@@ -81,6 +88,7 @@ async function start(options: object) {
     members,
     network,
     post,
+    restart,
     sharing,
   };
 }
