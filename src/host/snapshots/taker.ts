@@ -33,6 +33,16 @@ const MAX_DELAY = 128;
  * by as much, to limit write amplification.
  */
 const LARGE_BYTES = 4 << 20;
+const DEFAULT_ENTRIES = 100_000;
+/**
+ * By default, a smaller snapshot is replaced once the log has grown by this
+ * multiple of its size (thesis §5.1.2). Bytes predict the time of a replay better
+ * than entries do, because an entry can be a batch.
+ */
+const EXPANSION_FACTOR = 4;
+/** These two amortize the fixed cost of a snapshot, such as its syncs. */
+const MIN_LOG_BYTES = 1 << 20;
+const MIN_INTERVAL_MS = 1_000;
 
 /**
  * A snapshot is reported as a problem if no data was stored for this many
@@ -97,6 +107,8 @@ export class SnapshotTaker {
   #bytes = 0;
   /** Size of the last snapshot in bytes. */
   #lastBytes: number;
+  /** Time of the last capture, or of the start. */
+  #capturedAt: number;
   #run: Run | null = null;
   /** True while a received snapshot uses the storage's writer. */
   #isHeld = false;
@@ -141,6 +153,7 @@ export class SnapshotTaker {
     this.#expiry = new ResultExpiry(context);
     this.#index = stored.index;
     this.#lastBytes = stored.bytes;
+    this.#capturedAt = context.clock.now();
   }
 
   /** Number of calls that wait for a snapshot or for a captured state. */
@@ -206,6 +219,7 @@ export class SnapshotTaker {
       timer: 0,
     };
     this.#run = run;
+    this.#capturedAt = run.progressAt;
     this.#watch(run);
     this.#entries = 0;
     this.#bytes = 0;
@@ -312,7 +326,15 @@ export class SnapshotTaker {
     if (this.#lastBytes > LARGE_BYTES && this.#bytes < this.#lastBytes) {
       return false;
     }
-    return this.#entries >= entries || this.#bytes >= bytes;
+    if (this.#bytes >= bytes) return true;
+    if (entries !== undefined) return this.#entries >= entries;
+    return this.#entries >= DEFAULT_ENTRIES || this.#hasOutgrownSmallState;
+  }
+
+  get #hasOutgrownSmallState(): boolean {
+    return this.#lastBytes <= LARGE_BYTES && this.#bytes >= MIN_LOG_BYTES &&
+      this.#bytes >= EXPANSION_FACTOR * this.#lastBytes &&
+      this.#context.clock.now() - this.#capturedAt >= MIN_INTERVAL_MS;
   }
 
   /**

@@ -288,6 +288,37 @@ describe("automatic snapshots", () => {
       );
     }));
 
+  for (
+    const [name, stateBytes, count, isTaken, snapshots] of [
+      ["wait for 1 MiB of log", 1, 10, false, {}],
+      ["replace a tiny state after 1 MiB of log", 1, 11, true, {}],
+      ["wait for four times a small state", 510_000, 20, false, {}],
+      [
+        "replace a small state after four times its size",
+        510_000,
+        21,
+        true,
+        {},
+      ],
+      ["do not start early for a large state", 4_200_000, 180, false, {}],
+      ["do not start early if `entries` is set", 1, 11, false, { entries: 99 }],
+    ] as const
+  ) {
+    it(name, () =>
+      withWorld(1, async (world) => {
+        const member = await world.member(1, new SmallJournal(), { snapshots });
+        await world.leader([member]);
+        await write(world, member, lines("a", 1, stateBytes));
+        await world.advance(2_000);
+        const first = await world.value(member.snapshot());
+        await write(world, member, lines("b", count, 100_000));
+        await world.advance(200);
+        assertEquals(member.status().snapshotIndex, first, "within a second");
+        await world.advance(1_000);
+        assertEquals(member.status().snapshotIndex > first, isTaken);
+      }));
+  }
+
   it("replace a large snapshot only once the log has grown by its size", () =>
     withWorld(1, async (world) => {
       const options = { snapshots: { entries: 5 } };
@@ -498,7 +529,6 @@ describe("snapshot options", () => {
 
   it("have defaults", () => {
     assertEquals(parseGroupOptions(options).snapshots, {
-      entries: 100_000,
       bytes: 64 << 20,
       trailing: 10_000,
     });
