@@ -25,7 +25,8 @@ export interface WalStorageOptions {
   readonly directory: string;
   /**
    * Size of a full segment in bytes, at least 256. Segments are preallocated,
-   * and the first few are smaller. Each begins with a checkpoint of about 500
+   * and the first few are smaller, as are those of a log with small writes.
+   * Each begins with a checkpoint of about 500
    * bytes per group, so choose larger segments for more than 10,000 groups.
    *
    * @default {64 MiB}

@@ -115,11 +115,15 @@ export function listSegments(
 
 /**
  * Returns the size of the next segment. `previous` is the size of the segment
- * before it, or 0 if there is none.
+ * before it, or 0 if there is none. Growth ends at `wantedBytes`.
  */
-export function nextCapacity(previous: number, segmentBytes: number): number {
-  const grown = Math.max(FIRST_SEGMENT_BYTES, previous * SEGMENT_GROWTH);
-  return Math.min(segmentBytes, grown);
+export function nextCapacity(
+  previous: number,
+  segmentBytes: number,
+  wantedBytes = Infinity,
+): number {
+  const grown = Math.min(wantedBytes, previous * SEGMENT_GROWTH);
+  return Math.min(segmentBytes, Math.max(FIRST_SEGMENT_BYTES, grown));
 }
 
 /** True if the segment has room for the frame and a sealing frame. */

@@ -16,6 +16,10 @@ import {
  * than it saves.
  */
 const LARGE_FRAME_BYTES = 256 << 10;
+/** A restart scans the last segment, and most of that cost is per frame. */
+const FRAMES_PER_SEGMENT = 16_384;
+/** The checkpoint of many groups must remain a small part of a segment. */
+const CHECKPOINT_FACTOR = 32;
 
 /** Options of {@linkcode SegmentSupply}. */
 export interface SegmentSupplyOptions {
@@ -48,8 +52,8 @@ export class SegmentSupply {
   }
 
   /**
-   * Records a frame's size. The average decides whether the next segment is
-   * zero-filled.
+   * Records a frame's size. The average decides how large the next segment is,
+   * and whether it is zero-filled.
    */
   wrote(bytes: number): void {
     this.#frames++;
@@ -96,11 +100,15 @@ export class SegmentSupply {
 
   async #make(active: Segment): Promise<Segment | undefined> {
     const { place, segmentBytes, onFailure } = this.#options;
-    const { sequence, capacity } = active;
+    const { base, sequence, capacity } = active;
     const isLarge = this.#bytes > LARGE_FRAME_BYTES * this.#frames;
+    const wantedBytes = Math.max(
+      FRAMES_PER_SEGMENT * Math.ceil(this.#bytes / Math.max(1, this.#frames)),
+      CHECKPOINT_FACTOR * base,
+    );
     try {
       const spare = await createSegment(place, sequence + 1, {
-        capacity: nextCapacity(capacity, segmentBytes),
+        capacity: nextCapacity(capacity, segmentBytes, wantedBytes),
         layout: isLarge ? "hole" : "zeros",
       });
       this.#error = undefined;
