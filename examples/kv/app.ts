@@ -28,9 +28,7 @@ export interface AppParts {
 /** Serves requests until the member has started. */
 export const startingApp: Hono = new Hono()
   .get("/healthz", (c) => c.json({ alive: true }))
-  .all("*", () => {
-    throw new Refusal(503, "starting", "The member is starting");
-  })
+  .all("*", refuseWhileStarting)
   .onError(respondToError);
 
 export function createApp(parts: AppParts): Hono {
@@ -62,6 +60,15 @@ export function createApp(parts: AppParts): Hono {
   if (adminToken) app.post("/clusters", bearerAuth({ token: adminToken }));
   app.use(checkRequest, methodNotAllowed({ app, onMethodNotAllowed }));
 
+  // While this member catches up after a start, another one can respond sooner.
+  let isReady = false;
+  store.ready.then(() => isReady = true, () => {});
+  app.use((c, next) => {
+    const isStaleRead = ["GET", "HEAD"].includes(c.req.method) &&
+      c.req.query("consistency") === "stale";
+    return isReady || isStaleRead ? next() : refuseWhileStarting();
+  });
+
   // No body, however large or fragmented, may delay the heartbeats.
   const bodies = limitBodies(store, MAX_BODY_BYTES);
   app.route("/", keyRoutes(store, bodies));
@@ -78,6 +85,10 @@ export function createApp(parts: AppParts): Hono {
     redirectToLeader(error, c, store) ?? respondToError(error, c)
   );
   return app;
+}
+
+function refuseWhileStarting(): never {
+  throw new Refusal(503, "starting", "The member is starting");
 }
 
 const checkRequest: MiddlewareHandler = (c, next) => {

@@ -73,8 +73,9 @@ function startMember(id: number, settings: Settings) {
     child,
     url: `http://${shift(http, id)}`,
     command: [process.execPath, ...args].map(quote).join(" "),
-    // A member's only output is its `ready` line. It logs to standard error.
-    ready: once(child.stdout, "data"),
+    ready: new Promise<void>((resolve) =>
+      child.stdout.on("data", (text) => /^ready /m.test(text) && resolve())
+    ),
     exit: once(child, "close").then(([code]): number => code ?? 1),
   };
 }

@@ -80,8 +80,11 @@ export async function serve(settings: Settings): Promise<void> {
   });
 
   app = createApp({ catalog, machine, settings, closing: closing.signal });
-  const { id } = catalog.member;
-  console.log(`ready id=${id} http=${settings.http} raft=${host.address}`);
+  const { id, ready } = catalog.member;
+  const details = `id=${id} http=${settings.http} raft=${host.address}`;
+  console.log(`started ${details}`);
+  // If the member stops first, `shutDownOnSignal` reports why.
+  ready.then(() => console.log(`ready ${details}`), () => {});
 }
 
 /** Standard input ends when the parent process does, even after `kill -9`. */

@@ -37,8 +37,17 @@ const counter = startMember({
   transport,
 });
 
+let isReady = false;
+counter.then((it) => it.ready).then(() => isReady = true, () => {});
+
 const app = new Hono();
 app.use(refuseForeignPages(env.ADDRESS ? [new URL(env.ADDRESS).hostname] : []));
+// While this server catches up after a start, the other one can respond sooner.
+app.use("/", async (c, next) => {
+  if (isReady) return await next();
+  const body = { message: "The member is starting", outcome: "notAppended" };
+  return c.json(body, 503, { "cache-control": "no-store" });
+});
 app.use(except("/raft", async (c, next) => {
   await next();
   c.header("cache-control", "no-store");

@@ -125,10 +125,10 @@ export class Drill {
     return server;
   }
 
-  /** Starts a member. Resolves when the member is ready. */
+  /** Starts a member. Resolves when it is ready, or waits to be added. */
   async serve(options: ServeOptions): Promise<TestProcess> {
     const server = this.launch(options);
-    await server.line(/^ready /);
+    await server.line(options.members ? /^ready / : /^started /);
     return server;
   }
 

@@ -16,7 +16,7 @@ it("balsa adds a member by its ws:// URL", async () => {
     ...["--data", cluster.memberDirectory(4)],
   ]);
   try {
-    await Promise.all([cluster.startAll(), joiner.line(/^ready/)]);
+    await Promise.all([cluster.startAll(), joiner.line(/^started/)]);
     await cluster.caughtUp();
     const { code, err } = await balsa(
       "add",

@@ -343,6 +343,36 @@ describe("The example's errors", () => {
     }),
   );
 
+  it("refuse all but stale reads until the member is ready", () =>
+    withVirtualTime(async () => {
+      await using host = await RaftHost.start({
+        log: false,
+        deployment: "kv",
+        address: "member-1:1",
+        storage: new MemoryStorage(),
+        transport: new MemoryNetwork().transport(),
+      });
+      const machine = new KvMachine();
+      const newMachine = () => new KvMachine();
+      const app = createApp({
+        catalog: await startCatalog(host, {
+          id: 1,
+          join: true,
+          machine,
+          newMachine,
+        }),
+        machine,
+        closing: new AbortController().signal,
+        settings: { http: "127.0.0.1:8001", timeout: 5000 } as Settings,
+      });
+      const call = async (path: string, method = "GET") =>
+        await app.request(path, { method });
+      const put = call("/kv/a?consistency=stale", "PUT");
+      assertEquals(await assertError(put, 503, "starting"), "notAppended");
+      await assertError(call("/kv"), 503, "starting");
+      assertEquals((await json(call("/kv?consistency=stale"))).items, []);
+    }));
+
   it("say that a member is still starting", async () => {
     const call = async (path: string) => await startingApp.request(path);
     assertEquals(await json(call("/healthz")), { alive: true });

@@ -52,7 +52,7 @@ describe("balsa", () => {
       ...["serve", "--join", "--id", "4", "--raft", `127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "four")],
     );
-    await joining.line(/^ready/);
+    await joining.line(/^started/);
     await succeed("add", `4=127.0.0.1:${raft}`, "--role", "learner");
     assertEquals(await roles(), "1 voter, 2 voter, 3 voter, 4 learner");
     await succeed("promote", "4");
@@ -89,7 +89,7 @@ describe("balsa", () => {
     await start(
       ...["serve", "--join", "--id", "5", "--raft", `127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "five")],
-    ).line(/^ready/);
+    ).line(/^started/);
     await succeed("add", address, "--role", "witness");
     const witness = ["--endpoint", `127.0.0.1:${http}`];
     let ready = await balsa("ready", ...witness);

@@ -160,7 +160,7 @@ describe("serve without --id", () => {
   it("also joins through a witness", async () => {
     const witness = ["--id", "3", "--raft", `${raft[2]}`, "--join"];
     const servers = [serve(0, [0]), serve(1, [0]), start(2, ...witness)];
-    await Promise.all(servers.map((server) => server.line(/^ready/)));
+    await Promise.all(servers.map((server) => server.line(/^started/)));
     await untilMembers(0, "1 voter,2 voter");
     await changeMembers({
       add: [{ id: 3, address: raft[2], role: "witness" }],
