@@ -364,15 +364,9 @@ describe("the quota of a defined machine", () => {
         assertCode(assertThrows(() => leader.runDue()), "storeFull");
         assertEquals([leader.runDue(), versions().oldest], [0, 1]);
         assertEquals([leader.ask("length", 1), leader.problems], [110, []]);
-        // A handler does not pay for converting the rows that it reads.
+        const bytes = bytesOf(leader);
         leader.call("edit", [["read", 1]]);
-        assertCode(
-          assertThrows(() =>
-            leader.call("edit", [["read", 2], ["set", 2, 111]])
-          ),
-          "storeFull",
-        );
-        leader.call("edit", [["read", 2], ["set", 2, 110]]);
+        assertEquals(bytesOf(leader), bytes);
         leader.call("edit", [["clear", 2, ROW_COUNT]]);
       }
       leader.runAllDue();

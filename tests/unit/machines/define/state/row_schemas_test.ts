@@ -137,7 +137,8 @@ describe("a table with schemas", () => {
   it("never stores an invalid row from a migration", async () => {
     const leader = leaderWith([-1]);
     await leader.restart(release(COUNT, { a: (count) => ({ count }) }));
-    assertThrows(() => leader.call("all"), Error, "row at state.a[0]");
+    leader.call("all");
+    assertThrows(() => leader.runAllDue(), Error, "row at state.a[0]");
   });
 
   it("needs both schemas", () => {
