@@ -27,7 +27,8 @@ const OPTIONS = z.strictObject({
 /**
  * Checks a release against all rows, fields and timers of a backup, as a member
  * does before it becomes ready. Run it in CI to catch a bad migration or schema
- * before you deploy it. Unlike a member, it also checks an unchanged release.
+ * before you deploy it. Unlike a member, it also checks an unchanged release,
+ * and it does not check that the state stays within a quota.
  *
  * @param newMachine The result of `defineMachine`.
  * @param backup The backup's bytes, such as `createReadStream(path)`.

@@ -35,6 +35,7 @@ const WITH_HANDLERS: readonly PropertyKey[] = [
 const GETTERS = [
   "isScanning",
   "isWorking",
+  "reservedBytes",
   "stateBytes",
   "stateParts",
   "versions",

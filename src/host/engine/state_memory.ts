@@ -225,9 +225,10 @@ export class StateQuota {
       memory.maxBytes / Math.max(1, memory.sharerCount);
   }
 
-  /** Tells the host the current size of the state. */
-  update(): void {
-    if (!this.#isClosed) this.#memory.resize(this.#usage, this.bytes);
+  /** Tells the host the current size of the state, and what a migration will add. */
+  update(reservedBytes = 0): void {
+    if (this.#isClosed) return;
+    this.#memory.resize(this.#usage, this.bytes + reservedBytes);
   }
 
   problems(): Problem[] {

@@ -26,6 +26,11 @@ export class ReleaseChecks {
     return this.#context.runner.versions?.checkedPercent !== undefined;
   }
 
+  /** Such a member needs ticks, because another group may make room for it. */
+  get isRefused(): boolean {
+    return this.#context.runner.versions?.problem !== undefined;
+  }
+
   /** Unlike {@linkcode isChecking}, includes a scan that only lists problems. */
   get #hasWork(): boolean {
     return this.isChecking ||
@@ -40,10 +45,10 @@ export class ReleaseChecks {
     this.isDue = this.#hasWork && this.#canRun;
   }
 
-  /** Gives the machine a chance to repeat a slow trial that it has put off. */
+  /** Lets the machine repeat work that it has put off, or notice a larger quota. */
   tick(): void {
     const { own = 0, stored = 0 } = this.#context.runner.versions ?? {};
-    if (stored > 0 && stored < own) this.runSlice();
+    if (stored > 0 && stored < own || this.isRefused) this.runSlice();
   }
 
   runSlice(): void {
@@ -52,6 +57,7 @@ export class ReleaseChecks {
     const { core, runner, settings } = this.#context;
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
+    this.#context.quota?.update(runner.internals.reservedBytes?.());
     if (this.#hasWork) this.#context.wake();
     if (classifyRelease(runner.versions) === before) return;
     // The other members learn the result from this member's messages.

@@ -171,6 +171,12 @@ export function measureRecord(sortKey: string, value: Uint8Array): number {
   return measure(flags, sortKey.length, value.length);
 }
 
+/** Like {@linkcode measureRecord}, for a record without a value. */
+export function measureKeyOnly(sortKey: string): number {
+  const flags = IS_KEY_ONLY | (isWide(sortKey) ? IS_WIDE : 0);
+  return SLOT_BYTES + recordBytes(flags, sortKey.length, 0);
+}
+
 /** Like {@linkcode measureRecord}, for the record at position `at`. */
 export function measureAt(view: DataView, at: number): number {
   const flags = view.getUint8(at);

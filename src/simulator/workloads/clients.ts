@@ -348,7 +348,8 @@ export class SimClients {
     const { marks, time } = this.#group;
     if (
       reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
-      !handlers?.mayBeRefused
+      !handlers?.mayBeRefused &&
+      !(handlers?.hasLackedRoom && reply.error.message.includes("quota"))
     ) {
       const action = `answer the query ${describeData(tracked.query)}`;
       time.fail(machineError(member.id, action, reply.error.cause));

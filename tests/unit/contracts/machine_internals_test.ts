@@ -30,6 +30,7 @@ const HOOKS = Object.keys(
     purgedHistory: true,
     stateBytes: true,
     limitState: true,
+    reservedBytes: true,
     shareBudget: true,
     sqlAccess: true,
     taskNames: true,
@@ -66,7 +67,13 @@ describe("the internals of a machine", () => {
     });
     const globals = { now: () => 0, wallNow: () => 7 };
     const wrapped = internalsOf(withVirtualGlobals(machine, globals));
-    const clockless = ["isScanning", "isWorking", "stateBytes", "versions"];
+    const clockless = [
+      "isScanning",
+      "isWorking",
+      "reservedBytes",
+      "stateBytes",
+      "versions",
+    ];
     assertEquals(
       hooks.filter((name) => Reflect.get(wrapped, name)() !== 7).sort(),
       clockless,

@@ -7,6 +7,7 @@ import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { describeRefusal } from "../../../contracts/state_machine.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
+import { measureRecord } from "../../tree/records.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
 import { describeRecord, Rows } from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
@@ -21,8 +22,11 @@ import type { Release } from "./release.ts";
 /** Maximum UTF-8 bytes per UTF-16 code unit. */
 const MAX_CHAR_BYTES = 3;
 
-/** Throws an error that names the table and the key. */
-export type RowCheck = (key: string, row: Row) => void;
+/**
+ * Returns the new size of a record that has pending migrations. Throws an error that
+ * names the table and the key.
+ */
+export type RowCheck = (key: string, row: Row) => number | void;
 
 /** Returns `undefined` if the release accepts any row of this stored table. */
 export function createRowCheck(
@@ -49,13 +53,16 @@ export function createRowCheck(
     if (steps.length === 0) return validate?.(key, decodeOwnCbor(row.value));
     // The rewrite's effect names a row twice: in its write and in the cursor.
     let length = 2 * MAX_CHAR_BYTES * (table.length + key.length);
+    let newBytes = 0;
     // The new row is only measured and validated, so it needs no copy.
     const value = rows.migrate(key, decodeOwnCbor(row.value), steps, (it) => {
-      length += encodeBriefly(it, () => "the new row", MAX_VALUE_BYTES).length;
+      const bytes = encodeBriefly(it, () => "the new row", MAX_VALUE_BYTES);
+      length += bytes.length;
+      newBytes = measureRecord(key, bytes);
       return it;
     });
     validate?.(key, value);
-    if (length <= maxBytes) return;
+    if (length <= maxBytes) return newBytes;
     throw new RangeError(
       `The new ${describeRecord(table, key)} needs up to ${
         formatBytes(length)

@@ -9,6 +9,7 @@
 import { decodeCbor, encodeCbor } from "../../../codec/cbor.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
 import type { Transaction } from "../state/transaction.ts";
+import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
 import { FIELDS, META, type Tables, type Write } from "../store/store.ts";
 import type { Release } from "./release.ts";
@@ -23,6 +24,8 @@ type Stamp = readonly [
   names: string[],
   /** True if the release was admitted although it may reject stored data. */
   wasExempt: boolean,
+  /** Its indexes, so that the next release can tell how much room they take. */
+  indexes: (readonly [table: string, on: Index["on"]])[],
 ];
 
 /** Thrown for a release that seems to rename data without a migration. */
@@ -46,6 +49,12 @@ export function isExempt(store: Tables, release: Release): boolean {
   return own === previous || isAccepted(store, release);
 }
 
+/** Returns the indexes that the stamped release has on a table, without names. */
+export function readStampedIndexes(store: Tables, table: string): Index[] {
+  return readStamp(store)[4].filter(([name]) => name === table)
+    .map(([, on]) => ({ id: "", name: "", on }));
+}
+
 /** Returns the write that exempts the release with this id. */
 export function accept(store: Tables, id: string): Write {
   return [META, acceptanceKey(id), store.versions[0], encodeCbor(null)];
@@ -66,6 +75,9 @@ export function writeStamp(
     own === previous ? "" : current,
     declaredNames(release),
     isExempt(store, release),
+    release.tables.flatMap((table) =>
+      (release.indexes.get(table) ?? []).map(({ on }) => [table, on] as const)
+    ),
   ];
   meta.set(STAMP_KEY, stamp);
   for (const [version, { changes }] of release.steps) {
@@ -146,7 +158,7 @@ function migrationKey(version: number): string {
 
 function readStamp(store: Tables): Stamp {
   const record = store.get(META, STAMP_KEY);
-  return record ? decodeCbor(record.value) as Stamp : ["", "", [], false];
+  return record ? decodeCbor(record.value) as Stamp : ["", "", [], false, []];
 }
 
 function declaredNames({ fields, tables }: Release): string[] {

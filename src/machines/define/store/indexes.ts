@@ -139,7 +139,8 @@ export class IndexSet {
   readonly #trees: readonly (readonly [Index, RecordTree])[];
   /**
    * The listings of old rows. A migration may read the clock, so running it again
-   * might not find the entries.
+   * might not find the entries. They do not count toward `bytes`, or they could fill
+   * the store and so pause the rewrite that frees them.
    */
   readonly #remembered: RecordTree;
 
@@ -183,11 +184,11 @@ export class IndexSet {
     const listing = after ? indexing.derive(key, after) : UNLISTED;
     this.move(key, this.listingOf(key, before), listing, onWrite);
     if (before && indexing.isOld(before)) {
-      this.#count(-1, this.#remembered.delete(key));
+      this.#remembered.delete(key);
     }
     if (after && indexing.isOld(after)) {
       const bytes = encodeCborBriefly(listing, Infinity);
-      this.#count(1, putRecord(this.#remembered, key, 0, bytes).after);
+      putRecord(this.#remembered, key, 0, bytes);
     }
   }
 
@@ -212,13 +213,10 @@ export class IndexSet {
     const { from, to } = range;
     const { indexes } = this.indexing;
     const isWhole = indexes.map((index) => isAligned(index, range));
-    const deleteAll = (tree: RecordTree) => {
-      this.bytes -= tree.measureRange(from, to);
-      tree.deleteRange(from, to);
-    };
     for (const [at, [{ id }, tree]] of this.#trees.entries()) {
       if (!isWhole[at]) continue;
-      deleteAll(tree);
+      this.bytes -= tree.measureRange(from, to);
+      tree.deleteRange(from, to);
       onWrite?.(id, range);
     }
     for (
@@ -229,7 +227,7 @@ export class IndexSet {
         .map((values, at) => isWhole[at] ? undefined : values);
       this.move(key, left, UNLISTED, onWrite);
     }
-    deleteAll(this.#remembered);
+    this.#remembered.deleteRange(from, to);
   }
 
   /**

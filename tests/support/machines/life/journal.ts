@@ -15,6 +15,7 @@ export const STATES = [
   "time passes while quiesced",
   "snapshot installed",
   "release refused",
+  "release refused for its size",
   "rollback",
   "rollout abandoned",
   "migration",

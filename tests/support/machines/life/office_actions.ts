@@ -27,6 +27,14 @@ const DOC = fc.record({
   text: fc.nat(300).map((length) => "x".repeat(length)),
 }, { requiredKeys: ["id", "rank", "text"] });
 
+async function fill(it: Office, tenant: string): Promise<void> {
+  const doc = { rank: 0, text: "x".repeat(3_000) };
+  while (
+    !it.site.isExhausted &&
+    await it.put(tenant, [{ ...doc, id: 100 + it.site.nextSerial() }])
+  );
+}
+
 const DOC_ACTIONS = {
   put: action(30, { tenant, doc: DOC }, (it, a) => it.put(a.tenant, [a.doc])),
   import: action(1, { tenant }, async (it, { tenant }) => {
@@ -37,13 +45,7 @@ const DOC_ACTIONS = {
     // These are more rows than an index lookup checks for edits.
     await it.promote(tenant);
   }),
-  fill: action(2, { tenant }, async (it, { tenant }) => {
-    const doc = { rank: 0, text: "x".repeat(3_000) };
-    while (
-      !it.site.isExhausted &&
-      await it.put(tenant, [{ ...doc, id: 100 + it.site.nextSerial() }])
-    );
-  }),
+  fill: action(2, { tenant }, (it, { tenant }) => fill(it, tenant)),
   makeRoom: action(6, {}, async (it) => {
     for (const tenant of TENANTS) {
       await it.erase({ source: "table", tenant, prefix: "tenant", from: 100 });
@@ -140,11 +142,13 @@ const RELEASE_ACTIONS = {
   }),
   migrate: action(
     1,
-    { tenant, doc: DOC, purges: fc.boolean() },
-    async (it, { doc, purges, tenant }) => {
-      await it.releases.migrate(async () => {
+    { tenant, doc: DOC, fills: fc.boolean(), purges: fc.boolean() },
+    async (it, { doc, fills, purges, tenant }) => {
+      await it.releases.migrate(async (isLast) => {
         await it.put(tenant, [doc]);
         await it.count(tenant);
+        // Only a store that fills after the check can hold up a migration.
+        if (fills && isLast) await fill(it, tenant);
       });
       if (purges) await it.purge();
     },

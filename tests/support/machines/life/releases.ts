@@ -1,6 +1,6 @@
 /** Deploys and rolls back releases of the office, one member at a time. */
 import { present } from "../../present.ts";
-import { type Deployment, IDS } from "./deployment.ts";
+import { type Deployment, IDS, QUOTA } from "./deployment.ts";
 import { eventually } from "./event_loop.ts";
 import type { Job, Jobs } from "./jobs.ts";
 import {
@@ -20,6 +20,8 @@ interface Office {
   readonly jobs: Jobs;
   readonly model: { docs: Entry[]; jobs: Map<number, Job>; migrations: number };
 }
+
+const TAKE_ROOM: readonly Feature[] = ["field", "index", "uniqueIndex"];
 
 export class Releases {
   readonly #office: Office;
@@ -59,17 +61,18 @@ export class Releases {
   }
 
   /** Deploys the next version, and calls `meanwhile` between the members. */
-  async migrate(meanwhile: () => Promise<void>): Promise<void> {
+  async migrate(meanwhile: (isLast: boolean) => Promise<void>): Promise<void> {
     await this.complete();
     const { model, site } = this.#office;
     const { features, version } = this.#current;
     if (!await this.#begin({ version: version + 1, features })) return;
-    site.journal.reach(site.isFull ? "migration in a full store" : "migration");
     // Without an old voter, the group would switch and leave the others outdated.
     site.ambush &&= { ...site.ambush, target: 1 };
-    await meanwhile();
+    await meanwhile(false);
     await this.proceed();
-    await meanwhile();
+    if (this.#next === undefined) return;
+    await meanwhile(true);
+    site.journal.reach(site.isFull ? "migration in a full store" : "migration");
     await this.proceed();
     for (const entry of model.docs) entry[1] = migrateDoc(entry[1]);
     model.migrations++;
@@ -78,8 +81,12 @@ export class Releases {
 
   async deployFix(): Promise<void> {
     await this.complete();
-    const { version } = this.#current;
-    await this.#begin({ version, features: FEATURES, isLenient: true });
+    const { has, version } = this.#current;
+    // The store may be full, so the fix adds no data.
+    const features = FEATURES.filter((it) =>
+      has(it) || it !== "table" && !TAKE_ROOM.includes(it)
+    );
+    await this.#begin({ version, features, isLenient: true });
     await this.complete();
   }
 
@@ -101,10 +108,39 @@ export class Releases {
     const strandsJobs = [...model.jobs.values()]
       .some(({ name }) => !canRun(next.has, name));
     const rule = "1: a release is refused only for its own faults";
-    site.journal.check(rule, seemsRenamed || strandsJobs, problem);
+    site.journal.check(
+      rule,
+      this.#lacksRoom(next, problem) || seemsRenamed || strandsJobs,
+      problem,
+    );
     site.journal.reach("release refused");
     await this.#require(1, old);
     return false;
+  }
+
+  #grows(next: NewOffice): boolean {
+    const { has, version } = this.#current;
+    return next.version > version ||
+      TAKE_ROOM.some((it) => next.has(it) && !has(it));
+  }
+
+  /** Returns true if the release may not fit. It errs on the high side. */
+  #isTight(next: NewOffice): boolean {
+    const { model, site } = this.#office;
+    // Two index entries per document, and a margin for tasks in progress.
+    const growth = 200 * model.docs.length + 0.1 * QUOTA;
+    return this.#grows(next) && site.bytes + growth >= QUOTA;
+  }
+
+  #lacksRoom(next: NewOffice, problem: string): boolean {
+    const lacksRoom = problem.includes("would grow") && this.#isTight(next);
+    this.#office.site.journal.reach("release refused for its size", lacksRoom);
+    return lacksRoom;
+  }
+
+  /** Ends a rollout whose members might not pass again after a fault. */
+  async completeIfTight(): Promise<void> {
+    if (this.#next && this.#isTight(this.#next)) await this.complete();
   }
 
   /** Returns the reason if the member refuses the release. */
@@ -127,13 +163,24 @@ export class Releases {
     if (problem) throw new Error(`A running release is refused: ${problem}`);
   }
 
-  /** Upgrades one more member. */
+  /** Upgrades one more member, or abandons a rollout that no longer fits. */
   async proceed(): Promise<void> {
     const { site } = this.#office;
     const next = this.#next;
     if (next === undefined) return;
     const [id, ...rest] = IDS.filter((id) => site.releases.get(id) !== next);
-    await this.#require(present(id), next);
+    const problem = await this.#install(present(id), next);
+    const isReady = () => site.cluster.member(present(id)).status().ready;
+    if (problem !== undefined) {
+      if (next === this.#previous || !this.#lacksRoom(next, problem)) {
+        throw new Error(`A running release is refused: ${problem}`);
+      }
+      if (rest.length > 0) return await this.rollBack();
+      // No old member is left, so one that has passed takes over.
+      if (!await eventually(isReady)) {
+        throw new Error(`A refusal stays: ${problem}`);
+      }
+    }
     if (rest.length > 0) return;
     const replaced = describeDemands(this.#current);
     if (replaced !== describeDemands(next)) this.#replaced = replaced;

@@ -9,6 +9,105 @@ import type { Mutant } from "../mutant.ts";
 /** All mutants of this file. */
 export const REPAIRS: readonly Mutant[] = [
   {
+    id: "read-writes-old-row",
+    hazard: "–",
+    what: "a command writes the old rows that it reads",
+    tests: ["tests/integration/machines/define/releases/old_rows_test.ts"],
+    patches: [{
+      file: "src/machines/define/state/transaction.ts",
+      find: `? copyBytes(encodeCborBriefly(value, Infinity))`,
+      replace: `? undefined`,
+    }],
+  },
+  {
+    id: "edit-of-old-row-is-lost",
+    hazard: "–",
+    what: "an edit is compared with the row before its migration",
+    tests: ["tests/integration/machines/define/releases/old_rows_test.ts"],
+    patches: [{
+      file: "src/machines/define/state/transaction.ts",
+      find: `bytes: unedited`,
+      replace: `bytes`,
+    }],
+  },
+  {
+    id: "forecast-omits-rewrite",
+    hazard: "–",
+    what: "a migration may grow the rows past the quota",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/room_check.ts",
+      find: `forecast.rewriteBytes + upgradeBytes`,
+      replace: `upgradeBytes`,
+    }],
+  },
+  {
+    id: "forecast-omits-old-indexes",
+    hazard: "–",
+    what: "existing indexes count as growth",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/forecast.ts",
+      find: `oldBytes += measureKeyOnly(values + key)`,
+      replace: `continue`,
+    }],
+  },
+  {
+    id: "begun-migration-blocks-fix",
+    hazard: "–",
+    what: "a paused migration counts against the next release",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/forecast.ts",
+      find: `if (begun.length > 0) {`,
+      replace: `if (false) {`,
+    }],
+  },
+  {
+    id: "full-store-refuses-any-release",
+    hazard: "–",
+    what: "a release needs room although it adds nothing",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/room_check.ts",
+      find: `growth <= 0 || `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "forecast-is-never-repeated",
+    hazard: "–",
+    what: "deleted rows still count against a release",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/release_check.ts",
+      find: `if (needsRescan) this.#scan = "due";`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "migration-reserves-no-room",
+    hazard: "–",
+    what: "the groups of a host count on the same room",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/host/engine/state_memory.ts",
+      find: `this.bytes + reservedBytes`,
+      replace: `this.bytes`,
+    }],
+  },
+  {
+    id: "refused-member-stops-ticking",
+    hazard: "–",
+    what: "an idle group misses that another has made room",
+    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: ` || this.#release.isRefused`,
+      replace: ``,
+    }],
+  },
+  {
     id: "repair-ignores-etag",
     hazard: "–",
     what: "a repair overwrites a row that has changed",

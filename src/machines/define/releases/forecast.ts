@@ -1,0 +1,75 @@
+/**
+ * Predicts how a release changes the size of the state.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { measureKeyOnly, measureRecord } from "../../tree/records.ts";
+import { Rows } from "../state/transaction.ts";
+import { type Index, listRow } from "../store/indexes.ts";
+import type { Row } from "../store/records.ts";
+import { isInternal, META, type Store } from "../store/store.ts";
+import type { RowId } from "./findings.ts";
+import type { Release } from "./release.ts";
+import { nameAfterUpgrade } from "./row_check.ts";
+import { readStampedIndexes } from "./stamp.ts";
+
+/** Leaves out the stamp, by which almost every release would grow the state. */
+export function measureData(store: Store): number {
+  return store.bytes + store.indexBytes - store.bytesOf(META);
+}
+
+/** The sums of one scan. The trial measures the rest, such as fields. */
+export class Forecast {
+  /** What the rewrite will add. The store has the new indexes already. */
+  rewriteBytes = 0;
+  /**
+   * What rows and indexes need beyond what they do under the stamped release. A
+   * migration which that release has begun does not count, or it would block a fix.
+   */
+  growth = 0;
+  /** How the stamped release sees each table whose size may change. */
+  readonly #before = new Map<string, { rows: Rows; indexes: Index[] }>();
+
+  constructor(store: Store, release: Release) {
+    const [version, oldest] = store.versions;
+    const { migrations } = release;
+    const describe = (indexes: readonly Index[] = []) =>
+      JSON.stringify(indexes.map(({ on }) => on));
+    for (const name of store.names.filter((it) => !isInternal(it))) {
+      const table = nameAfterUpgrade(release, version, name) ?? "";
+      const indexes = readStampedIndexes(store, name);
+      const own = store.indexes(name);
+      const mayChange = describe(indexes) !== describe(own?.indexing.indexes) ||
+        migrations.get(table)?.some((it) => it.version > oldest);
+      if (!mayChange) continue;
+      const rows = new Rows(table, store, { migrations, version });
+      this.#before.set(name, { rows, indexes });
+      this.growth += own?.bytes ?? 0;
+    }
+  }
+
+  needs(table: string): boolean {
+    return this.#before.has(table);
+  }
+
+  /** @param newBytes The size of the record after its migrations, if it has any. */
+  add([table, key]: RowId, row: Row, newBytes: number | void): void {
+    const before = this.#before.get(table);
+    if (before === undefined) return;
+    const { indexes, rows } = before;
+    let oldBytes = measureRecord(key, row.value);
+    const bytes = newBytes ?? oldBytes;
+    this.rewriteBytes += bytes - oldBytes;
+    const begun = rows.pendingMigrations(row);
+    let old = begun.length + indexes.length > 0 && decodeOwnCbor(row.value);
+    if (begun.length > 0) {
+      old = rows.migrate(key, old, begun);
+      oldBytes = measureRecord(key, encodeCborBriefly(old, Infinity));
+    }
+    for (const values of listRow(indexes, key, old)) {
+      if (values !== undefined) oldBytes += measureKeyOnly(values + key);
+    }
+    this.growth += bytes - oldBytes;
+  }
+}
