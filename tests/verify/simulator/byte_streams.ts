@@ -15,7 +15,7 @@ import type {
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
 import type { SimProcess } from "../../../src/simulator/platform/process.ts";
 import type { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
-import { FRAME_KIND, readLength } from "../../../src/codec/wire.ts";
+import { readLength } from "../../../src/codec/wire.ts";
 import type { DuplexLike } from "../../../transports/link/duplex_channel.ts";
 import type { Bottleneck, Flow } from "./bottleneck.ts";
 
