@@ -193,7 +193,9 @@ export function* checkKeyCapacity(
   yield {
     code: "keysNearLimit",
     message:
-      `${whose} is running out of room for idempotency keys, after which new keys are refused. The room of ${room} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
+      `${whose} is running out of room for idempotency keys, after which new keys are refused. They take ${
+        formatBytes(used)
+      }. The room of ${room} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
     // The message needs no admin token, and an identity may be private.
     cause: largest === NO_CALLER
       ? undefined

@@ -57,7 +57,7 @@ describe("A request between hosts", () => {
       const texts = {
         removed: "no responder",
         throws: "out of order",
-        large: "expected at most",
+        large: "over the limit",
       };
       for (const [name, text] of Object.entries(texts)) {
         assertFailure(
