@@ -92,7 +92,7 @@ class Network {
       tls: HOSTS.host,
       tuning: { keepaliveMs: 2_000 },
       // This keeps it on one connection, because the tests count them.
-      idleMs: 3_600_000,
+      idleMs: 600_000,
     });
     try {
       await good.connect(target);

@@ -61,7 +61,7 @@ class Scene {
     const good = await host({
       tuning: { keepaliveMs: 2_000 },
       // This keeps it on one connection, because the tests count them.
-      idleMs: 3_600_000,
+      idleMs: 600_000,
     });
     const scene = new Scene(await host(options), good);
     await scene.good.connect(scene.target);
