@@ -182,6 +182,7 @@ export class StateQuota {
   /** The option `limits.maxStateBytes`. */
   readonly #fixedBytes: number | undefined;
   readonly #parts: MachineInternals["stateParts"];
+  readonly #reserved: MachineInternals["reservedBytes"];
   readonly #usage: Usage;
   #isClosed = false;
 
@@ -189,14 +190,15 @@ export class StateQuota {
     memory: StateMemory,
     measure: () => number,
     fixedBytes: number | undefined,
-    { group, stateParts }:
+    { group, reservedBytes, stateParts }:
       & { group: GroupId }
-      & Pick<MachineInternals, "stateParts">,
+      & Pick<MachineInternals, "reservedBytes" | "stateParts">,
   ) {
     this.#memory = memory;
     this.#measure = measure;
     this.#fixedBytes = fixedBytes;
     this.#parts = stateParts;
+    this.#reserved = reservedBytes;
     this.#usage = { group, isSharer: fixedBytes === undefined, bytes: 0 };
     memory.add(this.#usage);
     this.update();
@@ -226,8 +228,9 @@ export class StateQuota {
   }
 
   /** Tells the host the current size of the state, and what a migration will add. */
-  update(reservedBytes = 0): void {
+  update(): void {
     if (this.#isClosed) return;
+    const reservedBytes = this.#reserved?.() ?? 0;
     this.#memory.resize(this.#usage, this.bytes + reservedBytes);
   }
 

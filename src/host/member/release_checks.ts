@@ -57,7 +57,7 @@ export class ReleaseChecks {
     const { core, runner, settings } = this.#context;
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
-    this.#context.quota?.update(runner.internals.reservedBytes?.());
+    this.#context.quota?.update();
     if (this.#hasWork) this.#context.wake();
     if (classifyRelease(runner.versions) === before) return;
     // The other members learn the result from this member's messages.

@@ -29,12 +29,15 @@ export class Forecast {
    */
   growth = 0;
   /** How the stamped release sees each table whose size may change. */
-  readonly #before = new Map<string, { rows: Rows; indexes: Index[] }>();
+  readonly #before = new Map<
+    string,
+    { rows: Rows; indexes: Pick<Index, "on">[] }
+  >();
 
   constructor(store: Store, release: Release) {
     const [version, oldest] = store.versions;
     const { migrations } = release;
-    const describe = (indexes: readonly Index[] = []) =>
+    const describe = (indexes: readonly Pick<Index, "on">[] = []) =>
       JSON.stringify(indexes.map(({ on }) => on));
     for (const name of store.names.filter((it) => !isInternal(it))) {
       const table = nameAfterUpgrade(release, version, name) ?? "";

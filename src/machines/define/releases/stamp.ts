@@ -50,9 +50,12 @@ export function isExempt(store: Tables, release: Release): boolean {
 }
 
 /** Returns the indexes that the stamped release has on a table, without names. */
-export function readStampedIndexes(store: Tables, table: string): Index[] {
+export function readStampedIndexes(
+  store: Tables,
+  table: string,
+): Pick<Index, "on">[] {
   return readStamp(store)[4].filter(([name]) => name === table)
-    .map(([, on]) => ({ id: "", name: "", on }));
+    .map(([, on]) => ({ on }));
 }
 
 /** Returns the write that exempts the release with this id. */

@@ -66,7 +66,7 @@ export function isMissing(value: unknown): boolean {
 }
 
 /** @throws {TypeError} If the value has no place in an index. */
-export function encodeValue(id: string, value: unknown): string {
+export function encodeValue(id: string | undefined, value: unknown): string {
   if (isMissing(value)) return MISSING;
   const isNumeric = typeof value === "boolean" || isInstance(value, Date);
   const part = isNumeric ? Number(value) : value;
@@ -84,7 +84,16 @@ export function encodeValue(id: string, value: unknown): string {
  * @throws {TypeError} If a value has the wrong type.
  */
 export function encodeValues(index: Index, key: string, row: unknown): string {
-  const { id, on } = index;
+  return checkLength(index, joinValues(index.on, key, row, index.id));
+}
+
+/** @param id Names the index in errors. */
+function joinValues(
+  on: Index["on"],
+  key: string,
+  row: unknown,
+  id?: string,
+): string {
   let parts: string[] | undefined;
   let values = "t";
   for (const at of on) {
@@ -92,7 +101,11 @@ export function encodeValues(index: Index, key: string, row: unknown): string {
       ? encodeValue(id, Object(row)[at])
       : (parts ??= splitKey(key))[at] ?? MISSING;
   }
-  return checkLength(index, values);
+  return values;
+}
+
+function fits(values: string): boolean {
+  return values.length <= MAX_KEY_LENGTH + 2;
 }
 
 /** @throws {HandlerError} If the encoded values of a row or a bound are too long. */
@@ -100,7 +113,7 @@ export function checkLength(
   { id, name }: Pick<Index, "id" | "name">,
   values: string,
 ): string {
-  if (values.length <= MAX_KEY_LENGTH + 2) return values;
+  if (fits(values)) return values;
   const message =
     `Cannot use the index ${id}: the values have more than ${MAX_KEY_LENGTH} characters`;
   throw new HandlerError("tooLong", message, { index: name });
@@ -108,13 +121,14 @@ export function checkLength(
 
 /** Leaves out the indexes that cannot list the row. Writes and the release check report those. */
 export function listRow(
-  indexes: readonly Index[],
+  indexes: readonly Pick<Index, "on">[],
   key: string,
   row: unknown,
 ): Listing {
   return indexes.map((index) => {
     try {
-      return encodeValues(index, key, row);
+      const values = joinValues(index.on, key, row);
+      return fits(values) ? values : undefined;
     } catch {
       return undefined;
     }
