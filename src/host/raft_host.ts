@@ -552,11 +552,12 @@ export class LocalHost implements RaftHost, LogOwner {
         // From now on, calls are refused, even before the member knows its role.
         runner.skipTo(0);
       }
+      const { clock, memory, storage } = this.#engine;
+      if (found && runner.internals.stateBytes) memory.loading.add(runner);
       const divergence = await this.#tombstones.loadDivergence(
         settings,
         !found,
       );
-      const { clock, storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       await runner.open();
       checkMachineIndex(machine, initial);
@@ -579,6 +580,7 @@ export class LocalHost implements RaftHost, LogOwner {
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {
+      this.#engine.memory.loading.delete(runner);
       // Do not mask the original error.
       await closeMachine(runner, this.#engine.clock).catch(() => {});
       throw error;

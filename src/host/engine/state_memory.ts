@@ -66,6 +66,8 @@ export class StateMemory {
   usedBytes = 0;
   /** Number of members that share the default quota. */
   sharerCount = 0;
+  /** The runners that are still reading their stored snapshot or log. */
+  readonly loading = new Set<object>();
   readonly #usages = new Set<Usage>();
   /**
    * The unused part of all guaranteed minimums, by scale. Every command needs
@@ -210,6 +212,11 @@ export class StateQuota {
 
   get maxBytes(): number {
     return this.scaled(1);
+  }
+
+  /** True while the quota includes room that a loading group may take. */
+  get isProvisional(): boolean {
+    return this.#usage.isSharer && this.#memory.loading.size > 0;
   }
 
   /** See `Quota`. */

@@ -12,11 +12,18 @@ export class ReleaseChecks {
   /** True if this turn should call {@linkcode runSlice}. */
   isDue = false;
   readonly #context: MemberContext;
-  /** Earlier states are only replayed, and need not suit the release. */
+  /** The end of the replay of the member's own log. */
   readonly #startIndex: LogIndex;
   readonly #onChange: () => void;
+  readonly #isCaughtUp: () => boolean;
+  #hasBegun = false;
 
-  constructor(context: MemberContext, onChange: () => void) {
+  constructor(
+    context: MemberContext,
+    isCaughtUp: () => boolean,
+    onChange: () => void,
+  ) {
+    this.#isCaughtUp = isCaughtUp;
     this.#onChange = onChange;
     this.#context = context;
     this.#startIndex = context.core.commitIndex;
@@ -26,9 +33,10 @@ export class ReleaseChecks {
     return this.#context.runner.versions?.checkedPercent !== undefined;
   }
 
-  /** Such a member needs ticks, because another group may make room for it. */
-  get isRefused(): boolean {
-    return this.#context.runner.versions?.problem !== undefined;
+  /** Nothing wakes a member when another group has loaded or has made room. */
+  get needsTicks(): boolean {
+    return !this.#hasBegun && this.#hasWork ||
+      this.#context.runner.versions?.problem !== undefined;
   }
 
   /** Unlike {@linkcode isChecking}, includes a scan that only lists problems. */
@@ -42,18 +50,20 @@ export class ReleaseChecks {
    * slices on Cloudflare, where the clock stands still while code runs.
    */
   startTurn(): void {
-    this.isDue = this.#hasWork && this.#canRun;
+    this.#reportLoaded();
+    this.isDue = this.#hasWork && this.#mayRun();
   }
 
   /** Lets the machine repeat work that it has put off, or notice a larger quota. */
   tick(): void {
     const { own = 0, stored = 0 } = this.#context.runner.versions ?? {};
-    if (stored > 0 && stored < own || this.isRefused) this.runSlice();
+    if (stored > 0 && stored < own || this.needsTicks) this.runSlice();
   }
 
   runSlice(): void {
     this.isDue = false;
-    if (!this.#canRun) return;
+    this.#reportLoaded();
+    if (!this.#mayRun()) return;
     const { core, runner, settings } = this.#context;
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
@@ -65,8 +75,25 @@ export class ReleaseChecks {
     this.#onChange();
   }
 
-  get #canRun(): boolean {
-    const { appliedIndex, pending } = this.#context.runner;
-    return pending === undefined && appliedIndex >= this.#startIndex;
+  /** A snapshot restarts the check, and may be far behind the leader's log. */
+  restored(): void {
+    this.#hasBegun = false;
+  }
+
+  #reportLoaded(): void {
+    const { engine, quota, runner } = this.#context;
+    if (runner.appliedIndex < this.#startIndex) return;
+    if (engine.memory.loading.delete(runner)) quota?.update();
+  }
+
+  /**
+   * A pass is final, so the check waits for the current state and quota. That cannot
+   * deadlock, because elections, replication and loading never wait for a check.
+   */
+  #mayRun(): boolean {
+    const { quota, runner } = this.#context;
+    if (runner.pending !== undefined) return false;
+    return this.#hasBegun ||= runner.appliedIndex >= this.#startIndex &&
+      !quota?.isProvisional && this.#isCaughtUp();
   }
 }

@@ -26,8 +26,18 @@ export function isReady(
   { checks, freshness }: Pick<StatusSources, "checks" | "freshness">,
   now: number,
 ): boolean {
-  const { announcer, core, electionMs, runner: { appliedIndex } } = context;
+  const { announcer } = context;
   if (announcer.stopped !== null || checks.isSuspect) return false;
+  return isCaughtUp(context, freshness, now);
+}
+
+/** Returns true if the member has applied what its group has committed. */
+export function isCaughtUp(
+  context: MemberContext,
+  freshness: Freshness,
+  now: number,
+): boolean {
+  const { core, electionMs, runner: { appliedIndex } } = context;
   // Under load, a healthy member is always a few entries behind.
   const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
   // A new leader's commit index may be too low, especially after a crash. Only an

@@ -63,6 +63,12 @@ function release(
           for (let i = 0; i < 10; i++) rows.set(rows.size, row);
         },
       },
+      put: {
+        input: z.object({ key: z.int(), length: z.int() }),
+        run({ rows }, { key, length }) {
+          rows.set(key, { tag: "", text: "x".repeat(length) });
+        },
+      },
       keep: {
         input: z.int(),
         run: ({ rows }, from) => rows.deleteRange({ from }),
@@ -101,6 +107,48 @@ async function deploy(cluster: Cluster, changes: Changes, ids = [1, 2, 3]) {
   await sleep(1_000);
 }
 
+async function startHost(storage: MemoryStorage, releases: Changes[]) {
+  const address = "host:1";
+  const host = await RaftHost.start({
+    address,
+    deployment: "test",
+    log: false,
+    storage: storage.attach(),
+    transport: new MemoryNetwork().transport(),
+  });
+  const groups = await Promise.all(releases.map((changes, at) => {
+    const machine = release(changes)();
+    // Long enough for the other groups to elect a leader and quiesce.
+    const restore = machine.restore.bind(machine);
+    machine.restore = (...args) => sleep(10_000).then(() => restore(...args));
+    return host.startGroup({
+      group: at + 1,
+      id: 1,
+      members: [address],
+      machine,
+      tuning: { quiesceTicks: 20 },
+    });
+  }));
+  await sleep(30_000);
+  return { groups, [Symbol.asyncDispose]: () => host.stop() };
+}
+
+type Start = (...releases: Changes[]) => ReturnType<typeof startHost>;
+
+async function withSharedQuota(test: (start: Start) => Promise<void>) {
+  const { constrainedMemory } = process;
+  // This gives the smallest quota, 16 MiB.
+  process.constrainedMemory = () => 1;
+  try {
+    await withVirtualTime(() => {
+      const storage = new MemoryStorage();
+      return test((...releases) => startHost(storage, releases));
+    });
+  } finally {
+    process.constrainedMemory = constrainedMemory;
+  }
+}
+
 describe("a release that would grow the state past the quota", () => {
   const growing: Record<string, Changes> = {
     "a migration": { padding: 300 },
@@ -119,6 +167,14 @@ describe("a release that would grow the state past the quota", () => {
         assert(member.status().ready, refusalOf(member));
         await deploy(cluster, changes, [2, 3]);
         await member.commands.add();
+      }));
+
+    it(`with ${cause} is refused by a member that was behind`, () =>
+      withCluster(0.1, async (cluster) => {
+        await cluster.stop(3);
+        await fill(cluster, 0.7);
+        const member = await cluster.restart(3, release(changes));
+        assertMentions(refusalOf(member), "would grow");
       }));
 
     it(`with ${cause} reaches the predicted size under a larger quota`, () =>
@@ -154,51 +210,49 @@ describe("a release that would grow the state past the quota", () => {
     }));
 
   it("cannot count on room that another group of the host will need", () =>
-    withVirtualTime(async () => {
-      const { constrainedMemory } = process;
-      // This gives the smallest quota, 16 MiB.
-      process.constrainedMemory = () => 1;
-      const storage = new MemoryStorage();
-      const address = "host:1";
-      const start = async (changes: Changes) => {
-        const transport = new MemoryNetwork().transport();
-        const host = await RaftHost.start({
-          address,
-          deployment: "test",
-          log: false,
-          storage: storage.attach(),
-          transport,
-        });
-        const groups = await Promise.all(
-          [1, 2].map((group) =>
-            host.startGroup({
-              group,
-              id: 1,
-              members: [address],
-              machine: release(changes)(),
-              tuning: { quiesceTicks: 20 },
-            })
-          ),
-        );
-        await sleep(30_000);
-        return { groups, [Symbol.asyncDispose]: () => host.stop() };
-      };
-      try {
-        {
-          await using old = await start({});
-          for (const member of old.groups) await member.commands.add();
-        }
-        await using next = await start({ padding: 900_000 });
-        assertEquals(next.groups.filter(refusalOf).length, 1);
-        await next.groups.find((it) => !refusalOf(it))?.commands.keep(0);
-        await sleep(5_000);
-        assertEquals(next.groups.map((it) => it.status().versions?.oldest), [
-          2,
-          2,
-        ]);
-      } finally {
-        process.constrainedMemory = constrainedMemory;
+    withSharedQuota(async (start) => {
+      {
+        await using old = await start({}, {});
+        for (const member of old.groups) await member.commands.add();
       }
+      await using next = await start({ padding: 900_000 }, {
+        padding: 900_000,
+      });
+      assertEquals(next.groups.filter(refusalOf).length, 1);
+      await next.groups.find((it) => !refusalOf(it))?.commands.keep(0);
+      await sleep(5_000);
+      assertEquals(next.groups.map((it) => it.status().versions?.oldest), [
+        2,
+        2,
+      ]);
+    }));
+
+  for (const source of ["log", "snapshot"]) {
+    it(`waits for a group that is loading its ${source}`, () =>
+      withSharedQuota(async (start) => {
+        {
+          await using old = await start({}, {});
+          const [small, large] = old.groups;
+          await small?.commands.add();
+          for (let key = 0; key < 20; key++) {
+            await large?.commands.put({ key, length: 500_000 });
+          }
+          if (source === "snapshot") await large?.snapshot();
+        }
+        await using next = await start({ padding: 900_000 }, {});
+        assertMentions(next.groups.map(refusalOf).join(), "would grow");
+        for (const member of next.groups.slice(1)) await member.commands.add();
+      }));
+  }
+});
+
+describe("a growing release that fits", () => {
+  it("passes if all members restart together", () =>
+    withCluster(0.1, async (cluster) => {
+      await cluster.stop();
+      await deploy(cluster, { padding: 300 });
+      await cluster.member(1).commands.add();
+      assertEquals(cluster.member(1).status().versions?.stored, 2);
     }));
 });
 
