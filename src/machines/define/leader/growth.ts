@@ -17,6 +17,7 @@ import { type Quota, RESERVE } from "../../../contracts/machine_internals.ts";
 import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { measureKeys } from "../idempotency.ts";
+import type { Row } from "../store/records.ts";
 import { FIELDS, isInternal, type Tables, type Write } from "../store/store.ts";
 import { RETRY_BYTES, type TimerRow, TIMERS } from "../timers/timer_table.ts";
 
@@ -32,14 +33,17 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 }
 
 /**
- * Returns how many bytes more the writes of one transaction add than remove, and
+ * Returns how many bytes and rows more the writes of one transaction add than remove, and
  * their stage if they come from a caller. A command is new work if it adds more
  * rows than it deletes, or adds timers without changing a row.
+ *
+ * @param convert Returns what a replaced row counts as.
  */
 export function measureGrowth(
   store: Tables,
   writes: readonly Write[],
-): { bytes: number; stage: Stage } {
+  convert = (_table: string, _key: string, row: Row): Uint8Array => row.value,
+): { bytes: number; rows: number; stage: Stage } {
   /** Ranges may overlap each other, and the rows that are written after them. */
   const trimmed = new Map<string, RecordTree>();
   let [bytes, rows, timers] = [0, 0, 0];
@@ -57,7 +61,8 @@ export function measureGrowth(
       const old = trimmed.has(table)
         ? trimmed.get(table)?.get(key)
         : store.get(table, key);
-      bytes += weigh(table, key, value) - weigh(table, key, old?.value);
+      const before = old && value ? convert(table, key, old) : old?.value;
+      bytes += weigh(table, key, value) - weigh(table, key, before);
       added = Number(value !== undefined) - Number(old !== undefined);
     }
     if (table === TIMERS) timers += added;
@@ -66,7 +71,7 @@ export function measureGrowth(
     changesRow ||= added < 0 || added === 0 && value !== undefined;
   }
   const isNew = rows > 0 || timers > 0 && !changesRow;
-  return { bytes, stage: isNew ? "new" : "update" };
+  return { bytes, rows, stage: isNew ? "new" : "update" };
 }
 
 function weigh(table: string, key: string, value?: Uint8Array): number {

@@ -69,6 +69,18 @@ function release(
           rows.set(key, { tag: "", text: "x".repeat(length) });
         },
       },
+      edit: {
+        input: z.object({
+          key: z.int(),
+          tag: z.string(),
+          drop: z.int().optional(),
+        }),
+        run({ rows }, { drop, key, tag }) {
+          if (drop !== undefined) rows.delete(drop);
+          const row = rows.get(key);
+          if (row !== undefined) row.tag = tag;
+        },
+      },
       keep: {
         input: z.int(),
         run: ({ rows }, from) => rows.deleteRange({ from }),
@@ -287,6 +299,29 @@ describe("a full store", () => {
       await deploy(cluster, { padding: 300, maxLength: 999 });
       const { oldest, stored } = cluster.member(1).status().versions ?? {};
       assertEquals([oldest, stored], [1, 2]);
+    }));
+
+  it("lets only a delete convert rows once the reserve is used up", () =>
+    withCluster(0.1, async (cluster) => {
+      await deploy(cluster, { padding: 600 }, [1, 2]);
+      await fill(cluster, 1);
+      await cluster.stop(3);
+      await sleep(1_000);
+      const { commands } = await cluster.leader();
+      const tag = "u".repeat(200);
+      await assertRejects(
+        async () => {
+          for (let key = 0; key < 200; key++) await commands.edit({ key, tag });
+        },
+        Error,
+        "quota",
+      );
+      await commands.edit({ key: 200, tag, drop: 201 });
+      await assertRejects(
+        () => commands.edit({ key: 202, tag: tag.repeat(4), drop: 203 }),
+        Error,
+        "quota",
+      );
     }));
 
   it("does not result from a migration of indexed rows that just fits", () =>
