@@ -29,6 +29,7 @@ const HOOKS = Object.keys(
     purge: true,
     purgedHistory: true,
     stateBytes: true,
+    stateParts: true,
     limitState: true,
     reservedBytes: true,
     shareBudget: true,
