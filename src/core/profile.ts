@@ -12,8 +12,8 @@
 /** The rules that a member follows. */
 export interface Profile {
   /**
-   * Whether the size of appends adapts to each follower, and probes carry
-   * only small entries.
+   * Whether the size of appends adapts to each follower, silent followers get
+   * only probes, and probes carry only small entries.
    */
   readonly adaptiveFlow: boolean;
   /**

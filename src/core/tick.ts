@@ -14,8 +14,15 @@ import { maybeLeaveJoint, maybePromote } from "./membership.ts";
 import { maybeQuiesce, ping } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import { beginRound } from "./reads.ts";
-import { afterCommit, sendToWitnesses } from "./replication.ts";
+import {
+  afterCommit,
+  reportUnreachable,
+  sendToWitnesses,
+} from "./replication.ts";
 import { tickHandOver, tickStall } from "./transfer.ts";
+
+/** Silence does not prove loss, so it never causes more than this to be resent. */
+const MAX_RESENT_BYTES = 64 << 10;
 
 /**
  * Advances the time by one tick.
@@ -85,13 +92,20 @@ function tickLeader(raft: Raft): void {
  * Steps down if the leader has not heard from a quorum since the last check.
  */
 function checkQuorum(raft: Raft): void {
-  if (!raft.config.checkQuorum) return;
+  const { config, profile } = raft;
+  if (!config.checkQuorum) return;
   if (!raft.tracker.quorumActive(raft.id)) {
     raft.becomeFollower(raft.term, null);
     return;
   }
   for (const [id, progress] of raft.tracker.progress) {
-    if (id !== raft.id) progress.recentActive = false;
+    if (id === raft.id) continue;
+    const mayResend = progress.inflights.bytes <= MAX_RESENT_BYTES;
+    if (!progress.recentActive && mayResend && profile.adaptiveFlow) {
+      // Fall back to probing, since appends may be getting lost.
+      reportUnreachable(raft, id);
+    }
+    progress.recentActive = false;
   }
 }
 

@@ -186,6 +186,13 @@ describe("a leader's flow control", () => {
     }
   });
 
+  it("keeps a large entry in flight while its follower is silent", () => {
+    const { cluster, time } = sendingLargeEntry("replicate");
+    cluster.drop = (m) => m.to === 3 || m.from === 3;
+    time.pass(40);
+    assertEquals(progressOf(cluster, 3).inflightCount, 1);
+  });
+
   it("sends each entry once even if the connection's queue fills up", () => {
     const cluster = new FakeHostCluster(3);
     cluster.elect(1);
@@ -248,7 +255,7 @@ describe("a leader's flow control", () => {
     assertEquals(progressOf(cluster, 3).matchIndex, 2);
   });
 
-  it("sends an unreachable follower only heartbeats and one probe (H36)", () => {
+  it("sends a silent follower only heartbeats and one probe (H36)", () => {
     const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
@@ -258,7 +265,9 @@ describe("a leader's flow control", () => {
       if (m.to === 3) sent.push(m);
       return m.to === 3 || m.from === 3;
     };
-    cluster.node(1).reportUnreachable(3);
+    // The leader notices after a full quorum check period that member 3 is
+    // silent.
+    time.pass(20);
     assertEquals(progressOf(cluster, 3).state, "probe");
     assertEquals(progressOf(cluster, 3).batchBytes, before / 2);
     sent.length = 0;
