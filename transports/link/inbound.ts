@@ -378,7 +378,9 @@ export class Inbound {
       this.#listening.delete(connection);
       const { hasDelivered, reader: { pendingBytes } } = connection;
       if (pendingBytes > 0 || !hasDelivered) {
-        this.#breaks.add(hello.address, pendingBytes);
+        // An unused control connection must not hide a frame that was cut off.
+        const cutBytes = pendingBytes || this.#breaks.stuckAt(hello.address);
+        this.#breaks.add(hello.address, cutBytes ?? 0);
       }
       const hasOther = [...this.#listening].some(({ address }) =>
         address === hello.address
