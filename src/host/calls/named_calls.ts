@@ -29,7 +29,7 @@ import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "./call_options.ts";
 /** Options of a method of `member.commands`. */
 export interface CommandOptions extends ProposeOptions {
   /**
-   * Makes the call safe to retry on any member: for one hour by default, a call
+   * Makes the call safe to retry on any member: for 1 hour by default, a call
    * with the same key gets the first result. `undefined` and `""` fail with
    * `invalidCommand`, so that a missing header cannot turn the protection off.
    */

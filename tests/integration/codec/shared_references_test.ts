@@ -81,7 +81,7 @@ describe("a value with shared references", () => {
     assertCode(
       assertThrows(() => runner.dueCommands(0, 1, 0)),
       "machineFailed",
-      "bytes",
+      "MiB",
     );
   });
 

@@ -59,7 +59,12 @@ describe("A purge during a migration", () => {
   test("names a full store, and succeeds once there is room", async (world) => {
     await fill(world, 2);
     const grow = () => "x".repeat(100);
-    await deploy(world, grow, { limits: { maxStateBytes: 10_000 } });
+    // Earlier growth would make the members refuse the release.
+    const growLater = () =>
+      world.members.some((it) => it.status().versions?.stored === 2)
+        ? grow()
+        : "";
+    await deploy(world, growLater, { limits: { maxStateBytes: 10_000 } });
     for (const member of world.members) {
       await assertRejects(() => member.purge(), RaftError, "store is full");
     }
