@@ -32,6 +32,7 @@ const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
 const UNITS: Readonly<Record<string, number>> = {
   ...{ KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 },
   ...{ ms: 1, s: 1_000, seconds: 1_000, minutes: 60_000, hours: 3_600_000 },
+  hour: 3_600_000,
 };
 const FIGURE = String.raw`\d[\d_,]*(?: (?:${Object.keys(UNITS).join("|")}))?`;
 

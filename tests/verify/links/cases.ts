@@ -51,8 +51,9 @@ async function leaveBehind(cluster: Cluster): Promise<void> {
 function underLoad(interrupt: (cluster: Cluster) => Promise<void>): Case {
   return {
     transfers: 1,
-    // Another leader uses other links.
-    interruptedBytes: 6 * MB,
+    // Another leader uses other links for up to six commands. It returns the two
+    // in flight once, because it has not seen the batch to which they are chained.
+    interruptedBytes: (6 + 2) * MB,
     run(cluster) {
       const load = () => repeat(3, () => cluster.write(2, MB));
       const interruption = sleep(2_500).then(() => interrupt(cluster));
