@@ -106,6 +106,11 @@ export class CommitNotices {
   #send(to: MemberId): void {
     const message = this.#held.get(to);
     this.#held.delete(to);
-    if (message !== undefined) this.#context.send(message);
+    if (message === undefined) return;
+    // Nothing replaces a held probe, and a follower that has just restarted would
+    // take an old commit index to mean that it has caught up.
+    const { core } = this.#context;
+    const { commitIndex } = core.term === message.term ? core : message;
+    this.#context.send({ ...message, commitIndex });
   }
 }

@@ -31,11 +31,12 @@ function append(
   };
 }
 
-function setUp() {
+function setUp(core = { term: 2, commitIndex: 9 }) {
   const clock = new ManualClock();
   const sent: Message[] = [];
   const notices = new CommitNotices(memberContext({
     clock,
+    core,
     send: (message) => sent.push(message),
   }));
   return { clock, notices, sent };
@@ -52,6 +53,13 @@ describe("CommitNotices.hold()", () => {
     clock.fireNext(1);
     assertEquals(sent, [append(3, 4), append(2, 5)]);
     assertEquals(clock.timerCount, 0);
+  });
+
+  it("sends the current commit index while the term lasts", () => {
+    const { clock, notices, sent } = setUp({ term: 1, commitIndex: 9 });
+    notices.hold(append(2, 4));
+    clock.fireNext(1);
+    assertEquals(sent, [append(2, 9)]);
   });
 
   it("drops a held notice if an append with entries follows, because the append also has the commit index", () => {
