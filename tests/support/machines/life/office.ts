@@ -37,6 +37,8 @@ export class Office extends Service {
     counters: new Map<string, number>(),
     lastCalls: new Map<string, KeyedCall>(),
     migrations: 0,
+    /** What the last release with other demands than the current one demanded. */
+    replaced: "",
     salt: "",
     uptime: 0,
   };

@@ -18,7 +18,12 @@ import type { Entry } from "./ranges.ts";
 interface Office {
   readonly site: Deployment<NewOffice>;
   readonly jobs: Jobs;
-  readonly model: { docs: Entry[]; jobs: Map<number, Job>; migrations: number };
+  readonly model: {
+    docs: Entry[];
+    jobs: Map<number, Job>;
+    migrations: number;
+    replaced: string;
+  };
 }
 
 const TAKE_ROOM: readonly Feature[] = ["field", "index", "uniqueIndex"];
@@ -28,8 +33,6 @@ export class Releases {
   /** The release that all members last had. */
   #current: NewOffice;
   #previous: NewOffice | undefined;
-  /** What the last release with other demands than the current one demanded. */
-  #replaced = "";
   /** The release that only some members have yet. */
   #next: NewOffice | undefined;
 
@@ -49,7 +52,7 @@ export class Releases {
     const { has, version } = this.#current;
     const features = FEATURES.filter((it) => has(it) !== changes.includes(it));
     const isRollback =
-      describeDemands({ version, features }) === this.#replaced;
+      describeDemands({ version, features }) === this.#office.model.replaced;
     if (!await this.#begin({ version, features })) return;
     for (const it of changes) {
       this.#office.site.journal.count(`${it} ${has(it) ? "removed" : "added"}`);
@@ -165,7 +168,7 @@ export class Releases {
 
   /** Upgrades one more member, or abandons a rollout that no longer fits. */
   async proceed(): Promise<void> {
-    const { site } = this.#office;
+    const { model, site } = this.#office;
     const next = this.#next;
     if (next === undefined) return;
     const [id, ...rest] = IDS.filter((id) => site.releases.get(id) !== next);
@@ -183,7 +186,7 @@ export class Releases {
     }
     if (rest.length > 0) return;
     const replaced = describeDemands(this.#current);
-    if (replaced !== describeDemands(next)) this.#replaced = replaced;
+    if (replaced !== describeDemands(next)) model.replaced = replaced;
     [this.#previous, this.#current] = [this.#current, next];
     this.#next = undefined;
     await site.advance(0);
