@@ -96,9 +96,18 @@ export class Office extends Service {
     return true;
   }
 
+  /** These edits keep a row's size, unless writing it also migrates it. */
+  get #editKind(): "command" | "update" {
+    const { oldest, stored } = this.site.status.versions ?? {};
+    return oldest === stored ? "command" : "update";
+  }
+
   async reverseLabels(tenant: string): Promise<void> {
-    await this.site
-      .command(tenant, (it, options) => it.reverseLabels(undefined, options));
+    const { code } = await this.site[this.#editKind](
+      tenant,
+      (it, options) => it.reverseLabels(undefined, options),
+    );
+    if (code) return;
     for (const doc of this.docsOf(tenant).slice(0, 3)) {
       doc.labels = Object.fromEntries(Object.entries(doc.labels).reverse());
     }
@@ -107,8 +116,11 @@ export class Office extends Service {
   async promote(tenant: string): Promise<void> {
     const { ambush, journal, missing } = this.site;
     runs.promote = 0;
-    const { value } = await this.site
-      .command(tenant, (it, options) => it.promote(undefined, options));
+    const { code, value } = await this.site[this.#editKind](
+      tenant,
+      (it, options) => it.promote(undefined, options),
+    );
+    if (code) return;
     const docs = this.docsOf(tenant);
     for (const doc of docs) if (doc.id < 100) doc.rank = (doc.rank + 1) % 10;
     const low = docs.filter(({ rank }) => rank < 5);
