@@ -65,7 +65,7 @@ export class Jobs {
   /** When a member last had a release without each name. */
   readonly #lackedAt = new Map<string, number>();
   readonly #office: Office;
-  readonly #running = new Set<{ readonly name: string }>();
+  readonly #running = new Set<{ job: Job; readonly name: string }>();
   #computingTurn = -1;
 
   constructor(office: Office) {
@@ -168,7 +168,7 @@ export class Jobs {
 
   async #hang(job: Job, signal: AbortSignal): Promise<never> {
     const { site } = this.#office;
-    const run = { name: job.name };
+    const run = { job, name: job.name };
     this.#running.add(run);
     if (!signal.aborted) {
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
@@ -183,7 +183,7 @@ export class Jobs {
 
   async #waitBriefly(job: Job, member: number, signal: AbortSignal) {
     const { site } = this.#office;
-    const run = { name: job.name };
+    const run = { job, name: job.name };
     let wasCut = false;
     signal.addEventListener("abort", () => {
       wasCut = site.shuttingDown === member && !job.isCancelling;
@@ -243,9 +243,15 @@ export class Jobs {
     const { site } = this.#office;
     const isRecent = (time = -Infinity) => site.now <= time + MINUTE_MS;
     const running = [...this.#running].filter((it) => it.name === job.name);
+    // Suspects start a second apart, and keep their slots meanwhile.
+    const suspects = [...this.#office.model.jobs.values()].filter((it) =>
+      it.name === job.name && it.calls >= 2 && this.#crashesOf(it) >= 2 &&
+      !running.some((run) => run.job === it)
+    );
+    const slots = running.length + (running.length > 0 ? suspects.length : 0);
     return job.dueAt > site.now || isRecent(site.exhaustedAt) ||
       isRecent(this.#lackedAt.get(job.name)) ||
-      running.length >= CONCURRENCY ||
+      slots >= CONCURRENCY ||
       job.calls > 0 && hasBadResult(job) ||
       job.behavior !== "succeeds" && isRecent(job.activeAt) ||
       // It is a suspect, or three of its name are set aside, which pauses the others.
