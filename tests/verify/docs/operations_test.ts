@@ -29,7 +29,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
   "Disk full": `
     full_disk 64
     openssl rand -hex 256000 >value
-    until grep -q ENOSPC "$(cat units/1)"; do
+    until grep -q storageFailed "$(cat units/1)"; do
       curl --silent --data-binary @value 127.0.0.1:8002/orders
       sleep 1
     done`,

@@ -90,7 +90,7 @@ describe("bun --hot", () => {
         `${cwd}/service.ts`,
         sourceOf("service.ts").replace(
           "new Hono()",
-          `$&.get("/version", (c) => c.text("${version}"))`,
+          `$&.get("/version", (c) => c.text(isReady ? "${version}" : ""))`,
         ),
       );
     const [port, raftPort] = await freePorts(2);
