@@ -73,6 +73,7 @@ describe("the internals of a machine", () => {
       "isWorking",
       "reservedBytes",
       "stateBytes",
+      "stateParts",
       "versions",
     ];
     assertEquals(

@@ -1,7 +1,7 @@
 /** Tests a group whose links damage or silently drop bytes. */
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { startCustomMember } from "../../../../src/member/start_member.ts";
 import { MemoryStorage } from "../../../../src/testing/mod.ts";
 import type { LinkOptions } from "../../../../transports/link/options.ts";
@@ -72,10 +72,12 @@ describe("A group on faulty links", () => {
         };
         // Up to 5 s to notice, and 10 s to look for a leader.
         await sleep(15_000);
-        assertEquals([consumer.end, member.status().ready], [
-          "noLeader",
-          false,
-        ]);
+        // Depending on the election, the member may still hear from a leader.
+        assertMatch(
+          `${consumer.end}`,
+          cut === "outbound" ? /^(?:noLeader|timeout)$/ : /^noLeader$/,
+        );
+        assertEquals(member.status().ready, false);
         await stop();
       });
     }
