@@ -335,7 +335,7 @@ async function kvTargets(stack: AsyncDisposableStack): Promise<Target[]> {
     machine,
     newMachine: () => new KvMachine(),
   });
-  await catalog.ready;
+  await Promise.all([catalog.ready, catalog.member.ready]);
   const settings = {
     http: "localhost:80",
     timeout: 5_000,

@@ -50,7 +50,7 @@ async function startMembers(options: Partial<Settings>) {
       machine,
       newMachine: () => new KvMachine(),
     });
-    await catalog.ready;
+    await Promise.all([catalog.ready, catalog.member.ready]);
     const app = createApp({
       catalog,
       machine,
