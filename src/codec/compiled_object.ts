@@ -21,14 +21,8 @@ const CompiledObject = $constructor<z.ZodMiniObject>(
   },
 );
 
-/** Like `z.object`, but faster. */
-export const object: typeof z.object = compiling(z.object);
-
 /** Like `z.strictObject`, but faster. */
-export const strictObject: typeof z.strictObject = compiling(z.strictObject);
-
-function compiling<Create extends (...args: never[]) => z.ZodMiniObject>(
-  create: Create,
-): Create {
-  return ((...args) => new CompiledObject(create(...args).def)) as Create;
-}
+export const strictObject = ((shape, params) =>
+  new CompiledObject(
+    z.strictObject(shape, params).def,
+  )) as typeof z.strictObject;

@@ -31,10 +31,11 @@ export function list<T>(
   item: z.ZodMiniType<T, T>,
   maxLength: number,
 ): z.ZodMiniType<readonly T[], readonly T[]> {
+  const compiled = z.compile(item);
   return z.custom<readonly T[]>(
     (value) =>
       Array.isArray(value) && value.length <= maxLength &&
-      value.every((it) => z.validate(item, it)),
+      value.every((element) => z.validate(compiled, element)),
     `Expected an array of at most ${maxLength} valid items`,
   );
 }

@@ -4,9 +4,9 @@
  * @module
  */
 import * as z from "zod/mini";
-import { object } from "./compiled_object.ts";
 
 type Shape = Readonly<Record<string, z.ZodMiniType>>;
+type Items = [unknown, ...unknown[]];
 
 /**
  * An object that is sent as the array of its values, in the order of `shape`.
@@ -19,58 +19,80 @@ export function struct<S extends Shape>(
   { isExtensible = false } = {},
 ): z.ZodMiniType<z.output<z.ZodMiniObject<S>>> {
   const names = Object.keys(shape);
-  const hasAll = ({ length }: unknown[]) =>
-    isExtensible ? length >= names.length : length === names.length;
-  const items = z.custom<unknown[]>(
-    (value) => Array.isArray(value) && hasAll(value),
+  const maxLength = isExtensible ? Infinity : names.length;
+  const items = z.custom<Items>(
+    (value) =>
+      Array.isArray(value) && value.length >= names.length &&
+      value.length <= maxLength,
     `Expected an array of ${names.join(", ")}`,
   );
-  const fields: z.ZodMiniObject<Shape> = object(shape);
-  const codec: z.ZodMiniType = z.codec(items, fields, {
-    decode(values) {
-      const named: Record<string, unknown> = {};
-      names.forEach((name, at) => {
-        if (values[at] !== undefined) named[name] = values[at];
-      });
-      return named;
+  const fields = z.tuple(Object.values(shape) as [z.ZodMiniType], z.unknown());
+  const codec: z.ZodMiniType = z.codec(
+    z.pipe(items, fields),
+    z.custom<Record<string, unknown>>(),
+    {
+      decode(values) {
+        const named: Record<string, unknown> = {};
+        let at = 0;
+        for (const name of names) {
+          const value = values[at++];
+          if (value !== undefined) named[name] = value;
+        }
+        return named;
+      },
+      encode: (named) => names.map((name) => named[name]) as Items,
     },
-    encode: (named) => names.map((name) => named[name]),
-  });
+  );
   return codec as z.ZodMiniType<z.output<z.ZodMiniObject<S>>>;
 }
 
-/** The definitions of the schemas that {@linkcode toWire} has to enter. */
+type Encode<T = unknown> = (value: T) => unknown;
+
+/** The definitions of the schemas that may contain a codec. */
 type Definition =
   | { type: "optional" | "nullable"; innerType: z.ZodMiniType }
-  | { type: "object"; shape: Shape }
+  | { type: "tuple"; items: z.ZodMiniType[] }
   | {
     type: "pipe";
+    in: z.ZodMiniType;
     out: z.ZodMiniType;
-    reverseTransform(value: unknown): unknown;
+    reverseTransform?: Encode;
   };
 
+const identity: Encode = (value) => value;
+
 /**
- * Converts a value to its form on the wire. This is `z.encode` without the
- * validation, which would run twice for each field, and again at the receiver.
+ * Returns a function that converts a value to its form on the wire. It is
+ * `z.encode` without the validation, which is the receiver's job.
  */
-export function toWire<T>(schema: z.ZodMiniType<T>, value: T): unknown {
-  if (value === undefined || value === null) return value;
+export function createEncoder<T>(schema: z.ZodMiniType<T>): Encode<T> {
   const def = schema.def as Definition;
   switch (def.type) {
     case "optional":
-    case "nullable":
-      return toWire(def.innerType, value);
-    case "object": {
-      const fields: Record<string, unknown> = {};
-      for (const name of Object.keys(def.shape)) {
-        const field = def.shape[name] as z.ZodMiniType;
-        fields[name] = toWire(field, Reflect.get(value, name));
-      }
-      return fields;
+    case "nullable": {
+      const encode = createEncoder(def.innerType);
+      if (encode === identity) return identity;
+      return (value) =>
+        value === undefined || value === null ? value : encode(value);
     }
-    case "pipe":
-      return def.reverseTransform(toWire(def.out, value));
+    case "tuple": {
+      const codecs = def.items
+        .map((item, at) => ({ at, encode: createEncoder(item) }))
+        .filter(({ encode }) => encode !== identity);
+      // Tuples come fresh from a codec, so they can be converted in place.
+      return (value) => {
+        const items = value as unknown[];
+        for (const { at, encode } of codecs) items[at] = encode(items[at]);
+        return items;
+      };
+    }
+    case "pipe": {
+      const { reverseTransform } = def;
+      if (reverseTransform === undefined) return createEncoder(def.out);
+      const encode = createEncoder(def.in);
+      return (value) => encode(reverseTransform(value));
+    }
     default:
-      return value;
+      return identity;
   }
 }

@@ -37,7 +37,7 @@ import {
   MAX_MESSAGE_COMMANDS,
   MAX_MESSAGE_ENTRIES,
 } from "./schema.ts";
-import { toWire } from "./struct.ts";
+import { createEncoder } from "./struct.ts";
 import {
   type Control,
   CONTROL_FRAMES,
@@ -166,7 +166,7 @@ export function encodeControlFrame<Kind extends ControlKind>(
   kind: Kind,
   content: Control<Kind>,
 ): Uint8Array {
-  const item = toWire<unknown>(CONTROL_FRAMES[kind], content);
+  const item = createEncoder<unknown>(CONTROL_FRAMES[kind])(content);
   return encodeRawFrame(FRAME_KIND[kind], item);
 }
 
@@ -204,13 +204,15 @@ export function encodeFrame(
   );
 }
 
+const encodeEnvelope = createEncoder(ENVELOPE);
+
 function encodeIfFits(
   envelopes: readonly Envelope[],
   { maxFrameBytes = DEFAULT_MAX_FRAME_BYTES }: FrameLimits,
 ): Uint8Array | null {
   if (envelopes.length > MAX_FRAME_ENVELOPES) return null;
   if (envelopes.some(hasTooManyParts)) return null;
-  const items = envelopes.map((envelope) => toWire(ENVELOPE, envelope));
+  const items = envelopes.map(encodeEnvelope);
   const frame = encodeRawFrame(FRAME_KIND.messages, items);
   const fits = frame.length - 4 <= maxFrameBytes && !hasTooManyItems(frame);
   return fits ? frame : null;
@@ -280,7 +282,7 @@ export function decodeFrame(
   return decodeEnvelopes(body);
 }
 
-const ENVELOPES = list(z.unknown(), MAX_FRAME_ENVELOPES);
+const ENVELOPES = z.compile(list(z.unknown(), MAX_FRAME_ENVELOPES));
 
 /**
  * Decodes the CBOR item of a frame of messages.
@@ -290,7 +292,10 @@ const ENVELOPES = list(z.unknown(), MAX_FRAME_ENVELOPES);
 export function decodeEnvelopes(body: Uint8Array): Envelope[] {
   return decode(
     body,
-    (item) => parseWith(ENVELOPES, item).map((it) => parseWith(ENVELOPE, it)),
+    (item) =>
+      parseWith(ENVELOPES, item).map((envelope) =>
+        parseWith(ENVELOPE, envelope)
+      ),
   );
 }
 

@@ -30,7 +30,7 @@ import {
   parseConfState,
   storageId,
 } from "./schema.ts";
-import { struct, toWire } from "./struct.ts";
+import { createEncoder, struct } from "./struct.ts";
 
 type Message = Envelope["message"];
 
@@ -206,6 +206,19 @@ export const MESSAGES = {
 
 const TYPES = Object.keys(MESSAGES) as Message["type"][];
 
+interface MessageCodec {
+  readonly type: Message["type"];
+  readonly schema: z.ZodMiniType<MessageHeader>;
+  encode(message: Message): unknown;
+}
+
+/** Indexed by tag. */
+const CODECS = TYPES.map((type): MessageCodec => ({
+  type,
+  schema: z.compile(MESSAGES[type]),
+  encode: createEncoder<MessageHeader>(MESSAGES[type]),
+}));
+
 /** Any message, as its tag and its fields. */
 const anyMessage = z.codec(
   z.tuple([natural.check(z.lt(TYPES.length)), z.unknown()]),
@@ -213,16 +226,16 @@ const anyMessage = z.codec(
   {
     decode([tag, fields]) {
       // The casts are safe, because `MESSAGES` satisfies the messages' types.
-      const type = TYPES[tag] as Message["type"];
-      return { type, ...parseWith<object>(MESSAGES[type], fields) } as Message;
+      const { schema, type } = CODECS[tag] as MessageCodec;
+      return Object.assign(parseWith(schema, fields), { type }) as Message;
     },
-    encode: (it): [number, unknown] => [
-      TYPES.indexOf(it.type),
-      toWire<MessageHeader>(MESSAGES[it.type], it),
-    ],
+    encode(message): [number, unknown] {
+      const tag = TYPES.indexOf(message.type);
+      return [tag, CODECS[tag]?.encode(message)];
+    },
   },
 ).check(z.refine(
-  (it) => it.type !== "appendEntries" || continuesLog(it),
+  (message) => message.type !== "appendEntries" || continuesLog(message),
   "Expected entries that can follow the previous one in the leader's log",
 ));
 
@@ -238,10 +251,10 @@ function continuesLog(append: AppendEntries): boolean {
 }
 
 /** A message with its group, and what the sender reports about itself. */
-export const ENVELOPE: z.ZodMiniType<Envelope> = struct({
+export const ENVELOPE: z.ZodMiniType<Envelope> = z.compile(struct({
   group: id,
   clusterId: z.optional(clusterId),
   machineVersion: z.optional(id),
   releaseState: z.optional(z.enum(["checking", "refused"])),
   message: anyMessage,
-});
+}));

@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod/mini";
-import { object, strictObject } from "../../../src/codec/compiled_object.ts";
+import { strictObject } from "../../../src/codec/compiled_object.ts";
 import { parseWith } from "../../../src/codec/parse.ts";
 import { parseKvCommand } from "../../../src/machines/kv/schema.ts";
 
@@ -21,11 +21,11 @@ describe("A zod/mini validation error", () => {
 describe("A compiled object schema", () => {
   const shape = { a: z.int(), b: z._default(z.string(), "b") };
 
-  it("fills in defaults and drops unknown keys", () => {
-    assertEquals(parseWith(object(shape), { a: 1, c: 2 }), { a: 1, b: "b" });
+  it("fills in defaults", () => {
+    assertEquals(parseWith(strictObject(shape), { a: 1 }), { a: 1, b: "b" });
   });
 
-  it("refuses unknown keys if it is strict, and runs its checks", () => {
+  it("refuses unknown keys, and runs its checks", () => {
     const schema = strictObject(shape).check(
       z.refine(({ a }) => a > 0, "not positive"),
     );

@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { encode } from "cbor-x/encode";
 import * as z from "zod/mini";
-import { toWire } from "../../../src/codec/struct.ts";
+import { createEncoder } from "../../../src/codec/struct.ts";
 import { ENVELOPE, type MESSAGES } from "../../../src/codec/wire_messages.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
@@ -89,9 +89,12 @@ describe("The schemas", () => {
     assertEquals(incomplete, {});
   });
 
-  it("convert a message with toWire() exactly as zod would", () => {
+  it("convert a message with createEncoder() exactly as zod would", () => {
     for (const envelope of ALL) {
-      assertEquals(toWire(ENVELOPE, envelope), z.encode(ENVELOPE, envelope));
+      assertEquals(
+        createEncoder(ENVELOPE)(envelope),
+        z.encode(ENVELOPE, envelope),
+      );
     }
   });
 });
