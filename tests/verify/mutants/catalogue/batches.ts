@@ -6,7 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 
 const BATCHES = "src/host/calls/batches.ts";
-const RUNNER = "src/machines/define/leader/batch_runner.ts";
+const RUNNER = "src/machines/define/leader/command_runner.ts";
 const SIZER = "src/host/calls/batch_sizer.ts";
 const STAGED = "src/machines/define/store/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];

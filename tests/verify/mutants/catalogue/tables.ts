@@ -205,7 +205,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a call that runs again sees what its first attempt did to the input",
     tests: ["tests/integration/machines/define/store/indexes_test.ts"],
     patches: [{
-      file: `${DEFINE}/leader/batch_runner.ts`,
+      file: `${DEFINE}/leader/command_runner.ts`,
       find: `exactly(runNext, reload)`,
       replace: `exactly(runNext)`,
     }],
