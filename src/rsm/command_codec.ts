@@ -217,11 +217,8 @@ export class CommandCodec<C> {
   encodeExecuted(
     request: ExecutedRequest,
     effects: readonly [] | readonly [effect: unknown],
-    maxBytes: number,
   ): Uint8Array {
-    return this.#encoded.copy(
-      encodeExecutedBriefly(request, effects, maxBytes),
-    );
+    return this.#encoded.copy(encodeExecutedBriefly(request, effects));
   }
 
   /**
@@ -259,16 +256,15 @@ function cborPayload(data: Uint8Array): Uint8Array {
 
 /** Returns the size of a request's entry without its effect. */
 export function entryOverhead(request: ExecutedRequest): number {
-  return encodeExecutedBriefly(request, [], Infinity).length;
+  return encodeExecutedBriefly(request, []).length;
 }
 
 function encodeExecutedBriefly(
   { digest, session }: ExecutedRequest,
   effects: readonly unknown[],
-  maxBytes: number,
 ): Uint8Array {
   const tuple = session === undefined ? null : sessionToTuple(session);
-  return encodeCborBriefly([tuple, digest, effects], maxBytes);
+  return encodeCborBriefly([tuple, digest, effects], Infinity);
 }
 
 /**

@@ -46,13 +46,13 @@ describe("the entry of an executed request", () => {
     const effect = "a2" + "6474657874" + "6161" + "656279746573" + "420102";
     assertEquals(
       toHex(
-        codec.encodeExecuted({ session: undefined, digest: 7 }, [command], 100),
+        codec.encodeExecuted({ session: undefined, digest: 7 }, [command]),
       ),
       "83" + "f6" + "07" + "81" + effect,
     );
     assertEquals(
       toHex(
-        codec.encodeExecuted({ session: refOf("c/2"), digest: 7 }, [], 100),
+        codec.encodeExecuted({ session: refOf("c/2"), digest: 7 }, []),
       ),
       "83" + "84" + "6163" + "00" + "02" + "f6" + "07" + "80",
     );
@@ -61,7 +61,7 @@ describe("the entry of an executed request", () => {
   it("is not accepted from another member, because only a leader writes it", () => {
     const entries = [
       codec.encode(command),
-      codec.encodeExecuted({ session: undefined, digest: 7 }, [command], 100),
+      codec.encodeExecuted({ session: undefined, digest: 7 }, [command]),
       encodeControlEntry({ type: "deferred" }),
       encodeControlEntry({ type: "declined", code: "tooLarge", message: "m" }),
     ];
