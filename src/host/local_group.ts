@@ -651,7 +651,7 @@ export class LocalGroup<
   #encode(command: C): Uint8Array {
     this.#assertServes("propose", "notAppended");
     const { maxEntryBytes } = this.#options.settings.core;
-    return this.#member.runner.encode(command, undefined, maxEntryBytes);
+    return this.#member.runner.codec.encode(command, undefined, maxEntryBytes);
   }
 
   /** Proposes encoded data: a command or a control entry. */

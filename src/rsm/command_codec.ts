@@ -19,6 +19,7 @@
  *
  * @module
  */
+import { type Batch, encodeBatch } from "../codec/batch.ts";
 import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import {
@@ -165,6 +166,17 @@ export class CommandCodec<C> {
     entry[0] = (start[0] ?? 0) + 1;
     entry.set(data.subarray(1), start.length);
     return entry;
+  }
+
+  /**
+   * Encodes a batch of calls that {@linkcode encode} has validated.
+   *
+   * @throws {RaftError} Like {@linkcode withSession}.
+   */
+  encodeBatch(batch: Batch<Uint8Array>, session: SessionRef): Uint8Array {
+    assertSession(session);
+    const entry = [...sessionToTuple(session), encodeBatch(batch)];
+    return this.#encoded.copy(encodeCborBriefly(entry, Infinity));
   }
 
   /**

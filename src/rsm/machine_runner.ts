@@ -83,8 +83,8 @@ export class MachineRunner<C, R, Q, A> {
    * that method instead, because it checks the state of the runner.
    */
   readonly internals: MachineInternals;
+  readonly codec: CommandCodec<C>;
   readonly #machine: ExtendedMachine<C, R, Q, A, unknown>;
-  readonly #codec: CommandCodec<C>;
   /** Compares this machine with those of the other members. */
   checks: StateObserver | undefined;
   feed: FeedObserver | undefined;
@@ -137,7 +137,7 @@ export class MachineRunner<C, R, Q, A> {
   ) {
     this.#machine = machine;
     this.internals = internalsOf(machine);
-    this.#codec = new CommandCodec(machine);
+    this.codec = new CommandCodec(machine);
     this.#sessions = new Sessions(parseLimits(limits));
     this.#results = new StoredResults(this.sessionLimits.maxResultBytes);
   }
@@ -284,26 +284,6 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Validates `command` with the machine's schema and encodes it as an entry,
-   * with a session if given.
-   *
-   * @throws {RaftError} See {@linkcode CommandCodec.encode}.
-   */
-  encode(command: C, session?: SessionRef, maxBytes?: number): Uint8Array {
-    return this.#codec.encode(command, session, maxBytes);
-  }
-
-  /** See {@linkcode CommandCodec.withSession}. */
-  withSession(data: Uint8Array, session: SessionRef): Uint8Array {
-    return this.#codec.withSession(data, session);
-  }
-
-  /** See {@linkcode CommandCodec.screen}. */
-  screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
-    return this.#codec.screen(entries);
-  }
-
-  /**
    * Returns a control entry that persists a command's result in the log, or
    * `undefined` if none is needed. Only a machine with its own disk needs one,
    * because replay skips its commands and so cannot reproduce their results.
@@ -374,7 +354,7 @@ export class MachineRunner<C, R, Q, A> {
       const { fork, isRepair } = this.internals;
       if (fork === undefined) throw new TypeError("The machine cannot fork");
       const sessions = this.#sessions.fork();
-      return new Speculation(term, fork(), isRepair, sessions, this.#codec);
+      return new Speculation(term, fork(), isRepair, sessions, this.codec);
     } catch (cause) {
       throw this.#fail("fork the state machine", cause);
     }
@@ -472,7 +452,7 @@ export class MachineRunner<C, R, Q, A> {
    */
   encodeDue(command: C): Uint8Array {
     try {
-      return this.encode(command);
+      return this.codec.encode(command);
     } catch (cause) {
       throw this.#fail("propose a due command", cause);
     }
@@ -588,7 +568,7 @@ export class MachineRunner<C, R, Q, A> {
     }
     const held = entry.index <= (this.#machine.appliedIndex ?? 0);
     try {
-      const decoded = this.#codec.decode(entry.data);
+      const decoded = this.codec.decode(entry.data);
       const { control, session } = decoded;
       if (this.isFenced && control?.type !== "fence") {
         // The command may be a retry of one that was applied before the fence.
@@ -851,7 +831,7 @@ export class MachineRunner<C, R, Q, A> {
    * one.
    */
   #assertAccepted(command: unknown): void {
-    const refusal = this.#codec.findRefusal(command);
+    const refusal = this.codec.findRefusal(command);
     if (refusal === undefined) return;
     throw new RaftError(
       "unsupportedFormat",

@@ -15,11 +15,9 @@ import {
   BATCH_WINDOW,
   type BatchReply,
   type CallOutcome,
-  encodeBatch,
   isOmitted,
   NO_CALL,
 } from "../../codec/batch.ts";
-import { encodeCbor } from "../../codec/cbor.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { runDetached } from "../../util/async_context.ts";
 import { uniqueInteger } from "../../util/random.ts";
@@ -321,13 +319,11 @@ export class Batches<R> {
   }
 
   #encodeBatch(receipt: Receipt, batch: Batch<Uint8Array>): Uint8Array {
-    const session = {
+    return this.#context.runner.codec.encodeBatch(batch, {
       ...receipt,
       nonce: BATCH_NONCE,
       sequence: batch.sequence,
-    };
-    const request = encodeCbor([encodeBatch(batch)]);
-    return this.#context.runner.withSession(request, session);
+    });
   }
 
   #replied(

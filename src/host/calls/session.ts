@@ -146,7 +146,7 @@ export interface SessionContext<C, R> {
   readonly limits: Pick<OwnSessionLimits, "announce" | "window">;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "resultEntry" | "withSession"
+    "codec" | "resultEntry"
   >;
   /** Returns the current progress of the member. */
   readonly status: () => Pick<GroupStatus, "commitIndex" | "ready">;
@@ -323,7 +323,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     wait: ProposalWait,
   ): Promise<Committed<R>> {
     const { limits, propose, runner } = this.#context;
-    const entry = runner.withSession(command, session);
+    const entry = runner.codec.withSession(command, session);
     limits.announce(wait);
     return propose(entry, wait);
   }

@@ -75,7 +75,7 @@ export class ForwardedProposals {
     const isRefused = core.role !== "leader" ||
       (message.leaderTerm ?? core.term) !== core.term;
     if (isRefused) step(message.commands);
-    else if (!executor.isActive) step(runner.screen(message.commands));
+    else if (!executor.isActive) step(runner.codec.screen(message.commands));
     // The sender expects its commands at consecutive indexes.
     else return executor.submitAll(message.commands, step);
     return true;

@@ -51,7 +51,7 @@ export function entriesFor(
   const base = after ?? runner.appliedIndex;
   return specs.map(([text, session], at) => {
     const ref = session === undefined ? undefined : refOf(session);
-    return commandEntry(base + at + 1, runner.encode({ text }, ref));
+    return commandEntry(base + at + 1, runner.codec.encode({ text }, ref));
   });
 }
 

@@ -280,12 +280,15 @@ describe("MachineRunner.query()", () => {
   });
 });
 
-describe("MachineRunner.encode()", () => {
+describe("MachineRunner.codec.encode()", () => {
   it("validates commands with the machine's schema", () => {
     const wrong = { text: 7 } as unknown as Line;
-    const error = assertThrows(() => start().encode(wrong), RaftError);
+    const error = assertThrows(() => start().codec.encode(wrong), RaftError);
     assertCode(error, "invalidCommand");
     assertEquals(error.outcome, "notAppended");
-    assertEquals(toHex(start().encode({ text: "a" })), "81a164746578746161");
+    assertEquals(
+      toHex(start().codec.encode({ text: "a" })),
+      "81a164746578746161",
+    );
   });
 });

@@ -77,7 +77,7 @@ describe("MachineRunner sessions", () => {
     const entries = [7, 7, 8, 0].map((nonce, at) =>
       commandEntry(
         at + 1,
-        runner.encode({ text: "a" }, { ...refOf("c/1/0"), nonce }),
+        runner.codec.encode({ text: "a" }, { ...refOf("c/1/0"), nonce }),
       )
     );
     await runner.apply(entries);

@@ -9,7 +9,6 @@ import { systemClock } from "../../../../src/util/clock.ts";
 import { CommandCodec } from "../../../../src/rsm/command_codec.ts";
 
 const codec = new CommandCodec<string>({ command: { parse: String } });
-const withSession = codec.withSession.bind(codec);
 
 /** Returns a context whose proposals succeed immediately. */
 function contextWith(
@@ -21,7 +20,7 @@ function contextWith(
     limits: { window: 1_024, announce() {} },
     runner: {
       resultEntry: () => undefined,
-      withSession,
+      codec,
     },
     status: () => ({ commitIndex: 1, ready: true }),
     encode: (command) => codec.encode(command),
@@ -43,7 +42,7 @@ describe("MemberSession.propose()", () => {
         announce: ({ deadline }) => timeouts.push(deadline - now),
       },
       runner: {
-        withSession,
+        codec,
         resultEntry: (session) => ({
           session,
           type: "result",

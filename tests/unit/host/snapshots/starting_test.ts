@@ -39,7 +39,7 @@ async function prepare(
     type: "command",
     term: 1,
     index: at + 1,
-    data: runner.encode(`line ${at}${padding}`),
+    data: runner.codec.encode(`line ${at}${padding}`),
   }));
   await runner.apply(entries);
   await storage.open({ deployment: "tests" });

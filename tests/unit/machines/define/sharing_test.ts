@@ -52,7 +52,10 @@ async function valuesOf(
 describe("The memory of a defined machine", () => {
   it("is not shared between a result and the log", async () => {
     const runner: Runner = new MachineRunner(newMachine());
-    const entry = createFork(runner)(1, runner.encode({ name: "nested" }));
+    const entry = createFork(runner)(
+      1,
+      runner.codec.encode({ name: "nested" }),
+    );
     const [value] = await valuesOf(runner, [entry]);
     entry.data.fill(0);
     assertEquals(value, [new Map([["a", { bytes: Uint8Array.of(1, 2) }]])]);
@@ -60,7 +63,10 @@ describe("The memory of a defined machine", () => {
 
   it("is not shared between an input and a request that may be sent again", () => {
     const runner: Runner = new MachineRunner(newMachine());
-    const request = runner.encode({ name: "erase", input: Uint8Array.of(7) });
+    const request = runner.codec.encode({
+      name: "erase",
+      input: Uint8Array.of(7),
+    });
     const before = request.slice();
     createFork(runner)(1, request);
     assertEquals(request, before);
@@ -69,7 +75,7 @@ describe("The memory of a defined machine", () => {
   it("is shared with the leader's fork again once all effects are applied", async () => {
     const runner: Runner = new MachineRunner(newMachine());
     const fill = (from: number, to: number) =>
-      runner.encode({ name: "fill", input: { from, to } });
+      runner.codec.encode({ name: "fill", input: { from, to } });
     const execute = createFork(runner);
     // This effect comes from another fork, so it is visible only after a
     // rebase.

@@ -555,7 +555,7 @@ describe("KvMachine under a MachineRunner", () => {
         restore: () => Promise.resolve(),
       });
       const runner = new MachineRunner(machine);
-      const entry = commandEntry(1, late.encode(command));
+      const entry = commandEntry(1, late.codec.encode(command));
       const error = assertThrows(() => runner.apply([entry]), RaftError);
       assertEquals(error.code, "unsupportedFormat");
     }
@@ -589,7 +589,7 @@ describe("KvMachine under a MachineRunner", () => {
       const session = below(random, 2) === 0
         ? refOf(`c${below(random, 40)}/${below(random, 50)}`)
         : undefined;
-      return commandEntry(index + 1, replayed.encode(command, session));
+      return commandEntry(index + 1, replayed.codec.encode(command, session));
     });
     await replayed.apply(log);
     const wanted = await readAll(replayed.snapshot());

@@ -503,9 +503,9 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     what: "member.commands proposes without a session, so a retry runs again",
     tests: BANK_TESTS,
     patches: [{
-      file: "src/host/calls/batches.ts",
-      find: `this.#context.runner.withSession(request, session)`,
-      replace: `request`,
+      file: "src/rsm/command_codec.ts",
+      find: `[...sessionToTuple(session), encodeBatch(batch)]`,
+      replace: `[encodeBatch(batch)]`,
     }],
   },
   {
