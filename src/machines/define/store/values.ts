@@ -142,9 +142,11 @@ export function copyAsCbor(
 /** Returns true if decoded data has byte fields, which may be views of its source. */
 export function containsBytes(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
-  if (isInstance(value, Uint8Array)) return true;
-  const isCollection = isInstance(value, Map) || isInstance(value, Set);
-  return (isCollection ? [...value] : Object.values(value)).some(containsBytes);
+  if (ArrayBuffer.isView(value)) return true;
+  const items = Symbol.iterator in value
+    ? [...value as Iterable<unknown>]
+    : Object.values(value);
+  return items.some(containsBytes);
 }
 
 export function isPlainArray(value: readonly unknown[]): boolean {
