@@ -388,9 +388,9 @@ export class Proposals<R> {
     if (core.role !== "leader" && first !== undefined) {
       commands[0] = withRequestHeader(first, { member: core.id, requestId });
     }
-    const [outcome, entries] = executor.submitSome(
+    const { outcome, entries } = executor.submitSome(
       commands,
-      (entries) => [core.propose(entries, requestId), entries] as const,
+      (entries) => ({ outcome: core.propose(entries, requestId), entries }),
     );
     switch (outcome.type) {
       case "appended": {
