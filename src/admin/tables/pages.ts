@@ -30,7 +30,7 @@ import {
 import { type Row, versionOf } from "../../machines/define/store/records.ts";
 import { FIELDS } from "../../machines/define/store/store.ts";
 import {
-  type TimerRow,
+  decodeTimer,
   TIMERS,
 } from "../../machines/define/timers/timer_table.ts";
 import { HttpError } from "../http_error.ts";
@@ -66,7 +66,7 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
   actions: ["retry", "cancel"],
   describe(key, timer) {
     const [dueAt, id] = key as [number, string];
-    const [name, raw, , error] = timer as TimerRow;
+    const { name, input: raw, error } = decodeTimer(timer);
     const input = raw === undefined ? raw : toExactJson(raw);
     // Unlike `toISOString`, this does not throw beyond the range of dates.
     const due = new Date(dueAt).toJSON();
@@ -96,7 +96,7 @@ export async function readPage(
   return {
     ...layout,
     rows: await admit(() =>
-      rows.map(([key, row, status]) => ({
+      rows.map(({ key, row, status }) => ({
         ...describe(decodeKey(key), decodeOwnCbor(row.value), row),
         ...status,
       }))
@@ -123,7 +123,7 @@ async function findBounds(
   if (key === undefined && prefix === "") return ALL;
   // Whether 12 means 12, "12" or [12] depends on the keys of the table.
   const { rows: [first] } = await source.scan({ table, ...ALL, limit: 1 });
-  const sample = decodeKey(first?.[0] ?? "");
+  const sample = decodeKey(first?.key ?? "");
   const hasStrings = typeof [sample].flat()[0] === "string";
   return parseOrRefuse(() => {
     const text = key ?? prefix;

@@ -10,15 +10,16 @@ import { copyBytes } from "../../util/bytes.ts";
 import { KEY_TABLES, KEYS } from "./idempotency.ts";
 import type { Release } from "./releases/release.ts";
 import { type Index, rowKeyOf } from "./store/indexes.ts";
-import { type Bounds, decodeKey } from "./store/keys.ts";
+import type { Bounds } from "./store/keys.ts";
 import type { Row } from "./store/records.ts";
 import { FIELDS, type Store, type Tables } from "./store/store.ts";
 import {
+  decodeTimer,
+  decodeTimerKey,
   isSetAside,
   measureRetries,
   readAttempts,
   TIMER_TABLES,
-  type TimerRow,
   TIMERS,
 } from "./timers/timer_table.ts";
 import { countCrashes } from "./timers/timers.ts";
@@ -60,9 +61,7 @@ export interface TimerStatus {
 }
 
 export interface StoredPage {
-  readonly rows: readonly (
-    readonly [sortKey: string, row: Row, status?: TimerStatus]
-  )[];
+  readonly rows: readonly { key: string; row: Row; status?: TimerStatus }[];
   /** The position of the last row in the table or index. */
   readonly last: string;
   /** How many rows of the range follow. */
@@ -114,19 +113,19 @@ export function scanTable(
   const rows: StoredPage["rows"][number][] = [];
   let bytes = 0;
   let last = "";
-  for (const entry of tree?.from(from) ?? []) {
+  for (const [position, entry] of tree?.from(from) ?? []) {
     if (rows.length >= Math.min(count, limit, MAX_PAGE_ROWS)) break;
-    const key = index ? rowKeyOf(index, entry[0]) : entry[0];
-    const { revision, value } = index ? store.get(table, key) as Row : entry[1];
+    const key = index ? rowKeyOf(index, position) : position;
+    const { revision, value } = index ? store.get(table, key) as Row : entry;
     bytes += key.length + value.length;
     if (bytes > MAX_PAGE_BYTES && rows.length > 0) break;
     const row = { revision, value: copyBytes(value) };
     rows.push(
       table === TIMERS
-        ? [key, row, inspectTimer(store, key, row, release, term)]
-        : [key, row],
+        ? { key, row, status: inspectTimer(store, key, row, release, term) }
+        : { key, row },
     );
-    [last] = entry;
+    last = position;
   }
   return { rows, last, remaining: count - rows.length };
 }
@@ -138,15 +137,15 @@ function inspectTimer(
   release: Release | undefined,
   term: Term = Infinity,
 ): TimerStatus {
-  const [dueAt, id] = decodeKey(key) as [number, string];
-  const [name, , failures] = decodeOwnCbor(row.value) as TimerRow;
+  const { dueAt, id } = decodeTimerKey(key);
+  const { name, failures } = decodeTimer(decodeOwnCbor(row.value));
   const state = isSetAside(store, [name, dueAt, id]) ? "set aside" : "waiting";
   if (!release?.tasks.has(name)) {
     const kind = release?.commands.has(name) ? "command" : undefined;
     return { kind, state, failures };
   }
   const attempts = readAttempts(store, id);
-  const [count, lastTerm, excuse] = attempts;
+  const { count, term: lastTerm, excuse } = attempts;
   const isRunning = count > 0 && lastTerm >= term && excuse !== "storeFull";
   return {
     kind: "task",

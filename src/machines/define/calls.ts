@@ -23,18 +23,17 @@ import {
 } from "../../contracts/state_machine.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
-import { isInstance } from "../../util/realm.ts";
 import type { MachineProblems } from "./problems.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
-import type { Write } from "./store/store.ts";
 import { copyValue } from "./store/values.ts";
+import { decodeWrite, encodeWrite, type Write } from "./store/writes.ts";
 
 /** What the log contains in place of a command. */
-export type Effect = readonly [
-  reply: Reply,
-  writes: readonly Write[],
-  events: readonly unknown[],
-];
+export interface Effect<Outcome = Reply> {
+  readonly reply: Outcome;
+  readonly writes: readonly Write[];
+  readonly events: readonly unknown[];
+}
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
@@ -175,30 +174,27 @@ function describeError(
   };
 }
 
+/** Returns an effect without events. */
+export function effectOf(reply: Reply, writes: readonly Write[] = []): Effect {
+  return { reply, writes, events: [] };
+}
+
+export function encodeEffect(effect: Effect<unknown>): unknown[] {
+  return [effect.reply, effect.writes.map(encodeWrite), effect.events];
+}
+
 /** @throws {RaftError} `unsupportedFormat` if another machine wrote the entry. */
 export function parseEffect(command: unknown): Effect {
-  if (Array.isArray(command) && command.length === 3) {
-    const [reply, writes, events] = command;
-    if (
-      Array.isArray(writes) && writes.every(isWrite) && Array.isArray(events)
-    ) {
-      return [reply, writes, events];
-    }
-  }
+  if (!Array.isArray(command) || command.length !== 3) throwUnsupported();
+  const [reply, encoded, events] = command;
+  if (!Array.isArray(encoded) || !Array.isArray(events)) throwUnsupported();
+  const writes = encoded.map((one) => decodeWrite(one) ?? throwUnsupported());
+  return { reply, writes, events };
+}
+
+function throwUnsupported(): never {
   throw new RaftError(
     "unsupportedFormat",
     "Cannot read the effect: another kind of machine or a later version of Balsa wrote it",
   );
-}
-
-function isWrite(write: unknown): write is Write {
-  if (!Array.isArray(write)) return false;
-  const [table, key, third, value] = write;
-  if (typeof table !== "string" || typeof key !== "string") return false;
-  const isDelete = write.length === 2;
-  const isRangeDelete = write.length === 3 && typeof third === "string";
-  const isRename = write.length === 3 && third === true;
-  const isPut = write.length === 4 && typeof third === "number" &&
-    isInstance(value, Uint8Array);
-  return isDelete || isRangeDelete || isRename || isPut;
 }

@@ -6,7 +6,7 @@
 import { decodeCbor } from "../../codec/cbor.ts";
 import { parseEffect } from "./calls.ts";
 import { ALL, decodeKey, encodeKey } from "./store/keys.ts";
-import type { Write } from "./store/store.ts";
+import type { Write } from "./store/writes.ts";
 
 /**
  * Returns an effect with its keys and rows as the handler saw them. Returns the
@@ -14,7 +14,7 @@ import type { Write } from "./store/store.ts";
  */
 export function describeEffect(effect: unknown): unknown {
   try {
-    const [{ error, value }, writes, events] = parseEffect(effect);
+    const { reply: { error, value }, writes, events } = parseEffect(effect);
     return { result: value, error, writes: writes.map(describeWrite), events };
   } catch {
     return effect;
@@ -22,17 +22,17 @@ export function describeEffect(effect: unknown): unknown {
 }
 
 function describeWrite(write: Write): object {
-  const [table, sortKey] = write;
-  if (write.length === 3) {
-    if (write[2] === true) return { type: "rename", table, to: write[1] };
-    const from = sortKey === ALL.from ? undefined : describeKey(sortKey);
-    const to = write[2] === ALL.to ? undefined : describeKey(write[2]);
-    return { type: "deleteRange", table, from, to };
+  const { table, type } = write;
+  if (type === "rename") return write;
+  if (type === "deleteRange") {
+    const from = write.from === ALL.from ? undefined : describeKey(write.from);
+    const to = write.to === ALL.to ? undefined : describeKey(write.to);
+    return { type, table, from, to };
   }
-  const key = describeKey(sortKey);
-  if (write.length === 2) return { type: "delete", table, key };
-  const [, , version, bytes] = write;
-  return { type: "set", table, key, version, row: decodeCbor(bytes) };
+  const key = describeKey(write.key);
+  if (type === "delete") return { type, table, key };
+  const row = decodeCbor(write.value);
+  return { type: "set", table, key, version: write.revision, row };
 }
 
 /** The bound of a range can lie between two keys, and is then shown as stored. */

@@ -24,7 +24,8 @@ import { isInstance, isPlainObject } from "../../util/realm.ts";
 import type { Release } from "./releases/release.ts";
 import { Transaction } from "./state/transaction.ts";
 import { decodeKey, encodeKey } from "./store/keys.ts";
-import type { Tables, Write } from "./store/store.ts";
+import { readRow, type Tables } from "./store/store.ts";
+import type { Write } from "./store/writes.ts";
 
 /** Maps the digest of a key to a {@linkcode FirstCall}. */
 export const KEYS = "$keys";
@@ -56,12 +57,14 @@ const NO_CALLER = "";
 type FirstCall = readonly [digest: Uint8Array, reply: Uint8Array];
 type Charge = readonly [caller: string, bytes: number];
 /** `time` is what the keys' clock showed at `wallTime`. */
-type Totals = readonly [
-  time: number,
-  wallTime: number,
-  bytes: number,
-  largestCaller: string,
-];
+interface Totals {
+  readonly time: number;
+  readonly wallTime: number;
+  /** The bytes of all keys. */
+  readonly used: number;
+  /** The caller that holds the most bytes. */
+  readonly largest: string;
+}
 
 /** A call that has an idempotency key. */
 export class KeyedCall {
@@ -82,7 +85,7 @@ export class KeyedCall {
 
   /** @throws {RaftError} `keyReused` if the first call was a different one. */
   findFirstReply(): Reply | undefined {
-    const first = read<FirstCall>(this.#store, KEYS, encodeKey(this.#id));
+    const first = readRow<FirstCall>(this.#store, KEYS, encodeKey(this.#id));
     if (first === undefined) return undefined;
     const [digest, reply] = first;
     if (isSameBytes(digest, this.#digest)) return decodeOwnCbor(reply) as Reply;
@@ -102,7 +105,7 @@ export class KeyedCall {
     const { retentionMs } = release.idempotency;
     const maxBytes = maxKeyBytes(release, quota);
     const { caller = NO_CALLER, name } = this.#call;
-    const [time, wallTime, used, largest] = advanceClock(store, release);
+    const { time, wallTime, used, largest } = advanceClock(store, release);
     const encoded = encodeCbor(reply);
     const bytes = measureKey(caller) + encoded.length;
     const free = maxBytes - used - bytes;
@@ -122,7 +125,7 @@ export class KeyedCall {
     changes.rows(EXPIRY).set(encodeKey([expiresAt, this.#id]), [caller, bytes]);
     if (held > 0) changes.rows(USAGE).set(encodeKey(caller), held);
     const top = held > readUsage(store, largest) ? caller : largest;
-    changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used + bytes, top]);
+    writeTotals(changes, { time, wallTime, used: used + bytes, largest: top });
     return changes.writes();
   }
 }
@@ -135,7 +138,7 @@ export function expireKeys(
 ): Write[] {
   const changes = new Transaction(store, release);
   const usage = changes.rows(USAGE);
-  let [time, wallTime, used, largest] = advanceClock(store, release);
+  let { time, wallTime, used, largest } = advanceClock(store, release);
   let bytesLeft = Math.min(SLICE_BYTES, maxBytes / 2);
   for (const [key, { value }] of store.tree(EXPIRY)?.from("") ?? []) {
     const [expiresAt, id] = decodeKey(key) as [number, string];
@@ -150,7 +153,7 @@ export function expireKeys(
     bytesLeft -= measureKey(caller);
   }
   if (used === 0) changes.rows(TOTALS).delete(TOTALS_KEY);
-  else changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used, largest]);
+  else writeTotals(changes, { time, wallTime, used, largest });
   return changes.writes();
 }
 
@@ -163,7 +166,7 @@ export function planExpiry(
   const [first] = store.tree(EXPIRY)?.first("") ?? [];
   if (first === undefined) return Infinity;
   const [expiresAt] = decodeKey(first) as [number, string];
-  const [time, wallTime] = readTotals(store);
+  const { time, wallTime } = readTotals(store);
   const step = stepMs(release);
   // Waiting for the time of a leader that was far ahead would stop all expiry.
   const wasAhead = wallTime > now + step;
@@ -176,7 +179,7 @@ export function* checkKeyCapacity(
   quota: number,
 ): Generator<Problem, void> {
   const maxBytes = maxKeyBytes(release, quota);
-  const [, , used, largest] = readTotals(store);
+  const { used, largest } = readTotals(store);
   if (used === 0) return;
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
   const whose = used < maxBytes * WARNING_RATIO
@@ -205,7 +208,7 @@ export function* checkKeyCapacity(
 
 /** Returns the memory that all keys need. */
 export function measureKeys(store: Tables): number {
-  return readTotals(store)[2];
+  return readTotals(store).used;
 }
 
 /** Returns 132 bits as text. */
@@ -248,21 +251,24 @@ function stepMs({ idempotency }: Release): number {
 }
 
 function advanceClock(store: Tables, release: Release): Totals {
-  const [time, wallTime, ...rest] = readTotals(store);
+  const { time, wallTime, used, largest } = readTotals(store);
   const now = Date.now();
   const step = stepMs(release);
-  return [time + Math.max(-step, Math.min(now - wallTime, step)), now, ...rest];
+  const elapsed = Math.max(-step, Math.min(now - wallTime, step));
+  return { time: time + elapsed, wallTime: now, used, largest };
 }
 
 function readTotals(store: Tables): Totals {
-  return read(store, TOTALS, TOTALS_KEY) ?? [0, 0, 0, NO_CALLER];
+  const row = readRow<unknown[]>(store, TOTALS, TOTALS_KEY);
+  const [time, wallTime, used, largest] = row ?? [0, 0, 0, NO_CALLER];
+  return { time, wallTime, used, largest } as Totals;
+}
+
+function writeTotals(changes: Transaction, totals: Totals): void {
+  const { time, wallTime, used, largest } = totals;
+  changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used, largest]);
 }
 
 function readUsage(store: Tables, caller: string): number {
-  return read(store, USAGE, encodeKey(caller)) ?? 0;
-}
-
-function read<T>(store: Tables, table: string, key: string): T | undefined {
-  const row = store.get(table, key);
-  return row && decodeCbor(row.value) as T;
+  return readRow(store, USAGE, encodeKey(caller)) ?? 0;
 }

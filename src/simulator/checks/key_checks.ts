@@ -11,7 +11,7 @@ import {
   KEYS,
 } from "../../machines/define/idempotency.ts";
 import { decodeKey } from "../../machines/define/store/keys.ts";
-import type { Write } from "../../machines/define/store/store.ts";
+import type { Write } from "../../machines/define/store/writes.ts";
 import { describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
@@ -41,8 +41,9 @@ export class KeyChecks {
   advance(wallNow: number, writes: readonly Write[]): void {
     this.#time += Math.max(0, wallNow - this.#wallNow);
     this.#wallNow = wallNow;
-    for (const [table, key, version] of writes) {
-      if (table === KEYS && version === undefined) this.#expire(decodeKey(key));
+    for (const write of writes) {
+      if (write.table !== KEYS || write.type !== "delete") continue;
+      this.#expire(decodeKey(write.key));
     }
   }
 

@@ -541,7 +541,7 @@ export class WatchedMachine
     writes.applied(index);
     const request = this.handlers.requestAt(entry);
     if (!request || !commands || entry.type !== "command") return;
-    const [, written] = parseEffect(decodeEntry(entry.data).command);
+    const { writes: written } = parseEffect(decodeEntry(entry.data).command);
     commands.keys.advance(request.wallNow, written);
     commands.applied(request, { index, result: effect.result });
   }

@@ -18,8 +18,9 @@ import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { measureKeys } from "../idempotency.ts";
 import type { Row } from "../store/records.ts";
-import { FIELDS, isInternal, type Tables, type Write } from "../store/store.ts";
-import { RETRY_BYTES, type TimerRow, TIMERS } from "../timers/timer_table.ts";
+import { FIELDS, isInternal, type Tables } from "../store/store.ts";
+import type { Write } from "../store/writes.ts";
+import { decodeTimer, RETRY_BYTES, TIMERS } from "../timers/timer_table.ts";
 
 /** The part of the reserve that each stage may use. */
 const STAGES = { new: 0, update: 0.4, result: 0.6, timer: 1 };
@@ -48,16 +49,21 @@ export function measureGrowth(
   const trimmed = new Map<string, RecordTree>();
   let [bytes, rows, timers] = [0, 0, 0];
   let changesRow = false;
-  for (const [table, key, to, value] of writes) {
+  for (const write of writes) {
+    const { table, type } = write;
+    if (type === "rename") continue;
     let added: number;
-    if (typeof to === "string") {
+    if (type === "deleteRange") {
+      const { from, to } = write;
       const tree = trimmed.get(table) ?? store.tree(table)?.fork();
       if (tree === undefined) continue;
       trimmed.set(table, tree);
-      bytes -= tree.measureRange(key, to);
-      added = tree.rank(key) - tree.rank(to);
-      tree.deleteRange(key, to);
+      bytes -= tree.measureRange(from, to);
+      added = tree.rank(from) - tree.rank(to);
+      tree.deleteRange(from, to);
     } else {
+      const { key } = write;
+      const value = type === "put" ? write.value : undefined;
       const old = trimmed.has(table)
         ? trimmed.get(table)?.get(key)
         : store.get(table, key);
@@ -68,7 +74,7 @@ export function measureGrowth(
     if (table === TIMERS) timers += added;
     if (table === FIELDS || isInternal(table)) continue;
     rows += added;
-    changesRow ||= added < 0 || added === 0 && value !== undefined;
+    changesRow ||= added < 0 || added === 0 && type === "put";
   }
   const isNew = rows > 0 || timers > 0 && !changesRow;
   return { bytes, rows, stage: isNew ? "new" : "update" };
@@ -78,7 +84,7 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
   if (value === undefined) return 0;
   if (table === TIMERS) {
     // Without its id and its failures, a timer that restarts itself keeps its size.
-    const [name, input] = decodeCbor(value) as TimerRow;
+    const { name, input } = decodeTimer(decodeCbor(value));
     const bytes = encodeCborBriefly([name, input], Infinity);
     return RETRY_BYTES + measureRecord("", bytes);
   }

@@ -195,7 +195,7 @@ export class TaskRunner {
     const { store, term } = plan;
     const runs = [...this.#runs.values()].filter((run) => run.name === name);
     let free = task.concurrency - runs.length;
-    for (const [dueAt, id] of scheduledTimers(store, name)) {
+    for (const { dueAt, id } of scheduledTimers(store, name)) {
       if (this.#runs.has(id)) continue;
       if (free <= 0) return;
       if (dueAt > Date.now()) return wait(plan, dueAt - Date.now());
@@ -223,13 +223,13 @@ export class TaskRunner {
   #advance(plan: Plan, slot: Slot, dueAt: number): void {
     const { store, term } = plan;
     const { id } = slot;
-    const [count, attemptTerm, excuse] = readAttempts(store, id);
+    const { count, term: attemptTerm, excuse } = readAttempts(store, id);
     if (attemptTerm !== term || term !== this.#lead?.term) {
       // A request cannot be withdrawn, so repeat it until it can be handed back.
       if (this.#mayBegin(term) || this.#open.has(id)) request(plan, id);
       return;
     }
-    const [, input, failures = 0] = readTimer(store, dueAt, id);
+    const { input, failures = 0 } = readTimer(store, dueAt, id);
     const attempt = failures + count;
     if (this.#mayBegin(term)) {
       const controller = new AbortController();
@@ -241,7 +241,7 @@ export class TaskRunner {
   #reviewRuns(plan: Plan): void {
     const { now, store, term } = plan;
     for (const [id, run] of this.#runs) {
-      const [, attemptTerm, excuse] = readAttempts(store, id);
+      const { term: attemptTerm, excuse } = readAttempts(store, id);
       if (attemptTerm !== term) {
         this.#drop(id, new Error("The task was cancelled"));
         continue;

@@ -40,9 +40,9 @@ export class TimerPlanner {
   plan(store: Store, now: number): { requests: NamedCall[]; wakeAt: number } {
     const requests: NamedCall[] = [];
     if (isRewindDue(store, now)) requests.push({ name: REWIND });
-    for (const [dueAt, id] of scheduledTimers(store)) {
+    for (const { dueAt, id } of scheduledTimers(store)) {
       if (dueAt > now) return { requests, wakeAt: dueAt };
-      const [count, term] = readAttempts(store, id);
+      const { count, term } = readAttempts(store, id);
       const isSuspect = count > 0 ||
         dueAt <= this.#electedAt && !isStartedIn(id, this.#term);
       const name = isSuspect && term !== this.#term ? ATTEMPT : FIRE;

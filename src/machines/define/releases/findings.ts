@@ -3,11 +3,11 @@
  *
  * @module
  */
-import { FIELDS, Store, type Write } from "../store/store.ts";
+import type { RowId } from "../store/records.ts";
+import { FIELDS, Store } from "../store/store.ts";
+import { put, type Write } from "../store/writes.ts";
 import { TIMERS } from "../timers/timer_table.ts";
 import { suggestRepair } from "./repair.ts";
-
-export type RowId = readonly [table: string, key: string];
 
 /** Returns why the release rejects a record, or `undefined`. */
 type Judge = (id: RowId) => string | undefined;
@@ -38,19 +38,19 @@ export class Findings {
     );
   }
 
-  add([table, key]: RowId): void {
-    this.#keys.write([table, key, 0, NO_VALUE]);
+  add({ table, key }: RowId): void {
+    this.#keys.write(put(table, key, 0, NO_VALUE));
     this.#summaries.delete(table);
   }
 
   /** Forgets the records that a write has replaced or deleted. */
   forget(write: Write): void {
-    const [table, key] = write;
+    const { table, type } = write;
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const { size } = tree;
     this.#written.add(table);
-    this.#keys.write(write.length === 4 ? [table, key] : write);
+    this.#keys.write(type === "put" ? { ...write, type: "delete" } : write);
     if (tree.size < size) this.#summaries.delete(table);
   }
 
@@ -62,11 +62,12 @@ export class Findings {
     this.#written.delete(table);
     // Rows of one table tend to have the same mistake, but fields do not.
     for (const [key] of tree.from("")) {
-      const reason = judge([table, key]);
+      const id = { table, key };
+      const reason = judge(id);
       // Its duplicate may be gone, or a schema that reads the clock accepts it now.
-      if (reason === undefined) return this.forget([table, key]);
+      if (reason === undefined) return this.forget({ type: "delete", ...id });
       const isFew = tree.size <= MAX_REPAIRS;
-      examples.push(isFew ? reason + suggestRepair(table, key) : reason);
+      examples.push(isFew ? reason + suggestRepair(id) : reason);
       if (table !== FIELDS) break;
     }
     const noun = table === FIELDS

@@ -7,9 +7,8 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
 import { measureKeyOnly, measureRecord } from "../../tree/records.ts";
 import { Rows } from "../state/transaction.ts";
 import { type Index, listRow } from "../store/indexes.ts";
-import type { Row } from "../store/records.ts";
+import type { Row, RowId } from "../store/records.ts";
 import { isInternal, META, type Store } from "../store/store.ts";
-import type { RowId } from "./findings.ts";
 import type { Release } from "./release.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
 import { readStampedIndexes } from "./stamp.ts";
@@ -35,7 +34,7 @@ export class Forecast {
   >();
 
   constructor(store: Store, release: Release) {
-    const [version, oldest] = store.versions;
+    const { stored: version, oldest } = store.versions;
     const { migrations } = release;
     const describe = (indexes: readonly Pick<Index, "on">[] = []) =>
       JSON.stringify(indexes.map(({ on }) => on));
@@ -57,7 +56,7 @@ export class Forecast {
   }
 
   /** @param newBytes The size of the record after its migrations, if it has any. */
-  add([table, key]: RowId, row: Row, newBytes: number | void): void {
+  add({ table, key }: RowId, row: Row, newBytes: number | void): void {
     const before = this.#before.get(table);
     if (before === undefined) return;
     const { indexes, rows } = before;

@@ -11,11 +11,10 @@ import { measureRecord } from "../../tree/records.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
 import { describeRecord, Rows } from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
-import { decodeKey } from "../store/keys.ts";
 import type { Row } from "../store/records.ts";
 import { FIELDS, type Tables } from "../store/store.ts";
 import { encodeBriefly } from "../store/values.ts";
-import { type TimerRow, TIMERS } from "../timers/timer_table.ts";
+import { decodeTimer, decodeTimerKey, TIMERS } from "../timers/timer_table.ts";
 import { findMissingName } from "../timers/timers.ts";
 import type { Release } from "./release.ts";
 
@@ -36,7 +35,7 @@ export function createRowCheck(
   maxBytes: number,
 ): RowCheck | undefined {
   if (storedName === TIMERS) return (key, row) => checkTimer(release, key, row);
-  const [stored] = store.versions;
+  const { stored } = store.versions;
   // Fields are converted together, so only the upgrade can validate old ones.
   if (storedName === FIELDS && stored < release.version) return undefined;
   const table = nameAfterUpgrade(release, stored, storedName);
@@ -93,7 +92,7 @@ export function checkIndexes(
       );
     } catch (cause) {
       const subject = `Invalid row at ${describeRecord(table, key)}`;
-      throw new RowError([table, key], subject, cause);
+      throw new RowError(table, key, subject, cause);
     }
   }
 }
@@ -116,11 +115,10 @@ export function nameAfterUpgrade(
 }
 
 function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
-  const timer = decodeOwnCbor(row.value) as TimerRow;
-  const [name, input, , , , , origin] = timer;
+  const { name, input, origin } = decodeTimer(decodeOwnCbor(row.value));
   const missing = findMissingName({ name, origin }, { commands, tasks });
   const refuse = (why: string) => {
-    const [, id] = decodeKey(key) as [number, string];
+    const { id } = decodeTimerKey(key);
     return new TypeError(
       `The timer ${id} calls ${
         missing ?? name

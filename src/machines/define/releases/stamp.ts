@@ -11,29 +11,30 @@ import { idOfRelease } from "../state/fingerprint.ts";
 import type { Transaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
-import { FIELDS, META, type Tables, type Write } from "../store/store.ts";
+import { FIELDS, META, type Tables } from "../store/store.ts";
+import { put, type Write } from "../store/writes.ts";
 import type { Release } from "./release.ts";
 
 const STAMP_KEY = encodeKey("release");
 
-type Stamp = readonly [
+interface Stamp {
   /** The fingerprints of the release and its predecessor. */
-  current: string,
-  previous: string,
+  readonly current: string;
+  readonly previous: string;
   /** The tables and fields that it declares. */
-  names: string[],
+  readonly names: string[];
   /** True if the release was admitted although it may reject stored data. */
-  wasExempt: boolean,
+  readonly wasExempt: boolean;
   /** Its indexes, so that the next release can tell how much room they take. */
-  indexes: (readonly [table: string, on: Index["on"]])[],
-];
+  readonly indexes: (readonly [table: string, on: Index["on"]])[];
+}
 
 /** Thrown for a release that seems to rename data without a migration. */
 export class AbandonedDataError extends TypeError {}
 
 /** Returns true if the last effect came from this release. */
 export function isStamped(store: Tables, release: Release): boolean {
-  return readStamp(store)[0] === release.fingerprint();
+  return readStamp(store).current === release.fingerprint();
 }
 
 /**
@@ -43,7 +44,7 @@ export function isStamped(store: Tables, release: Release): boolean {
  * in the middle of a rollout, and rule out the rollback.
  */
 export function isExempt(store: Tables, release: Release): boolean {
-  const [current, previous, , wasExempt] = readStamp(store);
+  const { current, previous, wasExempt } = readStamp(store);
   const own = release.fingerprint();
   if (own === current) return wasExempt;
   return own === previous || isAccepted(store, release);
@@ -54,13 +55,13 @@ export function readStampedIndexes(
   store: Tables,
   table: string,
 ): Pick<Index, "on">[] {
-  return readStamp(store)[4].filter(([name]) => name === table)
+  return readStamp(store).indexes.filter(([name]) => name === table)
     .map(([, on]) => ({ on }));
 }
 
 /** Returns the write that exempts the release with this id. */
 export function accept(store: Tables, id: string): Write {
-  return [META, acceptanceKey(id), store.versions[0], encodeCbor(null)];
+  return put(META, acceptanceKey(id), store.versions.stored, encodeCbor(null));
 }
 
 export function writeStamp(
@@ -68,20 +69,20 @@ export function writeStamp(
   release: Release,
   transaction: Transaction,
 ): void {
-  const [current, previous] = readStamp(store);
+  const { current, previous } = readStamp(store);
   const own = release.fingerprint();
   if (own === current) return;
   const meta = transaction.rows(META);
-  const stamp: Stamp = [
-    own,
+  const stamp = encodeStamp({
+    current: own,
     // A release that was rolled back must check what is written from now on.
-    own === previous ? "" : current,
-    declaredNames(release),
-    isExempt(store, release),
-    release.tables.flatMap((table) =>
+    previous: own === previous ? "" : current,
+    names: declaredNames(release),
+    wasExempt: isExempt(store, release),
+    indexes: release.tables.flatMap((table) =>
       (release.indexes.get(table) ?? []).map(({ on }) => [table, on] as const)
     ),
-  ];
+  });
   meta.set(STAMP_KEY, stamp);
   for (const [version, { changes }] of release.steps) {
     const key = migrationKey(version);
@@ -96,7 +97,7 @@ export function writeStamp(
  * @throws {TypeError} If the release changes what a past migration covers.
  */
 export function assertNoneEdited(store: Tables, { steps }: Release): void {
-  const [stored, oldest] = store.versions;
+  const { stored, oldest } = store.versions;
   for (const [version, { changes }] of steps) {
     const record = store.get(META, migrationKey(version));
     if (record === undefined) continue;
@@ -124,10 +125,10 @@ export function assertNoneAbandoned(
 ): void {
   if (isStamped(original, release) || isAccepted(original, release)) return;
   const declared = declaredNames(release);
-  const [, previous, names] = readStamp(original);
+  const { previous, names } = readStamp(original);
   // The new name of a renamed table cannot be that of another one too.
   const renamed = [...release.steps]
-    .filter(([version]) => version > original.versions[0])
+    .filter(([version]) => version > original.versions.stored)
     .flatMap(([, step]) => [...step.renamedTables.values()]);
   const known = [...names, ...storedNames(original), ...label(renamed, [])];
   const added = declared.filter((name) => !known.includes(name));
@@ -147,7 +148,7 @@ export function assertNoneAbandoned(
 /** A new version cannot be accepted, because it could not be rolled back. */
 function isAccepted(store: Tables, release: Release): boolean {
   const key = acceptanceKey(idOfRelease(release.fingerprint()));
-  return store.versions[0] === release.version &&
+  return store.versions.stored === release.version &&
     store.get(META, key) !== undefined;
 }
 
@@ -159,9 +160,16 @@ function migrationKey(version: number): string {
   return encodeKey(["migration", version]);
 }
 
+function encodeStamp({ current, previous, names, wasExempt, indexes }: Stamp) {
+  return [current, previous, names, wasExempt, indexes] as const;
+}
+
 function readStamp(store: Tables): Stamp {
   const record = store.get(META, STAMP_KEY);
-  return record ? decodeCbor(record.value) as Stamp : ["", "", [], false, []];
+  const [current, previous, names, wasExempt, indexes] = record
+    ? decodeCbor(record.value) as ReturnType<typeof encodeStamp>
+    : ["", "", [], false, []];
+  return { current, previous, names, wasExempt, indexes };
 }
 
 function declaredNames({ fields, tables }: Release): string[] {

@@ -126,7 +126,7 @@ export function parseField(
       if (parse === undefined) assertShape(shape, value, []);
       else runWatched(schemaName, () => assertValid(parse, value));
     } catch (cause) {
-      throw new RowError([FIELDS, key], `Invalid state.${name}`, cause);
+      throw new RowError(FIELDS, key, `Invalid state.${name}`, cause);
     }
   };
   validate(initial);

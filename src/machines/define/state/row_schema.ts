@@ -19,14 +19,15 @@ import { isInstance, isPlainObject } from "../../../util/realm.ts";
 import { runWatched } from "../../../util/running_call.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
+import type { RowId } from "../store/records.ts";
 
 /** A row or field that fails its schema or its migration. */
 export class RowError extends TypeError {
-  readonly row: readonly [table: string, sortKey: string];
+  readonly row: RowId;
 
-  constructor(row: RowError["row"], subject: string, cause: unknown) {
+  constructor(table: string, key: string, subject: string, cause: unknown) {
     super(`${subject}: ${describeRefusal(cause)}`, { cause });
-    this.row = row;
+    this.row = { table, key };
   }
 }
 
@@ -52,7 +53,7 @@ export function createValidator(
       const subject = `Invalid ${part} at state.${table}[${
         JSON.stringify(key)
       }]`;
-      throw new RowError([table, encodeKey(key)], subject, cause);
+      throw new RowError(table, encodeKey(key), subject, cause);
     }
   };
   return (sortKey, row) => {

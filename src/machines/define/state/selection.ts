@@ -116,14 +116,9 @@ export class Selection {
     const [index, reverse] = [this.#index, this.#reverse];
     let rows = this.#rows();
     const tree = this.#lookUp(rows, limit);
-    const [, intervals] = this.#split(
-      rows,
-      tree,
-      this.#intervals,
-      this.#offset,
-    );
+    const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
     let count = 0;
-    for (const bounds of intervals) {
+    for (const bounds of rest) {
       const cursor = new Cursor(bounds, reverse);
       while (count < limit) {
         // The handler may have returned since the previous row.
@@ -151,8 +146,8 @@ export class Selection {
 
   /** Applies the offset and the limit. */
   #narrow(rows: Rows, tree: RecordTree | undefined): readonly Bounds[] {
-    const [, rest] = this.#split(rows, tree, this.#intervals, this.#offset);
-    return this.#split(rows, tree, rest, this.#limit)[0];
+    const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
+    return this.#split(rows, tree, rest, this.#limit).head;
   }
 
   /** Separates the first `count` rows from the others. */
@@ -161,8 +156,8 @@ export class Selection {
     tree: RecordTree | undefined,
     intervals: readonly Bounds[],
     count: number,
-  ): [head: readonly Bounds[], rest: readonly Bounds[]] {
-    if (count === Infinity) return [intervals, []];
+  ): { head: readonly Bounds[]; rest: readonly Bounds[] } {
+    if (count === Infinity) return { head: intervals, rest: [] };
     const [heads, rests]: [Bounds[], Bounds[]] = [[], []];
     for (const bounds of intervals) {
       if (count === 0) {
@@ -180,7 +175,7 @@ export class Selection {
       heads.push(part.head);
       if (part.rest) rests.push(part.rest);
     }
-    return [heads, rests];
+    return { head: heads, rest: rests };
   }
 }
 

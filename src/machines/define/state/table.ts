@@ -34,7 +34,10 @@ type RowAccess = (access: "read" | "write") => Rows;
 /**
  * Tables that are bound to a machine. Any other `Table` is a mere declaration.
  */
-const bindings = new WeakMap<object, [RowAccess, readonly Index[]]>();
+const bindings = new WeakMap<
+  object,
+  { access: RowAccess; indexes: readonly Index[] }
+>();
 
 /** Kept outside the class, so that they are not part of its public type. */
 const declaredSchemas = new WeakMap<object, TableSchemas>();
@@ -60,7 +63,7 @@ export function boundTable(
   indexes: readonly Index[],
 ): Table {
   const table = new Table();
-  bindings.set(table, [access, indexes]);
+  bindings.set(table, { access, indexes });
   return table;
 }
 
@@ -194,7 +197,7 @@ export class Table<
   ): TableIndex<Key, Row, IndexValues<Key, Row, Indexes[Name]>> {
     const rows = () => this.#rows("read");
     rows();
-    const index = bindings.get(this)?.[1].find((one) => one.name === name);
+    const index = bindings.get(this)?.indexes.find((one) => one.name === name);
     if (index !== undefined) return new TableIndex(rows, index);
     throw new TypeError(
       `Cannot use the index ${String(name)}: the table has none with this name`,
@@ -310,7 +313,7 @@ export class Table<
   }
 
   #rows(access: "read" | "write"): Rows {
-    const rows = bindings.get(this)?.[0](access);
+    const rows = bindings.get(this)?.access(access);
     if (rows !== undefined) return rows;
     throw new TypeError(
       "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",

@@ -253,7 +253,7 @@ export class IndexSet {
   measureDeletion(
     rows: RecordTree,
     range: Bounds,
-  ): [removals: number, end: string] {
+  ): { removals: number; end: string } {
     const { length } = this.indexing.indexes.filter((it) =>
       !isAligned(it, range)
     );
@@ -262,11 +262,11 @@ export class IndexSet {
       if (key >= range.to) break;
       const cost = length + Math.floor(record.length / BYTES_PER_REMOVAL);
       if (removals > 0 && removals + cost > REMOVALS_PER_SLICE) {
-        return [removals, key];
+        return { removals, end: key };
       }
       removals += cost;
     }
-    return [removals, range.to];
+    return { removals, end: range.to };
   }
 
   /** Returns the key of a row with these values for which `isOther` is true. */

@@ -11,6 +11,9 @@ export interface Row {
   readonly value: Uint8Array;
 }
 
+/** The table and the sort key of a row. */
+export type RowId = { readonly table: string; readonly key: string };
+
 /** Returns the version of the release that wrote a record. */
 export function versionOf(record: Row): number {
   return record.revision;

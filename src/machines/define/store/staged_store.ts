@@ -8,9 +8,8 @@ import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import type { IndexSet } from "./indexes.ts";
 import type { Row } from "./records.ts";
-import { readVersions, Store, type Tables, type Write } from "./store.ts";
-
-type RowWrite = Exclude<Write, { length: 3 }>;
+import { readVersions, Store, type Tables, type Versions } from "./store.ts";
+import type { RowWrite, Write } from "./writes.ts";
 
 /**
  * Keeps writes in maps, because after a fork, both trees would copy each page
@@ -54,15 +53,14 @@ export class StagedStore implements Tables {
       .filter((name) => this.tree(name) !== undefined).sort();
   }
 
-  get versions(): readonly [stored: number, oldest: number] {
+  get versions(): Versions {
     return readVersions(this);
   }
 
   get(name: string, key: string): Row | undefined {
     const write = this.#staged.get(name)?.get(key);
     if (write === undefined) return this.#base(name).get(name, key);
-    if (write.length === 2) return undefined;
-    return { revision: write[2], value: write[3] };
+    return write.type === "put" ? write : undefined;
   }
 
   tree(name: string): RecordTree | undefined {
@@ -77,15 +75,16 @@ export class StagedStore implements Tables {
   }
 
   write(write: Write): void {
-    const [name, key] = write;
-    if (write.length === 3) {
+    const name = write.table;
+    if (write.type === "deleteRange" || write.type === "rename") {
       this.#isExact = false;
       this.#merge(name);
-      if (write[2] === true) this.#merge(key);
+      if (write.type === "rename") this.#merge(write.to);
       return this.#forked.write(write);
     }
-    this.#bytes += measure(key, write[3]);
-    if (this.#isExact) this.#bytes -= measure(key, this.get(name, key)?.value);
+    const { key } = write;
+    if (write.type === "put") this.#bytes += measure(key, write);
+    if (this.#isExact) this.#bytes -= measure(key, this.get(name, key));
     let rows = this.#staged.get(name);
     if (rows === undefined) this.#staged.set(name, rows = new Map());
     rows.set(key, write);
@@ -96,8 +95,8 @@ export class StagedStore implements Tables {
     for (const name of this.#forkedNames) bytes -= this.#applied.bytesOf(name);
     for (const [name, rows] of this.#staged) {
       for (const [key, write] of rows) {
-        const old = this.#base(name).get(name, key);
-        bytes += measure(key, write[3]) - measure(key, old?.value);
+        if (write.type === "put") bytes += measure(key, write);
+        bytes -= measure(key, this.#base(name).get(name, key));
       }
     }
     return bytes;
@@ -120,6 +119,6 @@ export class StagedStore implements Tables {
   }
 }
 
-function measure(key: string, value: Uint8Array | undefined): number {
-  return value === undefined ? 0 : measureRecord(key, value);
+function measure(key: string, row: Row | undefined): number {
+  return row === undefined ? 0 : measureRecord(key, row.value);
 }

@@ -12,6 +12,7 @@ import { type Indexing, IndexSet } from "./indexes.ts";
 import { ALL, encodeKey, only } from "./keys.ts";
 import { putRecord, type Row } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
+import type { Write } from "./writes.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
 export const FIELDS = "$fields";
@@ -20,22 +21,14 @@ export const META = "$meta";
 /** The key in {@linkcode META} of `[stored, oldest]`, see `MachineVersions`. */
 export const VERSIONS_KEY: string = encodeKey("versions");
 
-/**
- * A put, a delete, a range delete or a rename. Those of length 3 affect many
- * rows. In an effect, renames precede all puts and deletes.
- */
-export type Write =
-  | readonly [table: string, key: string, version: number, value: Uint8Array]
-  | readonly [table: string, key: string]
-  | readonly [table: string, from: string, to: string]
-  | readonly [table: string, newName: string, isRename: true];
+/** See `MachineVersions`. */
+export type Versions = { readonly stored: number; readonly oldest: number };
 
 /** Read access to the state. A table exists while it has rows. */
 export interface Tables {
   /** The names of the tables, in ascending order. */
   readonly names: readonly string[];
-  /** See `MachineVersions`. */
-  readonly versions: readonly [stored: number, oldest: number];
+  readonly versions: Versions;
   get(name: string, key: string): Row | undefined;
   /** Returns the records of a table, which the caller must not change. */
   tree(name: string): RecordTree | undefined;
@@ -52,10 +45,20 @@ export type FindIndexing = (
   version: number,
 ) => Indexing | undefined;
 
-export function readVersions(tables: Tables): [stored: number, oldest: number] {
-  const record = tables.get(META, VERSIONS_KEY);
-  if (record === undefined) return [0, 0];
-  return decodeCbor(record.value) as [number, number];
+/** Decodes one of the library's own rows, without validating it. */
+export function readRow<T>(
+  tables: Tables,
+  name: string,
+  key: string,
+): T | undefined {
+  const row = tables.get(name, key);
+  return row && decodeCbor(row.value) as T;
+}
+
+export function readVersions(tables: Tables): Versions {
+  const row = readRow<[number, number]>(tables, META, VERSIONS_KEY);
+  const [stored, oldest] = row ?? [0, 0];
+  return { stored, oldest };
 }
 
 /** A table that has rows. */
@@ -79,7 +82,7 @@ function count(table: StoredTable, sign: 1 | -1, record?: StoredValue): void {
 export class Store implements Tables {
   readonly #tables = new Map<string, StoredTable>();
   readonly findIndexing: FindIndexing;
-  #versions: readonly [stored: number, oldest: number] | undefined;
+  #versions: Versions | undefined;
 
   constructor(findIndexing: FindIndexing = () => undefined) {
     this.findIndexing = findIndexing;
@@ -89,7 +92,7 @@ export class Store implements Tables {
     return [...this.#tables.keys()].sort();
   }
 
-  get versions(): readonly [stored: number, oldest: number] {
+  get versions(): Versions {
     return this.#versions ??= readVersions(this);
   }
 
@@ -132,17 +135,13 @@ export class Store implements Tables {
   indexes(name: string): IndexSet | undefined {
     const table = this.#tables.get(name);
     if (table !== undefined) return table.indexes;
-    const indexing = this.findIndexing(name, this.versions[0]);
+    const indexing = this.findIndexing(name, this.versions.stored);
     return indexing && new IndexSet(indexing);
   }
 
   /** Applies a write. The store copies its bytes. */
   write(write: Write, onWrite?: RangeListener): void {
-    const [name, key, end] = write;
-    onWrite?.(
-      name,
-      typeof end === "string" ? { from: key, to: end } : only(key),
-    );
+    const name = write.table;
     let table = this.#tables.get(name);
     if (table === undefined) {
       const indexes = this.indexes(name);
@@ -150,35 +149,36 @@ export class Store implements Tables {
       this.#tables.set(name, table);
     }
     const { indexes, tree } = table;
-    if (write.length === 4) {
-      const { after, before } = putRecord(tree, key, write[2], write[3]);
+    if (write.type === "put") {
+      const { key, revision, value } = write;
+      onWrite?.(name, only(key));
+      const { after, before } = putRecord(tree, key, revision, value);
       count(table, 1, after);
       count(table, -1, before);
-      indexes?.update(
-        key,
-        before,
-        { revision: write[2], value: write[3] },
-        onWrite,
-      );
-    } else if (write.length === 2) {
+      indexes?.update(key, before, write, onWrite);
+    } else if (write.type === "delete") {
+      const { key } = write;
+      onWrite?.(name, only(key));
       const before = tree.delete(key);
       count(table, -1, before);
       indexes?.update(key, before, undefined, onWrite);
-    } else if (write[2] === true) {
+    } else if (write.type === "rename") {
       this.#tables.delete(name);
-      if (tree.size > 0) this.#tables.set(key, table);
+      if (tree.size > 0) this.#tables.set(write.to, table);
     } else {
-      const to = write[2];
-      const isAll = key === ALL.from && to === ALL.to;
-      table.hash -= isAll ? table.hash : tree.hashRange(key, to);
-      table.bytes -= isAll ? table.bytes : tree.measureRange(key, to);
-      indexes?.deleteRange(tree, { from: key, to }, onWrite);
-      tree.deleteRange(key, to);
+      const { from, to } = write;
+      onWrite?.(name, { from, to });
+      const isAll = from === ALL.from && to === ALL.to;
+      table.hash -= isAll ? table.hash : tree.hashRange(from, to);
+      table.bytes -= isAll ? table.bytes : tree.measureRange(from, to);
+      indexes?.deleteRange(tree, { from, to }, onWrite);
+      tree.deleteRange(from, to);
     }
     table.hash |= 0;
     if (tree.size === 0) this.#tables.delete(name);
-    if (name === META) this.#versions = undefined;
-    if (name === META && key === VERSIONS_KEY) this.#reindex();
+    if (name !== META) return;
+    this.#versions = undefined;
+    if ("key" in write && write.key === VERSIONS_KEY) this.#reindex();
   }
 
   /** Returns an independent store with the same content. O(tables). */
@@ -209,7 +209,7 @@ export class Store implements Tables {
    */
   #reindex(): void {
     for (const [name, table] of this.#tables) {
-      const indexing = this.findIndexing(name, this.versions[0]);
+      const indexing = this.findIndexing(name, this.versions.stored);
       if (indexing === table.indexes?.indexing) continue;
       const indexes = table.indexes = indexing && new IndexSet(indexing);
       for (const [key, row] of indexes ? table.tree.from("") : []) {

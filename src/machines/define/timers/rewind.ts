@@ -12,11 +12,12 @@ import { decodeKey, encodeKey } from "../store/keys.ts";
 import type { Tables } from "../store/store.ts";
 import {
   BREAKERS,
+  decodeTimer,
+  decodeTimerKey,
   parseDeadline,
   readClock,
   SKEW_MS,
   type Timer,
-  type TimerRow,
   TIMERS,
   type TimerTable,
 } from "./timer_table.ts";
@@ -31,7 +32,7 @@ const MOVE_BYTES = 700;
 const MAX_PAUSE_MS = 3_600_000;
 
 export function isRewindDue(store: Tables, now: number): boolean {
-  const [latest, cursor] = readClock(store);
+  const { latest, cursor } = readClock(store);
   return cursor !== undefined || latest > now + REWIND_AFTER_MS;
 }
 
@@ -47,7 +48,7 @@ export function rewind(
   now: number,
   maxBytes: number,
 ): void {
-  let [latest, cursor] = readClock(store);
+  let { latest, cursor } = readClock(store);
   if (latest > now + REWIND_AFTER_MS) {
     [latest, cursor] = [now, encodeKey([now])];
     shortenPauses(store, table, now + MAX_PAUSE_MS);
@@ -59,20 +60,22 @@ export function rewind(
     const isFirst = bytes === 0;
     bytes += value.length + MOVE_BYTES;
     if (!isFirst && bytes > Math.min(SLICE_BYTES, maxBytes / 2)) {
-      return table.setClock([latest, key]);
+      return table.setClock({ latest, cursor: key });
     }
-    const [dueAt, id] = decodeKey(key) as [number, string];
-    const [, , , , , waitMs] = decodeCbor(value) as TimerRow;
+    const { dueAt, id } = decodeTimerKey(key);
+    const { waitMs } = decodeTimer(decodeCbor(value));
     const timer = dueAt - waitMs > now + SKEW_MS && table.find(id);
     if (timer) table.reschedule(timer, now, now + waitMs);
   }
-  table.setClock([latest]);
+  table.setClock({ latest });
 }
 
 function shortenPauses(store: Tables, table: TimerTable, until: number): void {
   for (const [key] of store.tree(BREAKERS)?.from("") ?? []) {
     const name = String(decodeKey(key));
-    const [culprits, pausedUntil, reason] = table.getBreaker(name);
-    if (pausedUntil > until) table.setBreaker(name, [culprits, until, reason]);
+    const { culprits, pausedUntil, reason } = table.getBreaker(name);
+    if (pausedUntil > until) {
+      table.setBreaker(name, { culprits, pausedUntil: until, reason });
+    }
   }
 }

@@ -5,14 +5,13 @@
  */
 import { decodeCbor } from "../../../codec/cbor.ts";
 import type { Problem } from "../../../contracts/problems.ts";
-import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
+import { decodeKey, toBounds } from "../store/keys.ts";
 import type { Store } from "../store/store.ts";
 import {
   type AsideKey,
-  type Breaker,
-  BREAKERS,
   POSTPONED,
   readAttempts,
+  readBreaker,
   readTimer,
   scheduledTimers,
   SET_ASIDE,
@@ -23,22 +22,18 @@ const MAX_INSPECTED = 32;
 const LATE_MS = 300_000;
 
 type Tasks = ReadonlyMap<string, unknown>;
+type Failure = { id: string; reason: string; failures: number };
 
 /** Returns the oldest timers that wait for a retry, one for each command. */
-export function findFailedTimers(
-  store: Store,
-): Map<string, [id: string, error: string, failures: number]> {
-  const found = new Map<string, [string, string, number]>();
+export function findFailedTimers(store: Store): Map<string, Failure> {
+  const found = new Map<string, Failure>();
   let count = 0;
   for (const [key, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
     const id = String(decodeKey(key));
-    const [name, , failures = 0, error] = readTimer(
-      store,
-      Number(decodeCbor(value)),
-      id,
-    );
+    const dueAt = Number(decodeCbor(value));
+    const { name, failures = 0, error } = readTimer(store, dueAt, id);
     if (name !== undefined && error !== undefined && !found.has(name)) {
-      found.set(name, [id, error, failures]);
+      found.set(name, { id, reason: error, failures });
     }
     if (++count === MAX_INSPECTED) break;
   }
@@ -53,14 +48,14 @@ export function* listSetAside(
   const tree = store.tree(SET_ASIDE);
   let first = tree?.first("");
   while (tree !== undefined && first !== undefined) {
-    const [name, dueAt, id] = decodeKey(first[0]) as AsideKey;
+    const [key, strikes] = first;
+    const [name, dueAt, id] = decodeKey(key) as AsideKey;
     const { from, to } = toBounds({ prefix: [name] });
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
-    const breaker = decodeCbor(first[1].value) === 0 &&
-      store.get(BREAKERS, encodeKey(name));
-    const reason = breaker && (decodeCbor(breaker.value) as Breaker)[2] ||
-      readTimer(store, dueAt, id)[3];
+    const isPaused = decodeCbor(strikes.value) === 0;
+    const reason = isPaused && readBreaker(store, name).reason ||
+      readTimer(store, dueAt, id).error;
     const kind = tasks.has(name) ? "task" : "command";
     yield {
       code: "timerSetAside",
@@ -79,8 +74,8 @@ export function* listLateTasks(
   now: number,
 ): Generator<Problem, void> {
   for (const name of tasks.keys()) {
-    for (const [dueAt, id] of scheduledTimers(store, name)) {
-      const [count, , excuse] = readAttempts(store, id);
+    for (const { dueAt, id } of scheduledTimers(store, name)) {
+      const { count, excuse } = readAttempts(store, id);
       if (count > 0 && excuse !== "storeFull") continue;
       if (count === 0 && now < dueAt + LATE_MS) break;
       const message = excuse

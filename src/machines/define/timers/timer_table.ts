@@ -5,12 +5,11 @@
  *
  * @module
  */
-import { decodeCbor } from "../../../codec/cbor.ts";
 import type { Term } from "../../../core/types.ts";
 import type { Transaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
-import type { Store, Tables } from "../store/store.ts";
+import { readRow, type Store, type Tables } from "../store/store.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode TimerRow}. */
 export const TIMERS = "$timers";
@@ -42,19 +41,17 @@ const MAX_ID_LENGTH = 100;
 /** What a failure adds to a timer. No quota can refuse that, so it counts upfront. */
 export const RETRY_BYTES = 150;
 
-/**
- * The command of a timer, its raw input, how often it has failed, and why.
- * `waitMs` is its delay or its latest backoff.
- */
-export type TimerRow = readonly [
-  name: string,
-  input: unknown,
-  failures: number,
-  lastError: string | undefined,
-  startedAt: number,
-  waitMs: number,
-  origin?: Origin,
-];
+/** The command of a timer, its raw input, how often it has failed, and why. */
+export interface TimerRow {
+  readonly name: string;
+  readonly input: unknown;
+  readonly failures: number;
+  readonly error?: string | undefined;
+  readonly startedAt: number;
+  /** Its delay or its latest backoff. */
+  readonly waitMs: number;
+  readonly origin: Origin | undefined;
+}
 
 /** What later releases need to know about the one that created a timer. */
 interface Origin {
@@ -65,14 +62,8 @@ interface Origin {
 }
 
 /** A timer's row, joined with the side tables. */
-export interface Timer {
+export interface Timer extends Omit<TimerRow, "waitMs"> {
   readonly id: string;
-  readonly name: string;
-  readonly input: unknown;
-  readonly failures: number;
-  readonly error?: string | undefined;
-  readonly startedAt: number;
-  readonly origin: Origin | undefined;
   readonly attempts?: Attempts | undefined;
   /**
    * Defined while the timer is set aside: how often in a row that was its own
@@ -84,36 +75,75 @@ export interface Timer {
 /** Why an unfinished attempt at a task does not count as a crash. */
 export const EXCUSES = ["handedBack", "storeFull"] as const;
 /** How many leaders have begun to run a timer, and the last one's term and excuse. */
-export type Attempts = readonly [
-  count: number,
-  term: Term,
-  excuse?: typeof EXCUSES[number],
-];
-export const NO_ATTEMPTS: Attempts = [0, 0];
+export interface Attempts {
+  readonly count: number;
+  readonly term: Term;
+  readonly excuse?: typeof EXCUSES[number] | undefined;
+}
+export const NO_ATTEMPTS: Attempts = { count: 0, term: 0 };
 export type AsideKey = [name: string, dueAt: number, id: string];
 /** The circuit breaker of a name, which pauses all its timers. */
-export type Breaker = readonly [
-  culprits: number,
-  pausedUntil: number,
-  reason: string,
-  lastCrash?: Term,
-];
+interface Breaker {
+  readonly culprits: number;
+  readonly pausedUntil: number;
+  readonly reason: string;
+  readonly lastCrash?: Term | undefined;
+}
 /**
  * An upper bound of the times at which the timers were scheduled, and the sort
  * key at which an unfinished rewind continues.
  */
-type Clock = readonly [latest: number, cursor?: string];
+type Clock = { readonly latest: number; readonly cursor?: string | undefined };
+
+/** Rows are stored as arrays, which omit an absent last field. */
+function encodeRow(fields: unknown[], last: unknown): unknown[] {
+  return last === undefined ? fields : [...fields, last];
+}
+
+export function decodeTimerKey(key: string): { dueAt: number; id: string } {
+  const [dueAt, id] = decodeKey(key) as [number, string];
+  return { dueAt, id };
+}
+
+export function decodeTimer(row: unknown): TimerRow {
+  const [name, input, failures, error, startedAt, waitMs, origin] =
+    row as unknown[];
+  return {
+    name,
+    input,
+    failures,
+    error,
+    startedAt,
+    waitMs,
+    origin,
+  } as TimerRow;
+}
+
+function decodeAttempts(row: unknown = [0, 0]): Attempts {
+  const [count, term, excuse] = row as unknown[];
+  return { count, term, excuse } as Attempts;
+}
+
+function decodeBreaker(row: unknown = [0, 0, ""]): Breaker {
+  const [culprits, pausedUntil, reason, lastCrash] = row as unknown[];
+  return { culprits, pausedUntil, reason, lastCrash } as Breaker;
+}
+
+function decodeClock(row: unknown): Clock {
+  const [latest, cursor] = row as [number, string?];
+  return { latest, cursor };
+}
 
 /** Yields the time and the id of each timer in a queue, the earliest first. */
 export function* scheduledTimers(
   store: Store,
   queue = "",
-): Generator<readonly [dueAt: number, id: string], void> {
+): Generator<{ dueAt: number; id: string }, void> {
   const queues = store.indexes(TIMERS)?.entriesOf(QUEUES);
   const prefix = queues === undefined ? "" : encodeKey([queue]);
   for (const [key] of (queues ?? store.tree(TIMERS))?.from(prefix) ?? []) {
     if (!key.startsWith(prefix)) return;
-    yield decodeKey(key.slice(prefix.length)) as [number, string];
+    yield decodeTimerKey(key.slice(prefix.length));
   }
 }
 
@@ -122,20 +152,19 @@ export function readTimer(
   dueAt: number,
   id: string,
 ): Partial<TimerRow> {
-  const row = store.get(TIMERS, encodeKey([dueAt, id]));
-  return row === undefined ? [] : decodeCbor(row.value) as TimerRow;
+  return decodeTimer(readRow(store, TIMERS, encodeKey([dueAt, id])) ?? []);
 }
 
 export function readAttempts(store: Tables, id: string): Attempts {
-  const record = store.get(ATTEMPTS, encodeKey(id));
-  return record === undefined
-    ? NO_ATTEMPTS
-    : decodeCbor(record.value) as Attempts;
+  return decodeAttempts(readRow(store, ATTEMPTS, encodeKey(id)));
+}
+
+export function readBreaker(store: Tables, name: string): Breaker {
+  return decodeBreaker(readRow(store, BREAKERS, encodeKey(name)));
 }
 
 export function readClock(store: Tables): Clock {
-  const record = store.get(CLOCK, CLOCK_KEY);
-  return record === undefined ? [-Infinity] : decodeCbor(record.value) as Clock;
+  return decodeClock(readRow(store, CLOCK, CLOCK_KEY) ?? [-Infinity]);
 }
 
 /** Returns the room that the timers may still need to record a failure. */
@@ -179,7 +208,7 @@ export class TimerTable {
    * so order the timers of one millisecond. The first is the term.
    */
   add(
-    [now, dueAt]: readonly [now: number, dueAt: number],
+    { now, dueAt }: { now: number; dueAt: number },
     serial: readonly number[],
     name: string,
     input: unknown,
@@ -194,15 +223,12 @@ export class TimerTable {
   /** Returns a timer, unless it is due later than `dueBy`. */
   find(id: string, dueBy = Infinity): Timer | undefined {
     const dueAt = this.#dueAt(id);
-    const row = dueAt <= dueBy && this.#get<TimerRow>(TIMERS, [dueAt, id]);
+    const row = dueAt <= dueBy && this.#get(TIMERS, [dueAt, id]);
     if (!row) return undefined;
-    const [name, input, failures, error, startedAt, , origin] = row;
-    const timer = { id, name, input, failures, error, startedAt, origin };
-    return {
-      ...timer,
-      attempts: this.#get(ATTEMPTS, id),
-      strikes: this.#get(SET_ASIDE, [name, dueAt, id]),
-    };
+    const timer = decodeTimer(row);
+    const attempts = decodeAttempts(this.#get(ATTEMPTS, id));
+    const strikes = this.#get<number>(SET_ASIDE, [timer.name, dueAt, id]);
+    return { ...timer, id, attempts, strikes };
   }
 
   /** Replaces the timer with the same id. */
@@ -215,7 +241,7 @@ export class TimerTable {
       this.#set(POSTPONED, id, dueAt);
     }
     if (strikes !== undefined) this.#set(SET_ASIDE, [name, dueAt, id], strikes);
-    if (attempts?.[0]) this.setAttempts(id, attempts);
+    if (attempts?.count) this.setAttempts(id, attempts);
   }
 
   /** Moves a timer that has not run. A pause applies again once it is due. */
@@ -229,7 +255,7 @@ export class TimerTable {
     if (Number.isNaN(dueAt)) return false;
     this.#transaction.rows(ATTEMPTS).delete(encodeKey(id));
     if (this.#transaction.rows(POSTPONED).delete(encodeKey(id))) {
-      const [name = ""] = this.#get<TimerRow>(TIMERS, [dueAt, id]) ?? [];
+      const { name = "" } = decodeTimer(this.#get(TIMERS, [dueAt, id]) ?? []);
       const aside = this.#transaction.rows(SET_ASIDE);
       aside.delete(encodeKey([name, dueAt, id]));
       if (aside.first(toBounds({ prefix: [name] })) === undefined) {
@@ -239,30 +265,31 @@ export class TimerTable {
     return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
   }
 
-  setAttempts(id: string, attempts: Attempts): void {
-    this.#set(ATTEMPTS, id, attempts);
+  setAttempts(id: string, { count, term, excuse }: Attempts): void {
+    this.#set(ATTEMPTS, id, encodeRow([count, term], excuse));
   }
 
   getBreaker(name: string): Breaker {
-    return this.#get(BREAKERS, name) ?? [0, 0, ""];
+    return decodeBreaker(this.#get(BREAKERS, name));
   }
 
   setBreaker(name: string, breaker: Breaker): void {
-    this.#set(BREAKERS, name, breaker);
+    const fields = [breaker.culprits, breaker.pausedUntil, breaker.reason];
+    this.#set(BREAKERS, name, encodeRow(fields, breaker.lastCrash));
   }
 
-  setClock(clock: Clock): void {
-    this.#transaction.rows(CLOCK).set(CLOCK_KEY, clock);
+  setClock({ latest, cursor }: Clock): void {
+    this.#transaction.rows(CLOCK).set(CLOCK_KEY, encodeRow([latest], cursor));
   }
 
   #put(timer: Timer, now: number, dueAt: number): void {
     const { error, failures, id, input, name, origin, startedAt } = timer;
-    const row = [name, input, failures, error, startedAt, dueAt - now] as const;
-    this.#set(TIMERS, [dueAt, id], origin ? [...row, origin] : row);
+    const row = [name, input, failures, error, startedAt, dueAt - now];
+    this.#set(TIMERS, [dueAt, id], encodeRow(row, origin));
     const clock = this.#transaction.rows(CLOCK).get(CLOCK_KEY);
-    const [latest, ...cursor] = clock as Clock ?? [0];
+    const { latest, cursor } = decodeClock(clock ?? [0]);
     // The margin saves most timers this write.
-    if (now > latest) this.setClock([now + SKEW_MS, ...cursor]);
+    if (now > latest) this.setClock({ latest: now + SKEW_MS, cursor });
   }
 
   /** Returns `NaN` for an invalid id. */

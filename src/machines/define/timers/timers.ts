@@ -80,7 +80,7 @@ export type Settlement = z.infer<typeof SETTLEMENT>;
 
 /** Returns how many attempts a crash may have cut short before `term`. */
 export function countCrashes(
-  [count, last, excuse]: Attempts,
+  { count, term: last, excuse }: Attempts,
   term: Term,
 ): number {
   return count > 0 && (last >= term || excuse) ? count - 1 : count;
@@ -149,21 +149,20 @@ export class Timers {
   recordAttempt(id: string, term: Term): void {
     const timer = this.#findDue(id);
     const attempts = timer?.attempts ?? NO_ATTEMPTS;
-    const [, lastTerm] = attempts;
-    if (timer === undefined || lastTerm === term) return;
+    if (timer === undefined || attempts.term === term) return;
     const isTask = this.#names.tasks.has(timer.name);
     // A command is checked when it fires, but a task has no later request.
     if (isTask && this.#holdBack(timer)) return;
     const crashes = countCrashes(attempts, term);
     if (crashes < MAX_ATTEMPTS) {
-      return this.#table.setAttempts(id, [crashes + 1, term]);
+      return this.#table.setAttempts(id, { count: crashes + 1, term });
     }
     const reason = "it has blocked or crashed several leaders in a row";
     // A task's attempt number is its failures plus its attempts, and must not repeat.
     const failed = fail(timer, Number(isTask), reason);
-    this.#blame(failed, isTask ? afterTaskCrash : afterCrash, lastTerm);
+    this.#blame(failed, isTask ? afterTaskCrash : afterCrash, attempts.term);
     // The retry gets a single attempt.
-    this.#table.setAttempts(id, [MAX_ATTEMPTS - 1, 0]);
+    this.#table.setAttempts(id, { count: MAX_ATTEMPTS - 1, term: 0 });
   }
 
   /**
@@ -177,19 +176,19 @@ export class Timers {
   ): void {
     const timer = this.#table.find(id);
     if (timer === undefined) return;
-    const [count, attemptTerm] = timer.attempts ?? NO_ATTEMPTS;
+    const { count, term: attemptTerm } = timer.attempts ?? NO_ATTEMPTS;
     if (attemptTerm !== term || timer.failures + count !== attempt) return;
-    if (excuse) return this.#table.setAttempts(id, [count, term, excuse]);
+    if (excuse) return this.#table.setAttempts(id, { count, term, excuse });
     if (error === undefined) {
       const { report } = this.#names.tasks.get(timer.name) ?? {};
       this.#finish(timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
       const origin = fault === "report" ? { wasInvalid: true } : undefined;
-      const now = this.#now;
-      this.#table.add([now, now], [term, callId, 0], report, input, origin);
+      const times = { now: this.#now, dueAt: this.#now };
+      this.#table.add(times, [term, callId, 0], report, input, origin);
     } else if (fault === "input") {
-      this.#defer({ ...timer, attempts: [count - 1, 0], error });
+      this.#defer({ ...timer, attempts: { count: count - 1, term: 0 }, error });
     } else if (fault === "result") {
       // Each retry would repeat the outside call in vain.
       this.#setAside(fail(timer, count, error), afterTaskCrash);
@@ -205,7 +204,7 @@ export class Timers {
   retry(id: string): boolean {
     const timer = this.#table.find(id);
     if (timer?.error === undefined) return false;
-    const [, pausedUntil] = this.#table.getBreaker(timer.name);
+    const { pausedUntil } = this.#table.getBreaker(timer.name);
     // A strike lets the timer run although its command is paused.
     const strikes = timer.strikes || Number(this.#now < pausedUntil);
     this.#table.reschedule({ ...timer, strikes }, this.#now, this.#now);
@@ -228,7 +227,7 @@ export class Timers {
       this.#table.move({ ...timer, strikes: undefined }, now, deadline);
       return true;
     }
-    const [, pausedUntil] = this.#table.getBreaker(timer.name);
+    const { pausedUntil } = this.#table.getBreaker(timer.name);
     if (now >= pausedUntil || timer.strikes) return false;
     // A successful retry of a culprit may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
@@ -239,9 +238,9 @@ export class Timers {
 
   /** Removes a timer that has succeeded, and resets the backoff of its breaker. */
   #finish({ id, name }: Timer): void {
-    const [culprits] = this.#table.getBreaker(name);
-    if (culprits >= MAX_CULPRITS) {
-      this.#table.setBreaker(name, [MAX_CULPRITS - 1, 0, ""]);
+    if (this.#table.getBreaker(name).culprits >= MAX_CULPRITS) {
+      const culprits = MAX_CULPRITS - 1;
+      this.#table.setBreaker(name, { culprits, pausedUntil: 0, reason: "" });
     }
     this.#table.remove(id);
   }
@@ -271,11 +270,13 @@ export class Timers {
     this.#setAside(timer, backoff);
     // If retries counted, a few bad timers would pause the others forever.
     if (strikes) return;
-    const [known, until, , lastCrash] = this.#table.getBreaker(name);
+    const old = this.#table.getBreaker(name);
     // A crash has one culprit at most, however many tasks it has interrupted.
-    if (this.#now < until || crash === lastCrash) return;
-    const excess = known + 1 - MAX_CULPRITS;
+    if (this.#now < old.pausedUntil || crash === old.lastCrash) return;
+    const culprits = old.culprits + 1;
+    const excess = culprits - MAX_CULPRITS;
     const pausedUntil = excess < 0 ? 0 : this.#now + backoff(excess);
-    this.#table.setBreaker(name, [known + 1, pausedUntil, error, crash]);
+    const breaker = { culprits, pausedUntil, reason: error, lastCrash: crash };
+    this.#table.setBreaker(name, breaker);
   }
 }

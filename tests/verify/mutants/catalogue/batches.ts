@@ -149,8 +149,11 @@ export const BATCH_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `if (write.length === 3) return true;`,
-      replace: ``,
+      find:
+        `if (write.type === "deleteRange" || write.type === "rename") return true;
+    const { table, key } = write;`,
+      replace: `const { table } = write;
+    const key = "key" in write ? write.key : "from" in write ? write.from : write.to;`,
     }],
   },
   {
@@ -160,9 +163,8 @@ export const BATCH_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: STAGED,
-      find: `if (write.length === 2) return undefined;`,
-      replace:
-        `if (write.length === 2) return this.#base(name).get(name, key);`,
+      find: `? write : undefined;`,
+      replace: `? write : this.#base(name).get(name, key);`,
     }],
   },
   {

@@ -17,7 +17,7 @@ export const QUOTAS: readonly Mutant[] = [
     tests: QUOTA_TESTS,
     patches: [{
       file: "src/machines/define/store/store.ts",
-      find: `tree.measureRange(key, to)`,
+      find: `tree.measureRange(from, to)`,
       replace: `0`,
     }],
   },
@@ -127,7 +127,7 @@ export const QUOTAS: readonly Mutant[] = [
     tests: LIVES,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
-      find: `bytes -= tree.measureRange(key, to);`,
+      find: `bytes -= tree.measureRange(from, to);`,
       replace: ``,
     }],
   },

@@ -224,7 +224,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/cli/index_pages_test.ts"],
     patches: [{
       file: "src/machines/define/browse.ts",
-      find: `[last] = entry;`,
+      find: `last = position;`,
       replace: `last = key;`,
     }],
   },

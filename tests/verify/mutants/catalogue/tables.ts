@@ -129,7 +129,7 @@ export const TABLES: readonly Mutant[] = [
     tests: MODEL_TESTS,
     patches: [{
       file: `${DEFINE}/store/store.ts`,
-      find: `tree.hashRange(key, to)`,
+      find: `tree.hashRange(from, to)`,
       replace: `0`,
     }],
   },
@@ -268,9 +268,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CHECK_TESTS,
     patches: [{
       file: `${DEFINE}/releases/release_check.ts`,
-      find:
-        `if (write.length === 4 && needsCheck) this.#written.push([table, key]);`,
-      replace: `void [key, needsCheck];`,
+      find: `this.#written.push({ table, key: write.key });`,
+      replace: ``,
     }],
   },
   {
@@ -280,8 +279,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CHECK_TESTS,
     patches: [{
       file: `${DEFINE}/releases/findings.ts`,
-      find: `write.length === 4 ? [table, key] : write`,
-      replace: `write.length === 4 ? [table, key && "", "u"] : write`,
+      find: `{ ...write, type: "delete" }`,
+      replace: `{ type: "deleteRange", table, from: "", to: "u" }`,
     }],
   },
   {

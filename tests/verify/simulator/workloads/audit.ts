@@ -12,13 +12,14 @@ import type {
 } from "../../../../src/contracts/named_calls.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
-import { FIRE, parseEffect } from "../../../../src/machines/define/calls.ts";
-import { TableMachine } from "../../../../src/machines/define/machine.ts";
 import {
-  FIELDS,
-  META,
-  type Write,
-} from "../../../../src/machines/define/store/store.ts";
+  encodeEffect,
+  FIRE,
+  parseEffect,
+} from "../../../../src/machines/define/calls.ts";
+import { TableMachine } from "../../../../src/machines/define/machine.ts";
+import { FIELDS, META } from "../../../../src/machines/define/store/store.ts";
+import type { Write } from "../../../../src/machines/define/store/writes.ts";
 import { isUnfit } from "../../../../src/rsm/versions.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
@@ -116,7 +117,7 @@ export class EffectAudit implements HandlerAudit {
   applies({ command, ...entry }: CommittedCommand<unknown>): void {
     const execution = this.#handlers.parts.executions.at(entry);
     if (execution === undefined) return;
-    const [reply, writes] = parseEffect(command);
+    const { reply, writes } = parseEffect(command);
     const requests = execution.batch?.calls ?? [execution.request];
     const calls = splitReply(execution, reply)
       .map((outcome, at) => [Object(requests[at]), Object(outcome)] as const);
@@ -136,7 +137,7 @@ export class EffectAudit implements HandlerAudit {
     const { overheadBytes = 0, leader } = unverified.get(execution) ??
       {};
     // An upgrade may store initial values that only the leader's process knows.
-    const tables = parseEffect(effect)[1].map(([table]) => table);
+    const tables = parseEffect(effect).writes.map(({ table }) => table);
     const isUpgrade = tables.includes(META) && tables.includes(FIELDS);
     if (isUpgrade && leader !== this.#handlers) return;
     if (!unverified.delete(execution)) return;
@@ -145,7 +146,7 @@ export class EffectAudit implements HandlerAudit {
       now: () => execution.now,
       random: seededRandom(execution.seed),
     });
-    const outcomes = splitReply(execution, parseEffect(effect)[0]);
+    const outcomes = splitReply(execution, parseEffect(effect).reply);
     checkQuota(this.#own, execution.quota, { effect, outcomes }, world.marks);
     // A leader counts the overhead of its applied state, which may be behind.
     const lag = this.#own.overheadBytes - overheadBytes;
@@ -157,10 +158,13 @@ export class EffectAudit implements HandlerAudit {
     this.quota = undefined;
     if (execution.batch !== undefined) {
       // The load is a measurement of the leader's time, which does not repeat.
-      const { load } = parseEffect(effect)[0] as BatchReply;
-      const [reply, ...changes] = parseEffect(expected);
+      const { load } = parseEffect(effect).reply as BatchReply;
+      const { reply, ...changes } = parseEffect(expected);
       const value = splitReply(execution, reply);
-      expected = [load === undefined ? { value } : { value, load }, ...changes];
+      expected = encodeEffect({
+        reply: load === undefined ? { value } : { value, load },
+        ...changes,
+      });
     }
     world.marks.hit("effectRepeated");
     if (isSame(expected, effect)) return;

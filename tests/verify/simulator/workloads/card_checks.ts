@@ -9,10 +9,8 @@ import type { Subscriber } from "../../../../src/contracts/named_calls.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
 import type { TableMachine } from "../../../../src/machines/define/machine.ts";
 import { decodeKey } from "../../../../src/machines/define/store/keys.ts";
-import {
-  META,
-  type Write,
-} from "../../../../src/machines/define/store/store.ts";
+import { META } from "../../../../src/machines/define/store/store.ts";
+import type { Write } from "../../../../src/machines/define/store/writes.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { Handlers } from "../../../../src/simulator/world/handlers.ts";
@@ -83,7 +81,7 @@ export class CardHistory {
       if (!Object(input).isCareful) continue;
       fail("invariant", `Entry ${index} refuses a duplicate, but makes none`);
     }
-    const own = writes.filter(([table]) => CARD_TABLES.includes(table));
+    const own = writes.filter(({ table }) => CARD_TABLES.includes(table));
     if (own.length === 0) return;
     for (const write of own) this.#write(write);
     const rows = [...this.#rows].sort(([one], [other]) => one < other ? -1 : 1)
@@ -100,17 +98,17 @@ export class CardHistory {
   }
 
   #write(write: Write): void {
-    const [, key] = write;
-    if (write.length === 2) this.#rows.delete(key);
-    else if (write.length === 4) {
-      const card = decodeOwnCbor(write[3].slice()) as Card;
-      const unit = write[2] > 1 ? CENTS : 1;
+    if (write.type === "delete") this.#rows.delete(write.key);
+    else if (write.type === "put") {
+      const { key, revision, value } = write;
+      const card = decodeOwnCbor(value.slice()) as Card;
+      const unit = revision > 1 ? CENTS : 1;
       this.#rows.set(key, [decodeKey(key) as CardKey, inUnits(card, unit)]);
-    } else if (write[2] === true) {
+    } else if (write.type === "rename") {
       if (this.#rows.size > 0) this.#marks.hit("indexedTableRenamed");
     } else {
       for (const other of this.#rows.keys()) {
-        if (other < key || other >= write[2]) continue;
+        if (other < write.from || other >= write.to) continue;
         this.#rows.delete(other);
         this.#marks.hit("indexRangeDeleted");
       }
@@ -141,7 +139,7 @@ export class CardAudit {
   /** @param writes Those of the last effect, or `undefined` after a restore. */
   check(writes: readonly Write[] | undefined): void {
     const isAffected = writes
-      ?.some(([table]) => table === META || CARD_TABLES.includes(table));
+      ?.some(({ table }) => table === META || CARD_TABLES.includes(table));
     if (isAffected === false) return;
     const { machine, release, versions } = this.#handlers;
     const rows = (machine as unknown as TableMachine).inspect((state) => {

@@ -37,7 +37,7 @@ export function checkQuota(
       `A machine counts ${counted} bytes, but its rows have ${bytes}`,
     );
   }
-  const [, writes, events] = parseEffect(effect);
+  const { writes, events } = parseEffect(effect);
   if (bytes >= quota && writes.length > 0) marks.hit("fullStoreWritten");
   const refused = outcomes.filter(({ declined }) => declined === "storeFull");
   if (refused.length === 0) return;

@@ -20,7 +20,7 @@ import { REPAIR } from "../../../../src/machines/define/calls.ts";
 import { computeEtag } from "../../../../src/machines/define/releases/repair.ts";
 import { ALL, decodeKey } from "../../../../src/machines/define/store/keys.ts";
 import {
-  type TimerRow,
+  decodeTimer,
   TIMERS,
 } from "../../../../src/machines/define/timers/timer_table.ts";
 import { Connections } from "../../../../src/simulator/workloads/connections.ts";
@@ -56,11 +56,11 @@ export function startRepairs(
     const { name: table } = random.pick(ask<TableSize[]>(LIST_TABLES));
     const { rows } = ask<StoredPage>(SCAN_TABLE, { table, ...ALL, limit: 4 });
     if (rows.length === 0) return undefined;
-    const [sortKey, row] = random.pick(rows);
+    const { key: sortKey, row } = random.pick(rows);
     const key = decodeKey(sortKey);
     const value = decodeOwnCbor(row.value);
     if (table === TIMERS) {
-      const action = spareTimers.includes((value as TimerRow)[0])
+      const action = spareTimers.includes(decodeTimer(value).name)
         ? "cancel"
         : "retry";
       return { action, id: [key].flat()[1] };

@@ -9,6 +9,7 @@ import type { Term } from "../../../../src/core/types.ts";
 import { FIRE, REPAIR, SETTLE } from "../../../../src/machines/define/calls.ts";
 import { decodeKey } from "../../../../src/machines/define/store/keys.ts";
 import {
+  decodeTimer,
   type TimerRow,
   TIMERS,
 } from "../../../../src/machines/define/timers/timer_table.ts";
@@ -54,26 +55,28 @@ export class TaskChecks {
   record(effect: LoggedEffect): void {
     const removed = new Set<string>();
     const written = new Map<string, TimerRow>();
-    for (const [table, key, , value] of effect.writes) {
-      if (table === "$setAside" && value !== undefined) {
+    for (const write of effect.writes) {
+      if (!("key" in write)) continue;
+      const { table, key, type } = write;
+      if (table === "$setAside" && type === "put") {
         const [name] = decodeKey(key) as [string];
         if (name in TASKS) this.#marks.hit("taskSetAside");
       }
       if (table !== TIMERS) continue;
       const [, id] = decodeKey(key) as [number, string];
-      if (value === undefined) removed.add(id);
-      else written.set(id, decodeOwnCbor(value.slice()) as TimerRow);
+      if (type === "delete") removed.add(id);
+      else written.set(id, decodeTimer(decodeOwnCbor(write.value.slice())));
     }
     for (const [{ input, name }] of effect.calls) {
       const isExcuse = name === SETTLE && effect.writes.length > 0 &&
-        effect.writes.every(([table]) => table === "$attempts");
+        effect.writes.every(({ table }) => table === "$attempts");
       if (!isExcuse) continue;
       const { attempt, id } = input as Settlement;
       this.#pending.get(id)?.excused.add(attempt);
     }
     for (const [id, timer] of written) {
       if (!this.#pending.has(id)) this.#added(id, timer);
-      else if (timer[0] === "sent" && timer[2] > 0) {
+      else if (timer.name === "sent" && timer.failures > 0) {
         this.#marks.hit("taskReportRetried");
       }
     }
@@ -112,7 +115,7 @@ export class TaskChecks {
     return task;
   }
 
-  #added(id: string, [name, input]: TimerRow): void {
+  #added(id: string, { name, input }: TimerRow): void {
     if (name === "sent") return this.#reported(id, input as Receipt);
     if (!(name in TASKS)) return;
     const task: Task = {

@@ -60,7 +60,7 @@ function withCallers(
           const effect = inner.execute(request, entry);
           const { input, name } = parseCall(request);
           assertEquals(name, BATCH);
-          const { length } = parseEffect(effect)[0].value as unknown[];
+          const { length } = parseEffect(effect).reply.value as unknown[];
           round.batchCount++;
           round.isCut ||= length < decodeBatch(input).calls.length;
           return effect;

@@ -29,7 +29,7 @@ const MIGRATED = { ...GOOD, host: "good.example" };
 /** Returns the repair that sets the first row of a table. */
 function setFirst(leader: Leader, value: unknown, table = "links") {
   const page = leader.ask(SCAN_TABLE, { table, ...ALL, limit: 1 });
-  const [key, row] = present((page as StoredPage).rows[0]);
+  const { key, row } = present((page as StoredPage).rows[0]);
   const etag = computeEtag(row);
   return { action: "set", table, key: decodeKey(key), etag, value };
 }
