@@ -100,7 +100,8 @@ export class Operations {
     this.#isPurging = shareOperation(view, "purging", {
       input: z.null(),
       output: z.boolean(),
-      run: ({ group }) => [...this.#purges].some((it) => it.group === group),
+      run: ({ group }) =>
+        [...this.#purges].some((purge) => purge.group === group),
     });
   }
 
@@ -116,7 +117,7 @@ export class Operations {
   async changeMembers(group: number, change: ChangeBody): Promise<ChangedBody> {
     const { catalog, first } = this.#view;
     const own = this.#view.get(group);
-    if (catalog?.list().some((it) => it.group === own.group)) {
+    if (catalog?.list().some((entry) => entry.group === own.group)) {
       throw new HttpError(
         409,
         "notFirstGroup",

@@ -313,8 +313,8 @@ class Schedule {
       const store = await openStore(to);
       const schedule = `${source.scope}${everyMs}x${keep}`;
       const names = await unlessAborted(store.list(), signal);
-      const stored = parseBackupNames(names).filter((it) =>
-        it.historyId === historyId && it.schedule === schedule
+      const stored = parseBackupNames(names).filter((backup) =>
+        backup.historyId === historyId && backup.schedule === schedule
       );
       const nowMs = clock.wallNow();
       // After a restart, only the destination knows of earlier backups.
@@ -345,7 +345,9 @@ class Schedule {
       let undeleted: Problem | undefined;
       // Never delete a backup with a later time or index: either a clock was
       // wrong, or all disks were rolled back.
-      const older = stored.filter((it) => it.atMs < nowMs && it.index <= index);
+      const older = stored.filter((backup) =>
+        backup.atMs < nowMs && backup.index <= index
+      );
       for (const old of older.slice(keep - 1)) {
         await unlessAborted(store.delete(old.name), signal).catch((error) => {
           signal.throwIfAborted();

@@ -52,7 +52,9 @@ export class GroupSteps {
 
   /** The names with a step that is still worth waiting for. */
   get busyNames(): Set<string | undefined> {
-    const busy = [...this.all.values()].filter((it) => it.state !== "overdue");
+    const busy = [...this.all.values()].filter((step) =>
+      step.state !== "overdue"
+    );
     return new Set(busy.map(({ name }) => name));
   }
 

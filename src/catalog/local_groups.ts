@@ -203,7 +203,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   findDependent(): string | GroupId | undefined {
     for (const [group, { member, name }] of this.#running) {
       const { lastIndex, stopped } = member.status();
-      const isListed = this.#overview?.groups.some((it) => it.group === group);
+      const isListed = this.#overview?.groups.some((entry) =>
+        entry.group === group
+      );
       // A member that was merely shut down votes again when its host restarts.
       const canVote = stopped === null || stopped.code === "stopped";
       // A member with an empty log cannot have been promoted to voter.

@@ -48,9 +48,9 @@ export async function showData(call: Call): Promise<ExitCode> {
   if (call.form === "json") {
     call.io.out(tables.map((table) => JSON.stringify(table)));
   } else {
-    const rows = tables.map((it) => ({
-      ...it,
-      size: it.bytes === undefined ? undefined : formatBytes(it.bytes),
+    const rows = tables.map((table) => ({
+      ...table,
+      size: table.bytes === undefined ? undefined : formatBytes(table.bytes),
     }));
     const extra = (["size", "indexes"] as const)
       .filter((column) => rows.some((row) => row[column]));
@@ -117,8 +117,8 @@ async function openReader(call: Call): Promise<TableReader> {
     return {
       list: async () => (await call.servers.read("/data", tablesSchema)).tables,
       page(query) {
-        const given = Object.entries(query).flatMap(([name, it]) =>
-          it === undefined ? [] : [[name, `${it}`]]
+        const given = Object.entries(query).flatMap(([name, value]) =>
+          value === undefined ? [] : [[name, `${value}`]]
         );
         const path = `/data/rows?${new URLSearchParams(given)}`;
         return call.servers.read(path, pageSchema);

@@ -228,12 +228,12 @@ function collectFlags(
 ): ParsedCommand["given"] {
   const given: [name: string, value: string][] = [];
   const flags = Object.values(commands).flatMap(({ flags }) => flags);
-  for (const flag of new Map(flags.map((it) => [it.name, it])).values()) {
+  for (const flag of new Map(flags.map((flag) => [flag.name, flag])).values()) {
     const switches = flag.value === undefined ? ["true", "false"] : [];
     const spellings = [
       [toOption(flag), "true"] as const,
-      ...switches.map((it) =>
-        [new Option(`--${flag.name}=${it}`), it] as const
+      ...switches.map((value) =>
+        [new Option(`--${flag.name}=${value}`), value] as const
       ),
     ];
     for (const [option, implied] of spellings) {

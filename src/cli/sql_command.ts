@@ -53,7 +53,7 @@ async function prompt(call: Call, input: Readable): Promise<ExitCode> {
     } else text += `${line}\n`;
     const state = classify(text);
     if (state === "complete") {
-      await send(call, text).catch((it) => io.err(messageOf(it)));
+      await send(call, text).catch((error) => io.err(messageOf(error)));
     }
     if (state === "complete" || state === "empty") text = "";
     await io.written();
@@ -75,7 +75,7 @@ function classify(text: string) {
     // Whatever follows a malformed or unsupported BEGIN must fail with it.
     else if (!/\btrigger\b/i.test(tokens.slice(1, 3).join(" "))) {
       isOpen ||= /^start$/i.test(tokens[0] ?? "") ||
-        tokens.some((it) => /^(?:begin|savepoint)$/i.test(it));
+        tokens.some((token) => /^(?:begin|savepoint)$/i.test(token));
     }
     state = "complete";
   }
@@ -99,7 +99,9 @@ async function send(
     for (const { columns, rows } of results) {
       io.out(
         formatTable(
-          [columns, ...rows].map((row) => row.map((it) => formatCell("", it))),
+          [columns, ...rows].map((row) =>
+            row.map((cell) => formatCell("", cell))
+          ),
         ),
       );
     }

@@ -53,8 +53,8 @@ export function findLostHistory(
 ): string | undefined {
   const [own] = parseBackupNames([name]);
   return own &&
-    parseBackupNames(listNames()).find((it) =>
-      it.origin === own.origin && it.historyId !== own.historyId &&
-      it.atMs <= own.atMs && it.index > own.index
+    parseBackupNames(listNames()).find((backup) =>
+      backup.origin === own.origin && backup.historyId !== own.historyId &&
+      backup.atMs <= own.atMs && backup.index > own.index
     )?.name;
 }

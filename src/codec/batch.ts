@@ -80,7 +80,9 @@ export function encodeBatch(
   { calls, isChained, sender, sequence }: Batch<Uint8Array>,
 ): NamedCall {
   let at = 2;
-  const bytes = new Uint8Array(calls.reduce((sum, it) => sum + it.length, at));
+  const bytes = new Uint8Array(
+    calls.reduce((sum, call) => sum + call.length, at),
+  );
   bytes.set([ARRAY_HEAD, calls.length]);
   for (const call of calls) {
     bytes.set(call, at);
@@ -101,6 +103,13 @@ export function decodeBatch(input: unknown): Batch<unknown> {
     Number.isSafeInteger(sender) && Number.isSafeInteger(sequence) &&
     typeof isChained === "boolean" && Array.isArray(items) &&
     items.length <= MAX_BATCH_CALLS
-  ) return { sender, sequence, isChained, calls: items.map((it) => it?.[0]) };
+  ) {
+    return {
+      sender,
+      sequence,
+      isChained,
+      calls: items.map((item) => item?.[0]),
+    };
+  }
   throw new RaftError("invalidCommand", "Cannot run a batch: it is malformed");
 }

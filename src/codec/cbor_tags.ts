@@ -26,7 +26,7 @@ export function addPrivateTags(addExtension: (extension: never) => void): void {
     addExtension({ tag, decode } as never);
   add(RAW_TEXT_TAG, rawText);
   add(LONG_BIGINT_TAG, longBigint);
-  add(NULL_PROTOTYPE_TAG, (it) => Object.setPrototypeOf(it, null));
+  add(NULL_PROTOTYPE_TAG, (object) => Object.setPrototypeOf(object, null));
 }
 
 /** Decodes a sign byte, followed by the content of a standard bigint. */

@@ -97,7 +97,7 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
   if (typeof json !== "object" || json === null) return json;
   if (depth >= limits.depth) throw tooDeepError(depth);
   if (Array.isArray(json)) {
-    return json.map((it) => revive(it, depth + 1, limits));
+    return json.map((item) => revive(item, depth + 1, limits));
   }
   const value: Record<string, unknown> = {};
   const entries = Object.entries(json);
@@ -123,7 +123,7 @@ function parseTag(tag: string, content: unknown, limits: Limits): unknown {
     }
     limits.keys = Math.sqrt(limits.keys ** 2 - content.length ** 2);
     if (tag === "$set") return new Set(content);
-    const isPair = (it: unknown) => Array.isArray(it) && it.length === 2;
+    const isPair = (item: unknown) => Array.isArray(item) && item.length === 2;
     if (tag === "$map" && content.every(isPair)) return new Map(content);
   } else if (typeof content === "string") {
     if (tag === "$bigint" && limits.bigint.test(content)) {

@@ -86,7 +86,7 @@ function copyMessage(message: Envelope["message"]): Envelope["message"] {
     case "propose":
       return {
         ...message,
-        commands: message.commands.map((it) => new Uint8Array(it)),
+        commands: message.commands.map((command) => new Uint8Array(command)),
       };
     case "installSnapshot":
       return structuredClone(message);

@@ -104,8 +104,10 @@ export function combineMetrics(
       const other = second.startWrite?.(group) ?? null;
       if (one === null || other === null) return one ?? other;
       return {
-        reached: (stage) => [one, other].forEach((it) => it.reached(stage)),
-        ended: (error) => [one, other].forEach((it) => it.ended(error)),
+        reached: (stage) =>
+          [one, other].forEach((observer) => observer.reached(stage)),
+        ended: (error) =>
+          [one, other].forEach((observer) => observer.ended(error)),
       };
     },
   };

@@ -245,7 +245,9 @@ function dataLimit(
 
 /** Returns the members whose address has changed. */
 export function movedBetween(before: ConfState, after: ConfState): MemberId[] {
-  const places = new Map(before.addresses.map((it) => [it.id, it.address]));
+  const places = new Map(
+    before.addresses.map((member) => [member.id, member.address]),
+  );
   return after.addresses
     .filter(({ id, address }) => (places.get(id) ?? address) !== address)
     .map(({ id }) => id);

@@ -159,7 +159,9 @@ export class MemberObject<Group> extends DurableObject
   async #start(transport: WebSocketTransport): Promise<AnyGroup> {
     const { id, storage } = this.#state;
     const { machine, member, objectAt, objects, registry } = this.#settings;
-    const address = objects.find((it) => `${objectAt(it)?.id}` === `${id}`);
+    const address = objects.find((object) =>
+      `${objectAt(object)?.id}` === `${id}`
+    );
     await this.#alarm;
     const start = (changes: Settings["member"] = {}) =>
       startCustomMember({
@@ -188,7 +190,7 @@ export class MemberObject<Group> extends DurableObject
       this.#state,
       address,
       (registered) => {
-        const isListed = registered.every((it) => objects.includes(it));
+        const isListed = registered.every((object) => objects.includes(object));
         const members = [...new Set([...objects, ...registered])];
         return start(isListed ? {} : { members, join: true });
       },
@@ -224,8 +226,8 @@ export class MemberObject<Group> extends DurableObject
     const { objectAt, objects } = this.#settings;
     const known = member.status().members.map(({ address }) => address);
     await Promise.all(
-      objects.filter((it) => !known.includes(it)).map((it) =>
-        objectAt(it)?.stub().balsaWake()
+      objects.filter((object) => !known.includes(object)).map((object) =>
+        objectAt(object)?.stub().balsaWake()
       ),
     );
   }

@@ -102,16 +102,19 @@ const GROUP = z.strictObject(
     ...COMMON,
     members: z.array(
       z.string().check(
-        z.refine((it) => OBJECT_NAME.test(it) || SOCKET_URL.test(it), {
-          error: `a wss:// URL, or one of ${
-            HINTS.join(", ")
-          } with an optional number, as in "weur-2"`,
-        }),
+        z.refine(
+          (member) => OBJECT_NAME.test(member) || SOCKET_URL.test(member),
+          {
+            error: `a wss:// URL, or one of ${
+              HINTS.join(", ")
+            } with an optional number, as in "weur-2"`,
+          },
+        ),
       ),
     ).check(
       z.refine(
         (all) =>
-          all.some((it) => OBJECT_NAME.test(it)) &&
+          all.some((member) => OBJECT_NAME.test(member)) &&
           new Set(all).size === all.length,
         {
           error:
@@ -120,7 +123,7 @@ const GROUP = z.strictObject(
       ),
     ),
     machine: z.custom<AnyGroupOptions["machine"]>(
-      (it) => typeof it === "function",
+      (value) => typeof value === "function",
       {
         error:
           "a function that creates one, because each object needs its own machine",
@@ -157,7 +160,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     GROUP,
     options,
   );
-  const server = members.find((it) => SOCKET_URL.test(it));
+  const server = members.find((member) => SOCKET_URL.test(member));
   if (server !== undefined && url === undefined) {
     throw new TypeError(
       `${action}: url is missing, expected the URL at which ${server} reaches this Worker`,
@@ -170,7 +173,9 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
   // Send fewer heartbeats, because each message is billed.
   const tuning = { heartbeatTicks: 2, ...withoutUndefined(options.tuning) };
   return {
-    objects: members.filter((it) => OBJECT_NAME.test(it)).map(addressOf),
+    objects: members.filter((member) => OBJECT_NAME.test(member)).map(
+      addressOf,
+    ),
     member: {
       ...withDefaults({ ...options, tuning }, action),
       members: members.map(addressOf),
@@ -205,9 +210,12 @@ export function witnessSettings(
     options,
   );
   const { members } = options;
-  const [own, ...others] = members.filter((it) => typeof it !== "string")
-    .filter((it) =>
-      it.role === "witness" && it.address === (address ?? it.address)
+  const [own, ...others] = members.filter((member) =>
+    typeof member !== "string"
+  )
+    .filter((member) =>
+      member.role === "witness" &&
+      member.address === (address ?? member.address)
     );
   if (own === undefined || others.length > 0) {
     throw new RangeError(
@@ -332,8 +340,8 @@ function withDefaults(
 
 /** An explicit `undefined` must not fall back to the server default. */
 function withoutUndefined<T extends object>(options: T | undefined): T {
-  const given = Object.entries(options ?? {}).filter(([, it]) =>
-    it !== undefined
+  const given = Object.entries(options ?? {}).filter(([, value]) =>
+    value !== undefined
   );
   return Object.fromEntries(given) as T;
 }

@@ -149,7 +149,7 @@ function defineMembers<Env, Group>(
       const { pathname } = new URL(request.url);
       // An object that is no longer listed may still be a member.
       const object = objectAt(
-        objects.find((it) => new URL(it).pathname === pathname) ??
+        objects.find((address) => new URL(address).pathname === pathname) ??
           pathname,
       );
       if (secrets === undefined || object === undefined) {

@@ -314,7 +314,8 @@ class Autopilot {
     // too.
     const learner = managed.find(({ id, matchIndex }) =>
       gone.includes(id) && !conf.voters.includes(id) &&
-      ((matchIndex ?? 0) > 0 || conf.storageIds.some((it) => it.id === id))
+      ((matchIndex ?? 0) > 0 ||
+        conf.storageIds.some((owner) => owner.id === id))
     )?.id;
     const standby = managed.find(({ id, role }) =>
       role === "learner" &&

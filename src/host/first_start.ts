@@ -86,7 +86,8 @@ export function identify(
       `Cannot start a group: \`members\` lacks this host's address "${address}". Correct one of them, or set \`join\` to join through the listed hosts`,
     );
   }
-  const found = members?.find((it) => it.address === address)?.id ?? stored?.id;
+  const found = members?.find((member) => member.address === address)?.id ??
+    stored?.id;
   if (found !== undefined) return found;
   throw new RangeError(
     members === undefined
@@ -116,7 +117,9 @@ export function hostAddress(
       "Cannot start a host with the option `recovery.moved`: its storage has no groups",
     );
   }
-  const relevant = groups.filter((it) => address === undefined || !isBlank(it));
+  const relevant = groups.filter((group) =>
+    address === undefined || !isBlank(group)
+  );
   const known = relevant.flatMap((group) =>
     addressOf(newestConf(group).conf, group.id) ?? []
   );

@@ -55,7 +55,7 @@ export function startReloadable<T extends Stoppable>(
     : Promise.allSettled(stops).then(start);
   const own = { address, deployment, load: LOAD, started };
   Reflect.set(globalThis, STARTS, [
-    ...all.filter((it) => !isReplaced(it)),
+    ...all.filter((earlier) => !isReplaced(earlier)),
     own,
   ]);
   return started;

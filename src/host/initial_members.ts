@@ -46,5 +46,7 @@ export function withoutRoles(
 export function witnessesIn(
   members: readonly InitialMember[] | DnsMembers = [],
 ): InitialMember[] {
-  return "dns" in members ? [] : members.filter((it) => it.role === "witness");
+  return "dns" in members
+    ? []
+    : members.filter((member) => member.role === "witness");
 }

@@ -398,8 +398,8 @@ function checkRecovery(settings: Settings): void {
   }
   if (join) refuse("`join` is true, but the member starts a cluster");
   const isWitness = settings.machine === undefined ||
-    witnessesIn(resolveMembers(settings).seeds).some((it) =>
-      it.address === address
+    witnessesIn(resolveMembers(settings).seeds).some((witness) =>
+      witness.address === address
     );
   if (isWitness) {
     refuse(

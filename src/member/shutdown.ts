@@ -230,8 +230,8 @@ class Shutdown {
       await sleep(drainMs);
     }
     const closing = Promise.all(
-      [this.#closeServer(), this.#close()].map((it) =>
-        it.catch((error) =>
+      [this.#closeServer(), this.#close()].map((step) =>
+        step.catch((error) =>
           this.#report(`cannot close its server: ${messageOf(error)}`)
         )
       ),

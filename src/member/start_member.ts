@@ -110,7 +110,7 @@ export function addressIn(
   { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
 ): string | undefined {
   return address ??
-    resolveMembers({ id, members }).members?.find((it) => it.id === id)
+    resolveMembers({ id, members }).members?.find((member) => member.id === id)
       ?.address;
 }
 

@@ -107,9 +107,9 @@ function requireGroup(
   directory: string,
   group: GroupId,
 ): StoredGroup {
-  const stored = groups.find((it) => it.group === group);
+  const stored = groups.find((stored) => stored.group === group);
   if (stored !== undefined) return stored;
-  const ids = groups.map((it) => it.group).join(", ");
+  const ids = groups.map((stored) => stored.group).join(", ");
   throw new RangeError(
     `Cannot use group ${group} of "${directory}": it contains ${
       ids === "" ? "no group" : `only these groups: ${ids}`

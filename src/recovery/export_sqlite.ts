@@ -80,7 +80,7 @@ async function extract(
         progress?.(bytes);
       }
     });
-    const manifest = groups.find((it) => it.group === group);
+    const manifest = groups.find((entry) => entry.group === group);
     if (manifest === undefined) {
       throw new RangeError(
         `Cannot export "${backup}": it has no group ${group}`,

@@ -232,7 +232,7 @@ function createFill(
 ): NewDirectory["fill"] {
   return async (storage, storageId) => {
     for (const { group, ...forced } of plan.groups) {
-      const stored = log.opened.groups.find((it) => it.group === group);
+      const stored = log.opened.groups.find((entry) => entry.group === group);
       if (stored === undefined) continue;
       const closing = { ...forced, storageId, skip: plan.skipRevisions };
       const more = closingEntries(closing, stored);
@@ -259,14 +259,16 @@ async function copyHostRecords(
   { asGroup, groups }: ForcePlan,
   storage: Pick<Storage, "readGroup" | "write">,
 ): Promise<void> {
-  const stored = log.opened.groups.find((it) => it.group === TOMBSTONE_GROUP);
+  const stored = log.opened.groups.find((entry) =>
+    entry.group === TOMBSTONE_GROUP
+  );
   if (stored === undefined) return;
   for await (const entry of streamEntries(log.storage, stored)) {
     const record = parseHostRecord(entry);
     if (record === undefined) continue;
     if ("own" in record) await appendHostRecord(storage, record);
     if (!("divergence" in record)) continue;
-    if (!groups.some((it) => it.group === record.group)) continue;
+    if (!groups.some((forced) => forced.group === record.group)) continue;
     const group = asGroup ?? record.group;
     await appendHostRecord(storage, { ...record, group });
   }
@@ -289,7 +291,9 @@ async function planFor(
     // Tombstones are unnecessary, because the new deployment name keeps all old
     // members out.
     if (group === TOMBSTONE_GROUP) continue;
-    const times = options.groups.filter((it) => it.group === group).length;
+    const times = options.groups.filter((forced) =>
+      forced.group === group
+    ).length;
     if (times > 1) {
       throw new RangeError(
         `Cannot force a new cluster: group ${group} appears twice`,
@@ -308,7 +312,7 @@ async function planFor(
   if (asGroup !== undefined) requireRenamed(asGroup, options.groups);
   const groups: ForcedGroupPlan[] = [];
   for (const forced of options.groups) {
-    const found = stored.find((it) => it.group === forced.group);
+    const found = stored.find((entry) => entry.group === forced.group);
     if (found === undefined) {
       throw new RangeError(
         `Cannot force a new cluster: "${directory}" has no group ${forced.group}`,
@@ -352,7 +356,7 @@ async function planGroup(
 ): Promise<ForcedGroupPlan> {
   const { conf } = newestConf(stored);
   const seen = new Set([...usedMemberIds(conf), stored.id]);
-  let own = conf.addresses.find((it) => it.id === stored.id)?.address;
+  let own = conf.addresses.find((member) => member.id === stored.id)?.address;
   // The snapshot's configuration already covers all earlier ids.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
   for await (const entry of streamEntries(log.storage, stored, { from })) {

@@ -103,7 +103,7 @@ export class FrozenFileSystem implements WalFileSystem {
 
   list(path: string): readonly string[] {
     const names = new Set(
-      fs.readdirSync(path).filter((it) => !LOCK_NAME.test(it)),
+      fs.readdirSync(path).filter((name) => !LOCK_NAME.test(name)),
     );
     for (const file of this.#views.keys()) {
       if (dirname(file) === path) names.add(basename(file));

@@ -114,7 +114,7 @@ export async function inspect(directory: string): Promise<Inspection> {
       bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
       segments: files.filter(isSegment),
       snapshots: files.filter(isSnapshot),
-      others: files.filter((it) => !isSegment(it) && !isSnapshot(it)),
+      others: files.filter((file) => !isSegment(file) && !isSnapshot(file)),
       groups,
       repairs: log.opened.repairs,
     };
@@ -137,8 +137,8 @@ export function listDataFiles(directory: string): FileInspection[] {
 
 function pathsIn(folder: string): string[] {
   try {
-    return nodeFileSystem().list(folder).toSorted().map((it) =>
-      join(folder, it)
+    return nodeFileSystem().list(folder).toSorted().map((name) =>
+      join(folder, name)
     );
   } catch {
     return [];

@@ -127,7 +127,7 @@ export class RecoveringStorage extends WalStorage {
       await forceOnce(this.#options, forceNewCluster, deployment);
     }
     const opened = await super.open(identity);
-    if (opened.groups.some((it) => it.group === group)) return opened;
+    if (opened.groups.some((stored) => stored.group === group)) return opened;
     await this.close();
     throw new ToolError(
       `Cannot start from "${directory}": it has no data of group ${group}, expected a directory with this group, or an empty one for a restore`,

@@ -109,7 +109,7 @@ async function hostRecords(
   replay: LogReplay,
 ): Promise<GroupSource[]> {
   const group = TOMBSTONE_GROUP;
-  const replayed = replay.groups.find((it) => it.group === group);
+  const replayed = replay.groups.find((entry) => entry.group === group);
   const entries: Entry[] = [];
   let next = 1;
   for (const state of replayed?.fragments() ?? []) {
@@ -181,7 +181,9 @@ async function rebuild(
   const groups = replay.groups.flatMap((replayed): GroupSource[] => {
     const { group } = replayed;
     const id = replayed.id ?? findMemberId(traces.get(group), owner);
-    const file = snapshots.get(group)?.find((it) => it.state === "whole");
+    const file = snapshots.get(group)?.find((snapshot) =>
+      snapshot.state === "whole"
+    );
     const state = id === undefined
       ? undefined
       : replayed.finish(id, file?.meta);

@@ -61,16 +61,18 @@ export async function refuseIfBetterSurvivor(
     }
   }
   const membersOf = ({ group }: Survivor) =>
-    all.filter((it) => it.group === group);
+    all.filter((survivor) => survivor.group === group);
   const reasonFor = (survivor: Survivor) =>
     membersOf(survivor).map((other) => newerData(survivor, other))
       .find((reason) => reason !== undefined);
-  const reason = own.map(reasonFor).find((it) => it !== undefined);
+  const reason = own.map(reasonFor).find((reason) => reason !== undefined);
   const outdated = new Set(
-    all.filter((it) => it.isWitness || reasonFor(it) !== undefined)
-      .map((it) => it.directory),
+    all.filter((survivor) =>
+      survivor.isWitness || reasonFor(survivor) !== undefined
+    )
+      .map((survivor) => survivor.directory),
   );
-  const isAnyBest = all.some((it) => !outdated.has(it.directory));
+  const isAnyBest = all.some((survivor) => !outdated.has(survivor.directory));
   if (only === undefined && (reason === undefined || !isAnyBest)) {
     for (const survivor of own) refuseQuorum(membersOf(survivor));
   }
@@ -147,7 +149,7 @@ function refuseQuorum(group: readonly Survivor[]): void {
   );
   const { conf } = newest;
   const registered = new Map(
-    conf.storageIds.map((it) => [it.id, it.storageId]),
+    conf.storageIds.map((member) => [member.id, member.storageId]),
   );
   const usable = group.filter(({ storageId, id }) =>
     (registered.get(id) ?? storageId) === storageId
@@ -156,7 +158,7 @@ function refuseQuorum(group: readonly Survivor[]): void {
   // so even a quorum may be unable to elect a leader.
   const canWin = (candidate: Survivor) => {
     if (candidate.isWitness || !isVoter(conf, candidate.id)) return false;
-    const granting = usable.filter((it) => !isAhead(it, candidate));
+    const granting = usable.filter((voter) => !isAhead(voter, candidate));
     const ids = new Set(granting.map(({ id }) => id));
     const { voters, votersOutgoing } = conf;
     return jointVote(voters, votersOutgoing, (id) => ids.has(id)) === "won";

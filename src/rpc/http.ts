@@ -108,9 +108,11 @@ export async function readBody(
     if (results === undefined) return error ? { error } : {};
     if (results.length !== count || !Number.isSafeInteger(index)) return {};
     // JSON omits a value that is `undefined`.
-    const read = (it: Result | null) =>
+    const read = (result: Result | null) =>
       readResult(
-        !isCbor && isPlainObject(it) ? { value: undefined, ...it } : it,
+        !isCbor && isPlainObject(result)
+          ? { value: undefined, ...result }
+          : result,
       );
     return { ...body, results: results.map(read) };
   } catch {

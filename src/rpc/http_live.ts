@@ -119,7 +119,9 @@ export class LiveClient {
         });
       const key = mayShare && retry === "shared" && JSON.stringify(headers);
       let [connection] = [...this.#shared]
-        .find(([it, its]) => its === key && it.accepts(query)) ?? [];
+        .find(([shared, sharedKey]) =>
+          sharedKey === key && shared.accepts(query)
+        ) ?? [];
       if (connection === undefined) {
         const created = connection = new SharedStream(http, failover, headers);
         if (key) this.#shared.set(created, key);
@@ -235,7 +237,7 @@ class SharedStream {
         turn.isBusy = unanswered.size > 0;
         // So a query that has ended is served until the next ping at most.
         const isCurrent = sent.length === this.#queries.size &&
-          sent.every((it) => this.#queries.has(it));
+          sent.every((query) => this.#queries.has(query));
         if (!isCurrent) this.#onChange();
       }
     } finally {
@@ -243,7 +245,7 @@ class SharedStream {
     }
     // Only a new query shows that the headers are still current.
     return outdated.signal.aborted && !turn.signal.aborted &&
-      [...this.#queries.keys()].some((it) => !sent.includes(it));
+      [...this.#queries.keys()].some((query) => !sent.includes(query));
   }
 
   #receive(query: Query, { digest, result }: LiveMessage): void {

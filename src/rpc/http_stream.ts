@@ -107,7 +107,7 @@ async function* listen(
     }
     reader = response.body.getReader();
     const messages: EventSourceMessage[] = [];
-    const parser = createParser({ onEvent: (it) => messages.push(it) });
+    const parser = createParser({ onEvent: (event) => messages.push(event) });
     const decoder = new TextDecoder();
     for (;;) {
       const { done, value } = await inTime(reader.read());

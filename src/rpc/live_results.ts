@@ -38,7 +38,9 @@ export function streamResults(
   const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
   const admitted = new Map<number, NamedCall>();
-  admissions.forEach((it, at) => isAdmitted(it) && admitted.set(at, it));
+  admissions.forEach((admission, at) =>
+    isAdmitted(admission) && admitted.set(at, admission)
+  );
   const unanswered = new Set(admitted.keys());
   const encode = async (result: Result, at: number) => {
     const json = large.encode(
@@ -80,9 +82,9 @@ export function streamResults(
     // A read barrier for every ping would keep the group from quiescing.
     isCurrent: () => live.isCurrent,
     async send(write, signal) {
-      for (const [at, it] of admissions.entries()) {
-        if (it === null || isAdmitted(it)) continue;
-        await write([formatResult(at, `,"result":${encodeBody(it)}`)]);
+      for (const [at, admission] of admissions.entries()) {
+        if (admission === null || isAdmitted(admission)) continue;
+        await write([formatResult(at, `,"result":${encodeBody(admission)}`)]);
       }
       for await (const body of live.follow(admitted, signal, format)) {
         await write(body);

@@ -53,7 +53,10 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
   const [bodies, queries]: [object[], object[]] = [[], []];
   for (const [name, { schema, type }] of exposed) {
     if (type === "watch") continue;
-    const id = name.replace(/\W/g, (it) => `-${it.charCodeAt(0)}-`);
+    const id = name.replace(
+      /\W/g,
+      (character) => `-${character.charCodeAt(0)}-`,
+    );
     const $ref = `#/components/schemas/${id}`;
     // The references of a recursive schema start at its own root.
     schemas[id] = schema && JSON.parse(

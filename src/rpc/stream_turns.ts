@@ -108,7 +108,7 @@ async function lock(name: string, held: AbortSignal) {
     }
   });
   return async () =>
-    (await locks.query()).pending.some((it) => it.name.startsWith(name));
+    (await locks.query()).pending.some((lock) => lock.name.startsWith(name));
 }
 
 /**

@@ -418,5 +418,5 @@ function findPosition(
   sequence: number,
 ): number {
   if (sequence > (commands.at(-1)?.sequence ?? -1)) return commands.length;
-  return bisect(commands, (it) => it.sequence < sequence);
+  return bisect(commands, (command) => command.sequence < sequence);
 }

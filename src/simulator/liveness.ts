@@ -69,7 +69,7 @@ export async function runLiveness(
   for (const check of world.finalChecks) await check();
   await awaitDefinedMachines(world);
   for (const { changes } of groups) changes.check();
-  await until(world, () => !world.readers.some((it) => it.isDelayed), {
+  await until(world, () => !world.readers.some((reader) => reader.isDelayed), {
     describe: () => "a reader of the change feed never gets its turn",
   });
   for (const reader of world.readers) reader.check();

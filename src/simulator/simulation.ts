@@ -93,7 +93,10 @@ export class Simulation extends World {
     for (const host of this.hosts) host.start();
     for (const clients of this.clients) clients.start();
     for (const reader of this.readers) reader.start();
-    const faults = [this.#nemesis, ...this.#actors.map((it) => it.changer)];
+    const faults = [
+      this.#nemesis,
+      ...this.#actors.map((actor) => actor.changer),
+    ];
     for (const fault of faults) fault.start();
     await this.time.runUntil(ticks * clock.tickMs);
     for (const fault of faults) fault.stop();

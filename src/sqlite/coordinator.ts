@@ -137,10 +137,13 @@ export class Coordinator {
     let version = Infinity;
     if (address !== undefined) {
       const data = Buffer.from(encodeCbor(request)).toString("base64");
-      this.#group.host.request(address, this.#requestName, data).then((it) => {
-        if (typeof it === "number") version = it;
-        this.#wake();
-      }, noop);
+      this.#group.host.request(address, this.#requestName, data).then(
+        (response) => {
+          if (typeof response === "number") version = response;
+          this.#wake();
+        },
+        noop,
+      );
     }
     return this.#until(() =>
       isDone() || this.#machine.summary.version >= version

@@ -98,9 +98,13 @@ function createDriver(
       return { rows: await db[read](sql, params, shape) as unknown[] };
     },
     async (queries) => {
-      const statements = queries.map((it) => [it.sql, it.params] as const);
+      const statements = queries.map((query) =>
+        [query.sql, query.params] as const
+      );
       const results = await db.batch(statements, shape);
-      return results.map((it, at) => toResponse(it, queries[at]?.method));
+      return results.map((result, at) =>
+        toResponse(result, queries[at]?.method)
+      );
     },
   ];
 }

@@ -90,7 +90,7 @@ export class ForeignKeys {
   runOutsideTransaction(sql: string): void {
     const [isDeferred] = this.#query("SELECT * FROM pragma_defer_foreign_keys");
     this.#query(FORGET_VIOLATIONS);
-    for (const it of ["COMMIT", sql, "BEGIN"]) this.#query(it);
+    for (const statement of ["COMMIT", sql, "BEGIN"]) this.#query(statement);
     this.#query(`PRAGMA defer_foreign_keys = ${isDeferred}`);
   }
 
@@ -105,7 +105,7 @@ export class ForeignKeys {
       if (table === undefined || !this.#unaffected?.size) continue;
       if (this.#changed.has(table)) continue;
       this.#changed.add(table);
-      const children = this.#query(REFERENCES, table).map(([it]) => it);
+      const children = this.#query(REFERENCES, table).map(([name]) => name);
       this.recordOrphans([table, ...children]);
     }
     if (pragma !== undefined) this.#checkPragma(...pragma);
@@ -178,8 +178,9 @@ export class ForeignKeys {
   /** With the keys on, rebuilding a table would cascade to its child rows. */
   #checkDrop(table: string): void {
     if (!this.areOn) return;
-    const [child] = this.#findChildren(table).find(([it]) => it !== table) ??
-      [];
+    const [child] =
+      this.#findChildren(table).find(([name]) => name !== table) ??
+        [];
     if (child === undefined) return;
     if (this.#maySwitch) return this.#switch({ areOn: false });
     this.mustBeOff = true;

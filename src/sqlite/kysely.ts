@@ -56,7 +56,8 @@ export function createKyselyDialect<Dialect extends object>(
   class Driver extends kysely.SqliteDriver {
     readonly init = () => Promise.resolve();
     readonly acquireConnection = () => Promise.resolve(new Connection(db));
-    readonly releaseConnection = (it: Connection) => it.release();
+    readonly releaseConnection = (connection: Connection) =>
+      connection.release();
   }
   // Only the driver's `init` would use this.
   const config = {} as never;

@@ -184,8 +184,10 @@ export class SqliteMachine
     const { state } = this;
     const capture = state.capture();
     const summary = structuredClone(this.summary);
-    for (const it of summary.receipts.values()) {
-      if (it.version <= this.#purgedVersion) it.results = new Uint8Array();
+    for (const receipt of summary.receipts.values()) {
+      if (receipt.version <= this.#purgedVersion) {
+        receipt.results = new Uint8Array();
+      }
     }
     const stagedFile = this.#staged?.file;
     const parts = [...this.#staged?.parts ?? []];

@@ -49,7 +49,7 @@ export async function migrate(
       `Cannot migrate: found ${describeFound(migrations)}, expected an array`,
     );
   }
-  const history = migrations.every((it) => Array.isArray(it?.sql))
+  const history = migrations.every((migration) => Array.isArray(migration?.sql))
     ? drizzleHistory(migrations)
     : scriptHistory(migrations);
   const answer = await group.read([selectKeys(history), [], {}], wait);
@@ -58,7 +58,9 @@ export async function migrate(
     ? history.countApplied((answer.value as Result)[1].flat())
     : 0;
   const work = (caller: Caller) =>
-    scratch.isolate((it) => applyNext(it, history, { foreignKeys }, caller));
+    scratch.isolate((connection) =>
+      applyNext(connection, history, { foreignKeys }, caller)
+    );
   while (count < history.scripts.length) {
     count = await writer.submit(work, {
       ...wait,
@@ -86,7 +88,9 @@ function applyNext(
   connection.control(`CREATE TABLE IF NOT EXISTS ${table} (${columns})`);
   let at = history.countApplied(connection.query(selectKeys(history)).flat());
   if (at >= scripts.length) return at;
-  if (!foreignKeys || scripts.slice(at).some((it) => MAY_COMMIT.test(it))) {
+  if (
+    !foreignKeys || scripts.slice(at).some((script) => MAY_COMMIT.test(script))
+  ) {
     keys.allowSwitching();
   }
   const oldDefects = findDefects(connection);
@@ -183,7 +187,7 @@ function scriptHistory(scripts: readonly string[]): History {
 /** Uses Drizzle's own table, so that a database can move to and from Balsa. */
 function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
   const table = "__drizzle_migrations";
-  const times = migrations.map((it) => it.folderMillis);
+  const times = migrations.map((migration) => migration.folderMillis);
   if (new Set(times).size < times.length) {
     throw new RangeError(
       'Cannot migrate: two migrations have the same timestamp. Change "when" of the later one in _journal.json',
@@ -192,7 +196,7 @@ function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
   return {
     table,
     columns: "id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric",
-    scripts: migrations.map((it) => it.sql.join("\n;")),
+    scripts: migrations.map((migration) => migration.sql.join("\n;")),
     key: "created_at",
     countApplied(keys) {
       const applied = keys.map(Number);

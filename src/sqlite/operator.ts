@@ -54,7 +54,7 @@ export function createSqlAccess(context: Context): SqlAccess {
       const steps: Step[] = [];
       await forEach(context.budget, split(text), ([sql, tokens]) => {
         const isSilent = WRITE.test(sql) &&
-          !tokens.some((it) => /^returning$/i.test(it));
+          !tokens.some((token) => /^returning$/i.test(token));
         const extent = isSilent ? "none" : "preview";
         steps.push([bind(sql, tokens, [])[0], extent, findControl(tokens)]);
       });
@@ -128,8 +128,8 @@ export class Script {
 
   run(sql: string, extent: Extent): void {
     if (UNNEEDED.test(sql)) return;
-    const virtual = VIRTUAL_TABLE.exec(sql)?.map((it) =>
-      it.replaceAll("''", "'")
+    const virtual = VIRTUAL_TABLE.exec(sql)?.map((capture) =>
+      capture.replaceAll("''", "'")
     );
     if (virtual && this.isOpen) {
       return void this.#virtualTables.push(virtual);

@@ -187,7 +187,9 @@ export class Scratch {
     if (this.#isolated === "failed") {
       return { blockCount: oldCount, blocks: new Uint32Array() };
     }
-    const blocks = Uint32Array.from(touched).filter((it) => it < blockCount);
+    const blocks = Uint32Array.from(touched).filter((block) =>
+      block < blockCount
+    );
     return { blockCount, blocks: blocks.sort() };
   }
 

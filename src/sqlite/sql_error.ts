@@ -65,7 +65,8 @@ const MESSAGES = Object.entries({
 /** On Deno, an error of `exec` has a message but no result code. */
 export function withErrcode(error: unknown): unknown {
   if (!isInstance(error, Error) || "errcode" in error) return error;
-  const [name] = MESSAGES.find(([, it]) => it.test(error.message)) ?? ["ERROR"];
+  const [name] = MESSAGES.find(([, pattern]) => pattern.test(error.message)) ??
+    ["ERROR"];
   return Object.assign(error, { errcode: NAMES.indexOf(name) });
 }
 

@@ -106,7 +106,7 @@ export function bind(
   }
   return [
     sql,
-    Array.from(list, (it, at) => toSqlValue(it, `?${at + 1}`)),
+    Array.from(list, (value, at) => toSqlValue(value, `?${at + 1}`)),
     named,
   ];
 }

@@ -185,7 +185,7 @@ export class Writer {
   /** Refuses further calls, and resolves when the waiting ones have settled. */
   async drain(): Promise<void> {
     this.#refusal ??= closedError();
-    await Promise.allSettled(Array.from(this.#calls, (it) => it.promise));
+    await Promise.allSettled(Array.from(this.#calls, (call) => call.promise));
   }
 
   #take(batch: Batch): Promise<void> {

@@ -57,7 +57,9 @@ export function toLocalRealm(value: unknown): unknown {
     const local = items.map((item) =>
       room < 0 ? item : localize(item, (inner) => walk(inner, depth + 1)) as T
     );
-    return local.every((it, at) => Object.is(it, items[at])) ? items : local;
+    return local.every((item, at) => Object.is(item, items[at]))
+      ? items
+      : local;
   };
   return walk([value], 0)[0];
 }

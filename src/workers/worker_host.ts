@@ -250,7 +250,7 @@ export class WorkerHost<M extends Machines = Machines>
     // Count the group now, so that concurrent starts are balanced too.
     thread.groups.add(group);
     const purge = () =>
-      Promise.all(this.#threads.map((it) => it.purgeDestroyed()));
+      Promise.all(this.#threads.map((thread) => thread.purgeDestroyed()));
     const started = await thread.startGroup(checked, purge).catch((error) => {
       if (isNew) thread.groups.delete(group);
       if (isRaftError(error, "storageFailed")) thread.hasFailedStorage = true;
@@ -316,7 +316,10 @@ export class WorkerHost<M extends Machines = Machines>
     const found = await Promise.all(this.#threads.map(async (thread) => (
       { thread, ...await thread.start(shared) }
     )));
-    const all = checkStorages(found.map((it) => it.storages), lostStorages);
+    const all = checkStorages(
+      found.map((report) => report.storages),
+      lostStorages,
+    );
     for (const started of found) this.#adopt(started.thread, started);
     const { address, clientAddress, deployment, recovery } = shared;
     if (recovery.moved && this.#known.size === 0) {

@@ -96,7 +96,9 @@ export class SqlTable {
 
   /** Releases the statements, if the driver needs that. */
   finalize(): void {
-    for (const it of Object.values(this.#statements)) it.finalize?.();
+    for (const statement of Object.values(this.#statements)) {
+      statement.finalize?.();
+    }
   }
 
   #bytes(row: unknown, column: "k" | "v"): Uint8Array {

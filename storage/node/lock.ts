@@ -472,7 +472,7 @@ function kernelId(folder: string): string {
     if (process.platform === "win32") {
       // Each container has its own pipes, even if it has the same host name.
       const interfaces = Object.values(os.networkInterfaces()).flat();
-      const addresses = new Set(interfaces.map((it) => it?.mac).sort());
+      const addresses = new Set(interfaces.map((info) => info?.mac).sort());
       return [os.hostname(), ...addresses].join(" ");
     }
     if (process.platform !== "linux") return os.hostname();

@@ -162,7 +162,9 @@ export class OwnCredentials {
 /** A restriction such as `memberNames` or Node's `crl` must not get lost. */
 function refuseOtherOptions(tls: TlsCredentials): void {
   // Digits are the indexes of a string, which `normalize` reports.
-  const other = Object.keys(tls).find((it) => !/^(ca|cert|key|\d+)$/.test(it));
+  const other = Object.keys(tls).find((name) =>
+    !/^(ca|cert|key|\d+)$/.test(name)
+  );
   if (other === undefined) return;
   throw new TlsCredentialsError(
     `\`${other}\` would be ignored, expected only \`cert\`, \`key\` and \`ca\`. The transport's options belong next to \`tls\``,

@@ -56,7 +56,8 @@ function showView() {
 function escapeText(text) {
   return text.replace(
     /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
-    (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,
+    (character) =>
+      `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
 }
 
@@ -232,7 +233,9 @@ function chooseColumns({ actions, columns, rows }) {
       render: ({ value }) => createValueCell(omit(value, names)),
     });
   }
-  return plain.flatMap((it, at) => columns[at] === "value" ? spread : it);
+  return plain.flatMap((column, at) =>
+    columns[at] === "value" ? spread : column
+  );
 }
 
 function isRecord(json) {
@@ -240,7 +243,9 @@ function isRecord(json) {
 }
 
 function propertiesOf(json) {
-  return isRecord(json) ? Object.keys(json).filter((it) => !TAG.test(it)) : [];
+  return isRecord(json)
+    ? Object.keys(json).filter((name) => !TAG.test(name))
+    : [];
 }
 
 /** Returns the part of a value that the columns `names` do not show, if any. */

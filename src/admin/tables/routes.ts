@@ -52,7 +52,10 @@ export const MAX_BODY_BYTES = 4 << 20;
 export const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
 
-const required = z.unknown().refine((it) => it !== undefined, "is missing");
+const required = z.unknown().refine(
+  (value) => value !== undefined,
+  "is missing",
+);
 const row = { table: z.string(), key: required, etag: z.string() };
 const repairSchema = z.discriminatedUnion("action", [
   z.strictObject({ action: z.literal("set"), ...row, value: required }),
@@ -96,7 +99,8 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     const list = () => ask<TableSize[]>(LIST_TABLES);
     const source: TableSource = {
       list,
-      scan: (it) => ask(SCAN_TABLE, { ...it, term: member.status().term }),
+      scan: (query) =>
+        ask(SCAN_TABLE, { ...query, term: member.status().term }),
     };
     return { list, page: (query) => readPage(source, query, bodies.admit) };
   };

@@ -62,7 +62,9 @@ export function readSqlTables(db: SqlAccess, timeoutMs: number): TableReader {
         columns,
         actions: [],
         rows: rows.map(([, ...row]: unknown[]) =>
-          Object.fromEntries(columns.map((it, at) => [it, toJson(row[at])]))
+          Object.fromEntries(
+            columns.map((column, at) => [column, toJson(row[at])]),
+          )
         ),
         remaining,
         isCapped: remaining === MAX_COUNT,
@@ -84,15 +86,15 @@ async function describeTable(select: Select, table: string) {
       FROM pragma_index_xinfo(${name}) WHERE key`,
   );
   const rowid = ["rowid", "oid"].find((alias) =>
-    columns.every((it) => it.toLowerCase() !== alias)
+    columns.every((column) => column.toLowerCase() !== alias)
   );
   if (key.length === 0) key.push([rowid ?? "_rowid_", 0]);
   return { columns, key };
 }
 
 /** Text is written in hex, because it may contain NUL or invalid UTF-8. */
-function toLiteral([it]: KeyPart): string {
-  return `iif(typeof(${it}) = 'text', quote(CAST(${it} AS BLOB)) || '||''''', quote(${it}))`;
+function toLiteral([column]: KeyPart): string {
+  return `iif(typeof(${column}) = 'text', quote(CAST(${column} AS BLOB)) || '||''''', quote(${column}))`;
 }
 
 function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
@@ -103,7 +105,7 @@ function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
   }
   if (!query.after) return undefined;
   const parts = Buffer.from(query.after, "base64url").toString().split(",");
-  const isValid = parts.every((it) => LITERAL.test(it));
+  const isValid = parts.every((part) => LITERAL.test(part));
   if (isValid && parts.length === key.length) return parts;
   throw refuse("`after` is not the `next` of one of its pages");
 }
@@ -116,12 +118,14 @@ function selectAfter(
   after: string[] | undefined,
 ): string {
   const from = `SELECT ${cells} FROM ${quoteName(table)}`;
-  const order = key.map(([it, isDescending]) =>
-    isDescending ? `${it} DESC` : it
+  const order = key.map(([column, isDescending]) =>
+    isDescending ? `${column} DESC` : column
   );
   if (after === undefined) return `${from} ORDER BY ${order}`;
   return key.map(([part, isDescending], depth) => {
-    const where = key.slice(0, depth).map(([it], at) => `${it} = ${after[at]}`)
+    const where = key.slice(0, depth).map(([column], at) =>
+      `${column} = ${after[at]}`
+    )
       .concat(`${part} ${isDescending ? "<" : ">"} ${after[depth]}`).join(
         " AND ",
       );

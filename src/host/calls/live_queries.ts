@@ -98,7 +98,7 @@ export class LiveQueries {
     signal.throwIfAborted();
     // A consumer that is stuck elsewhere would never reach `finally`.
     addOnAbort(signal, () => {
-      for (const it of subscribers.values()) it.unsubscribe?.();
+      for (const subscriber of subscribers.values()) subscriber.unsubscribe?.();
       this.#readers.delete(reader);
       release();
       resume();

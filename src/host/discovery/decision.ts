@@ -43,9 +43,9 @@ export interface Survey {
 
 /** Decides for a host that knows that its group exists. */
 export function decideToJoin(findings: readonly Finding[]): Decision {
-  const members = findings.filter((it) => it.type === "member");
+  const members = findings.filter((finding) => finding.type === "member");
   const [first] = members;
-  const other = members.find((it) => it.clusterId !== first?.clusterId);
+  const other = members.find((member) => member.clusterId !== first?.clusterId);
   if (other !== undefined) {
     return wait(
       `"${first?.address}" and "${other.address}" belong to different clusters. Stop the hosts of the wrong one`,
@@ -88,8 +88,10 @@ export function decideToBootstrap(
     );
   }
   // A host with the option `id` has numbered the members in its own way.
-  const [members = own] = findings.flatMap((it) =>
-    it.type === "empty" && !isSame(it.members, own) ? [it.members] : []
+  const [members = own] = findings.flatMap((finding) =>
+    finding.type === "empty" && !isSame(finding.members, own)
+      ? [finding.members]
+      : []
   );
   return { type: "bootstrap", members };
 }
@@ -99,7 +101,7 @@ export function whyStranded(
   { conf, id, term }: EmptyMember,
   { findings, members }: Survey,
 ): string | undefined {
-  const found = findings.filter((it) => it.type === "member");
+  const found = findings.filter((finding) => finding.type === "member");
   if (!conf.voters.includes(id)) {
     return found.some(({ removed }) => removed.includes(id))
       ? "the group has removed it before it had joined"

@@ -104,7 +104,8 @@ function planJoin(
       change: { add: [{ id, address, role: wanted ?? "staging" }] },
     };
   }
-  const owner = conf.storageIds.find((it) => it.id === old.id)?.storageId;
+  const owner = conf.storageIds.find((member) => member.id === old.id)
+    ?.storageId;
   // An operator has admitted the address, and no host has used the id yet.
   const isAdmitted = owner === undefined && old.role === "staging" &&
     old.matchIndex === 0;

@@ -99,7 +99,7 @@ export class Search {
     const others = new Set([...addresses, ...this.#known ?? []]);
     others.delete(this.#options.address);
     const findings = await Promise.all(
-      [...others].map((it) => this.#probe(it)),
+      [...others].map((address) => this.#probe(address)),
     );
     return { findings, members, obstacle };
   }
@@ -117,7 +117,9 @@ export class Search {
           await this.#join(decision.leader);
       case "bootstrap": {
         const { members } = decision;
-        const own = members.find((it) => it.address === this.#options.address);
+        const own = members.find((member) =>
+          member.address === this.#options.address
+        );
         return own === undefined
           ? "this host is not an initial member"
           : { id: own.id, members, join: false };
@@ -127,7 +129,7 @@ export class Search {
 
   async #decide(): Promise<Decision> {
     const { findings, members, obstacle } = await this.survey();
-    const found = findings.filter((it) => it.type === "member");
+    const found = findings.filter((finding) => finding.type === "member");
     this.#hasCommitted ||= found.some(({ hasCommitted }) => hasCommitted);
     const [newest] = found.sort((left, right) => right.version - left.version);
     if (newest !== undefined || this.#known !== undefined) {
@@ -138,8 +140,8 @@ export class Search {
       return decideToJoin(findings);
     }
     if (obstacle === undefined) return decideToBootstrap(members, findings);
-    const silent = findings.flatMap((it) =>
-      it.type === "silent" ? [it.reason] : []
+    const silent = findings.flatMap((finding) =>
+      finding.type === "silent" ? [finding.reason] : []
     );
     return { type: "wait", reason: [obstacle, ...silent].join("; ") };
   }
@@ -173,7 +175,9 @@ export class Search {
   }
 
   #roleAt(address: string): InitialMember["role"] {
-    return witnessesIn(this.#options.seeds).find((it) => it.address === address)
+    return witnessesIn(this.#options.seeds).find((witness) =>
+      witness.address === address
+    )
       ?.role;
   }
 

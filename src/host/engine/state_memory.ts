@@ -151,7 +151,9 @@ export class StateMemory {
     if (this.sharerCount === 0) return [];
     const { maxBytes, usedBytes } = this;
     const parts = () =>
-      [...this.#usages].map((it): StatePart => [`group ${it.group}`, it.bytes]);
+      [...this.#usages].map((
+        usage,
+      ): StatePart => [`group ${usage.group}`, usage.bytes]);
     return [
       ...warn("the groups of this host have", usedBytes, maxBytes, parts),
       ...this.#unknown === undefined ? [] : [this.#unknown],

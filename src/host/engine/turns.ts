@@ -367,8 +367,8 @@ export class HostEngine implements TransportHandler {
   #current(): HostEvent[] {
     return [
       ...this.#findings.values(),
-      ...[...this.waiting.values()].map((it) =>
-        ({ type: "waiting", ...it }) as const
+      ...[...this.waiting.values()].map((waiting) =>
+        ({ type: "waiting", ...waiting }) as const
       ),
       ...[...this.connections.states].map(([address, state]) =>
         ({ type: "peer", address, state }) as const
@@ -637,7 +637,9 @@ export class HostEngine implements TransportHandler {
    * wait for the leader to contact it.
    */
   #probeAbsentMembers(): void {
-    const groups = [...this.#incomplete].filter((it) => it.absent.length > 0);
+    const groups = [...this.#incomplete].filter((group) =>
+      group.absent.length > 0
+    );
     if (groups.length === 0) this.#absenceTicker.stop();
     const reachable = groups.filter(({ absent, peers }) =>
       absent.some((id) => this.connections.isConnected(peers.addressOf(id)))

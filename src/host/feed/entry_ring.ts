@@ -97,7 +97,7 @@ export class EntryRing {
 
   /** Returns the first entry after `index`, if there is one. */
   after(index: LogIndex): RingEntry | undefined {
-    const low = bisect(this.#indexes, (it) => it <= index, this.#head);
+    const low = bisect(this.#indexes, (stored) => stored <= index, this.#head);
     const [found, end] = [this.#indexes[low], this.#ends[low]];
     if (found === undefined || end === undefined) return undefined;
     const start = this.#ends[low - 1] ?? this.#start;

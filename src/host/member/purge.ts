@@ -37,7 +37,7 @@ export async function untilMigrated<C, R, Q, A>(
   const isDone = () => (runner.versions?.oldest ?? 0) >= version;
   if (await poll(member, wait, isDone)) return;
   const find = (code: string) =>
-    problems.review().find((it) => it.code === code)?.message;
+    problems.review().find((problem) => problem.code === code)?.message;
   const why = runner.versions?.problem ?? find("migrationFailed") ?? (
     (runner.versions?.stored ?? 0) < version
       ? "the upgrade has not begun. Complete it or roll it back"

@@ -64,7 +64,9 @@ function addressSteps({ core, peers }: MemberContext): ConfChangeStep[] {
   let moved = peers.movedMembers();
   while (moved.length > 0) {
     const places = new Map(
-      [...core.conf.addresses, ...moved].map((it) => [it.id, it.address]),
+      [...core.conf.addresses, ...moved].map((
+        member,
+      ) => [member.id, member.address]),
     );
     const free = moved.filter(({ id, address }) =>
       [...places].every(([other, at]) => other === id || at !== address)

@@ -86,7 +86,9 @@ export function listTables(
 
 /** Timers and idempotency keys each span several internal tables. */
 function measureTable(store: Store, name: string): number {
-  const parts = [TIMER_TABLES, KEY_TABLES].find((it) => it.includes(name));
+  const parts = [TIMER_TABLES, KEY_TABLES].find((tables) =>
+    tables.includes(name)
+  );
   let bytes = name === TIMERS ? measureRetries(store) : 0;
   for (const part of parts ?? [name]) {
     bytes += store.bytesOf(part) + (store.indexes(part)?.bytes ?? 0);
@@ -105,7 +107,7 @@ export function scanTable(
   { from, index: name, limit, table, term, to }: PageRange,
   release?: Release,
 ): StoredPage {
-  const index = indexesOf(store, table)?.find((it) => it.name === name);
+  const index = indexesOf(store, table)?.find((index) => index.name === name);
   const tree = name === undefined
     ? store.tree(table)
     : index && store.indexes(table)?.entriesOf(index);

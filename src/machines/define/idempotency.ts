@@ -189,8 +189,8 @@ export function* checkKeyCapacity(
   // A key is kept for an extra step, and its expiry is rounded up to another.
   const lifetimeMs = release.idempotency.retentionMs + 2 * stepMs(release);
   const rate = maxBytes / keyBytes / (lifetimeMs / 1_000);
-  const [total, single] = [rate, rate / 2].map((it) =>
-    Number(it.toPrecision(2))
+  const [total, single] = [rate, rate / 2].map((perSecond) =>
+    Number(perSecond.toPrecision(2))
   );
   const room = formatBytes(maxBytes);
   yield {

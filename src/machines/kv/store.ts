@@ -418,7 +418,9 @@ export class Store {
 
 /** Returns the changes after a revision. */
 function after(changes: readonly Change[], revision: number): Change[] {
-  return changes.slice(bisect(changes, (it) => it.revision <= revision));
+  return changes.slice(
+    bisect(changes, (change) => change.revision <= revision),
+  );
 }
 
 function replacedBytes(change: Change): number {

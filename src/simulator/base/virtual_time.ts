@@ -189,7 +189,7 @@ export class EventQueue<T> {
         `Cannot schedule an event: its time is ${time} ms, expected an integer of at least ${this.#now}`,
       );
     }
-    const low = bisect(this.#items, (it) => it.time > time);
+    const low = bisect(this.#items, (queued) => queued.time > time);
     this.#items.splice(low, 0, { time, event });
   }
 

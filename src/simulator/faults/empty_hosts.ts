@@ -167,6 +167,6 @@ function mayUnmount(
   return holdsData(group, keeper) &&
     group.members.every(({ core, id: own, isRetired }) =>
       !group.world.ensureHost(own).isElsewhere && !isRetired &&
-      ids.every((id) => core?.conf.storageIds.some((it) => it.id === id))
+      ids.every((id) => core?.conf.storageIds.some((owner) => owner.id === id))
     );
 }

@@ -180,7 +180,7 @@ export class Host implements TransportHandler {
 
   /** All reported states of the peer at `address`, oldest first. */
   states(address: string): readonly PeerState[] {
-    return this.#states.filter((it) => it.address === address)
+    return this.#states.filter((change) => change.address === address)
       .map(({ state }) => state);
   }
 

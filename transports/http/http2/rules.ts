@@ -241,7 +241,7 @@ function settingRange(
   return {
     ...ofConnection(code, `Setting ${setting} must be from ${min} to ${max}`),
     fails: ({ content }) =>
-      readSetting(content, setting).some((it) => it < min || it > max),
+      readSetting(content, setting).some((value) => value < min || value > max),
   };
 }
 

@@ -38,12 +38,12 @@ export class Forecast {
     const { migrations } = release;
     const describe = (indexes: readonly Pick<Index, "on">[] = []) =>
       JSON.stringify(indexes.map(({ on }) => on));
-    for (const name of store.names.filter((it) => !isInternal(it))) {
+    for (const name of store.names.filter((name) => !isInternal(name))) {
       const table = nameAfterUpgrade(release, version, name) ?? "";
       const indexes = readStampedIndexes(store, name);
       const own = store.indexes(name);
       const mayChange = describe(indexes) !== describe(own?.indexing.indexes) ||
-        migrations.get(table)?.some((it) => it.version > oldest);
+        migrations.get(table)?.some((migration) => migration.version > oldest);
       if (!mayChange) continue;
       const rows = new Rows(table, store, { migrations, version });
       this.#before.set(name, { rows, indexes });

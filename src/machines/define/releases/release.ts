@@ -173,7 +173,9 @@ export function parseDefinition(given: unknown): Release {
       if (schemas) validators.set(name, createValidator(name, schemas));
     } else fields.set(name, parseField(name, value, version));
   }
-  const byKey = new Map([...fields.values()].map((it) => [it.key, it]));
+  const byKey = new Map(
+    [...fields.values()].map((field) => [field.key, field]),
+  );
   validators.set(FIELDS, (key, value) => byKey.get(key)?.validate(value));
   let hash: string | undefined;
   return {

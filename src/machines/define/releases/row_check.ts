@@ -54,12 +54,21 @@ export function createRowCheck(
     let length = 2 * MAX_CHAR_BYTES * (table.length + key.length);
     let newBytes = 0;
     // The new row is only measured and validated, so it needs no copy.
-    const value = rows.migrate(key, decodeOwnCbor(row.value), steps, (it) => {
-      const bytes = encodeBriefly(it, () => "the new row", MAX_VALUE_BYTES);
-      length += bytes.length;
-      newBytes = measureRecord(key, bytes);
-      return it;
-    });
+    const value = rows.migrate(
+      key,
+      decodeOwnCbor(row.value),
+      steps,
+      (migrated) => {
+        const bytes = encodeBriefly(
+          migrated,
+          () => "the new row",
+          MAX_VALUE_BYTES,
+        );
+        length += bytes.length;
+        newBytes = measureRecord(key, bytes);
+        return migrated;
+      },
+    );
     validate?.(key, value);
     if (length <= maxBytes) return newBytes;
     throw new RangeError(

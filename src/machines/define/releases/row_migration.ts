@@ -66,7 +66,8 @@ export function guardMigration(
 }
 
 function isSameList(one: readonly string[], other: readonly string[]): boolean {
-  return one.length === other.length && one.every((it, at) => it === other[at]);
+  return one.length === other.length &&
+    one.every((item, at) => item === other[at]);
 }
 
 /**

@@ -102,8 +102,8 @@ export function assertNoneEdited(store: Tables, { steps }: Release): void {
     const record = store.get(META, migrationKey(version));
     if (record === undefined) continue;
     const ran = decodeCbor(record.value) as string[];
-    const added = changes.find((it) => !ran.includes(it));
-    const removed = ran.find((it) => !changes.includes(it));
+    const added = changes.find((change) => !ran.includes(change));
+    const removed = ran.find((change) => !changes.includes(change));
     if (added !== undefined) {
       throw new TypeError(
         `This release adds ${added} to migrations[${version}], which has already run. Raise the version, and move it to a migration after ${stored}`,

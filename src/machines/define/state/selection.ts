@@ -199,5 +199,7 @@ function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
 /** Tuples sort last, so a key that is still JSON text would bound nothing. */
 function mixesShapes({ after, from, prefix, to }: AnyRange): boolean {
   return Array.isArray(prefix) && prefix.length > 0 &&
-    [from, to, after].some((it) => it !== undefined && !Array.isArray(it));
+    [from, to, after].some((bound) =>
+      bound !== undefined && !Array.isArray(bound)
+    );
 }

@@ -254,8 +254,8 @@ export class IndexSet {
     rows: RecordTree,
     range: Bounds,
   ): { removals: number; end: string } {
-    const { length } = this.indexing.indexes.filter((it) =>
-      !isAligned(it, range)
+    const { length } = this.indexing.indexes.filter((index) =>
+      !isAligned(index, range)
     );
     let removals = 0;
     for (const [key, record] of length > 0 ? rows.from(range.from) : []) {
