@@ -537,7 +537,10 @@ class LocalCatalog<C, R, Q, A, E, M>
           },
         ).catch(noop);
         const isDone = typeof followed === "number" && followed >= revision;
-        if (isDone) return void states.set(host, "done");
+        if (isDone) {
+          states.set(host, "done");
+          return;
+        }
         states.set(host, followed === undefined ? "silent" : "behind");
         await sleep(POLL_MS, { clock, signal });
       }

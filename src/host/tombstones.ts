@@ -164,8 +164,11 @@ export class Tombstones {
   ): Promise<EarlierLease | undefined> {
     const storedMs = this.#leases.get(group) ?? 0;
     const save = () => this.recordLease(group, leaseMs);
-    if (storedMs <= leaseMs) return void await save();
-    return new EarlierLease(leaseTicks(storedMs, tickMs), save);
+    if (storedMs > leaseMs) {
+      return new EarlierLease(leaseTicks(storedMs, tickMs), save);
+    }
+    await save();
+    return undefined;
   }
 
   /** Resolves when the duration is durable. 0 deletes the record. */
@@ -229,8 +232,14 @@ export class Tombstones {
   }
 
   #apply(record: HostRecord): void {
-    if ("own" in record) return void (this.#storages = record);
-    if ("release" in record) return void (this.#release = record.release);
+    if ("own" in record) {
+      this.#storages = record;
+      return;
+    }
+    if ("release" in record) {
+      this.#release = record.release;
+      return;
+    }
     const { group } = record;
     if ("id" in record) this.#applyTombstone(group, record.id);
     else if ("leaseMs" in record) {

@@ -127,7 +127,7 @@ async function* readChunks(
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const reader = body.getReader();
   // On Deno, an aborted request does not always end a read of its body.
-  const cancel = () => void reader.cancel().catch(() => {});
+  const cancel = () => reader.cancel().catch(() => {});
   signal?.addEventListener("abort", cancel);
   if (signal?.aborted === true) cancel();
   let done = 0;

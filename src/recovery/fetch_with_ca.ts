@@ -129,7 +129,9 @@ function toBodyStream(
       if (!message.complete) throw new Error("The connection was closed");
       controller.close();
     },
-    cancel: () => void message.destroy(),
+    cancel() {
+      message.destroy();
+    },
     // Read a short response to its end, even if the caller ignores it.
     // Otherwise, its connection would stay open.
   }, { highWaterMark: 2 });

@@ -80,7 +80,10 @@ export class LogReplay {
   /** Adds the next intact record. */
   add(record: RecordView, place: FramedPlace): void {
     const { group, type } = record;
-    if (type === RECORD.destroy) return void this.#groups.delete(group);
+    if (type === RECORD.destroy) {
+      this.#groups.delete(group);
+      return;
+    }
     const known = this.#groups.get(group);
     const replay = known?.accepts(record) ? known : new GroupReplay(group);
     this.#groups.set(group, replay);

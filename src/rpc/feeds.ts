@@ -138,8 +138,9 @@ export class RemoteFeeds {
     if (request.method === "HEAD") return new Response(null, { headers });
     let drop = noop;
     const { readable, writable } = pipe ?? new TransformStream({
-      start: (stream) =>
-        void (drop = () => stream.error("The reader of a feed has stalled")),
+      start(stream) {
+        drop = () => stream.error("The reader of a feed has stalled");
+      },
     });
     const writer = writable.getWriter();
     const { clock } = this.#engine;

@@ -114,7 +114,9 @@ export class SqliteMachine
       copiesBytes: true,
       sqlAccess: () => this.sqlAccess,
       purge: (options) => this.purge(options),
-      applyPurge: () => void (this.#purgedVersion = this.summary.version),
+      applyPurge: () => {
+        this.#purgedVersion = this.summary.version;
+      },
     });
   }
 

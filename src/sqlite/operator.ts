@@ -132,7 +132,8 @@ export class Script {
       capture.replaceAll("''", "'")
     );
     if (virtual && this.isOpen) {
-      return void this.#virtualTables.push(virtual);
+      this.#virtualTables.push(virtual);
+      return;
     }
     try {
       const result = this.#connection.run([sql, [], {}, extent]);
@@ -154,7 +155,8 @@ export class Script {
     }
     this.#changesAtBegin = before === undefined ? this.#changes : undefined;
     if (before === undefined) {
-      return void this.#connection.control("SAVEPOINT script");
+      this.#connection.control("SAVEPOINT script");
+      return;
     }
     for (const [, name = "", sql = ""] of this.#virtualTables.splice(0)) {
       this.#connection.declareVirtualTable(name, sql);

@@ -24,13 +24,13 @@ export function scheduler(
   // workerd delivers port messages as microtasks, and garbage-collects a port that
   // is only listening. Unlike browsers, it does not delay nested timers.
   if (runtime === "Cloudflare-Workers") {
-    return (callback) => void timers.setTimeout(callback, 0);
+    return (callback) => timers.setTimeout(callback, 0);
   }
   const { setImmediate } = timers;
   if (setImmediate === undefined) return channelScheduler();
   // The version comes from `Bun`, because DOM test setups replace `navigator`.
   if (!Reflect.get(globalThis, "Bun")?.version.startsWith("1.4.")) {
-    return (callback) => void setImmediate(callback);
+    return (callback) => setImmediate(callback);
   }
   // `expect().rejects` of Bun 1.4 waits in a nested event loop, which skips the
   // immediates that were already queued. Timers still fire.

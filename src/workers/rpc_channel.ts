@@ -194,7 +194,8 @@ export class RpcChannel {
   #receive(message: RpcMessage): void {
     switch (message.type) {
       case "call":
-        return void this.#serve(message);
+        void this.#serve(message);
+        return;
       case "abort":
         return this.#aborts.get(message.id)?.abort();
       case "notice":

@@ -399,7 +399,7 @@ export class KvStorage implements Storage {
       },
       keep: () => wanted.token === "" ? drop() : Promise.resolve(),
       drop,
-      end: () => void this.#writing.delete(group),
+      end: () => this.#writing.delete(group),
     };
     return new ChunkWriter(source, series, { target, soFar });
   }

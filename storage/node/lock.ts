@@ -563,9 +563,14 @@ function connect(path: string): Promise<void> {
     const socket = net.connect({ path }, () => socket.destroy());
     // A paused holder's pipe fills up, and then blocks instead of refusing.
     const timer = path.startsWith(PIPES)
-      ? setTimeout(() => resolve(void socket.destroy()), BUSY_PIPE_MS)
+      ? setTimeout(() => {
+        socket.destroy();
+        resolve();
+      }, BUSY_PIPE_MS)
       : undefined;
-    socket.once("error", (error) => void (failure = error));
+    socket.once("error", (error) => {
+      failure = error;
+    });
     socket.once("close", () => {
       clearTimeout(timer);
       if (failure === undefined) resolve();

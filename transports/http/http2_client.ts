@@ -144,8 +144,8 @@ function createCallChannel(
       stream.emit("data", bytes);
       return reading;
     },
-    end: () => void stream.emit("end"),
-    close: () => void stream.emit("close"),
+    end: () => stream.emit("end"),
+    close: () => stream.emit("close"),
   };
   return { channel, handler };
 }

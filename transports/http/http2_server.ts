@@ -244,7 +244,10 @@ class ServerConnections {
         clearTimeout(timer);
       },
       reset: () => {
-        if (call.cancel()) return void socket.destroy();
+        if (call.cancel()) {
+          socket.destroy();
+          return;
+        }
         const isLast = frameStreams.delete(call) && frameStreams.size === 0;
         if (isLast) this.#silent.start(connection);
       },

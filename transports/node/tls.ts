@@ -344,7 +344,8 @@ class TlsListener {
     } catch (error) {
       const message = messageOf(error);
       this.#report(socket, { code: "wrongCertificate", message });
-      return void socket.destroy();
+      socket.destroy();
+      return;
     }
     this.#authorities.set(socket, next.ca);
     this.#server.emit("connection", socket);

@@ -111,7 +111,8 @@ export class HostRequests {
     if (message.type !== "host") return;
     if (message.kind === "request") {
       if (this.#handledCount >= MAX_HANDLED) return;
-      return void this.#handle(address, group, message);
+      void this.#handle(address, group, message);
+      return;
     }
     const sent = this.#sent.get(message.requestId);
     if (sent?.address !== address) return;

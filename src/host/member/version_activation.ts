@@ -40,7 +40,9 @@ export class VersionActivation {
     const version = Math.min(own, ...versions);
     if (version <= stored) return;
     this.#isPending = true;
-    const settled = () => void (this.#isPending = false);
+    const settled = () => {
+      this.#isPending = false;
+    };
     this.#proposals.add(encodeControlEntry({ type: "version", version }), {
       deadline: now + settings.timeoutMs,
       forward: false,

@@ -221,7 +221,9 @@ export class GroupFolder {
 
   /** Removes a file in the background. Never rejects. */
   #removeLater(gone: string): Promise<void> {
-    const over = () => void this.#removals.delete(removal);
+    const over = () => {
+      this.#removals.delete(removal);
+    };
     const removal = this.#fileSystem.unlinkLater(gone).then(over, over);
     this.#removals.add(removal);
     return removal;

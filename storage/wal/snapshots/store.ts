@@ -360,7 +360,7 @@ export class SnapshotStore {
         folder.sweep((_, index) => index > meta.index);
       },
       discard: () => folder.discard(temporaryPath),
-      end: () => void this.#writers.delete(group),
+      end: () => this.#writers.delete(group),
     });
   }
 
@@ -420,7 +420,9 @@ export class SnapshotStore {
    */
   #change(path: string, work: () => void | Promise<void>): Promise<void> {
     const changed = this.#changeDurably(path, work);
-    const over = () => void this.#changes.delete(change);
+    const over = () => {
+      this.#changes.delete(change);
+    };
     const change = changed.then(over, over);
     this.#changes.add(change);
     return changed;

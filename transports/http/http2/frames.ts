@@ -251,13 +251,17 @@ export class FrameSocket {
    */
   #handle(): void {
     const socket = this.#socket;
-    if (!socket.writable) return void socket.resume();
+    if (!socket.writable) {
+      socket.resume();
+      return;
+    }
     try {
       const isDone = this.#readFrames();
       this.#handler.resume();
       if (isDone) {
         this.#countIncomplete();
-        return void socket.resume();
+        socket.resume();
+        return;
       }
       socket.pause();
       this.#work = 0;

@@ -290,7 +290,11 @@ export class TaskRunner {
       review();
     };
     this.#runs.set(id, run);
-    this.#started = this.#started.then(() => host.admit(() => void start()));
+    this.#started = this.#started.then(() =>
+      host.admit(() => {
+        void start();
+      })
+    );
   }
 }
 
