@@ -5,6 +5,7 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import { messageOf } from "../contracts/errors.ts";
+import { isObject } from "../util/is_object.ts";
 
 /** Shortest time between two checks of the files. */
 const CHECK_MS = 1_000;
@@ -102,7 +103,7 @@ function readFirst(
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
-    const { code, name } = Object(error);
+    const { code, name } = isObject(error) ? error : {};
     const file = all.length === 1 ? "The file" : `File ${index + 1}`;
     throw new Error(`${file} cannot be read (${code ?? name})`);
   }

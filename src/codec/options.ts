@@ -12,6 +12,7 @@ import {
   describeFound,
   describeValue,
 } from "../util/describe_value.ts";
+import { isObject } from "../util/is_object.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 import { inEnglish } from "./parse.ts";
 
@@ -116,7 +117,7 @@ export function withMethods<T>(
 ): z.ZodMiniType<T, T> {
   return z.custom<T>().check(({ value, issues }) => {
     const missing = methods.filter((method) =>
-      typeof Reflect.get(Object(value), method) !== "function"
+      !isObject(value) || typeof value[method] !== "function"
     );
     if (missing.length === 0) return;
     const found = missing.length < methods.length

@@ -26,9 +26,13 @@ export const SCHEMA: z.ZodMiniType<Schema<unknown>> = z.pipe(
 /** Returns the function that `toParser` calls. */
 function findValidate(schema: unknown): unknown {
   if (!isObject(schema)) return undefined;
-  return "parse" in schema
-    ? schema.parse
-    : Object(schema["~standard"]).validate;
+  if ("parse" in schema) return schema.parse;
+  const standard = schema["~standard"];
+  return isObject(standard) ? standard.validate : undefined;
+}
+
+function findZodDefinition({ _zod }: Record<string, unknown>): unknown {
+  return isObject(_zod) ? _zod.def : undefined;
 }
 
 /**
@@ -36,19 +40,20 @@ function findValidate(schema: unknown): unknown {
  * definition of a Zod schema. Other promises are found only by `toParser`.
  */
 function isAsynchronous(schema: unknown): boolean {
-  const { async, _zod } = Object(schema);
-  const parts = new Set([findValidate(schema), _zod?.def]);
+  if (!isObject(schema)) return false;
+  const parts = new Set([findValidate(schema), findZodDefinition(schema)]);
   for (const part of parts) {
-    if (Object(part)[Symbol.toStringTag] === "AsyncFunction") return true;
-    if (typeof part !== "object" || part === null) continue;
+    if (!isObject(part)) continue;
+    if (part[Symbol.toStringTag] === "AsyncFunction") return true;
+    if (typeof part === "function") continue;
     const members = Object.getOwnPropertyDescriptors(
-      Object(part)._zod?.def ?? part,
+      findZodDefinition(part) ?? part,
     );
     // Getters may refer to a schema that does not exist yet, so none is called.
     // That of an object's shape has the properties as `raw`.
     for (const { get, value } of Object.values(members)) {
-      parts.add(value ?? Object(get).raw);
+      parts.add(value ?? (isObject(get) ? get.raw : undefined));
     }
   }
-  return async === true;
+  return schema.async === true;
 }

@@ -376,7 +376,8 @@ function refusePromise<T>(result: T | Promise<T>): T {
 
 /** A Standard Schema refuses with issues. Other errors come from its callbacks. */
 export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
-  return "~standard" in Object(schema) && !("issues" in Object(thrown));
+  const hasIssues = isObject(thrown) && "issues" in thrown;
+  return isObject(schema) && "~standard" in schema && !hasIssues;
 }
 
 /**
@@ -392,7 +393,7 @@ export function describeRefusal(cause: unknown): string {
 
 /** Returns the issues of a schema's error, as far as they fit in a log entry. */
 export function listIssues(cause: unknown): InputIssue[] | undefined {
-  const { issues } = Object(cause);
+  const { issues } = isObject(cause) ? cause : {};
   if (!Array.isArray(issues)) return undefined;
   const toText = (value: unknown) => messageOf(value).slice(0, 200);
   const listed: InputIssue[] = [];

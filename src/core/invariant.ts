@@ -20,7 +20,7 @@ export class InvariantError extends Error {
     Object.defineProperty(this, Symbol.hasInstance, {
       value(value: unknown) {
         return this === InvariantError
-          ? brand in Object(value)
+          ? typeof value === "object" && value !== null && brand in value
           : Function.prototype[Symbol.hasInstance].call(this, value);
       },
     });

@@ -30,6 +30,7 @@ import {
 } from "../rpc/client_calls.ts";
 import { type Attempt, type CallKind, Failover } from "../rpc/failover.ts";
 import type { Clock } from "../util/clock.ts";
+import { isObject } from "../util/is_object.ts";
 import { decodeAnswer } from "./encoding.ts";
 
 /** Options of `propose` of a {@linkcode DurableClient}. */
@@ -250,7 +251,8 @@ class DurableCalls {
     const { maxInputBytes, names } = this.#context;
     return copyInput(() => {
       // A Worker may pass on a request's JSON, which must not reach `$repair`.
-      if (names !== undefined && `${Object(input).name}`.startsWith("$")) {
+      const isNamedCall = names !== undefined && isObject(input);
+      if (isNamedCall && `${input.name}`.startsWith("$")) {
         throw new TypeError('Names that start with "$" are reserved');
       }
       checkSize(input, maxInputBytes, MAX_VALUES);

@@ -252,7 +252,7 @@ function toWorkStarter(
     const functions = taskNames.map((name) => [
       name,
       (input: unknown, task: TaskContext) =>
-        Object(work)[name](input, { ...task, member }),
+        work[name]?.(input, { ...task, member }),
     ]);
     void member.work(Object.fromEntries(functions) as never);
   };

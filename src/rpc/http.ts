@@ -8,6 +8,7 @@ import { fromOwnJson } from "../codec/json.ts";
 import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
 import { joinBytes } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
+import { isObject } from "../util/is_object.ts";
 import { isPlainObject } from "../util/realm.ts";
 import type { Attempt, Failure } from "./failover.ts";
 import {
@@ -160,7 +161,8 @@ async function download(
 /** A proxy or a middleware may respond with anything. */
 export function parseBody(text: string): ResponseBody {
   try {
-    return Object(fromOwnJson(JSON.parse(text)));
+    const body = fromOwnJson(JSON.parse(text));
+    return isObject(body) ? body : {};
   } catch {
     return {};
   }

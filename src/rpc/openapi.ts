@@ -126,6 +126,12 @@ function isRequired(schema: object): boolean {
   }
 }
 
+interface StandardJsonSchema {
+  readonly "~standard": {
+    readonly jsonSchema: { input(options: { target: string }): object };
+  };
+}
+
 /** Supports Zod, and the libraries that implement Standard JSON Schema. */
 function toJsonSchema(schema: object): object {
   try {
@@ -136,7 +142,7 @@ function toJsonSchema(schema: object): object {
         override: ({ jsonSchema, zodSchema }) =>
           Object.assign(jsonSchema, TAGGED[zodSchema._zod.def.type]),
       })
-      : Object(schema)["~standard"].jsonSchema.input({
+      : (schema as StandardJsonSchema)["~standard"].jsonSchema.input({
         target: "draft-2020-12",
       });
   } catch {

@@ -17,7 +17,10 @@ export class Preview {
   /** Counts a row. Returns false if the earlier ones have reached a limit. */
   add(row: readonly SqlValue[]): boolean {
     this.isTruncated = this.#rowCount++ >= MAX_ROWS || this.#bytes >= MAX_BYTES;
-    for (const cell of row) this.#bytes += 8 + (Object(cell).length ?? 0);
+    for (const cell of row) {
+      const hasLength = typeof cell === "string" || ArrayBuffer.isView(cell);
+      this.#bytes += 8 + (hasLength ? cell.length : 0);
+    }
     return !this.isTruncated;
   }
 }

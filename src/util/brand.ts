@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isObject } from "./is_object.ts";
 
 /**
  * Makes `instanceof` accept the instances of every copy of a class.
@@ -17,7 +18,7 @@ export function brandClass(type: { prototype: object }, name: string): void {
     value(value: unknown) {
       // Subclasses inherit this method, but must accept only their own instances.
       return this === type
-        ? brand in Object(value)
+        ? isObject(value) && brand in value
         : Function.prototype[Symbol.hasInstance].call(this, value);
     },
   });

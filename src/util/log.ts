@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isObject } from "./is_object.ts";
 import {
   createStreamWriter,
   hasStandardError,
@@ -164,7 +165,8 @@ export function toLogSink(
   if (logger === undefined) return toStandardError;
   if (logger === false) return undefined;
   return (level, message, fields) => {
-    const { child, getChild, with: withFields } = Object(logger);
+    const methods: Record<string, unknown> = isObject(logger) ? logger : {};
+    const { child, getChild, with: withFields } = methods;
     const bind = child ?? withFields;
     const bound: Logger = typeof bind === "function"
       ? bind.call(logger, fields)

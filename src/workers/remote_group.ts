@@ -416,10 +416,12 @@ export class RemoteGroup<C, R, Q, A, E>
         { outcome: outcome("notAppended") },
       );
     }
-    const { onAppended, signal, ...others } = Object(options);
+    const { onAppended, signal, ...others } = options ?? {};
     const isObserved = typeof onAppended === "function";
     const notices = isObserved ? new AppendNotices(onAppended) : undefined;
-    if (!isObserved && onAppended !== undefined) others.onAppended = onAppended;
+    if (!isObserved && onAppended !== undefined) {
+      Object.assign(others, { onAppended });
+    }
     const call: GroupCall = {
       number,
       client,

@@ -109,6 +109,8 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<WorkerOptions<unknown>>,
 );
 
+type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
+
 /** What the functions of {@linkcode WorkerOptions} must return. */
 const PARTS = z.object({
   storage: HOST_OPTIONS.storage,
@@ -326,11 +328,11 @@ class GroupRunner<D> {
     }
   }
 
-  #newMachine(
-    name: string,
-  ): ExtendedMachine<unknown, unknown, unknown, unknown> {
+  #newMachine(name: string): AnyMachine {
     const { machines } = this.#options;
-    if (Object.hasOwn(machines, name)) return Object(machines[name]?.());
+    if (Object.hasOwn(machines, name)) {
+      return machines[name]?.() as AnyMachine;
+    }
     throw new TypeError(
       `Cannot start a group: machine is ${describeFound(name)}, expected ${
         Object.keys(machines).join(" or ")

@@ -37,7 +37,7 @@ export function keepAccepting(
     // connections that are waiting.
     Reflect.get(server, "_handle")?.listen?.(backlog);
   }, RESUME_MS);
-  Object(timer).unref?.();
+  timer.unref();
   server.once("close", () => clearInterval(timer));
 }
 

@@ -23,6 +23,7 @@ import {
 } from "../../contracts/named_calls.ts";
 import { reiterable } from "../../util/aborts.ts";
 import { isSameBytes } from "../../util/bytes.ts";
+import { isObject } from "../../util/is_object.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
 import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "./call_options.ts";
 
@@ -127,7 +128,7 @@ export function bindQueries<Q>(
   return bindMethods(
     names?.queries,
     async (call, given?: NamedQueryOptions) => {
-      if (given === undefined || !("caller" in Object(given))) {
+      if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
       refuseUndefined(call, given, "caller");

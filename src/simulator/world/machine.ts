@@ -263,7 +263,8 @@ export class WatchedMachine
     const compared = (answer: unknown): unknown => {
       if (tracked.isRemote) {
         const value = { ...tracked, readAt };
-        return { value: Object(given).wantsCbor ? encodeCbor(value) : value };
+        const wantsCbor = "wantsCbor" in given && given.wantsCbor;
+        return { value: wantsCbor ? encodeCbor(value) : value };
       }
       const { machines } = this.#group;
       // During a replay, the state of the machine is newer than `readAt`, so

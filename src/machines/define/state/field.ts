@@ -165,13 +165,13 @@ function assertShape(shape: Shape, value: unknown, path: string[]): void {
     );
   }
   const properties = typeof shape === "string" ? undefined : shape;
+  const object = isObject(value) ? value : {};
   for (const [name, inner] of properties ?? []) {
-    assertShape(inner, Object(value)[name], [...path, name]);
+    assertShape(inner, object[name], [...path, name]);
   }
   const others = properties === undefined
     ? [value]
-    : Object.entries(value as object)
-      .filter(([name]) => !properties.has(name));
+    : Object.entries(object).filter(([name]) => !properties.has(name));
   if (!containsNaN(others)) return;
   throw new TypeError(
     `${

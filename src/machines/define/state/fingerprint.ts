@@ -4,6 +4,7 @@
  * @module
  */
 import { HashPair } from "../../../codec/hash.ts";
+import { isObject } from "../../../util/is_object.ts";
 import { isInstance } from "../../../util/realm.ts";
 
 /** Ends the walk through a schema that generates new schemas without end. */
@@ -43,13 +44,13 @@ export function fingerprint(parts: unknown): string {
   const seen = new Map<unknown, number>();
   const visit = (value: unknown, depth: number): void => {
     if (isInstance(value, Date)) return add(`Date ${value.getTime()}`);
-    if (Object(value) !== value || isInstance(value, RegExp)) {
+    if (!isObject(value) || isInstance(value, RegExp)) {
       return add(`${typeof value} ${String(value)}`);
     }
     if (seen.has(value)) return add(`seen ${seen.get(value)}`);
     if (depth > MAX_DEPTH || seen.size > MAX_OBJECTS) return;
     seen.set(value, seen.size);
-    for (const [name, part] of listParts(value as object)) {
+    for (const [name, part] of listParts(value)) {
       add(name);
       visit(part, depth + 1);
     }

@@ -7,6 +7,7 @@ import * as z from "zod/mini";
 import { parseOptions, wholeNumber } from "../../../codec/options.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import type { Schema } from "../../../contracts/state_machine.ts";
+import { isObject } from "../../../util/is_object.ts";
 import type { Index } from "../store/indexes.ts";
 import {
   ALL,
@@ -150,7 +151,8 @@ export class Table<
     },
   ) {
     if (schemas === undefined) return;
-    if (Symbol.iterator in Object(schemas)) {
+    const isIterable = isObject(schemas) && Symbol.iterator in schemas;
+    if (isIterable || typeof schemas === "string") {
       throw new TypeError(
         "Cannot create a table with rows: add them in a command",
       );

@@ -87,6 +87,11 @@ export function encodeValues(index: Index, key: string, row: unknown): string {
   return checkLength(index, joinValues(index.on, key, row, index.id));
 }
 
+/** A row may be a primitive, and even that has properties, such as `length`. */
+export function readProperty(row: unknown, name: string): unknown {
+  return ((row ?? {}) as Record<string, unknown>)[name];
+}
+
 /** @param id Names the index in errors. */
 function joinValues(
   on: Index["on"],
@@ -98,7 +103,7 @@ function joinValues(
   let values = "t";
   for (const at of on) {
     values += typeof at === "string"
-      ? encodeValue(id, Object(row)[at])
+      ? encodeValue(id, readProperty(row, at))
       : (parts ??= splitKey(key))[at] ?? MISSING;
   }
   return values;
