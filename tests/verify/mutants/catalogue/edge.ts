@@ -170,13 +170,13 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/admitted_calls.ts",
-      find: `calls.map((it) => it?.caller === caller ? it : null)`,
-      replace: `calls.filter((it) => it?.caller === caller)`,
+      find: `calls.map((call) => call?.caller === caller ? call : null)`,
+      replace: `calls.filter((call) => call?.caller === caller)`,
     }, {
       file: "src/rpc/admitted_calls.ts",
       find: `receipts.set(caller, receipt);`,
       replace: `receipts.set(caller, receipt);
-    at = calls.slice(0, at).filter((it) => it?.caller === caller).length;`,
+    at = calls.slice(0, at).filter((call) => call?.caller === caller).length;`,
     }],
   },
   {
@@ -230,8 +230,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     }`,
     }, {
       file: "src/rpc/admitted_calls.ts",
-      find: `it?.caller === caller ? it`,
-      replace: `it?.caller === caller && !it.idempotencyKey ? it`,
+      find: `call?.caller === caller ? call`,
+      replace: `call?.caller === caller && !call.idempotencyKey ? call`,
     }],
   },
   {

@@ -107,8 +107,8 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     tests: SQLITE_TESTS,
     patches: [{
       file: "src/sqlite/machine.ts",
-      find: `it.version <= this.#purgedVersion`,
-      replace: `it.version < 0`,
+      find: `receipt.version <= this.#purgedVersion`,
+      replace: `receipt.version < 0`,
     }],
   },
   {

@@ -164,7 +164,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{
       file: "src/admin/scheduled_backups.ts",
-      find: `it.historyId === historyId`,
+      find: `backup.historyId === historyId`,
       replace: `true`,
     }],
   },
@@ -175,7 +175,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{
       file: "src/admin/scheduled_backups.ts",
-      find: `it.schedule === schedule`,
+      find: `backup.schedule === schedule`,
       replace: `true`,
     }],
   },

@@ -113,8 +113,8 @@ const LEASES: readonly Mutant[] = [
     tests: ["tests/unit/host/member/changed_timing_test.ts"],
     patches: [{
       file: "src/host/tombstones.ts",
-      find: `if (storedMs <= leaseMs) return void await save();`,
-      replace: `await save(); if (storedMs <= leaseMs) return;`,
+      find: `if (storedMs > leaseMs) {`,
+      replace: `if (storedMs > leaseMs) { await save();`,
     }],
   },
   {
