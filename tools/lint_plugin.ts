@@ -67,6 +67,9 @@ const plugin: Deno.lint.Plugin = {
     "no-boolean-argument": { create: noBooleanArgument },
     "no-built-in-instanceof": { create: noBuiltInInstanceof },
     "no-console-in-library": { create: noConsoleInLibrary },
+    "no-inline-void": { create: noInlineVoid },
+    "no-name-it": { create: noNameIt },
+    "no-object-call": { create: noObjectCall },
     "no-server-internals": { create: noServerInternals },
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
     "no-top-level-hook": { create: noTopLevelHook },
@@ -200,6 +203,41 @@ function noConsoleInLibrary(
     Identifier(node) {
       if (node.name !== "console" || isPropertyName(node)) return;
       const message = "The library must not use the console: report an event";
+      context.report({ node, message });
+    },
+  };
+}
+
+/** Allows the statement `void promise;`, which marks a promise as unawaited. */
+function noInlineVoid(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  return {
+    UnaryExpression(node) {
+      if (node.operator !== "void") return;
+      if (node.parent.type === "ExpressionStatement") return;
+      const message =
+        "Write a separate statement instead of using void as a value";
+      context.report({ node, message });
+    },
+  };
+}
+
+function noNameIt(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  return {
+    Identifier(node) {
+      if (node.name !== "it" || isPropertyName(node)) return;
+      context.report({ node, message: "Name this value with a noun" });
+    },
+  };
+}
+
+function noObjectCall(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  return {
+    CallExpression(node) {
+      if (!isNamed(node.callee, "Object")) return;
+      const message = "Object() returns any: use a type guard such as isObject";
       context.report({ node, message });
     },
   };

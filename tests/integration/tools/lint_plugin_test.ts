@@ -22,6 +22,23 @@ describe("no-built-in-instanceof", () => {
   });
 });
 
+describe("terse idioms", () => {
+  const cases = [
+    ["no-inline-void", "() => void (a = 1);", "() => { a = 1; };"],
+    ["no-inline-void", "() => { return void run(); };", "void run();"],
+    ["no-name-it", "rows.map((it) => 1);", "rows.map((row) => row.it);"],
+    ["no-name-it", "for (const [it] of rows);", "run({ it: 1 });"],
+    ["no-object-call", "Object(a).name;", "Object.keys(a);"],
+  ] as const;
+  for (const [rule, terse, plain] of cases) {
+    it(`${rule} reports ${terse} only in the library`, () => {
+      assertEquals(broken("src/x.ts", terse), [`balsa/${rule}`]);
+      assertEquals(broken("src/x.ts", plain), []);
+      assertEquals(broken("tools/x.ts", terse), []);
+    });
+  }
+});
+
 describe("core-purity", () => {
   const impure: readonly string[] = [
     "export const now = Date.now();",
