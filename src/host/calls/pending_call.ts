@@ -68,10 +68,10 @@ export interface PendingCallsOptions<Call> {
   /** Called for each call before its promise is settled. */
   readonly onSettled?: (call: Call) => void;
   readonly shedder?: LoadShedder;
-  /** Reports the end of each call to the metrics of this host. */
+  /** Reports the end of each call to this host and its metrics. */
   readonly measured?: {
     readonly kind: "write" | "read";
-    readonly engine: Pick<HostEngine, "clock" | "metrics">;
+    readonly engine: Pick<HostEngine, "clock" | "metrics" | "settledCount">;
   };
 }
 
@@ -193,6 +193,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
   #settle(call: Call): boolean {
     if (call.isSettled) return false;
     call.isSettled = true;
+    if (this.#measured && !call.isBatch) this.#measured.engine.settledCount++;
     const last = this.#calls.pop();
     if (last !== undefined && last !== call) {
       last.position = call.position;

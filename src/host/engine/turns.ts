@@ -96,8 +96,6 @@ export interface Participant {
    * the engine periodically calls {@linkcode checkAbsentMembers}.
    */
   readonly absent: readonly MemberId[];
-  /** Number of calls that wait for their results. */
-  readonly pendingCount: number;
   /** True if {@linkcode applySlice} has work to do. */
   readonly hasApplies: boolean;
   /**
@@ -190,6 +188,8 @@ export class HostEngine implements TransportHandler {
   remoteFeeds: object | undefined;
   /** Some of the counters of `HostStatus`. */
   readonly counters = { turnCount: 0, ignoredCount: 0, refusedCount: 0 };
+  /** Reads and writes that were settled since a turn last began to apply. */
+  settledCount = 0;
   /** The error with which the storage failed, or `null`. */
   storageFailure: RaftError | null = null;
   /** Id of this host's data directory, or `null` until the storage is open. */
@@ -675,17 +675,15 @@ export class HostEngine implements TransportHandler {
   #apply(now: number, maxSettled: number): void {
     if (this.#applying.length === 0) return;
     let next = 0;
-    let settled = 0;
+    this.settledCount = 0;
     while (next < this.#applying.length && this.budget.admit(this)) {
       const member = this.#applying[next++];
       if (member === undefined) break;
       member.applying = false;
       this.#options.onWork?.(member.group);
-      const { pendingCount } = member;
       this.#guard(member, () => member.applySlice(now));
-      settled += pendingCount - member.pendingCount;
       this.#queueApply(member);
-      if (settled >= maxSettled) break;
+      if (this.settledCount >= maxSettled) break;
     }
     this.#applying = this.#applying.slice(next);
     if (this.#applying.length > 0) this.#requestTurn();

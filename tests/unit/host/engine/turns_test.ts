@@ -47,7 +47,6 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     applying: false,
     isQuiesced: false,
     absent: [],
-    pendingCount: 0,
     hasApplies: false,
     receive: () => null,
     receiveSnapshot: () => Promise.resolve(),
@@ -217,14 +216,12 @@ describe("HostEngine with many groups", () => {
     for (let group = 1; group <= 100; group++) {
       let pendingCount = 2;
       engine.add(participant(group, {
-        get pendingCount() {
-          return pendingCount;
-        },
         get hasApplies() {
           return pendingCount > 0;
         },
         applySlice: () => {
           pendingCount--;
+          engine.settledCount++;
           const { turnCount } = engine.counters;
           settledByTurn.set(turnCount, (settledByTurn.get(turnCount) ?? 0) + 1);
         },
