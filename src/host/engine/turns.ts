@@ -89,6 +89,8 @@ export interface Participant {
   marked: boolean;
   /** True if a turn will call {@linkcode applySlice}. Set by the engine. */
   applying: boolean;
+  /** Turns skip a stopped member, which may still be queued. */
+  readonly isStopped: boolean;
   /** True if the member needs no ticks until a message or a call wakes it. */
   readonly isQuiesced: boolean;
   /**
@@ -657,8 +659,10 @@ export class HostEngine implements TransportHandler {
     for (const member of members) {
       member.marked = false;
       this.#options.onWork?.(member.group);
+      if (member.isStopped) continue;
       try {
         member.collect(now);
+        if (member.isStopped) continue;
         this.#queueApply(member);
         this.#trackAbsentMembers(member);
         if (member.isQuiesced) this.#stopTicking(member);
@@ -681,6 +685,7 @@ export class HostEngine implements TransportHandler {
       if (member === undefined) break;
       member.applying = false;
       this.#options.onWork?.(member.group);
+      if (member.isStopped) continue;
       this.#guard(member, () => member.applySlice(now));
       this.#queueApply(member);
       if (this.settledCount >= maxSettled) break;
@@ -690,7 +695,7 @@ export class HostEngine implements TransportHandler {
   }
 
   #queueApply(member: Participant): void {
-    if (member.applying || !member.hasApplies) return;
+    if (member.applying || !member.hasApplies || member.isStopped) return;
     member.applying = true;
     this.#applying.push(member);
   }

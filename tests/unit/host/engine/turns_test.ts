@@ -45,6 +45,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     },
     marked: false,
     applying: false,
+    isStopped: false,
     isQuiesced: false,
     absent: [],
     hasApplies: false,

@@ -103,7 +103,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/releases/room_test.ts"],
     patches: [{
       file: "src/host/member/member.ts",
-      find: ` || this.#release.needsTicks`,
+      find: ` && !this.#release.needsTicks`,
       replace: ``,
     }],
   },
