@@ -56,18 +56,23 @@ export class ReleaseChecks {
 
   /** Lets the machine repeat work that it has put off, or notice a larger quota. */
   tick(): void {
+    if (this.#context.runner.pending !== undefined) return;
     const { own = 0, stored = 0 } = this.#context.runner.versions ?? {};
     if (stored > 0 && stored < own || this.needsTicks) this.runSlice();
   }
 
+  /**
+   * Also called after each apply. Reports the size of the state to the host, with
+   * the room that the check has reserved.
+   */
   runSlice(): void {
     this.isDue = false;
     this.#reportLoaded();
-    if (!this.#mayRun()) return;
-    const { core, runner, settings } = this.#context;
+    const { core, quota, runner, settings } = this.#context;
+    if (!this.#mayRun()) return quota?.update();
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
-    this.#context.quota?.update();
+    quota?.update();
     if (this.#hasWork) this.#context.wake();
     if (classifyRelease(runner.versions) === before) return;
     // The other members learn the result from this member's messages.
