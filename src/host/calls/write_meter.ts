@@ -4,11 +4,12 @@
  * @module
  */
 import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
-import type { LogIndex } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { AppendListener, ProposalProgress } from "./proposal.ts";
 
+/** A stage that a sampled write has yet to reach. */
 interface Sample {
+  readonly stage: "stored" | "committed";
   readonly write: MeasuredWrite;
   readonly progress: ProposalProgress;
 }
@@ -16,10 +17,7 @@ interface Sample {
 /** Reports the stages of one member's writes to the host's metrics. */
 export class WriteMeter {
   readonly #context: MemberContext;
-  readonly #awaiting = {
-    stored: new Set<Sample>(),
-    committed: new Set<Sample>(),
-  };
+  readonly #samples = new Set<Sample>();
 
   constructor(context: MemberContext) {
     this.#context = context;
@@ -32,8 +30,8 @@ export class WriteMeter {
     if (write === null) return propose();
     const committed = propose((progress) => {
       write.reached("appended");
-      this.#awaiting.stored.add({ write, progress });
-      this.#awaiting.committed.add({ write, progress });
+      this.#samples.add({ stage: "stored", write, progress });
+      this.#samples.add({ stage: "committed", write, progress });
     });
     committed.then(() => write.ended(), (error) => write.ended(error));
     return committed;
@@ -41,19 +39,14 @@ export class WriteMeter {
 
   /** Must run before a turn submits proposals, while retries are still queued. */
   recordProgress(): void {
-    const { commitIndex, stableIndex } = this.#context.core;
-    this.#record("stored", stableIndex);
-    this.#record("committed", commitIndex);
-  }
-
-  #record(stage: "stored" | "committed", through: LogIndex): void {
-    const samples = this.#awaiting[stage];
-    for (const sample of samples) {
-      const { progress, write } = sample;
+    const { core } = this.#context;
+    for (const sample of this.#samples) {
+      const { progress, stage, write } = sample;
+      const through = stage === "stored" ? core.stableIndex : core.commitIndex;
       // A retry starts over when it is appended at its new index.
-      if (progress.stage === "queued") samples.delete(sample);
+      if (progress.stage === "queued") this.#samples.delete(sample);
       else if (progress.index <= through) {
-        samples.delete(sample);
+        this.#samples.delete(sample);
         write.reached(stage);
       }
     }
