@@ -145,7 +145,7 @@ export class Upgrades {
     const { core, runner: { versions } } = this.#options;
     if (versions === null) return;
     if (core.role === "leader") return this.#lead();
-    const hasSucceeded = core.leader !== null &&
+    const hasSucceeded = this.#spentTicks > 0 && core.leader !== null &&
       this.rankOf(core.leader) < this.rankOf(core.id);
     if (hasSucceeded) this.#spentTicks = 0;
   }
