@@ -233,6 +233,20 @@ describe("HostEngine with many groups", () => {
     engine.close();
   });
 
+  it("spreads the results of one commit over several turns", () =>
+    withWorld(1, async (world) => {
+      const member = await world.leader([
+        await world.member(1, new Journal(), { members: [memberAt(1)] }),
+      ]);
+      const appliedAtResult = await world.value(Promise.all(
+        Array.from({ length: 200 }, async () => {
+          await member.propose("x");
+          return member.status().appliedIndex;
+        }),
+      ));
+      assertEquals(new Set(appliedAtResult).size, Math.ceil(200 / 64));
+    }));
+
   it("lets a small batch share a write with part of another group's large batch", () =>
     withWorld(1, async (world) => {
       const members = [memberAt(1)];
