@@ -110,7 +110,7 @@ export async function measureFailover(context: Context): Promise<Table[]> {
 
 const CLIENTS = 16;
 /** How long clients wait for a response before they ask another member. */
-const PATIENCE_MS = 200;
+const WAIT_TIMEOUT_MS = 200;
 const RETRY_MS = 2;
 const LOAD_BEFORE_MS = 3_000;
 const LOAD_AFTER_MS = 4_000;
@@ -153,7 +153,7 @@ async function write(
   key: string,
 ): Promise<boolean> {
   const value = "v".repeat(VALUE_BYTES);
-  const signal = AbortSignal.timeout(PATIENCE_MS);
+  const signal = AbortSignal.timeout(WAIT_TIMEOUT_MS);
   const [url, request] = api === "grpc"
     ? [`http://127.0.0.1:${ports[member]}/v3/kv/put`, {
       method: "POST",

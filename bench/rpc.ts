@@ -17,7 +17,7 @@ const LAST = "!";
 const READERS = 1_000;
 const EVENTS_PER_SECOND = 100;
 /** On a slow computer, the readers alone saturate the leader. */
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 type Put = (row: { key: number; value: string }) => Promise<unknown>;
 
@@ -85,7 +85,7 @@ async function measureFeed(
       while (readers.length < wanted) readers.push(follow());
       await sleep(10);
     }
-    await commands.announce(["first"], PATIENT);
+    await commands.announce(["first"], LONG_TIMEOUT);
     const before = await cpuUs();
     const startedAt = performance.now();
     // A command carries the events that are due, so slow commits keep the rate.
@@ -93,10 +93,10 @@ async function measureFeed(
       await sleep(1_000 / EVENTS_PER_SECOND);
       const due = (performance.now() - startedAt) / 1_000 * EVENTS_PER_SECOND;
       const length = Math.max(0, Math.min(Math.ceil(due), count) - sent);
-      await commands.announce(Array(length).fill("v".repeat(64)), PATIENT);
+      await commands.announce(Array(length).fill("v".repeat(64)), LONG_TIMEOUT);
       sent += length;
     }
-    await commands.announce([LAST], PATIENT);
+    await commands.announce([LAST], LONG_TIMEOUT);
     while (finishedCount < READERS) await sleep(10);
     // The first round is the warm-up.
     if (round > 1) costs.push((await cpuUs() - before) / count / READERS);

@@ -19,7 +19,7 @@ import { sum } from "./stats.ts";
 
 const CALLERS_PER_GROUP = 8;
 /** On a slow computer, the first calls can exceed the default timeout. */
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 const OPTIONS = z.object({
   directory: z.string(),
@@ -86,7 +86,7 @@ async function startGroups(
   let acknowledged = 0;
   const callers = leaders.flatMap(({ commands }) =>
     Array.from({ length: CALLERS_PER_GROUP }, () => async () => {
-      await commands.add(options.steps, PATIENT);
+      await commands.add(options.steps, LONG_TIMEOUT);
       acknowledged++;
     })
   );

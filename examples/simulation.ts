@@ -37,7 +37,9 @@ function defineCard({ version, isFixed }: { version: 1 | 2; isFixed?: true }) {
         run(state, { order, euros }, ctx) {
           const amount = euros * unitsPerEuro;
           if (state.holds.has(order)) throw new HandlerError("alreadyHeld");
-          if (amount > state.balance) throw new HandlerError("declined");
+          if (amount > state.balance) {
+            throw new HandlerError("insufficientFunds");
+          }
           state.balance -= amount;
           state.holds.set(order, amount);
           ctx.after(5_000, "expire", { order, amount });

@@ -291,7 +291,7 @@ export class MemoryNetwork {
     this.#later(() => {
       if (!target.isClosed) target.handler.refused(address, code, reason);
     });
-    return { type: "rejected", reason };
+    return { type: "handshakeRefused", reason };
   }
 
   #send(

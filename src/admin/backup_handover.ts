@@ -66,7 +66,7 @@ export class BackupHandover {
     }
   }
 
-  /** Declines once after a failure, so that the next host gets its turn. */
+  /** Refuses once after a failure, so that the next host gets its turn. */
   #accept(): boolean {
     this.#isAsked = !this.#hasFailed;
     this.#hasFailed = false;

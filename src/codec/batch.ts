@@ -51,20 +51,20 @@ export interface Batch<Call> {
  * The value of a batch's reply has one of these for each call that was not cut.
  */
 export type CallOutcome =
-  | Reply & { readonly declined?: undefined }
+  | Reply & { readonly refused?: undefined }
   | {
-    readonly declined: RaftErrorCode;
+    readonly refused: RaftErrorCode;
     readonly message: string;
     readonly issues?: readonly InputIssue[] | undefined;
   };
 
 /** The CBOR of `[null]`, which keeps the position of an omitted call. */
 export const NO_CALL: Uint8Array = /* @__PURE__ */ Uint8Array.of(0x81, 0xf6);
-/** The outcome of {@linkcode NO_CALL}. No call is declined with this code. */
-export const OMITTED: CallOutcome = { declined: "forbidden", message: "" };
+/** The outcome of {@linkcode NO_CALL}. No call is refused with this code. */
+export const OMITTED: CallOutcome = { refused: "forbidden", message: "" };
 
-export function isOmitted({ declined }: CallOutcome): boolean {
-  return declined === OMITTED.declined;
+export function isOmitted({ refused }: CallOutcome): boolean {
+  return refused === OMITTED.refused;
 }
 
 export type BatchReply = Reply<CallOutcome[]> & {

@@ -10,7 +10,7 @@
  * @module
  */
 import { crc32 } from "./checksum.ts";
-import { decodeCbor, encodeCborBriefly } from "./cbor.ts";
+import { decodeCbor, encodeCborBorrowed } from "./cbor.ts";
 import { joinBytes, viewOf } from "../util/bytes.ts";
 import { RaftError } from "../contracts/errors.ts";
 
@@ -35,7 +35,7 @@ export class SnapshotFrameWriter {
 
   /** Returns the next frame with this content. */
   frame(content: readonly unknown[]): Uint8Array {
-    return this.encodedFrame(encodeCborBriefly(content, Infinity));
+    return this.encodedFrame(encodeCborBorrowed(content, Infinity));
   }
 
   /**

@@ -279,7 +279,7 @@ export type GroupEvent =
   | {
     readonly type: "peer";
     readonly id: MemberId;
-    readonly state: "connected" | "unreachable" | "rejected";
+    readonly state: "connected" | "unreachable" | "handshakeRefused";
     readonly reason: string | null;
   }
   | {

@@ -85,7 +85,7 @@ export type PeerState =
      * One of the hosts refused the connection, for example because they belong
      * to different deployments or a certificate is not trusted.
      */
-    readonly type: "rejected";
+    readonly type: "handshakeRefused";
     readonly reason: string;
   };
 

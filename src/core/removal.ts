@@ -37,7 +37,7 @@ export function isHandingOver(raft: Raft): boolean {
  * @returns True if the message is handled. If it is a proposal, the caller must
  * still refuse it.
  */
-export function rejectRemoved(raft: Raft, message: Message): boolean {
+export function refuseRemoved(raft: Raft, message: Message): boolean {
   switch (message.type) {
     case "requestVote":
     case "requestPreVote":

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { handleRemoved, proveRemovals, rejectRemoved } from "./removal.ts";
+import { handleRemoved, proveRemovals, refuseRemoved } from "./removal.ts";
 import {
   handleVoteRequest,
   handleVoteResponse,
@@ -67,7 +67,7 @@ type TermMessage = Exclude<
 /** Handles one message that `isValidMessage` has accepted. */
 export function step(raft: Raft, message: Message): StepResult {
   if (message.to !== raft.id) return "unknownPeer";
-  if (rejectRemoved(raft, message)) {
+  if (refuseRemoved(raft, message)) {
     if (message.type === "propose") {
       respondToProposal(raft, message, "notMember");
     }

@@ -5,7 +5,11 @@
  */
 import * as z from "zod/mini";
 import type { CallOutcome } from "../codec/batch.ts";
-import { decodeOwnCbor, encodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import {
+  decodeOwnCbor,
+  encodeCbor,
+  encodeCborBorrowed,
+} from "../codec/cbor.ts";
 import { checkOptions } from "../codec/options.ts";
 import { checkSize, MAX_VALUES } from "../codec/value_size.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -19,7 +23,7 @@ import type { LogIndex } from "../core/types.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
 import type { Wait } from "../host/calls/pending_call.ts";
-import { declined } from "../host/calls/proposal_errors.ts";
+import { refusedByLeader } from "../host/calls/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { Operation } from "../rpc/calls.ts";
 import {
@@ -140,8 +144,8 @@ class DurableCalls {
       this.#toWait(options),
       (client, afterIndex) => ({ type: "commands", calls, client, afterIndex }),
     );
-    if (outcome.declined === undefined) return unwrapReply(outcome);
-    throw declined(outcome.declined, outcome);
+    if (outcome.refused === undefined) return unwrapReply(outcome);
+    throw refusedByLeader(outcome.refused, outcome);
   };
 
   readonly query = async (call: NamedCall, options?: ReadOptions) =>
@@ -256,7 +260,7 @@ class DurableCalls {
         throw new TypeError('Names that start with "$" are reserved');
       }
       checkSize(input, maxInputBytes, MAX_VALUES);
-      return decodeOwnCbor(encodeCborBriefly(input, Infinity)) as T;
+      return decodeOwnCbor(encodeCborBorrowed(input, Infinity)) as T;
     }, outcome);
   }
 }

@@ -23,7 +23,7 @@ export const RETURN_MS = 600_000;
  * A host that returns again within `RETURN_MS` must stay connected this long,
  * so that a flapping link does not keep interrupting groups.
  */
-const PROBATION_MS = 60_000;
+const HOLD_DOWN_MS = 60_000;
 /** Initial backoff after a failed transfer; doubles with each failure. */
 const FIRST_PAUSE_MS = 10_000;
 
@@ -81,7 +81,7 @@ export class LeaderBalance implements HostObserver {
       until: now + RETURN_MS,
       led: new Set(),
       failures: earlier?.failures ?? new Map(),
-      retryAt: earlier === undefined ? now : now + PROBATION_MS,
+      retryAt: earlier === undefined ? now : now + HOLD_DOWN_MS,
       pauseMs: earlier?.pauseMs ?? 0,
     });
     this.#timer ??= this.#startTimer();

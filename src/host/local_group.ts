@@ -42,7 +42,7 @@ import {
   retryWhileBusy,
   unusedId,
 } from "./calls/admission.ts";
-import type { Receipt } from "./calls/batches.ts";
+import type { BatchSession } from "./calls/batches.ts";
 import {
   assertAddress,
   checkMembershipChange,
@@ -213,12 +213,12 @@ export class LocalGroup<
   }
 
   /**
-   * Runs the named calls of a remote client under one receipt. Every copy of them
+   * Runs the named calls of a remote client under one session. Every copy of them
    * gets the outcomes of the first one to commit. Throws synchronously.
    */
   commandsOnce(
     calls: readonly (C | null)[],
-    { afterIndex, client, timeoutMs }: Receipt & WaitOptions,
+    { afterIndex, client, timeoutMs }: BatchSession & WaitOptions,
   ): Promise<Committed<CallOutcome[]>> {
     this.#assertRunning("notAppended");
     const { batches, context, meter } = this.#member;

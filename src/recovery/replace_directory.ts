@@ -73,14 +73,14 @@ export async function replaceDirectory(
   const path = resolveLinks(directory);
   requireDataDirectory(nodeFileSystem(), path);
   refuseMount(path);
-  const stamp = formatTimestamp(new Date());
-  const kept = `${keptPrefix(path, reason)}${stamp}`;
+  const timestamp = formatTimestamp(new Date());
+  const kept = `${keptPrefix(path, reason)}${timestamp}`;
   refuseIfExists(kept);
   const lock = await lockDirectory(path);
   let storageId: string;
   try {
     const next = await prepare();
-    storageId = await createAndMove(path, stamp, next, async (made) => {
+    storageId = await createAndMove(path, timestamp, next, async (made) => {
       await next.announce?.({ storageId: made.storageId, kept });
       await renamePath(path, kept);
       await renamePath(made.path, path).catch(async (error) => {
@@ -116,12 +116,12 @@ export function keptDirectories(path: string, reason: string): string[] {
  */
 async function createAndMove(
   path: string,
-  stamp: string,
+  timestamp: string,
   next: NewDirectory,
   move: (made: Made) => Promise<void>,
 ): Promise<string> {
   // The source has open files in the old directory, which block its rename.
-  const made = await makeDirectory(path, stamp, next).finally(next.end);
+  const made = await makeDirectory(path, timestamp, next).finally(next.end);
   try {
     await move(made);
   } catch (error) {
@@ -176,8 +176,8 @@ export async function placeDirectory(
 ): Promise<string> {
   const path = resolveLinks(directory);
   requireEmpty(path);
-  const stamp = formatTimestamp(new Date());
-  return await createAndMove(path, stamp, next, async (made) => {
+  const timestamp = formatTimestamp(new Date());
+  return await createAndMove(path, timestamp, next, async (made) => {
     // Another process may have created the directory in the meantime.
     requireEmpty(path);
     await renameToFree(made.path, path);
@@ -195,12 +195,12 @@ export async function removeParts(path: string): Promise<void> {
   // While another process replaces the directory, it holds the lock.
   if (fs.existsSync(path) && await lockHolder(path) !== undefined) return;
   for (const name of names) {
-    const [end, stamp] = /\.(?:part|new)-(\d{8}T\d+)$/.exec(name) ?? [];
+    const [end, timestamp] = /\.(?:part|new)-(\d{8}T\d+)$/.exec(name) ?? [];
     if (end === undefined || name !== `${basename(path)}${end}`) continue;
     // If the old directory was already renamed, the new one is still needed.
     const isSwapping = names.some((other) =>
       other.startsWith(`${basename(path)}.before-`) &&
-      other.endsWith(`-${stamp}`)
+      other.endsWith(`-${timestamp}`)
     );
     const part = join(folder, name);
     if (isSwapping || await lockHolder(part) !== undefined) continue;
@@ -250,11 +250,11 @@ interface Made {
  */
 async function makeDirectory(
   target: string,
-  stamp: string,
+  timestamp: string,
   { deployment, fill }: NewDirectory,
 ): Promise<Made> {
-  const part = `${target}.part-${stamp}`;
-  const path = `${target}.new-${stamp}`;
+  const part = `${target}.part-${timestamp}`;
+  const path = `${target}.new-${timestamp}`;
   for (const name of [part, path]) refuseIfExists(name);
   const fileSystem = nodeFileSystem();
   const above = fileSystem.makeDirectory(dirname(part));

@@ -383,7 +383,7 @@ async function* verifySnapshots(
     for (const text of namesIn(fileSystem, own)) {
       const file = join(own, text);
       if (text.endsWith(".damaged")) {
-        const what = "a damaged snapshot that was set aside earlier";
+        const what = "a damaged snapshot that was quarantined earlier";
         problems.push({ file, offset: 0, what, type: "leftover" });
       }
       const name = parseSnapshotName(text);

@@ -33,7 +33,7 @@ export type Operation =
   | { readonly type: "remove"; readonly id: MemberId }
   /** The named call of a plain HTTP request, which only its key deduplicates. */
   | { readonly type: "command"; readonly command: NamedCall }
-  /** Named calls that share a receipt. See `LocalGroup.commandsOnce`. */
+  /** Named calls that share a session. See `LocalGroup.commandsOnce`. */
   | {
     readonly type: "commands";
     readonly calls: readonly (NamedCall | null)[];

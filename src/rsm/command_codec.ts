@@ -27,7 +27,11 @@ import {
   type Schema,
   toParser,
 } from "../contracts/state_machine.ts";
-import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import {
+  decodeCbor,
+  decodeOwnCbor,
+  encodeCborBorrowed,
+} from "../codec/cbor.ts";
 import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
@@ -37,14 +41,14 @@ import {
   withoutRequestHeader,
   withRequestHeader,
 } from "../codec/request_header.ts";
-import { deepCopy, lendCopy } from "../codec/lent_copy.ts";
+import { deepCopy, withBorrowedCopy } from "../codec/deep_copy.ts";
 import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   type ControlEntry,
-  declinedEntry,
   encodeControlEntry,
   newerFormatError,
   parseControlEntry,
+  refusalEntry,
 } from "./control_entries.ts";
 import {
   isClientId,
@@ -131,7 +135,7 @@ export class CommandCodec<C> {
       if (!this.#limitsInput) checkSize(command, maxBytes, MAX_VALUES);
       const checked = this.#parse(command);
       checkSize(checked, maxBytes, MAX_VALUES);
-      data = this.#encoded.copy(encodeCborBriefly([checked], Infinity));
+      data = this.#encoded.copy(encodeCborBorrowed([checked], Infinity));
     } catch (cause) {
       throw toCommandError(cause);
     }
@@ -158,7 +162,7 @@ export class CommandCodec<C> {
     session: SessionRef,
   ): Uint8Array {
     assertSession(session);
-    const start = encodeCborBriefly(sessionToTuple(session), Infinity);
+    const start = encodeCborBorrowed(sessionToTuple(session), Infinity);
     // Both arrays have fewer than 24 items, so their head is a single byte that
     // contains the length.
     const entry = this.#encoded.allocate(start.length + data.length - 1);
@@ -176,7 +180,7 @@ export class CommandCodec<C> {
   encodeBatch(batch: Batch<Uint8Array>, session: SessionRef): Uint8Array {
     assertSession(session);
     const entry = [...sessionToTuple(session), encodeBatch(batch)];
-    return this.#encoded.copy(encodeCborBriefly(entry, Infinity));
+    return this.#encoded.copy(encodeCborBorrowed(entry, Infinity));
   }
 
   /**
@@ -188,7 +192,7 @@ export class CommandCodec<C> {
     try {
       // The schema may change its input.
       if (this.#isSharing) this.#parse(deepCopy(command, (bytes) => bytes));
-      else lendCopy(command, this.#parse);
+      else withBorrowedCopy(command, this.#parse);
       return undefined;
     } catch (cause) {
       return describeRefusal(cause);
@@ -202,7 +206,7 @@ export class CommandCodec<C> {
   }
 
   /**
-   * Returns the entries that a leader appends for forwarded commands, declining
+   * Returns the entries that a leader appends for forwarded commands, refusing
    * those that its schema refuses.
    */
   screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
@@ -210,7 +214,7 @@ export class CommandCodec<C> {
       const refusal = this.#findEncodedRefusal(data);
       if (refusal === undefined) return data;
       const entry = encodeControlEntry(
-        declinedEntry(
+        refusalEntry(
           new RaftError(
             "unknownCommand",
             `Cannot propose a command: the leader runs another release, whose schema refuses it (${refusal})`,
@@ -230,7 +234,7 @@ export class CommandCodec<C> {
     request: ExecutedRequest,
     effects: readonly [] | readonly [effect: unknown],
   ): Uint8Array {
-    return this.#encoded.copy(encodeExecutedBriefly(request, effects));
+    return this.#encoded.copy(encodeExecutedBorrowed(request, effects));
   }
 
   /**
@@ -268,15 +272,15 @@ function cborPayload(data: Uint8Array): Uint8Array {
 
 /** Returns the size of a request's entry without its effect. */
 export function entryOverhead(request: ExecutedRequest): number {
-  return encodeExecutedBriefly(request, []).length;
+  return encodeExecutedBorrowed(request, []).length;
 }
 
-function encodeExecutedBriefly(
+function encodeExecutedBorrowed(
   { digest, session }: ExecutedRequest,
   effects: readonly unknown[],
 ): Uint8Array {
   const tuple = session === undefined ? null : sessionToTuple(session);
-  return encodeCborBriefly([tuple, digest, effects], Infinity);
+  return encodeCborBorrowed([tuple, digest, effects], Infinity);
 }
 
 /**
@@ -333,7 +337,7 @@ function parseExecuted(
 
 /** Only a leader writes the control entries of these types. */
 const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
-  ["declined", "deferred", "version"] as const,
+  ["leaderRefused", "deferred", "version"] as const,
 );
 
 /**

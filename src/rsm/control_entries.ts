@@ -101,8 +101,8 @@ export interface ChecksumEntry {
   readonly copiedFrom: readonly MemberId[];
 }
 
-/** The error codes with which a leader can decline a request. */
-const DECLINED_CODES = [
+/** The error codes with which a leader can refuse a request. */
+const REFUSAL_CODES = [
   "invalidCommand",
   "machineFailed",
   "outdated",
@@ -116,7 +116,7 @@ const DECLINED_CODES = [
   "storeFull",
 ] as const;
 
-/** Longest message of a declined request, in UTF-16 code units. */
+/** Longest message of a refused request, in UTF-16 code units. */
 const MAX_MESSAGE_LENGTH = 1_000;
 
 /**
@@ -130,15 +130,15 @@ export type UnexecutedEntry =
   }
   | {
     /** The proposer rejects the call. */
-    readonly type: "declined";
-    readonly code: (typeof DECLINED_CODES)[number];
+    readonly type: "leaderRefused";
+    readonly code: (typeof REFUSAL_CODES)[number];
     readonly message: string;
   };
 
-export function declinedEntry({ code, message }: RaftError): UnexecutedEntry {
+export function refusalEntry({ code, message }: RaftError): UnexecutedEntry {
   return {
-    type: "declined",
-    code: DECLINED_CODES.find((known) => known === code) ?? "machineFailed",
+    type: "leaderRefused",
+    code: REFUSAL_CODES.find((known) => known === code) ?? "machineFailed",
     message: message.slice(0, MAX_MESSAGE_LENGTH),
   };
 }
@@ -163,7 +163,7 @@ const CODES = {
   checksum: 5,
   clear: 6,
   deferred: 7,
-  declined: 8,
+  leaderRefused: 8,
   fence: 9,
   version: 10,
   purge: 11,
@@ -178,7 +178,7 @@ const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
 const nothing = z.null();
-const refusal = z.tuple([z.enum(DECLINED_CODES), z.string()]);
+const refusal = z.tuple([z.enum(REFUSAL_CODES), z.string()]);
 
 const TYPES = new Map(
   Object.entries(CODES).map((
@@ -235,7 +235,7 @@ function toContent(entry: ControlEntry): unknown {
       return entry.client;
     case "version":
       return entry.version;
-    case "declined":
+    case "leaderRefused":
       return [entry.code, entry.message];
   }
 }
@@ -275,7 +275,7 @@ function fromContent(
       return { type, client: parseWith(client, content) };
     case "version":
       return { type, version: parseWith(version, content) };
-    case "declined": {
+    case "leaderRefused": {
       const [code, message] = parseWith(refusal, content);
       return { type, code, message };
     }

@@ -44,7 +44,7 @@ import { readSessions, sessionFrames } from "./session_snapshot.ts";
 import { Speculation } from "./speculation.ts";
 import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
-import { declaredVersions, isUnfit, outdatedError } from "./versions.ts";
+import { declaredVersions, isIncompatible, outdatedError } from "./versions.ts";
 import type {
   Entry,
   LogIndex,
@@ -418,7 +418,7 @@ export class MachineRunner<C, R, Q, A> {
     if (machine.dueCommands === undefined) return undefined;
     const hasEnded = this.#failure !== undefined || this.isFenced;
     const isUnusable = this.#lacksCommands || this.checks?.isSuspect === true ||
-      isUnfit(this.#versions);
+      isIncompatible(this.#versions);
     if (
       hasEnded || isUnusable || this.#pending !== undefined || this.isReplaying
     ) return undefined;
@@ -644,7 +644,7 @@ export class MachineRunner<C, R, Q, A> {
         batch?.after(() => this.internals.applyPurge?.());
         return { type: "control", update: (results) => results.clear() };
       case "deferred":
-      case "declined":
+      case "leaderRefused":
         return control;
       case "check":
       case "checksum":

@@ -5,7 +5,7 @@
  * @module
  */
 import { describeFound } from "../util/describe_value.ts";
-import { decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { decodeCbor, encodeCborBorrowed } from "../codec/cbor.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
@@ -23,7 +23,7 @@ import type {
  *
  * - `result`: the result of the machine.
  * - `refused`: the reason why a command of a session was not applied.
- * - `deferred`, `declined`: the leader has not executed the request.
+ * - `deferred`, `leaderRefused`: the leader has not executed the request.
  * - `none`: the entry has no command, or a machine with its own disk had
  *   already applied it.
  */
@@ -255,7 +255,7 @@ function outcomeWithoutMachine<R>(
   stored: StoredResults,
 ): ApplyOutcome<R> {
   if (step.type === "refused") return step;
-  if (step.type === "deferred" || step.type === "declined") return step;
+  if (step.type === "deferred" || step.type === "leaderRefused") return step;
   if (step.type === "retry") {
     const bytes = stored.get(step.firstIndex);
     if (bytes === undefined) return sessionExpired(RESULT_NOT_KEPT);
@@ -275,7 +275,7 @@ function outcomeWithoutMachine<R>(
  */
 function encodeResult(result: unknown): Uint8Array | null {
   try {
-    const encoded = encodeCborBriefly(result, MAX_RESULT_BYTES);
+    const encoded = encodeCborBorrowed(result, MAX_RESULT_BYTES);
     return encoded.length > MAX_RESULT_BYTES ? null : encoded;
   } catch {
     return null;

@@ -45,7 +45,7 @@ export function outdatedError(
 }
 
 /** Returns the error for a release that cannot serve calls from the state. */
-export function unfitError(
+export function incompatibleError(
   action: string,
   versions: MachineVersions | null,
 ): RaftError | undefined {
@@ -58,7 +58,7 @@ export function unfitError(
 }
 
 /** Returns true if the release cannot serve calls from the state. */
-export function isUnfit(versions: MachineVersions | null): boolean {
+export function isIncompatible(versions: MachineVersions | null): boolean {
   return isOutdated(versions) || versions?.problem !== undefined;
 }
 

@@ -1,7 +1,7 @@
 /**
  * Applies each migration once, however many members try at the same time.
  *
- * A script runs as on plain SQLite, and only its result is judged. It is atomic
+ * A script runs as on plain SQLite, and only its result is validated. It is atomic
  * because its round is: the other members get all of its commits or none.
  *
  * @module
@@ -96,7 +96,7 @@ function applyNext(
   const oldDefects = findDefects(connection);
   const hasTemporaries = () =>
     connection.control("SELECT 1 FROM sqlite_temp_schema").length > 0;
-  let culprit: number | undefined;
+  let failedAt: number | undefined;
   let areKeysOn = foreignKeys;
   try {
     for (;; at++) {
@@ -113,15 +113,15 @@ function applyNext(
         for (const [reason, defect] of findDefects(connection)) {
           if (!oldDefects.has(reason)) throw defect;
         }
-        culprit = undefined;
+        failedAt = undefined;
         const hasLeftState = areKeysOn !== foreignKeys || hasTemporaries();
         if (!isLast && hasLeftState) continue;
         connection.control("COMMIT");
         return at + 1;
       } catch (error) {
-        culprit ??= at;
+        failedAt ??= at;
         if (!isLast && !connection.failure) continue;
-        at = culprit;
+        at = failedAt;
         throw error;
       }
     }

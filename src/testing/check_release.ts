@@ -9,7 +9,7 @@ import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
-import { unfitError } from "../rsm/versions.ts";
+import { incompatibleError } from "../rsm/versions.ts";
 import { BACKUP } from "./backups.ts";
 
 const ACTION = "Cannot check the release";
@@ -80,7 +80,10 @@ export async function checkRelease(
     do runner.checkRelease(maxEntryBytes); while (
       runner.internals.isScanning?.()
     );
-    const error = unfitError(`serve group ${manifest.group}`, runner.versions);
+    const error = incompatibleError(
+      `serve group ${manifest.group}`,
+      runner.versions,
+    );
     if (error !== undefined) throw error;
   });
   const found = groups.map((manifest) => manifest.group);

@@ -182,7 +182,7 @@ const TIMING = { tickMs: 10, electionTicks: 10 };
 /** Number of polls before falling back to a timer, which is much slower. */
 const FAST_POLLS = 200;
 /** How long `advance` waits for running tasks and calls, in real time. */
-const PATIENCE_MS = 1_000;
+const SETTLE_TIMEOUT_MS = 1_000;
 
 /** The members check these options themselves. */
 function passThrough<Name extends keyof TestClusterOptions>() {
@@ -400,13 +400,13 @@ class Cluster<NewMachine extends () => unknown>
 
   async #advance(ms: number): Promise<void> {
     const end = this.#elapsed + ms;
-    const patienceMs = Math.min(PATIENCE_MS, this.#timeoutMs / 2);
+    const settleTimeoutMs = Math.min(SETTLE_TIMEOUT_MS, this.#timeoutMs / 2);
     // Not renewed, or a background load would slow down every step.
-    const callsUntil = this.#realClock.now() + patienceMs;
+    const callsUntil = this.#realClock.now() + settleTimeoutMs;
     for (;;) {
       this.#step++;
       // A task that hangs must not keep its timeout from coming.
-      const tasksUntil = this.#realClock.now() + patienceMs;
+      const tasksUntil = this.#realClock.now() + settleTimeoutMs;
       const nextAt = await this.#until(
         "fire the timers",
         () => this.#nextAt(tasksUntil, callsUntil),

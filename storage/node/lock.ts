@@ -79,13 +79,13 @@ export interface LockTiming {
    * After it has deleted the lock file, it waits for the same time again. Must
    * be longer than `trustMs`.
    */
-  readonly patienceMs: number;
+  readonly expiryMs: number;
 }
 
 const TIMING: LockTiming = {
   renewMs: 1_000,
   trustMs: 4_000,
-  patienceMs: 5_000,
+  expiryMs: 5_000,
 };
 
 /** A lock on a data directory. */
@@ -116,7 +116,7 @@ interface LockFile {
 
 /**
  * Locks a directory. Usually immediate, but breaking a stale lock from another
- * server takes twice `patienceMs`.
+ * server takes twice `expiryMs`.
  *
  * @throws {RaftError} `locked` if another process, or this one, holds the lock.
  * In this case, the call changes nothing else in the directory.
@@ -157,7 +157,7 @@ export async function lockHolder(folder: string): Promise<number | undefined> {
   for (const file of listLocks(folder)) {
     const state = await probeLock(file);
     const ageMs = Math.abs(Date.now() - (readRenewalTime(file) ?? 0));
-    const isRecent = ageMs < TIMING.patienceMs;
+    const isRecent = ageMs < TIMING.expiryMs;
     if (state === "held" || (state === "unknown" && isRecent)) return file.pid;
   }
   return undefined;
@@ -174,7 +174,7 @@ interface StaleLocks {
 /** @throws {RaftError} `locked` if a process holds one of the locks. */
 async function findStaleLocks(
   folder: string,
-  { renewMs, patienceMs }: LockTiming,
+  { renewMs, expiryMs }: LockTiming,
 ): Promise<StaleLocks> {
   const times = new Map<string, number | undefined>();
   const unknown: LockFile[] = [];
@@ -185,7 +185,7 @@ async function findStaleLocks(
     if (state === "unknown") unknown.push(file);
   }
   const mayBePaused = unknown.length > 0;
-  const endMs = performance.now() + patienceMs;
+  const endMs = performance.now() + expiryMs;
   while (mayBePaused && performance.now() < endMs) {
     await sleep(renewMs / 4);
     for (const file of unknown) {
@@ -216,10 +216,10 @@ async function isAlone(
 
 async function removeLocks(
   { times, mayBePaused }: StaleLocks,
-  { patienceMs }: LockTiming,
+  { expiryMs }: LockTiming,
 ): Promise<void> {
   for (const path of times.keys()) await removeLockFile(path);
-  if (mayBePaused) await sleep(patienceMs);
+  if (mayBePaused) await sleep(expiryMs);
 }
 
 function removeLockFile(path: string): Promise<void> {
@@ -281,7 +281,7 @@ async function probeLock(file: LockFile): Promise<LockState> {
 function predatesBoot({ path }: LockFile): boolean {
   const ageMs = Date.now() - fs.statSync(path).ctimeMs;
   // A VM can boot between two renewals by a holder in another VM.
-  return ageMs > TIMING.patienceMs && isLocal(dirname(path)) &&
+  return ageMs > TIMING.expiryMs && isLocal(dirname(path)) &&
     ageMs > os.uptime() * 1_000;
 }
 

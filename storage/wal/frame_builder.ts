@@ -6,7 +6,7 @@
 import {
   confStateToArray,
   encodeCbor,
-  encodeCborBriefly,
+  encodeCborBorrowed,
   ENTRY_CODE,
   entryPayload,
 } from "../../src/codec/cbor.ts";
@@ -183,7 +183,7 @@ export class FrameBuilder {
   ): void {
     const start = this.#begin(RECORD.create, group);
     this.#u64(create.id);
-    this.#raw(encodeCborBriefly(snapshotToArray(create.snapshot), Infinity));
+    this.#raw(encodeCborBorrowed(snapshotToArray(create.snapshot), Infinity));
     this.#end(start);
   }
 
@@ -191,7 +191,7 @@ export class FrameBuilder {
     const start = this.#begin(RECORD.snapshot, group);
     this.#u64(meta.index);
     this.#u64(meta.term);
-    this.#raw(encodeCborBriefly(confStateToArray(meta.conf), Infinity));
+    this.#raw(encodeCborBorrowed(confStateToArray(meta.conf), Infinity));
     this.#end(start);
   }
 
@@ -212,7 +212,7 @@ export class FrameBuilder {
   #conf(group: GroupId, applied: AppliedConf): void {
     const start = this.#begin(RECORD.conf, group);
     this.#u64(applied.index);
-    this.#raw(encodeCborBriefly(confStateToArray(applied.conf), Infinity));
+    this.#raw(encodeCborBorrowed(confStateToArray(applied.conf), Infinity));
     this.#end(start);
   }
 

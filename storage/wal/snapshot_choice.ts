@@ -58,10 +58,10 @@ function missing(
   directory: string,
 ): Error {
   const { group, firstIndex } = state;
-  const culprit = damaged.find((file) =>
+  const neededFile = damaged.find((file) =>
     file.state === "damaged" && holdsEntry(state, file)
   );
-  if (culprit?.state === "damaged") return culprit.problem;
+  if (neededFile?.state === "damaged") return neededFile.problem;
   return corruption(
     { file: join(directory, "snapshots", String(group)), offset: 0 },
     `no usable snapshot reaches entry ${

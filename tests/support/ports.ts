@@ -5,7 +5,7 @@ import { createServer } from "node:net";
  * Options for hosts that must connect at the first attempt. The machine can pause
  * for two seconds, which is the default time limit.
  */
-export const PATIENT = { tuning: { dialTimeoutMs: 5_000 } } as const;
+export const LONG_TIMEOUT = { tuning: { dialTimeoutMs: 5_000 } } as const;
 
 /**
  * The lowest and the highest port for members. The operating system does not

@@ -17,7 +17,7 @@ import {
   type ByteChannel,
   type DialTarget,
   formatAddress,
-  RejectedError,
+  HandshakeError,
 } from "../link/channel.ts";
 import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
@@ -73,7 +73,7 @@ function openStream(
     failed: ({ code, message }) => {
       channel.fail(
         code === INADEQUATE_SECURITY
-          ? new RejectedError(`Cannot connect: ${message}`)
+          ? new HandshakeError(`Cannot connect: ${message}`)
           : new Error(
             `Cannot use the connection: ${message || "the server closed it"}`,
           ),

@@ -3,7 +3,11 @@
  *
  * @module
  */
-import { DialError, type RefusalCode, RejectedError } from "../link/channel.ts";
+import {
+  DialError,
+  HandshakeError,
+  type RefusalCode,
+} from "../link/channel.ts";
 
 /** Default path for frame streams. */
 export const DEFAULT_PATH = "/balsa/v1/frames";
@@ -40,11 +44,11 @@ const isUnavailable = (status: number): boolean =>
   [408, 500, 502, 503, 504].includes(status) || status >= 520;
 
 /** Returns the error for a response without frames. */
-export function statusToError(status: number): DialError | RejectedError {
+export function statusToError(status: number): DialError | HandshakeError {
   const message = `Cannot connect: HTTP status ${status}`;
   return isUnavailable(status)
     ? new DialError(message, { refused: false })
-    : new RejectedError(message);
+    : new HandshakeError(message);
 }
 
 /** The HTTP/2 error code for a peer that is refused. */

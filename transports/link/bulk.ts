@@ -14,7 +14,7 @@ import {
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
 import { withResolvers } from "../../src/util/tasks.ts";
-import { type ByteChannel, RejectedError } from "./channel.ts";
+import { type ByteChannel, HandshakeError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {
@@ -132,7 +132,7 @@ async function open(
     return await openChannel(dialler, address, { purpose: "snapshot", signal });
   } catch (error) {
     if (signal.aborted) throw signal.reason;
-    if (!(error instanceof RejectedError)) {
+    if (!(error instanceof HandshakeError)) {
       throw failed(address, messageOf(error), error);
     }
     throw new RaftError(

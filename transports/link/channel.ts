@@ -179,8 +179,8 @@ export class DialError extends Error {
 }
 
 /** One of the hosts refuses the connection. */
-export class RejectedError extends Error {
-  override readonly name = "RejectedError";
+export class HandshakeError extends Error {
+  override readonly name = "HandshakeError";
 }
 
 /**

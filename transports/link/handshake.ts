@@ -19,8 +19,8 @@ import {
   type ByteChannel,
   checkPeerAddress,
   DialError,
+  HandshakeError,
   type RefusalCode,
-  RejectedError,
   type SocketFactory,
 } from "./channel.ts";
 import { type ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
@@ -63,7 +63,7 @@ export interface OpenOptions {
  * Connects to `address` and completes the handshake within the dial timeout.
  *
  * @throws {DialError} If the peer does not respond.
- * @throws {RejectedError} If the peer refuses the connection.
+ * @throws {HandshakeError} If the peer refuses the connection.
  */
 export function openChannel(
   dialler: Dialler,
@@ -186,7 +186,7 @@ async function greet<Response>(
 /**
  * Reads the next frame from the acceptor.
  *
- * @throws {RejectedError} If it is a refusal.
+ * @throws {HandshakeError} If it is a refusal.
  */
 async function nextResponse(reader: FrameReader): Promise<Frame> {
   const frame = await reader.next();
@@ -197,7 +197,7 @@ async function nextResponse(reader: FrameReader): Promise<Frame> {
   }
   if (frame.kind !== FRAME_KIND.refusal) return frame;
   const { code, message } = decodeControl("refusal", frame.body);
-  throw new RejectedError(`Cannot connect: ${code}: ${message}`);
+  throw new HandshakeError(`Cannot connect: ${code}: ${message}`);
 }
 
 function expectResponse<Kind extends "accept" | "address">(
@@ -205,7 +205,7 @@ function expectResponse<Kind extends "accept" | "address">(
   { kind, body }: Frame,
 ): Control<Kind> {
   if (kind === FRAME_KIND[expected]) return decodeControl(expected, body);
-  throw new RejectedError(
+  throw new HandshakeError(
     `Cannot connect: the peer responded with a frame of kind ${kind}`,
   );
 }
@@ -215,14 +215,14 @@ function readOwnAddress(frame: Frame, channel: ByteChannel): string {
   checkPeerAddress(address);
   const distrust = channel.checkPeer?.(address) ?? null;
   if (distrust === null) return address;
-  throw new RejectedError(`Cannot connect: ${distrust}`);
+  throw new HandshakeError(`Cannot connect: ${distrust}`);
 }
 
 function readAccept(frame: Frame, versions: ProtocolRange): Accept {
   const accept = expectResponse("accept", frame);
   const { version } = accept;
   if (version >= versions.min && version <= versions.max) return accept;
-  throw new RejectedError(
+  throw new HandshakeError(
     `Cannot connect: wrongVersion: the peer chose version ${version}, expected ${versions.min} to ${versions.max}`,
   );
 }

@@ -17,7 +17,7 @@ import {
 } from "../../src/codec/wire.ts";
 import { IDLE } from "../../src/codec/wire_control.ts";
 import { joinBytes } from "../../src/util/bytes.ts";
-import { type ByteChannel, DialError, RejectedError } from "./channel.ts";
+import { type ByteChannel, DialError, HandshakeError } from "./channel.ts";
 import {
   type Dialler,
   openChannel,
@@ -324,14 +324,14 @@ export class OutboundConnection {
       const reason = messageOf(error);
       const refusal = isRaftError(error) && toRefusal(error);
       if (refusal) this.#context.refused(this.#address, refusal);
-      const isRejected = error instanceof RejectedError || isRaftError(error);
+      const isRefusal = error instanceof HandshakeError || isRaftError(error);
       const refused = error instanceof DialError && error.refused;
       // Drop the queued messages, because the host now considers them lost.
       // Delivered much later, they could overwrite newer data.
       if (this.#isUntried) this.#queue.clear();
       this.#reportState(
-        isRejected
-          ? { type: "rejected", reason }
+        isRefusal
+          ? { type: "handshakeRefused", reason }
           : { type: "unreachable", reason, refused },
       );
       return undefined;

@@ -31,7 +31,7 @@ import {
 } from "../../src/codec/wire.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { TAG_BYTES } from "./aes_gcm.ts";
-import { type ByteChannel, RejectedError, respondToHello } from "./channel.ts";
+import { type ByteChannel, HandshakeError, respondToHello } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import { type CipherState, HandshakeState } from "./noise.ts";
 
@@ -49,7 +49,7 @@ const MAX_REMEMBERED_PROOFS = 16_384;
 const NOTHING = new Uint8Array(0);
 
 /** A host did not prove that it knows the shared secret. */
-export class WrongSecretError extends RejectedError {
+export class WrongSecretError extends HandshakeError {
   readonly code = "wrongSecret";
 }
 

@@ -293,7 +293,7 @@ async function shakeHands(
   const failure = await new Promise<unknown>((resolve) => {
     timer = setTimeout(() => resolve("it does not end"), HANDSHAKE_MS);
     let sides = settings === undefined ? 1 : 2;
-    const judge = (socket: TLSSocket) => {
+    const verifyPeer = (socket: TLSSocket) => {
       if (!socket.authorized) resolve(socket.authorizationError ?? "refused");
       else if (--sides === 0) resolve(null);
     };
@@ -301,7 +301,7 @@ async function shakeHands(
     server.on("tlsClientError", resolve);
     server.on("secureConnection", (socket) => {
       sockets.push(socket.on("error", resolve));
-      if (settings !== undefined) judge(socket);
+      if (settings !== undefined) verifyPeer(socket);
     });
     server.emit("connection", far);
     const client = connect({
@@ -309,7 +309,7 @@ async function shakeHands(
       socket: near,
       // `findProblems` checks the names.
       checkServerIdentity: () => undefined,
-    }, () => judge(client));
+    }, () => verifyPeer(client));
     sockets.push(client.on("error", resolve));
   }).catch((error) => error);
   clearTimeout(timer);

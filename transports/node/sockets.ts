@@ -9,10 +9,10 @@ import { keepAccepting } from "./deno_bugs.ts";
 import {
   DialError,
   formatAddress,
+  HandshakeError,
   type HostPort,
   type Listening,
   type RefusalCode,
-  RejectedError,
 } from "../link/channel.ts";
 
 /**
@@ -21,7 +21,7 @@ import {
  *
  * @param event The event that shows that the socket is connected.
  * @throws {DialError} If the connection fails.
- * @throws {RejectedError} If the TLS handshake fails.
+ * @throws {HandshakeError} If the TLS handshake fails.
  */
 export function connected<S extends Socket, T>(
   socket: S,
@@ -61,13 +61,13 @@ export function connected<S extends Socket, T>(
 /** Describes why a socket could not connect. */
 function dialError(
   { code = "", message }: Error & { code?: string },
-): DialError | RejectedError {
+): DialError | HandshakeError {
   if (code === "ERR_SSL_WRONG_VERSION_NUMBER") {
-    return new RejectedError("Cannot connect: the peer does not use TLS");
+    return new HandshakeError("Cannot connect: the peer does not use TLS");
   }
   if (code.startsWith("ERR_SSL_")) {
     // Show only the code: the message is cluttered with OpenSSL source paths.
-    return new RejectedError(
+    return new HandshakeError(
       `Cannot connect: the TLS handshake failed: ${code}`,
     );
   }

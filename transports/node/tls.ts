@@ -23,11 +23,11 @@ import {
   type ByteChannel,
   type DialTarget,
   formatAddress,
+  HandshakeError,
   type ListenEvents,
   type Listening,
   parseAddress,
   type RefusalCode,
-  RejectedError,
   type SocketCredentials,
 } from "../link/channel.ts";
 import { parseDer, trustOptions } from "./certificates.ts";
@@ -184,7 +184,7 @@ export class TlsSource implements SocketCredentials {
  *
  * @param alpn The ALPN name of the protocol.
  * @throws {DialError} If the host cannot be reached.
- * @throws {RejectedError} If the host is not trusted.
+ * @throws {HandshakeError} If the host is not trusted.
  */
 export async function dialTls(
   at: DialTarget,
@@ -210,7 +210,7 @@ export async function dialTls(
     const who = formatAddress(at);
     const distrust = tls.outbound.admit(socket, credentials.ca, who);
     if (distrust !== null) {
-      throw new RejectedError(`Cannot connect: ${distrust}`);
+      throw new HandshakeError(`Cannot connect: ${distrust}`);
     }
     // Read the certificate now: by the time the peer's name is known, the
     // socket may be closed and no longer provide it.
@@ -219,7 +219,7 @@ export async function dialTls(
     if (at.isUnnamed) return Object.assign(open(socket), { checkPeer });
     const misnamed = checkPeer(formatAddress(at));
     if (misnamed === null) return open(socket);
-    throw new RejectedError(`Cannot connect: ${misnamed}`);
+    throw new HandshakeError(`Cannot connect: ${misnamed}`);
   };
   const event = "secureConnect";
   return await connected(connect(options), { event, signal, open: secured });

@@ -16,7 +16,11 @@ import { isObject } from "../../src/util/is_object.ts";
 import { isInstance } from "../../src/util/realm.ts";
 import { readLength } from "../../src/codec/wire.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { type ByteChannel, DialError, RejectedError } from "../link/channel.ts";
+import {
+  type ByteChannel,
+  DialError,
+  HandshakeError,
+} from "../link/channel.ts";
 import { withoutToken } from "./token.ts";
 
 const HEADER_BYTES = 4;
@@ -279,7 +283,7 @@ function toDialError(event: object): Error {
   const { error, message } = event as { error?: unknown; message?: unknown };
   const reason = withoutToken(String(message || "the WebSocket failed"));
   if (/ 403\b/.test(reason)) {
-    return new RejectedError(
+    return new HandshakeError(
       `Cannot connect: the peer has another secret, or a proxy denies access: ${reason}`,
     );
   }

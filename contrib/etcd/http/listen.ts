@@ -113,7 +113,7 @@ export async function listen(
     return !socket.destroyed;
   };
   // TLS and HTTP/2 have to see a connection before `node:http` gets it, and a
-  // declined upgrade passes it to `node:http` a second time.
+  // refused upgrade passes it to `node:http` a second time.
   const listener = new TcpServer(SOCKET_OPTIONS, (socket) => {
     if (isReady?.() === false) return void socket.destroy();
     if (!add(socket)) return;

@@ -15,7 +15,7 @@ export type UpgradeHandler = (
   head: Buffer,
 ) => void;
 
-/** Hands WebSockets to `serveWebSocket`, and declines other upgrades. */
+/** Hands WebSockets to `serveWebSocket`, and refuses other upgrades. */
 export function handleUpgrades(
   http: Server,
   serveWebSocket: UpgradeHandler,
@@ -42,7 +42,7 @@ export function wantsWebSocket({ headers }: IncomingMessage): boolean {
 /**
  * Encodes the head of a request without its offer to upgrade. Clients such as
  * Java's offer HTTP/2 in ordinary requests, and Node 20 has no
- * `shouldUpgradeCallback` to decline that.
+ * `shouldUpgradeCallback` to refuse that.
  */
 function withoutUpgrade(request: IncomingMessage): Buffer {
   const { httpVersion, method, rawHeaders, url } = request;

@@ -120,13 +120,13 @@ export class Cluster {
       this.#requests = this.#requests.toSpliced(at, 1, request);
     };
     const group = this.#servers[via - 1]?.group;
-    if (group === undefined) return report("rejected", "member is down");
+    if (group === undefined) return report("refused", "member is down");
     report("pending", "");
     try {
       report("committed", `index ${(await call(group)).index}`);
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      report(error.outcome === "unknown" ? "unknown" : "rejected", error.code);
+      report(error.outcome === "unknown" ? "unknown" : "refused", error.code);
     }
   }
 }

@@ -16,7 +16,7 @@ export interface Chapter {
   readonly text: string;
 }
 
-const PATIENCE_MS = 5_000;
+const WAIT_TIMEOUT_MS = 5_000;
 /** After this time, a message is far enough from its sender to be seen. */
 const VISIBLE_MS = 18;
 
@@ -35,7 +35,7 @@ export class Director {
   }
 
   async until(isReached: (frame: Frame) => boolean): Promise<void> {
-    const deadline = this.run.end + PATIENCE_MS;
+    const deadline = this.run.end + WAIT_TIMEOUT_MS;
     for (let time = this.run.end; time < deadline; time++) {
       const frame = await this.run.seek(time);
       for (const { id, message, sentAt, lostAt } of frame.flights) {

@@ -42,7 +42,7 @@ export interface Flight {
 export interface ClientRequest {
   readonly label: string;
   readonly via: number;
-  readonly outcome: "pending" | "committed" | "rejected" | "unknown";
+  readonly outcome: "pending" | "committed" | "refused" | "unknown";
   /** The log index or the error code. */
   readonly detail: string;
 }

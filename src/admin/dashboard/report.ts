@@ -59,7 +59,7 @@ export const reportSchema = z.object({
   /** The version of the member's machine, if it has one. */
   version: number.optional(),
   /** True if the member's release cannot use the state of the `unready` group. */
-  isUnfit: z.boolean().optional(),
+  isIncompatible: z.boolean().optional(),
   /** The first group in which the member is not ready, and the reasons. */
   unready: z.object({ group: number, reasons: z.array(text) }).nullable(),
   /** The snapshots that the member takes, sends, receives or restores. */
@@ -129,7 +129,7 @@ export class Reporter {
         .filter(({ at }) => now - at < STALLED_MS),
       events: this.#events,
       version: status.versions?.own,
-      isUnfit: unready?.member
+      isIncompatible: unready?.member
         ? releaseProblem(unready.member) !== null
         : false,
       unready: unready === undefined ? null : {

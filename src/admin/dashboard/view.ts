@@ -175,7 +175,7 @@ function describeMember(
       behind,
       responds,
       isUnready: unready !== null,
-      isUnfit: report?.isUnfit === true,
+      isIncompatible: report?.isIncompatible === true,
     })
     : "Down";
   const isSilent = state === "Down" || state === "Unreachable";
@@ -207,11 +207,11 @@ function classifyMember(
   { id, lagging, lastContactMs, lostLog, role, state }:
     Report["members"][number],
   observer: Report,
-  { responds, behind, isUnready, isUnfit }: {
+  { responds, behind, isUnready, isIncompatible }: {
     readonly responds: boolean;
     readonly behind: number | null;
     readonly isUnready: boolean;
-    readonly isUnfit: boolean;
+    readonly isIncompatible: boolean;
   },
 ): MemberState {
   // Takes precedence over "Down", because a restart would not help.
@@ -234,7 +234,7 @@ function classifyMember(
         own.id === observer.id && isVoter(own.role)
       );
   if (isCutOff && !isHeard) return "Cut off";
-  if (isUnfit) return "Wrong release";
+  if (isIncompatible) return "Wrong release";
   return role === "staging" || state === "snapshot" ||
       (behind ?? 0) > MAX_LAG
     ? "Catching up"

@@ -33,7 +33,7 @@ import {
   Proposal,
   type ProposalWait,
 } from "./proposal.ts";
-import { declined, expired, withOutcome } from "./proposal_errors.ts";
+import { expired, refusedByLeader, withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
 import type { OwnSessionLimits } from "./session_limits.ts";
@@ -44,7 +44,7 @@ const MAX_BATCH_BYTES = 64 << 10;
 const ENVELOPE_BYTES = 96;
 
 /** Names the session that holds the outcomes of a batch. */
-export interface Receipt {
+export interface BatchSession {
   readonly client: string;
   readonly afterIndex: LogIndex;
 }
@@ -132,13 +132,13 @@ export class Batches<R> {
   }
 
   /**
-   * Proposes a remote client's calls as one batch, under the client's receipt. A
+   * Proposes a remote client's calls as one batch, under the client's session. A
    * call that this member cannot take is omitted, and like one that the leader
    * cuts, it is the client's to resend. Rejects if no call remains.
    */
   addOnce(
     encoders: readonly ((() => Uint8Array) | null)[],
-    receipt: Receipt,
+    batchSession: BatchSession,
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Committed<CallOutcome[]>> {
@@ -162,7 +162,7 @@ export class Batches<R> {
       }
     }
     if (calls.size === 0) return this.#calls.refuse(refusal);
-    const data = this.#encodeBatch(receipt, {
+    const data = this.#encodeBatch(batchSession, {
       sender: 0,
       sequence: 0,
       isChained: false,
@@ -318,9 +318,12 @@ export class Batches<R> {
     });
   }
 
-  #encodeBatch(receipt: Receipt, batch: Batch<Uint8Array>): Uint8Array {
+  #encodeBatch(
+    batchSession: BatchSession,
+    batch: Batch<Uint8Array>,
+  ): Uint8Array {
     return this.#context.runner.codec.encodeBatch(batch, {
-      ...receipt,
+      ...batchSession,
       nonce: BATCH_NONCE,
       sequence: batch.sequence,
     });
@@ -340,9 +343,9 @@ export class Batches<R> {
   /** Does nothing if the call has not run. */
   #settle(call: BatchedCall, outcome: CallOutcome | undefined): void {
     if (outcome === undefined || isOmitted(outcome)) return;
-    const code = outcome.declined;
+    const code = outcome.refused;
     if (code === undefined) this.#calls.resolve(call, outcome);
-    else this.#calls.fail(call, declined(code, outcome));
+    else this.#calls.fail(call, refusedByLeader(code, outcome));
   }
 
   #failed(calls: readonly BatchedCall[], error: unknown): void {

@@ -322,7 +322,7 @@ export class Memberships {
           type === "remove" && conf.removed.includes(id)
         );
       if (isDone) return this.#complete(conf, core.appliedIndex);
-      if (this.#rejectIfInvalid(running)) return;
+      if (this.#refuseIfInvalid(running)) return;
       // Re-add a learner that an earlier change added with a wrong address.
       const missing = learners.filter(({ id, address }) =>
         !conf.learners.includes(id) || addressOf(conf, id) !== address
@@ -370,7 +370,7 @@ export class Memberships {
    * Checks the change before new voters receive the log. If the change cannot
    * succeed, rejects the call and returns true.
    */
-  #rejectIfInvalid({ forward, plan }: PendingChange): boolean {
+  #refuseIfInvalid({ forward, plan }: PendingChange): boolean {
     const { conf, role } = this.#context.core;
     const { added, named, newVoters, options: { expect } } = plan;
     const missing = named.filter((id) => !isMember(conf, id));

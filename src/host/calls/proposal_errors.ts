@@ -63,8 +63,8 @@ export function notAppended(code: RaftErrorCode, why: string): RaftError {
   });
 }
 
-/** Returns the error for a request that the leader has declined. */
-export function declined(
+/** Returns the error for a request that the leader has refused. */
+export function refusedByLeader(
   code: RaftErrorCode,
   { issues, message }: Pick<RaftErrorOptions, "issues"> & { message: string },
 ): RaftError {

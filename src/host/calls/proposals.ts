@@ -30,13 +30,13 @@ import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
 import { EXEMPT, LoadShedder } from "./load_shedder.ts";
 import {
-  declined,
   dropError,
   expired,
   isTransient,
   leadersLost,
   noResponse,
   notLeader,
+  refusedByLeader,
   resultGone,
   withOutcome,
 } from "./proposal_errors.ts";
@@ -570,8 +570,8 @@ export class Proposals<R> {
     proposal.stage = "applied";
     if (outcome.type === "refused") {
       this.#calls.fail(proposal, outcome.error);
-    } else if (outcome.type === "declined") {
-      this.#refuse(proposal, declined(outcome.code, outcome));
+    } else if (outcome.type === "leaderRefused") {
+      this.#refuse(proposal, refusedByLeader(outcome.code, outcome));
     } else if (outcome.type === "deferred") this.#retry(proposal);
     else if (outcome.type === "none") {
       // The machine has its own disk and had already applied this command

@@ -21,7 +21,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Chunk, Speculation } from "../../rsm/speculation.ts";
-import { unfitError } from "../../rsm/versions.ts";
+import { incompatibleError } from "../../rsm/versions.ts";
 import type { Lane, TurnBudget } from "../engine/turn_budget.ts";
 import type { Upgrades } from "./upgrades.ts";
 
@@ -135,7 +135,7 @@ export class Executor {
     };
     const refusal = this.#runner.checks?.isSuspect
       ? suspectLeader()
-      : unfitError(
+      : incompatibleError(
         "execute the command on the leader",
         this.#runner.versions,
       );

@@ -15,7 +15,7 @@ import type { MachineVersions } from "../../contracts/state_machine.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId, Term } from "../../core/types.ts";
-import { isUnfit } from "../../rsm/versions.ts";
+import { isIncompatible } from "../../rsm/versions.ts";
 import type { Peers } from "./peers.ts";
 
 /**
@@ -75,7 +75,7 @@ export class Upgrades {
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
     const successors = this.#successors();
     // If no voter can take over, refuse requests rather than let them time out.
-    if (isUnfit(versions)) return successors.length > 0;
+    if (isIncompatible(versions)) return successors.length > 0;
     const hasTimeLeft = this.#spentTicks < HANDOVER_TIMEOUTS * electionTicks;
     if (successors.length > 0 && hasTimeLeft) return true;
     // Require contact with a quorum: a partition may hide the older voters, and

@@ -128,7 +128,7 @@ export class HostEventLog {
     outage.reason = reason;
     this.#outages.set(address, outage);
     // Rejections, such as for a wrong secret, are not transient.
-    if (state.type === "rejected") this.#warn("peer", reason);
+    if (state.type === "handshakeRefused") this.#warn("peer", reason);
     else this.#info("peer", reason);
   }
 

@@ -36,11 +36,11 @@ export class PeerStates {
   update(address: string, state: PeerState, now: number): PeerChange {
     if (state.type === "unreachable" && state.isOpen) return "late";
     const before = this.#states.get(address);
-    if (state.type === "rejected") {
+    if (state.type === "handshakeRefused") {
       const reportedAt = this.#reportedAt.get(address) ?? -Infinity;
       const isPaused = now - reportedAt < REPORT_PAUSE_MS;
       // Rate-limit rejections, since the peer could vary the reason each time.
-      if (before?.type === "rejected" && isPaused) return "unchanged";
+      if (before?.type === "handshakeRefused" && isPaused) return "unchanged";
       this.#reportedAt.set(address, now);
     }
     if (before === undefined) this.#forgetOldest();
@@ -81,7 +81,7 @@ function describeState(state: PeerState): string {
       return `${state.type} ${state.clientAddress}`;
     case "unreachable":
       return `${state.type} ${state.refused}`;
-    case "rejected":
+    case "handshakeRefused":
       return `${state.type} ${state.reason}`;
   }
 }

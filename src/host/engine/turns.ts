@@ -452,7 +452,7 @@ export class HostEngine implements TransportHandler {
   }
 
   peerState(address: string, state: PeerState): void {
-    if (state.type === "rejected") {
+    if (state.type === "handshakeRefused") {
       // The peer chooses the reason, so as a label it would have unbounded
       // cardinality.
       this.metrics?.refused("ownConnection", state.type);

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { deepCopy } from "../../codec/lent_copy.ts";
+import { deepCopy } from "../../codec/deep_copy.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";

@@ -19,7 +19,7 @@ import type { Peers } from "../context/peers.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isLinkStalled, LINK_STALLED } from "../../contracts/link_breaks.ts";
 import { describeOutdated } from "./problems.ts";
-import { isUnfit } from "../../rsm/versions.ts";
+import { isIncompatible } from "../../rsm/versions.ts";
 
 /**
  * After this much silence on a live connection, a member is probably not
@@ -126,7 +126,7 @@ function explainProgress(
   if (isWitness) {
     reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
   }
-  const isExplained = reasons.length > 0 || isUnfit(status.versions) ||
+  const isExplained = reasons.length > 0 || isIncompatible(status.versions) ||
     problems.some(({ code }) => ROOT_CAUSES.includes(code));
   if (!ready && !isExplained) {
     reasons.push(`member ${self} lacks entries that the leader has committed`);
@@ -391,7 +391,7 @@ function describeConnections(
     if (id === self || follows && id !== leader) return [];
     const address = peers.addressOf(id) ?? configured;
     const state = connections.states.get(address);
-    if (state?.type === "rejected") {
+    if (state?.type === "handshakeRefused") {
       return [
         `the connection to member ${id} at "${address}" is refused (${
           describeFailure(state)

@@ -12,10 +12,10 @@ export interface FreshnessOptions {
   /** Current reading of the clock. */
   readonly now: number;
   /**
-   * The first stamp of this run. A stamp is a time that this member puts on its
-   * heartbeat responses. The stamps of different runs are far apart (H96).
+   * The first timestamp of this run. A timestamp is a time that this member puts on its
+   * heartbeat responses. The timestamps of different runs are far apart (H96).
    */
-  readonly firstStamp: number;
+  readonly firstTimestamp: number;
 }
 
 /**
@@ -23,27 +23,27 @@ export interface FreshnessOptions {
  * a time T such that all writes acknowledged before T are applied.
  *
  * A message's arrival time proves nothing, because it may have sat in a socket
- * buffer during a suspension. Instead, a follower stamps its heartbeat
- * responses with its own time, and the leader echoes a stamp once a quorum has
- * confirmed its leadership after the stamp arrived.
+ * buffer during a suspension. Instead, a follower timestamps its heartbeat
+ * responses with its own time, and the leader echoes a timestamp once a quorum has
+ * confirmed its leadership after the timestamp arrived.
  *
  * The leader itself uses the time at which it sent the latest heartbeats that a
  * quorum has acknowledged.
  */
 export class Freshness {
-  readonly #firstStamp: number;
+  readonly #firstTimestamp: number;
   readonly #startedAt: number;
   /** The latest leader and the highest commit index that it has sent. */
   #latest: { from: MemberId; term: Term; commitIndex: LogIndex } | null = null;
   /**
    * Highest commit index that earlier leaders have sent. It becomes 0 when the
-   * latest leader returns a stamp.
+   * latest leader returns a timestamp.
    */
   #earlierCommit: LogIndex = 0;
   /** Pending values of `#currentAt`, each valid once its index is applied. */
   #proofs = new Milestones();
   /**
-   * The sender and the term of the last heartbeat with a stamp. `null` if this
+   * The sender and the term of the last heartbeat with a timestamp. `null` if this
    * member has led since then.
    */
   #leader: Pick<Message, "from" | "term"> | null = null;
@@ -54,15 +54,16 @@ export class Freshness {
    */
   #currentAt: number | null = null;
 
-  constructor({ now, firstStamp }: FreshnessOptions) {
+  constructor({ now, firstTimestamp }: FreshnessOptions) {
     this.#startedAt = now;
     this.#lowWaterMark = now;
-    this.#firstStamp = firstStamp;
+    this.#firstTimestamp = firstTimestamp;
   }
 
-  /** Returns the stamp for a heartbeat response that is sent at `now`. */
-  stamp(now: number): number {
-    return this.#firstStamp + Math.max(0, Math.floor(now - this.#startedAt));
+  /** Returns the timestamp for a heartbeat response that is sent at `now`. */
+  timestamp(now: number): number {
+    return this.#firstTimestamp +
+      Math.max(0, Math.floor(now - this.#startedAt));
   }
 
   /** Handles a message of the leader that the core has accepted. */
@@ -90,17 +91,17 @@ export class Freshness {
     if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
       return;
     }
-    // A leader that echoes a stamp knows all earlier commits, so drop its
+    // A leader that echoes a timestamp knows all earlier commits, so drop its
     // predecessors' indexes, which could be too high.
     if (message.echoedTimestamp > 0) {
       this.#earlierCommit = 0;
       this.#follow(message);
     }
-    const stampedAt = this.#startedAt + message.echoedTimestamp -
-      this.#firstStamp;
-    // If the stamp is from an earlier run, `stampedAt` is in the future or long
+    const respondedAt = this.#startedAt + message.echoedTimestamp -
+      this.#firstTimestamp;
+    // If the timestamp is from an earlier run, `respondedAt` is in the future or long
     // before the start of this run. `#prove` ignores times before the start.
-    if (stampedAt <= now) this.#prove(stampedAt, committed, appliedIndex);
+    if (respondedAt <= now) this.#prove(respondedAt, committed, appliedIndex);
   }
 
   /**

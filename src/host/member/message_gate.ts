@@ -39,7 +39,7 @@ export class MessageGate {
   appendRejected(id: MemberId): void {
     const { progress, term } = this.#context.core.status();
     if (progress.find((one) => one.id === id)?.lostLog === true) {
-      this.#reject(id, this.#context.peers.addressOf(id), { term });
+      this.#refuse(id, this.#context.peers.addressOf(id), { term });
     }
   }
 
@@ -105,7 +105,7 @@ export class MessageGate {
       (notice === undefined || notice === "otherGroup")
     ) {
       const storageId = sender.storageId ?? undefined;
-      this.#reject(from, sender.address, { storageId });
+      this.#refuse(from, sender.address, { storageId });
     }
     // A member that tries to bootstrap gets no other messages, so it needs a
     // response to know what is wrong.
@@ -116,7 +116,7 @@ export class MessageGate {
     if (isMismatch && notice === undefined) {
       const hasData = this.#context.core.lastIndex > 0;
       const own = hasData ? "otherGroup" : "otherMembers";
-      this.#reject(from, sender.address, { reason: own, clusterId });
+      this.#refuse(from, sender.address, { reason: own, clusterId });
     }
     const isListedElsewhere = reason === "otherCluster" ||
       reason === "otherGroup" && notice === "replacedDisk";
@@ -129,7 +129,7 @@ export class MessageGate {
    * Tells a member on another host that this group rejects it. Usually that
    * member returned with another disk or with an old copy of its disk.
    */
-  #reject(
+  #refuse(
     to: MemberId,
     address: string | undefined,
     {

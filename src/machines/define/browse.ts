@@ -16,7 +16,7 @@ import { FIELDS, type Store, type Tables } from "./store/store.ts";
 import {
   decodeTimer,
   decodeTimerKey,
-  isSetAside,
+  isQuarantined,
   measureRetries,
   readAttempts,
   TIMER_TABLES,
@@ -55,7 +55,7 @@ export interface PageRange extends Bounds {
 export interface TimerStatus {
   /** Absent in a backup, and if the release lacks the name. */
   readonly kind: "command" | "task" | undefined;
-  readonly state: "waiting" | "running" | "set aside";
+  readonly state: "waiting" | "running" | "quarantined";
   /** For a task, this includes the attempts that a leader did not finish. */
   readonly failures: number;
 }
@@ -141,14 +141,16 @@ function inspectTimer(
 ): TimerStatus {
   const { dueAt, id } = decodeTimerKey(key);
   const { name, failures } = decodeTimer(decodeOwnCbor(row.value));
-  const state = isSetAside(store, [name, dueAt, id]) ? "set aside" : "waiting";
+  const state = isQuarantined(store, [name, dueAt, id])
+    ? "quarantined"
+    : "waiting";
   if (!release?.tasks.has(name)) {
     const kind = release?.commands.has(name) ? "command" : undefined;
     return { kind, state, failures };
   }
   const attempts = readAttempts(store, id);
-  const { count, term: lastTerm, excuse } = attempts;
-  const isRunning = count > 0 && lastTerm >= term && excuse !== "storeFull";
+  const { count, term: lastTerm, suspension } = attempts;
+  const isRunning = count > 0 && lastTerm >= term && suspension !== "storeFull";
   return {
     kind: "task",
     state: isRunning ? "running" : state,

@@ -12,7 +12,7 @@ import {
   decodeCbor,
   decodeOwnCbor,
   encodeCbor,
-  encodeCborBriefly,
+  encodeCborBorrowed,
 } from "../../codec/cbor.ts";
 import { sha256 } from "../../codec/checksum.ts";
 import { RaftError } from "../../contracts/errors.ts";
@@ -219,7 +219,7 @@ export function digestKey(
 }
 
 function digest(value: unknown): Uint8Array {
-  return sha256(encodeCborBriefly(value, Infinity));
+  return sha256(encodeCborBorrowed(value, Infinity));
 }
 
 /** Sorts properties and drops undefined ones, as a retry may differ in these. */
@@ -238,7 +238,7 @@ function canonicalize(value: unknown): unknown {
 
 /** The caller counts twice, because each key may have its own row of usage. */
 function measureKey(caller: string): number {
-  return KEY_BYTES + 2 * encodeCborBriefly(caller, Infinity).length;
+  return KEY_BYTES + 2 * encodeCborBorrowed(caller, Infinity).length;
 }
 
 function maxKeyBytes({ idempotency }: Release, quota: number): number {

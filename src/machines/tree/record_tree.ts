@@ -69,9 +69,9 @@ export class Cursor {
   from: string;
   to: string;
   readonly reverse: boolean;
-  /** Where the last step has ended. It is valid in a tree with the same stamp. */
+  /** Where the last step has ended. It is valid in a tree with the same token. */
   place: Place | undefined;
-  stamp: object | undefined;
+  changeToken: object | undefined;
 
   constructor({ from, to }: Pick<Cursor, "from" | "to">, reverse = false) {
     this.from = from;
@@ -537,7 +537,7 @@ export class RecordTree {
   #generation: Generation = { tree: Symbol(), number: 0 };
   #root = new Branch(this.#generation, [""], [new Page(this.#generation)]);
   /** Identifies this tree to cursors until its next write. */
-  #stamp: object | undefined;
+  #changeToken: object | undefined;
 
   /** Number of keys. */
   get size(): number {
@@ -600,12 +600,12 @@ export class RecordTree {
    */
   advance(cursor: Cursor): string | undefined {
     const { from, reverse, to } = cursor;
-    const stamp = this.#stamp ??= {};
-    let place = cursor.stamp === stamp ? cursor.place : undefined;
+    const changeToken = this.#changeToken ??= {};
+    let place = cursor.changeToken === changeToken ? cursor.place : undefined;
     let key = place?.page.keyAt(place.rank += reverse ? -1 : 1);
     if (key === undefined) {
       place = cursor.place = this.#root.locate(reverse ? to : from, reverse);
-      cursor.stamp = stamp;
+      cursor.changeToken = changeToken;
       key = place?.page.keyAt(place.rank);
     }
     if (key === undefined || (reverse ? key < from : key >= to)) {
@@ -651,7 +651,7 @@ export class RecordTree {
   }
 
   #beginWrite(): void {
-    this.#stamp = undefined;
+    this.#changeToken = undefined;
     this.#root = this.#root.own(this.#generation);
   }
 }

@@ -50,7 +50,7 @@ export class CommandChecks {
       const command = this.#byTag[request.tags[position] ?? -1];
       const isKnown = command?.keyed &&
         this.keys.applied(command.keyed, result);
-      if (isKnown || result.declined !== undefined) continue;
+      if (isKnown || result.refused !== undefined) continue;
       command?.applied({ index, position, result });
     }
   }

@@ -184,7 +184,7 @@ export class ConfChecks {
     // (H80).
     const cannotVote = (voter: MemberId) => {
       const loss = this.#findMember(voter)?.loss;
-      return isGone(voter) || loss?.isRejected === true ||
+      return isGone(voter) || loss?.isRefused === true ||
         lastIndex > 0 && loss?.isEmptied === true;
     };
     if (cannotVote(id)) return false;

@@ -59,22 +59,22 @@ export class KeyChecks {
     this.#marks.hit(isRetry ? "keyReplayed" : "keyReused");
     const isRight = isRetry
       // A stored reply may not fit beside an upgrade.
-      ? isSame(outcome, first.outcome) || outcome.declined === "tooLarge"
-      : outcome.declined === "keyReused";
+      ? isSame(outcome, first.outcome) || outcome.refused === "tooLarge"
+      : outcome.refused === "keyReused";
     return isRight ||
       refute(call, outcome, `its key belongs to ${describeData(first)}`);
   }
 
   #add(id: string, call: NamedCall, outcome: CallOutcome): void {
-    if (outcome.declined === "keyReused") {
+    if (outcome.refused === "keyReused") {
       refute(call, outcome, "its key is new");
     }
-    if (outcome.declined === "tooManyKeys") {
+    if (outcome.refused === "tooManyKeys") {
       this.#marks.hit("keyRefused");
       const isEmpty = this.#limits !== undefined && this.#stored.size === 0;
       if (isEmpty) refute(call, outcome, "all keys have expired");
     }
-    if (outcome.declined !== undefined || outcome.error?.isBug) return;
+    if (outcome.refused !== undefined || outcome.error?.isBug) return;
     this.#stored.set(id, { call, outcome, storedAt: this.#time });
     if (this.#stored.size * KEY_BYTES > (this.#limits?.maxBytes ?? Infinity)) {
       refute(call, outcome, "there is no room for its key");

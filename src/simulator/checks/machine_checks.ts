@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { encodeCborBriefly } from "../../codec/cbor.ts";
+import { encodeCborBorrowed } from "../../codec/cbor.ts";
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import { messageOf } from "../../contracts/errors.ts";
@@ -231,7 +231,7 @@ function lastCommon(one: Reporter, other: Reporter): LogIndex {
 /** @throws {TypeError} If a result is not plain data. */
 function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
   try {
-    encodeCborBriefly(result, MAX_VALUE_BYTES);
+    encodeCborBorrowed(result, MAX_VALUE_BYTES);
   } catch (cause) {
     if (!(cause instanceof NotPlainError)) throw cause;
     throw new TypeError(

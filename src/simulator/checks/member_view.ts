@@ -51,7 +51,7 @@ export class DiskLoss {
    */
   heldThrough: LogIndex = 0;
   /** Whether the group rejected the member, which then stopped permanently. */
-  isRejected = false;
+  isRefused = false;
   #kind: LossKind = "emptied";
   /** The index up to which the member must recover its log; 0 once it has. */
   #missingThrough: LogIndex = 0;
@@ -101,12 +101,12 @@ export class DiskLoss {
 
   /** Whether the member was rejected or has yet to recover its log. */
   get isOpen(): boolean {
-    return this.isRejected || this.missingThrough > 0;
+    return this.isRefused || this.missingThrough > 0;
   }
 
   /** Whether the member runs on an empty disk and has not been rejected yet. */
   get isEmptied(): boolean {
-    return !this.isRejected && this.#kind === "emptied" &&
+    return !this.isRefused && this.#kind === "emptied" &&
       this.#missingThrough > 0;
   }
 }

@@ -6,7 +6,7 @@
  * @module
  */
 import { BATCH_NONCE, BATCH_WINDOW } from "../../codec/batch.ts";
-import { encodeCborBriefly } from "../../codec/cbor.ts";
+import { encodeCborBorrowed } from "../../codec/cbor.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
@@ -301,7 +301,7 @@ export class SessionChecks {
     let bytes = 0;
     for (const effect of this.#effects.values()) {
       if (effect.index < index) continue;
-      const { length } = encodeCborBriefly(effect.result, MAX_VALUE_BYTES);
+      const { length } = encodeCborBorrowed(effect.result, MAX_VALUE_BYTES);
       if (effect.index === index && length > MAX_RESULT_BYTES) return true;
       bytes += length;
       if (bytes > this.limits.maxResultBytes) return true;

@@ -68,7 +68,7 @@ export class SimProcess implements Clock {
   }
 
   /** Changes with every new timer. `undefined` while a timer is pending. */
-  get idleStamp(): number | undefined {
+  get idleVersion(): number | undefined {
     return this.#timers.size === 0 ? this.#lastTimer : undefined;
   }
 

@@ -18,7 +18,7 @@ export type Reply<T> =
     readonly error?: unknown;
     /**
      * True if the group processed the call but returned no result: the machine
-     * declined it, or the member got the command through a snapshot.
+     * refused it, or the member got the command through a snapshot.
      */
     readonly isServed?: boolean;
   };
@@ -27,7 +27,7 @@ export type Reply<T> =
 export const DIRECT_RATE = 0.05;
 
 /** A defined machine refuses a call with these codes. */
-const DECLINED: readonly string[] = [
+const REFUSAL_CODES: readonly string[] = [
   "invalidCommand",
   "unknownCommand",
   "keyReused",
@@ -96,8 +96,8 @@ export class Connections {
           process.enter(() => controller.abort(new Error("Client gave up")));
         });
       }
-      const patience = 2 * timeoutMs + 1_000;
-      time.later(patience, { type: "deadline" }, () => {
+      const maxWaitMs = 2 * timeoutMs + 1_000;
+      time.later(maxWaitMs, { type: "deadline" }, () => {
         if (this.#calls.has(call)) call.lose();
       });
       const settled = run(handle, controller.signal);
@@ -112,7 +112,7 @@ export class Connections {
               isEarly;
             if (isCovered) marks.hit("writeCoveredBySnapshot");
             const outcome = error.outcome ?? "notAppended";
-            const isServed = isCovered || DECLINED.includes(error.code);
+            const isServed = isCovered || REFUSAL_CODES.includes(error.code);
             return end({ outcome, error, isServed });
           }
           if (controller.signal.aborted) marks.hit("callAborted");

@@ -276,7 +276,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const member = this.memberOf(id);
     return member !== undefined &&
       !this.world.ensureHost(id).isPermanentlyDown &&
-      !member.loss.isRejected && !member.loss.isEmptied;
+      !member.loss.isRefused && !member.loss.isEmptied;
   }
 
   /**
@@ -296,7 +296,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.marks.hit(
       reason === "removed" ? "removedStopped" : "replacedDiskRefused",
     );
-    if (reason === "replacedDisk") member.loss.isRejected = true;
+    if (reason === "replacedDisk") member.loss.isRefused = true;
     member.isRetired = true;
     // The host refuses to destroy a member whose machine is still busy.
     member.machine?.preventHangs();

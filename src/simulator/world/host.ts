@@ -439,9 +439,9 @@ export class SimHost {
   /** Ends the process without a shutdown once it has no timers and no links. */
   #hibernateIfIdle(process: SimProcess): void {
     const { links, marks, options, time } = this.#world;
-    const stampNow = () =>
-      links.isUnconnected(this.id) ? process.idleStamp : undefined;
-    const stamp = stampNow();
+    const versionNow = () =>
+      links.isUnconnected(this.id) ? process.idleVersion : undefined;
+    const version = versionNow();
     time.later(
       options.host.hibernateMs,
       { type: "timer", host: this.id },
@@ -449,7 +449,7 @@ export class SimHost {
         if (process.isOver) return;
         const members = [...this.members.values()];
         // A member that is starting or stopping waits for its disk without a timer.
-        const isIdle = stamp !== undefined && stamp === stampNow() &&
+        const isIdle = version !== undefined && version === versionNow() &&
           members.every(({ handle, isRetired }) =>
             isRetired || handle?.status().stopped === null
           );

@@ -587,8 +587,8 @@ export class WatchedMachine
       case "deferred":
         this.#group.world.marks.hit("requestDeferred");
         return { type: "none" };
-      case "declined":
-        this.#group.world.marks.hit("requestDeclined");
+      case "leaderRefused":
+        this.#group.world.marks.hit("requestRefused");
         return { type: "none" };
       case "none":
         return { type: entry.type === "command" ? "held" : "none" };

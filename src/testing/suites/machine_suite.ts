@@ -472,9 +472,9 @@ async function* stream(
   chunks: readonly Uint8Array[],
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for (const chunk of chunks) {
-    const lent = copyBytes(chunk);
-    yield lent;
-    lent.fill(0xaa);
+    const borrowed = copyBytes(chunk);
+    yield borrowed;
+    borrowed.fill(0xaa);
   }
 }
 

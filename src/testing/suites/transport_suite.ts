@@ -249,7 +249,7 @@ async function refuses(
   await eventually("the foreign peer is refused and notified", () => {
     foreign.transport.send(b.address, HELLO);
     return b.refusals.length > 0 &&
-      foreign.states(b.address).some(({ type }) => type === "rejected");
+      foreign.states(b.address).some(({ type }) => type === "handshakeRefused");
   });
   await a.connect(b);
   check(
@@ -279,7 +279,9 @@ async function closesOn(
   await a.connect(b);
   // Late responses on an open connection only mean that the host is busy.
   const lost = a.statesSinceConnected(b.address).filter((state) =>
-    state.type === "unreachable" ? !state.isOpen : state.type === "rejected"
+    state.type === "unreachable"
+      ? !state.isOpen
+      : state.type === "handshakeRefused"
   );
   check(lost.length === 0, "the connection of another peer was lost");
 }

@@ -23,7 +23,7 @@ import {
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
 
-const PATIENCE_MS = 60_000;
+const WAIT_TIMEOUT_MS = 60_000;
 const OPERATOR = { authorization: "Bearer local-token" };
 const LINK = { url: "https://raft.github.io" };
 const MIGRATED_LINK = { ...LINK, host: "raft.github.io" };
@@ -39,7 +39,7 @@ async function repeat(
   goal: string,
   attempt: () => Promise<boolean>,
 ): Promise<void> {
-  await until(attempt, { what: goal, limitMs: PATIENCE_MS, everyMs: 50 });
+  await until(attempt, { what: goal, limitMs: WAIT_TIMEOUT_MS, everyMs: 50 });
 }
 
 describe(`the program in ${TUTORIAL}`, () => {

@@ -15,7 +15,7 @@ import type { NewCounter } from "./group_worker.ts";
 import { Workerd } from "./workerd.ts";
 
 const NAMES = ["weur", "enam", "wnam"];
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 const script = await bundleWorker(
   new URL("./group_worker.ts", import.meta.url),
 );
@@ -42,9 +42,10 @@ async function failureOf(
   return error;
 }
 
-const add = (edge: Workerd) => call<number>(edge, "commands.add", 1, PATIENT);
+const add = (edge: Workerd) =>
+  call<number>(edge, "commands.add", 1, LONG_TIMEOUT);
 const total = async (edge: Workerd) =>
-  (await call<{ value: number }>(edge, "read", { name: "total" }, PATIENT))
+  (await call<{ value: number }>(edge, "read", { name: "total" }, LONG_TIMEOUT))
     .value;
 const abort = (edge: Workerd, names: readonly string[]) =>
   Promise.all(names.map((name) => edge.json(`/object/${name}/abort`)));
@@ -124,11 +125,11 @@ describe("a group of Durable Objects", () => {
     const snapshots = { entries: 10, trailing: 0 };
     await using edge = new Workerd(script, { OPTIONS: { snapshots } });
     for (let count = 0; count < 6; count++) {
-      await call(edge, "commands.store", 500_000, PATIENT);
+      await call(edge, "commands.store", 500_000, LONG_TIMEOUT);
     }
     for (let count = 0; count < 30; count++) await add(edge);
     await edge.restart({ OPTIONS: { members: ["weur", "enam", "apac"] } });
-    const status = () => call<GroupStatus>(edge, "status", PATIENT);
+    const status = () => call<GroupStatus>(edge, "status", LONG_TIMEOUT);
     await until(async () => (await status()).conf.voters.length === 4, {
       everyMs: 100,
     });
@@ -137,7 +138,7 @@ describe("a group of Durable Objects", () => {
     );
     assertEquals(joined.total, { value: 30 });
     assert(joined.snapshotIndex > 0);
-    await call(edge, "removeMember", "wnam", PATIENT);
+    await call(edge, "removeMember", "wnam", LONG_TIMEOUT);
     assertObjectMatch(await failureOf(edge, "removeMember", "wnam"), {
       code: "unknownMember",
     });
@@ -160,7 +161,7 @@ describe("a group of Durable Objects", () => {
     assertEquals(await add(edge), 2);
     await edge.restart({ OPTIONS: { ...access, members: ["weur-2"] } });
     assertEquals(await add(edge), 3);
-    await call(edge, "removeMember", "weur", PATIENT);
+    await call(edge, "removeMember", "weur", LONG_TIMEOUT);
   });
 
   it("keeps the fields of errors", async () => {
@@ -230,7 +231,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
 
   async "hibernates until a timer is due"() {
     await using edge = new Workerd(script);
-    await call(edge, "commands.later", 50_000, PATIENT);
+    await call(edge, "commands.later", 50_000, LONG_TIMEOUT);
     await untilNotes(edge, 1);
     await edge.untilQuiet();
     assert((await edge.counts()).constructors >= 7);
@@ -238,7 +239,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
 
   async "fires a timer after a restart of workerd, without a call"() {
     await using edge = new Workerd(script);
-    await call(edge, "commands.later", 10_000, PATIENT);
+    await call(edge, "commands.later", 10_000, LONG_TIMEOUT);
     await edge.restart();
     await untilNotes(edge, 1);
   },
@@ -246,13 +247,13 @@ const waitingCases: Record<string, () => Promise<void>> = {
   async "hibernates until a task is due, and repeats it after an eviction, without a call"() {
     await using edge = new Workerd(script, { SENDER: "shop" });
     await add(edge);
-    await call(edge, "commands.mail", 50_000, PATIENT);
+    await call(edge, "commands.mail", 50_000, LONG_TIMEOUT);
     await untilNotes(edge, 1);
     assert((await edge.counts()).constructors >= 7);
     await abort(edge, NAMES);
     await untilNotes(edge, 2);
     const mail = await until(async () =>
-      await call<object | null>(edge, "queries.mailOf", "shop", PATIENT) ??
+      await call<object | null>(edge, "queries.mailOf", "shop", LONG_TIMEOUT) ??
         false
     );
     assertEquals(mail, { from: "shop", attempt: 2, total: 1 });
@@ -261,7 +262,12 @@ const waitingCases: Record<string, () => Promise<void>> = {
   async "ends a lease without a call, and then hibernates"() {
     await using edge = new Workerd(script, { MODE: "kv" });
     const ttlMs = Math.max(60_000, scaled(300_000));
-    await call(edge, "propose", { type: "grant", lease: 7, ttlMs }, PATIENT);
+    await call(
+      edge,
+      "propose",
+      { type: "grant", lease: 7, ttlMs },
+      LONG_TIMEOUT,
+    );
     await sleep(ttlMs / 2);
     assertEquals(await edge.json("/leases/7"), 3);
     await until(async () => await edge.json("/leases/7") === 0, {

@@ -16,7 +16,7 @@ import type { Transport } from "../../../src/contracts/transport.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { HOSTS } from "../../support/certificates.ts";
-import { PATIENT } from "../../support/ports.ts";
+import { LONG_TIMEOUT } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { Served, SERVERS } from "../../support/transports/websocket/servers.ts";
 import type { machines } from "../../support/workers/machines.ts";
@@ -64,10 +64,10 @@ const newCounter = defineMachine({
 });
 
 const WITH_SECRET = {
-  ...PATIENT,
+  ...LONG_TIMEOUT,
   secret: "a shared secret with 32 bytes or more",
 };
-const WITH_TLS = { ...PATIENT, ...SECRET_FOR_TLS, tls: HOSTS.host };
+const WITH_TLS = { ...LONG_TIMEOUT, ...SECRET_FOR_TLS, tls: HOSTS.host };
 
 /** Transports that open their own port. */
 const LISTENING: Readonly<Record<string, Network>> = {

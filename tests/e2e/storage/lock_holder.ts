@@ -3,7 +3,7 @@
  * process is killed. With the argument `write`, it writes an entry before it
  * prints `open`. With `more`, it then keeps writing entries, and prints the
  * index of each one. With `child`, it starts a child process that outlives it.
- * With `patient`, it never takes a lock whose holder may be alive.
+ * With `noExpiry`, it never takes a lock whose holder may be alive.
  */
 import { spawn } from "node:child_process";
 import process from "node:process";
@@ -13,8 +13,8 @@ import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import { createWal } from "../../../storage/wal/wal.ts";
 
 const [directory = "", ...words] = process.argv.slice(2);
-const patienceMs = words.includes("patient") ? Infinity : 200;
-const timing = { renewMs: 20, trustMs: 100, patienceMs };
+const expiryMs = words.includes("noExpiry") ? Infinity : 200;
+const timing = { renewMs: 20, trustMs: 100, expiryMs };
 const lock = (path: string) => lockDirectory(path, timing);
 const storage = createWal({
   directory,

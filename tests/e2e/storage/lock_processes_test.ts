@@ -69,7 +69,7 @@ describe("the directory lock", () => {
       const directory = `${folder}/${runtime.length}`;
       const holder = await start(runtime, directory);
       try {
-        const onNode = await start("node", directory, ["patient"]);
+        const onNode = await start("node", directory, ["noExpiry"]);
         await onNode.kill();
         assert(/is using it$/.test(onNode.said), onNode.said);
         holder.child.send("SIGSTOP");
@@ -79,7 +79,7 @@ describe("the directory lock", () => {
       } finally {
         await holder.kill();
       }
-      const third = await start(runtime, directory, ["patient"]);
+      const third = await start(runtime, directory, ["noExpiry"]);
       await third.kill();
       assert(/^open \d+ at 1$/.test(third.said), third.said);
     });

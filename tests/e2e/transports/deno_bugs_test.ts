@@ -40,7 +40,7 @@ async function textOf(socket: Socket): Promise<string> {
  */
 async function countServed(
   workaround: string,
-  patienceMs: number,
+  maxWaitMs: number,
 ): Promise<number> {
   const command = [
     process.execPath,
@@ -65,7 +65,7 @@ async function countServed(
     await Promise.all(clients.map((client) => once(client, "connect")));
     child.stdin.end();
     // If the server stays blocked, end it, so that the clients fail.
-    timer = setTimeout(() => child.kill("SIGKILL"), patienceMs);
+    timer = setTimeout(() => child.kill("SIGKILL"), maxWaitMs);
     const texts = await Promise.all(
       clients.map((client) => textOf(client).catch(() => "")),
     );

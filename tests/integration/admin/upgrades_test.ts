@@ -21,7 +21,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
   const cluster = await startTestCluster(release(1));
   const deploy = async (id: number, version: number) =>
     adminApp(await cluster.restart(id, release(version)), { token: TOKEN });
-  const assertUnfit = async (version: number, cause: string) => {
+  const assertIncompatible = async (version: number, cause: string) => {
     const app = await deploy(1, version);
     await untilShown(app, /compatible release on member 1/);
     assertEquals(
@@ -33,7 +33,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
     await cluster.member(2).commands.increment();
     adminApp(cluster.member(2), { token: TOKEN });
     adminApp(cluster.member(3), { token: TOKEN });
-    await assertUnfit(3, "cannot use");
+    await assertIncompatible(3, "cannot use");
 
     for (const id of [1, 2, 3]) {
       const app = await deploy(id, 2);
@@ -52,7 +52,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
     }
 
     await cluster.member(2).commands.increment();
-    await assertUnfit(1, "is older than");
+    await assertIncompatible(1, "is older than");
   } finally {
     await cluster.stop();
   }

@@ -387,8 +387,8 @@ describe("balsa repair", () => {
       const directory = await logOn(site);
       flip(middleOf(directory), 2_000);
       const { kept } = await repair(directory);
-      const stamp = kept.slice(kept.lastIndexOf("-") + 1);
-      renameSync(directory, `${directory}.new-${stamp}`);
+      const timestamp = kept.slice(kept.lastIndexOf("-") + 1);
+      renameSync(directory, `${directory}.new-${timestamp}`);
       const asked = await balsa("repair", directory);
       assertEquals(asked.code, 3);
       assertMatch(asked.err, /was interrupted/);

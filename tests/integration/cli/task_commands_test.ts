@@ -67,13 +67,15 @@ function withService(test: (service: Service) => Promise<void>): Promise<void> {
   }, { realIo: true });
 }
 
-async function setAside({ attempt, crashLeader, list, untilListed }: Service) {
+async function quarantine(
+  { attempt, crashLeader, list, untilListed }: Service,
+) {
   for (const number of [1, 2, 3]) {
     await attempt(number);
     assertEquals(await list(), `task sendMail, running, ${number - 1}`);
     await crashLeader();
   }
-  await untilListed("task sendMail, set aside, 3");
+  await untilListed("task sendMail, quarantined, 3");
 }
 
 describe("balsa timers with a task", () => {
@@ -124,10 +126,10 @@ describe("balsa timers with a task", () => {
       assertEquals(await cluster.member(1).queries.reports(), 0);
     }));
 
-  it("retries one that is set aside", () =>
+  it("retries one that is quarantined", () =>
     withService(async (service) => {
       const { attempt, cluster, id, list, run, untilListed } = service;
-      await setAside(service);
+      await quarantine(service);
       assertMatch(await run(), /crashed several leaders/);
       assertMatch(await run("retry", id), /^committed/);
       const { resolve } = await attempt(4);
@@ -137,10 +139,10 @@ describe("balsa timers with a task", () => {
       assertEquals(await cluster.member(1).queries.reports(), 1);
     }));
 
-  it("cancels one that is set aside", () =>
+  it("cancels one that is quarantined", () =>
     withService(async (service) => {
       const { attempts, cluster, id, list, run } = service;
-      await setAside(service);
+      await quarantine(service);
       assertMatch(await run("cancel", id), /^committed/);
       await cluster.advance(120_000);
       assertEquals([await list(), attempts.length], ["", 3]);

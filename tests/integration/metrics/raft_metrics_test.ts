@@ -285,7 +285,7 @@ describe("RaftMetrics", () => {
     const transport: Transport = {
       start(_identity, handler) {
         for (const reason of ["wrongDeployment: a", "wrongDeployment: b"]) {
-          handler.peerState("host-2:1", { type: "rejected", reason });
+          handler.peerState("host-2:1", { type: "handshakeRefused", reason });
         }
         return Promise.resolve();
       },
@@ -296,7 +296,7 @@ describe("RaftMetrics", () => {
     const [place] = await startHosts(1, { transport });
     assert(place !== undefined);
     const series =
-      'balsa_raft_refused_total{what="ownConnection",reason="rejected"}';
+      'balsa_raft_refused_total{what="ownConnection",reason="handshakeRefused"}';
     assertEquals(valueOf(place.metrics, series), 2);
     await place.host.stop();
   });

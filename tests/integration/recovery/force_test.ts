@@ -238,7 +238,7 @@ describe("force-new-cluster", () => {
       assertMatch(refusal.reason, /belongs to "orders"/);
       const told = old.flatMap(({ events }) => events).find((event) =>
         event.type === "peer" && event.address === survivor &&
-        event.state.type === "rejected"
+        event.state.type === "handshakeRefused"
       );
       assert(told !== undefined, "no old member received a rejection");
       // The old members must not have affected the new cluster.

@@ -97,8 +97,8 @@ function besides(site: Site): string[] {
 async function killedBetween(site: Site): Promise<string> {
   const directory = await madeLog(site);
   const { kept } = await forceNewCluster(optionsFor(directory));
-  const stamp = kept.slice(kept.lastIndexOf("-") + 1);
-  renameSync(directory, `${directory}.new-${stamp}`);
+  const timestamp = kept.slice(kept.lastIndexOf("-") + 1);
+  renameSync(directory, `${directory}.new-${timestamp}`);
   return kept;
 }
 

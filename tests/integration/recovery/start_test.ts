@@ -369,9 +369,12 @@ describe("startMember() with forceNewCluster", () => {
         deployment: "orders-2",
       });
       // The process has renamed the old directory, but not the new one.
-      const stamp = "20261121T115045";
-      renameSync(site.path("data"), site.path(`data.before-force-${stamp}`));
-      renameSync(site.path("copy"), site.path(`data.new-${stamp}`));
+      const timestamp = "20261121T115045";
+      renameSync(
+        site.path("data"),
+        site.path(`data.before-force-${timestamp}`),
+      );
+      renameSync(site.path("copy"), site.path(`data.new-${timestamp}`));
       assertEquals(await run(site, options), 3);
       assertEquals(dataNames(site).length, 2);
     }));

@@ -296,7 +296,7 @@ describe("The calls of a turn", () => {
       [{ calls: [{ name: "$batch" }, { name: "$repair" }], once }, 404],
       [{ calls: [null], once }, 422],
       [{ calls: [null, call], once }, 200],
-      // The receipt has no outcome at these positions.
+      // The session has no outcome at these positions.
       [{ calls: [call, null, call], once }, 200],
       [{ calls: [call], once }, 422],
     ];

@@ -105,7 +105,7 @@ function dropsParent(db: DatabaseSync, sql: string): boolean {
  * violations. Existing orphans skew that counter: repairing one masks a new
  * violation, and rewriting one reports a false violation.
  */
-function isJudgedByResult(call: Call): boolean {
+function isValidatedByResult(call: Call): boolean {
   return call.kind === "migrate" && call.script.includes(KEYS_ON);
 }
 
@@ -139,7 +139,7 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
   try {
     const value = await perform();
     // Reset the skewed counter, so that it cannot fail the commit.
-    if (isJudgedByResult(call)) db.exec("PRAGMA defer_foreign_keys = OFF");
+    if (isValidatedByResult(call)) db.exec("PRAGMA defer_foreign_keys = OFF");
     db.exec("RELEASE call");
     return value;
   } catch (error) {
@@ -203,7 +203,7 @@ async function compare(file: string, calls: Call[]) {
       return undefined;
     });
     const { error = "" } = actual;
-    if (isJudgedByResult(call) && addsOrphans && !outcome.error) {
+    if (isValidatedByResult(call) && addsOrphans && !outcome.error) {
       assertMatch(error, NEW_ORPHAN, JSON.stringify(call));
       continue;
     }
@@ -267,7 +267,7 @@ for (
     "rewrites an old orphan": "REPLACE INTO a VALUES (2, 4)",
   })
 ) {
-  it(`judges a migration that ${what} by its result`, () =>
+  it(`validates a migration that ${what} by its result`, () =>
     compare(
       `CREATE TABLE log (value); CREATE TABLE b (parent); CREATE TABLE c (parent);
       CREATE TABLE a (id INTEGER PRIMARY KEY,

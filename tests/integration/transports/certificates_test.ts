@@ -10,7 +10,7 @@ import { fetchBackup } from "../../../src/recovery/fetch_backup.ts";
 import { fetchWithCa } from "../../../src/recovery/fetch_with_ca.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
-import { freePorts, PATIENT } from "../../support/ports.ts";
+import { freePorts, LONG_TIMEOUT } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import {
   type Client,
@@ -50,7 +50,7 @@ function withSystemCa(code: string): Client {
   };
 }
 
-const PLAIN = { ...PATIENT, ...SECRET_FOR_TLS, listen: false } as const;
+const PLAIN = { ...LONG_TIMEOUT, ...SECRET_FOR_TLS, listen: false } as const;
 const DIALING = { ...PLAIN, tls: OWN };
 const CLIENTS: Readonly<Record<string, Client>> = {
   "fetchWithCa()": each((address) => fetchWithCa(`https://${address}`, OWN)),

@@ -13,7 +13,7 @@ import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { nodeSockets as sockets } from "../../../transports/tcp/sockets_node.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import * as http from "../../support/transports/http/http_peer.ts";
-import { freeAddress, PATIENT } from "../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../support/ports.ts";
 import * as secrets from "../../support/transports/link/secret_peer.ts";
 import * as tcp from "../../support/transports/tcp/tcp_peer.ts";
 
@@ -27,7 +27,7 @@ function checkContract(
 ): void {
   describe(what, () => {
     const cases = transportCases({
-      create: (setup) => create({ ...PATIENT, ...setup }),
+      create: (setup) => create({ ...LONG_TIMEOUT, ...setup }),
       freeAddress,
       actRaw,
     });

@@ -8,7 +8,7 @@ import {
 } from "../../../transports/link/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { nodeSockets } from "../../../transports/tcp/sockets_node.ts";
-import { freeAddress, PATIENT } from "../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../support/ports.ts";
 import { SECRET } from "../../support/transports/link/secret_peer.ts";
 import { Relay } from "../../support/transports/relay.ts";
 import { checkTap } from "../../support/transports/tap.ts";
@@ -29,7 +29,7 @@ for (const [name, create] of Object.entries(TRANSPORTS)) {
         async () => {
           const access = isEncrypted ? { secret: SECRET } : { insecure: true };
           const host = (address: string, listen = address) =>
-            new Host(create({ ...PATIENT, ...access, listen }), {
+            new Host(create({ ...LONG_TIMEOUT, ...access, listen }), {
               deployment: "d",
               address,
             });

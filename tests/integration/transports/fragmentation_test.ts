@@ -22,7 +22,7 @@ import {
 } from "../../support/checked_values.ts";
 import { scaled } from "../../support/effort.ts";
 import { FragmentingRelay } from "../../support/fragmenting_relay.ts";
-import { freeAddress, PATIENT } from "../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { Random } from "../../support/random.ts";
 import { until } from "../../support/waiting.ts";
@@ -111,7 +111,7 @@ function check(
         const start = async (seed: number) => {
           const listen = await freeAddress();
           const relay = await FragmentingRelay.open(listen, { seed });
-          const options = { ...PATIENT, ...protection };
+          const options = { ...LONG_TIMEOUT, ...protection };
           const { transport, serve } = create(options, listen);
           const address = toAddress(relay.address);
           const host = new Host(transport, { deployment: "d", address });

@@ -15,7 +15,7 @@ import { sleep } from "../waiting.ts";
 /** The options of every test that opens a page. */
 export const NEEDS_BROWSER = requires("browser");
 
-const PATIENCE_MS = 60_000;
+const WAIT_TIMEOUT_MS = 60_000;
 const VERSION = "153.0.0";
 /** By default, the package would reuse another user's copy in `/tmp`. */
 const FOLDER = cachePath(`chromium-${VERSION}`);
@@ -86,7 +86,7 @@ export function useBrowser(): TestBrowser {
     browser: () => present(browser),
     async open(url) {
       const page = await present(browser).newPage();
-      page.setDefaultTimeout(PATIENCE_MS);
+      page.setDefaultTimeout(WAIT_TIMEOUT_MS);
       page.on("pageerror", (error) => errors.push(error.message));
       await page.goto(url);
       return page;
@@ -131,7 +131,7 @@ export async function confirm(page: Page): Promise<void> {
  * of a leader change or a stale configuration on the page.
  */
 export async function finish(page: Page): Promise<void> {
-  const deadline = performance.now() + PATIENCE_MS;
+  const deadline = performance.now() + WAIT_TIMEOUT_MS;
   const failed = page.locator("#confirm:enabled");
   while (await page.getByRole("dialog").isVisible()) {
     const outcome = await page.locator("#outcome").textContent();

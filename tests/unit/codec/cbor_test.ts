@@ -13,7 +13,7 @@ import {
   decodeOwnCbor,
   decodeStrictCbor,
   encodeCbor,
-  encodeCborBriefly,
+  encodeCborBorrowed,
   encodeConfChange,
   ENTRY_CODE,
   entryFromPayload,
@@ -155,7 +155,7 @@ describe("encodeCbor()", () => {
   });
 });
 
-describe("encodeCborBriefly()", () => {
+describe("encodeCborBorrowed()", () => {
   it("stops early if the result is much longer than allowed", () => {
     let read = 0;
     const item = {
@@ -165,7 +165,7 @@ describe("encodeCborBriefly()", () => {
       },
     };
     const list = Array.from({ length: 100 }, () => item);
-    assertThrows(() => encodeCborBriefly(list, 1 << 20), RangeError);
+    assertThrows(() => encodeCborBorrowed(list, 1 << 20), RangeError);
     assert(read < 20, `${read} of 100 items were read`);
   });
 });

@@ -386,7 +386,7 @@ describe("a quiesced group (H107)", () => {
 });
 
 describe("a group with a member that does not respond (H107)", () => {
-  const PATIENCE = 10 + QUIESCE_TICKS + 1;
+  const TIMEOUT_TICKS = 10 + QUIESCE_TICKS + 1;
 
   /**
    * Creates a group in which member 3 is gone and the others quiesced after
@@ -396,7 +396,7 @@ describe("a group with a member that does not respond (H107)", () => {
     const [cluster, time] = idle();
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     cluster.node(1).propose([bytes("b")]);
-    time.pass(PATIENCE, [1, 2]);
+    time.pass(TIMEOUT_TICKS, [1, 2]);
     assertEquals(quiescedIds(cluster), [1, 2]);
     assertEquals(cluster.node(1).absent, [3]);
     return [cluster, time];
@@ -427,7 +427,7 @@ describe("a group with a member that does not respond (H107)", () => {
       const [cluster, time] = idle(size);
       cluster.drop = (m) => Math.max(m.from, m.to) > size - gone;
       const left = Array.from({ length: size - gone }, (_, i) => i + 1);
-      for (let tick = 0; tick < 3 * PATIENCE; tick++) {
+      for (let tick = 0; tick < 3 * TIMEOUT_TICKS; tick++) {
         time.pass(1, left);
         assertEquals(quiescedIds(cluster), [], `${gone} of ${size} are gone`);
       }
@@ -440,7 +440,7 @@ describe("a group with a member that does not respond (H107)", () => {
     cluster.drop = (m) =>
       m.from === 5 || m.to === 5 || m.type === "appendEntries" && m.to === 4;
     cluster.node(1).propose([bytes("b")]);
-    time.pass(3 * PATIENCE, [1, 2, 3, 4]);
+    time.pass(3 * TIMEOUT_TICKS, [1, 2, 3, 4]);
     assertEquals(quiescedIds(cluster), []);
     assertEquals(cluster.node(1).commitIndex, 3);
   });
@@ -451,7 +451,7 @@ describe("a group with a member that does not respond (H107)", () => {
     cluster.member(3).restart();
     time.until(() => cluster.node(3).commitIndex === 3, 25);
     assertEquals([leaders(cluster), cluster.node(1).term], [[1], 1]);
-    time.pass(PATIENCE);
+    time.pass(TIMEOUT_TICKS);
     assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(1).absent, []);
   });
@@ -460,7 +460,7 @@ describe("a group with a member that does not respond (H107)", () => {
     const [cluster, time] = quiescedGroup();
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     cluster.node(2).propose([bytes("b")]);
-    time.pass(PATIENCE);
+    time.pass(TIMEOUT_TICKS);
     assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(3).lastIndex, 2);
     assertEquals(cluster.node(1).absent, [3]);
@@ -469,7 +469,7 @@ describe("a group with a member that does not respond (H107)", () => {
     cluster.node(1).wake();
     time.pass(1);
     assertEquals(cluster.node(3).commitIndex, 3);
-    time.pass(PATIENCE);
+    time.pass(TIMEOUT_TICKS);
     assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(1).absent, []);
   });
@@ -511,7 +511,7 @@ describe("a group with a member that does not respond (H107)", () => {
   it("lets the lease expire while the leader is quiesced, because there may be a new leader", () => {
     const [cluster, time] = idle(3, { config: { leaseMs: 400 } });
     cluster.drop = (m) => m.from === 3 || m.to === 3;
-    time.pass(PATIENCE, [1, 2]);
+    time.pass(TIMEOUT_TICKS, [1, 2]);
     assertEquals(quiescedIds(cluster), [1, 2]);
     const { leaseUntil } = cluster.node(1);
     assert(leaseUntil <= time.now + 400, `${leaseUntil} at ${time.now}`);

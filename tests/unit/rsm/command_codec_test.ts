@@ -63,7 +63,11 @@ describe("the entry of an executed request", () => {
       codec.encode(command),
       codec.encodeExecuted({ session: undefined, digest: 7 }, [command]),
       encodeControlEntry({ type: "deferred" }),
-      encodeControlEntry({ type: "declined", code: "tooLarge", message: "m" }),
+      encodeControlEntry({
+        type: "leaderRefused",
+        code: "tooLarge",
+        message: "m",
+      }),
     ];
     assertEquals(
       entries.map((data) => isForwardable(data, 2)),
@@ -134,7 +138,7 @@ describe("CommandCodec.encode()", () => {
       [{ type: "fence" }, "8209" + "f6"],
       [{ type: "purge" }, "820b" + "f6"],
       [
-        { type: "declined", code: "tooLarge", message: "m" },
+        { type: "leaderRefused", code: "tooLarge", message: "m" },
         "8208" + "82" + "68746f6f4c61726765" + "616d",
       ],
       [{ type: "version", version: 2 }, "820a" + "02"],

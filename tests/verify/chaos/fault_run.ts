@@ -58,7 +58,7 @@ export interface FaultRunReport {
 }
 
 /** Timeout for an acknowledged write. */
-const PATIENCE_MS = 10_000;
+const WAIT_TIMEOUT_MS = 10_000;
 /** Time after a fault in which there must be no election. */
 const CALM_MS = 4 * ELECTION_MS;
 /** Flags for members that compact their logs often. */
@@ -123,7 +123,7 @@ async function play(run: Run): Promise<FaultRunReport> {
   const countCut = () =>
     cluster.ids.filter((id) => hasCutLog(cluster.memberDirectory(id))).length;
   // The clients still write, so a slow member soon compacts its log too.
-  const deadline = performance.now() + PATIENCE_MS;
+  const deadline = performance.now() + WAIT_TIMEOUT_MS;
   while (
     isCompacting(options) && countCut() < cluster.ids.length &&
     performance.now() < deadline
@@ -198,7 +198,7 @@ async function inject(fault: Fault, run: Run): Promise<void> {
   const before = await cluster.term();
   const stage: Stage = { cluster, leader, followers: [one, other] };
   const { sinceMs, end } = await fault.begin(stage);
-  const limitMs = PATIENCE_MS;
+  const limitMs = WAIT_TIMEOUT_MS;
   const servedMs = await clients.untilServed(cluster.live, {
     limitMs,
     sinceMs,
@@ -236,7 +236,7 @@ async function inject(fault: Fault, run: Run): Promise<void> {
 
 function describe(ms: number | undefined): string {
   return ms === undefined
-    ? `more than ${PATIENCE_MS} ms`
+    ? `more than ${WAIT_TIMEOUT_MS} ms`
     : `${ms.toFixed(0)} ms`;
 }
 

@@ -14,7 +14,7 @@ import {
 import type { Command } from "../../support/e2e/process.ts";
 
 /** Time limit for a member to become ready after its restart. */
-const PATIENCE_MS = 60_000;
+const WAIT_TIMEOUT_MS = 60_000;
 
 export interface RollingOptions {
   /** What the members run after their restart. */
@@ -109,7 +109,7 @@ async function untilItMayStop(
   ports: readonly number[],
 ): Promise<void> {
   const endpoints = ports.map((port) => `127.0.0.1:${port}`).join();
-  const flags = ["--endpoint", endpoints, "--wait", `${PATIENCE_MS}ms`];
+  const flags = ["--endpoint", endpoints, "--wait", `${WAIT_TIMEOUT_MS}ms`];
   const { code, err } = await balsa("restart-plan", `${id}`, ...flags);
   if (code !== 0) throw new Error(err);
 }

@@ -99,10 +99,12 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
     if (seen.size >= options.states) break;
     disks.add(event.type === lie ? NO_EVENT : event);
     if (!random.chance(options.momentShare ?? 1)) continue;
-    const { submitted, acked, aside } = disks.marks;
+    const { submitted, acked, backgroundStep } = disks.marks;
     const wanted = {
       ...{ states: run.states, from: acked, through: submitted },
-      others: aside === undefined ? undefined : run.without.get(aside),
+      others: backgroundStep === undefined
+        ? undefined
+        : run.without.get(backgroundStep),
       purged: run.purged[acked],
     };
     const attempt = async (trial: Promise<void>) => {
@@ -117,7 +119,9 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
     await attempt(checkRecoveryAfterKill(disks, wanted, setting));
     const perMoment = options.disksPerMoment ?? DISKS_PER_MOMENT;
     for (const image of disks.images(perMoment, random)) {
-      const key = [fingerprint(image), acked, submitted, aside].join("/");
+      const key = [fingerprint(image), acked, submitted, backgroundStep].join(
+        "/",
+      );
       if (seen.has(key) || seen.size >= options.states) continue;
       seen.add(key);
       await attempt(checkRecovery(image, wanted, setting));

@@ -37,7 +37,7 @@ export class PossibleDisks {
   #pendingNames: PendingNames[] = [];
   readonly #files = new Map<FileId, PossibleFile>();
   #count = 0;
-  #marks: Marks = { submitted: 0, acked: 0, aside: undefined };
+  #marks: Marks = { submitted: 0, acked: 0, backgroundStep: undefined };
 
   /**
    * Creates the model of a disk on which `image` is durable. The files get the

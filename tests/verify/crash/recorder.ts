@@ -66,7 +66,7 @@ export interface Marks {
    * Zero-based index of the step that runs concurrently with later ones, if
    * any.
    */
-  readonly aside: number | undefined;
+  readonly backgroundStep: number | undefined;
 }
 
 /** The content of a disk. */
@@ -105,7 +105,7 @@ export class Recorder implements WalFileSystem {
   #lastHandle = 0;
   #submitted = 0;
   #acked = 0;
-  #aside: number | undefined;
+  #backgroundStep: number | undefined;
 
   /**
    * Creates a disk with the content of an image. `random` determines the
@@ -138,8 +138,8 @@ export class Recorder implements WalFileSystem {
    * Records which step runs concurrently with later steps. `undefined` means
    * that there is no such step any more.
    */
-  setAside(step: number | undefined): void {
-    this.#aside = step;
+  setBackgroundStep(step: number | undefined): void {
+    this.#backgroundStep = step;
     this.#mark();
   }
 
@@ -302,7 +302,12 @@ export class Recorder implements WalFileSystem {
 
   #mark(): void {
     const [submitted, acked] = [this.#submitted, this.#acked];
-    this.#add({ type: "mark", submitted, acked, aside: this.#aside });
+    this.#add({
+      type: "mark",
+      submitted,
+      acked,
+      backgroundStep: this.#backgroundStep,
+    });
   }
 
   #addNames(path: string, changes: readonly NameChange[]): void {

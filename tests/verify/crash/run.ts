@@ -56,7 +56,7 @@ export async function recordRun(seed: number): Promise<RecordedRun> {
   const states = await expectedStates(run.steps);
   await requireSelf(run.disk, options, states.at(-1));
   const without = new Map<number, readonly string[]>();
-  for (const [at, until] of run.asides) {
+  for (const [at, until] of run.backgroundSteps) {
     // Compute the contents without the concurrent step `at`. Later steps may
     // depend on its result, so omit the steps that started after its end.
     const steps = run.steps.slice(0, until).toSpliced(at, 1);
@@ -79,12 +79,12 @@ class Run {
    * Maps the index of each concurrent `snapshot` step to the length of `steps`
    * when it ended.
    */
-  readonly asides: Map<number, number> = new Map();
+  readonly backgroundSteps: Map<number, number> = new Map();
   readonly #random: Random;
   readonly #drawer: StepDrawer;
   /** Pending calls since the last opening. */
   #calls: Promise<void>[] = [];
-  #aside: Promise<void> = Promise.resolve();
+  #backgroundCall: Promise<void> = Promise.resolve();
   /** A destroyed group may be created again only after this has resolved. */
   #destroying: Promise<unknown> = Promise.resolve();
 
@@ -99,7 +99,7 @@ class Run {
 
   async live(storage: Storage): Promise<void> {
     for (let i = 0; i < STEPS_PER_LIFE; i++) await this.#step(storage);
-    await Promise.all([...this.#calls, this.#aside]);
+    await Promise.all([...this.#calls, this.#backgroundCall]);
     this.#calls = [];
   }
 
@@ -108,7 +108,7 @@ class Run {
     const step = this.#drawer.draw();
     // Only writes may run concurrently with a snapshot that is being stored.
     // All other steps wait for it.
-    if (step.type !== "write") await this.#aside;
+    if (step.type !== "write") await this.#backgroundCall;
     if ("data" in step) {
       // An empty batch flushes all earlier ones, including unsynced ones.
       await Promise.all([...this.#calls, storage.write([])]);
@@ -118,19 +118,19 @@ class Run {
     }
     steps.push(step);
     const count = steps.length;
-    const isAside = step.type === "snapshot" && this.#random.chance(0.6);
-    if (isAside) disk.setAside(count - 1);
+    const isBackground = step.type === "snapshot" && this.#random.chance(0.6);
+    if (isBackground) disk.setBackgroundStep(count - 1);
     disk.submit();
     const isAcknowledged = step.type !== "write" || step.sync;
     const call = runStep(storage, step).then(() => {
-      if (isAside) {
-        this.asides.set(count - 1, steps.length);
-        disk.setAside(undefined);
+      if (isBackground) {
+        this.backgroundSteps.set(count - 1, steps.length);
+        disk.setBackgroundStep(undefined);
       }
       if (isAcknowledged) disk.acknowledge(count);
     });
-    if (isAside) {
-      this.#aside = call;
+    if (isBackground) {
+      this.#backgroundCall = call;
       return;
     }
     this.#calls.push(call);

@@ -20,7 +20,7 @@ const FILES = ["machine", "work", "service", "use_live", "client"];
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 const BALSA = commandFor("deno", bundleOf("src/cli/main.ts")).join(" ");
-const PATIENCE = { limitMs: 60_000, everyMs: 50 };
+const POLLING = { limitMs: 60_000, everyMs: 50 };
 
 /** A component that uses the guide's hook, on Hono's implementation of React. */
 const VIEW = `
@@ -118,7 +118,7 @@ describe(`the program in ${PAGE}`, () => {
       const isReady = () =>
         fetch(`${url(id)}/admin/readyz`, { method: "HEAD" })
           .then(({ ok }) => ok, () => false);
-      await until(isReady, { what: `see member ${id} ready`, ...PATIENCE });
+      await until(isReady, { what: `see member ${id} ready`, ...POLLING });
     }
   });
 
@@ -130,7 +130,7 @@ describe(`the program in ${PAGE}`, () => {
   it("mails a link, and delivers the event of the user who has its token", async () => {
     await follow("call set");
     await follow('"name":"logIn"');
-    await until(() => mails.length > 0, { what: "get the link", ...PATIENCE });
+    await until(() => mails.length > 0, { what: "get the link", ...POLLING });
     assertMatch(present(mails[0]), /^To ada@example\.com: /);
 
     for (const TOKEN of ["", "acme/ada", token().replace(/[^.]+$/, "")]) {
@@ -138,14 +138,14 @@ describe(`the program in ${PAGE}`, () => {
     }
     await follow('"name":"publish"', { TOKEN: token() });
 
-    await until(() => received.length > 0, { what: "deliver", ...PATIENCE });
+    await until(() => received.length > 0, { what: "deliver", ...POLLING });
     assertEquals(received[0], "/acme order 17 is paid");
   });
 
   it("shows an operator what each user sees", async () => {
     await until(
       async () => (await follow("--caller acme/ada")).includes("order 17"),
-      { what: "list the delivery", ...PATIENCE },
+      { what: "list the delivery", ...POLLING },
     );
     assertEquals(JSON.parse(await follow("--caller bolt/bo")), []);
   });

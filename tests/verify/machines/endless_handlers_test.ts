@@ -2,11 +2,17 @@ import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RUNTIMES } from "../../support/e2e/runtimes.ts";
-import { type Client, fill, PATIENT, Walkers, writeDuring } from "./walkers.ts";
+import {
+  type Client,
+  fill,
+  LONG_TIMEOUT,
+  Walkers,
+  writeDuring,
+} from "./walkers.ts";
 
 /** Resolves once all members have responded for ten seconds without a crash. */
 async function untilRecovered(cluster: Walkers): Promise<void> {
-  const deadline = performance.now() + PATIENT.timeoutMs;
+  const deadline = performance.now() + LONG_TIMEOUT.timeoutMs;
   for (let seconds = 0; seconds < 10; await sleep(1_000)) {
     assert(performance.now() < deadline, `Crashes: ${cluster.crashes}`);
     seconds = await cluster.listProblems() ? seconds + 1 : 0;
@@ -28,11 +34,15 @@ const FAULTS: [
     "walk",
     ({ queries }) => assertRejects(() => queries.walk({ step: 0 })),
   ],
-  ["an endless timer", "add", ({ commands }) => commands.schedule(1, PATIENT)],
+  [
+    "an endless timer",
+    "add",
+    ({ commands }) => commands.schedule(1, LONG_TIMEOUT),
+  ],
   [
     "20 endless timers",
     "add",
-    ({ commands }) => commands.schedule(20, PATIENT),
+    ({ commands }) => commands.schedule(20, LONG_TIMEOUT),
   ],
 ];
 
@@ -53,7 +63,7 @@ for (const runtime of RUNTIMES) {
         );
         assertEquals(new Set(crashes), new Set([handler]));
         assertEquals(
-          await client.queries.total(undefined, PATIENT),
+          await client.queries.total(undefined, LONG_TIMEOUT),
           100 * (count + 1),
         );
       });

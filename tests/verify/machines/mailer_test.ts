@@ -14,7 +14,7 @@ import type { newMailer } from "./mailer_member.ts";
 
 const SOURCE = "tests/verify/machines/mailer_member.ts";
 const IDS = [1, 2, 3];
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 const POLLING = { everyMs: 100 };
 
 /** Restarts every member that is killed, as a service manager would. */
@@ -85,7 +85,7 @@ async function follow(
         if (count === expected.length) break;
       }
     } catch (error) {
-      // On a busy computer, a start can outlast the patience of a live query.
+      // On a busy computer, a start can outlast the timeout of a live query.
       if (!isRaftError(error) || !error.retryable) throw error;
     }
     return count === expected.length;
@@ -110,13 +110,16 @@ describe("a group of a Bun executable, Node and Bun", () => {
       for (const id of IDS) {
         const to = `hangs ${id}`;
         await until(() => cluster.request(id, "POST", "/lead"), POLLING);
-        await client.commands.mail([to], PATIENT);
+        await client.commands.mail([to], LONG_TIMEOUT);
         const line = await until(() =>
           cluster.lines.find((it) => it.endsWith(to))
         );
         cluster.processes.get(Number.parseInt(line))?.send("SIGKILL");
         await until(async () => {
-          const { length } = await client.queries.receipts(undefined, PATIENT);
+          const { length } = await client.queries.receipts(
+            undefined,
+            LONG_TIMEOUT,
+          );
           return length >= id;
         }, POLLING);
       }
@@ -126,21 +129,21 @@ describe("a group of a Bun executable, Node and Bun", () => {
     for (const id of IDS) await follow(cluster.connect([id]), expected);
   });
 
-  it("sets aside a task that keeps crashing its process, and completes the others", async (t) => {
+  it("quarantines a task that keeps crashing its process, and completes the others", async (t) => {
     const { commands, queries } = cluster.connect(IDS);
     const others = Array.from({ length: 20 }, (_, at) => `user ${29 - at}`);
     cluster.killCount = 0;
-    const [id = ""] = await commands.mail(["crashes", ...others], PATIENT);
+    const [id = ""] = await commands.mail(["crashes", ...others], LONG_TIMEOUT);
     const { message } = await until(async () => {
       const problems = await cluster.request<Problem[]>(1, "GET", "/problems");
-      return problems?.find(({ code }) => code === "timerSetAside");
+      return problems?.find(({ code }) => code === "timerQuarantined");
     }, POLLING);
     assert(message.includes(id), message);
     // An election on a busy computer can use up an attempt too.
     assert(cluster.killCount <= 3, `${cluster.killCount} crashes`);
-    t.diagnostic(`set aside after ${cluster.killCount} crashes`);
+    t.diagnostic(`quarantined after ${cluster.killCount} crashes`);
     const received = await until(async () => {
-      const all = await queries.receipts(undefined, PATIENT);
+      const all = await queries.receipts(undefined, LONG_TIMEOUT);
       const users = all.map(({ to }) => to).filter((to) => /^user/.test(to));
       return users.length >= others.length && users;
     }, POLLING);

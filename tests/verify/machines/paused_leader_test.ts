@@ -2,7 +2,13 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { scaled } from "../../support/effort.ts";
-import { type Client, fill, PATIENT, Walkers, writeDuring } from "./walkers.ts";
+import {
+  type Client,
+  fill,
+  LONG_TIMEOUT,
+  Walkers,
+  writeDuring,
+} from "./walkers.ts";
 
 /** Returns the number of its own writes. */
 async function pauseLeaders(cluster: Walkers, client: Client): Promise<number> {
@@ -28,7 +34,10 @@ describe("pauses of the leader inside a handler", () => {
         await pausing,
       );
       t.diagnostic(`${runtime}: ${cluster.pauseCount} pauses, ${count} writes`);
-      assertEquals(await client.queries.total(undefined, PATIENT), 100 * count);
+      assertEquals(
+        await client.queries.total(undefined, LONG_TIMEOUT),
+        100 * count,
+      );
       assertEquals(cluster.crashes, []);
       const problems = await cluster.until(
         "the problems",

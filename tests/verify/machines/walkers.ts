@@ -10,7 +10,7 @@ import { freePorts } from "../../support/ports.ts";
 import type { newWalker } from "./endless_member.ts";
 
 /** On a busy computer, a loop needs longer to use up its CPU time. */
-export const PATIENT = { timeoutMs: 300_000 };
+export const LONG_TIMEOUT = { timeoutMs: 300_000 };
 const IDS = [1, 2, 3];
 /** Below and above the election timeout, and above the watchdog's limit. */
 const PAUSES_MS = [300, 850, 850, 850, 850, 850, 850, 1_300, 2_200, 5_500];
@@ -100,7 +100,7 @@ export async function fill(
   { commands }: Client,
   pauseIn?: number,
 ): Promise<void> {
-  const options = { ...PATIENT, idempotencyKey: crypto.randomUUID() };
+  const options = { ...LONG_TIMEOUT, idempotencyKey: crypto.randomUUID() };
   for (;; await sleep(100)) {
     try {
       return await commands.fill({ pauseIn }, options);

@@ -51,7 +51,7 @@ export async function runCampaign(
     await Promise.all(shops.map(async (shop) => {
       for (const [at, mutant] of queue) {
         const start = performance.now();
-        const result = await judge(shop, mutant, seeds, baselines);
+        const result = await evaluate(shop, mutant, seeds, baselines);
         const seconds = Math.round((performance.now() - start) / 100) / 10;
         verdicts[at] = { id: mutant.id, ...result, seconds };
         onVerdict(verdicts[at]);
@@ -63,7 +63,7 @@ export async function runCampaign(
   }
 }
 
-async function judge(
+async function evaluate(
   shop: Workshop,
   mutant: Mutant,
   seeds: number,

@@ -1,5 +1,5 @@
 /**
- * Runs loads against three new members with the default timing, and judges what
+ * Runs loads against three new members with the default timing, and evaluates what
  * happens to the members and to an innocent client.
  *
  * @module
@@ -103,7 +103,7 @@ export async function runLoads(
   ]);
   const outcomes = await observer.observe(outcomesOf(attacker));
   const { peakBytes, slowestMs, turns } = observer;
-  const violations = observer.judge(loads, outcomes);
+  const violations = observer.evaluate(loads, outcomes);
   return { outcomes, peakBytes, slowestMs, turns, violations };
 }
 
@@ -180,7 +180,7 @@ class Observer {
     return outcomes;
   }
 
-  judge(loads: readonly Load[], outcomes: readonly Outcomes[]): string[] {
+  evaluate(loads: readonly Load[], outcomes: readonly Outcomes[]): string[] {
     const violations = [...this.#failures];
     if (this.#hasElected) violations.push("there was an election");
     if (this.turns.cpuMs > MAX_TURN_MS) {

@@ -254,8 +254,8 @@ function cutBehind(log: RaftLog, index: LogIndex): void {
 function newGullibleFollower(options: RawNodeOptions): RawNode {
   const core = new RawNode(options);
   const original = core.step.bind(core);
-  core.step = (message, stamp) => {
-    const result = original(message, stamp);
+  core.step = (message, timestamp) => {
+    const result = original(message, timestamp);
     if (message.type === "appendEntries" && core.leader === message.from) {
       const { from, to, term, commitIndex } = message;
       original({

@@ -27,7 +27,7 @@ const SUBSCRIBERS = 3;
 const PAUSE_MS = 250;
 /** Dead letters stay forever, so they must be too rare to look like a leak. */
 const POISON_EVERY = 500;
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 export class Load {
   readonly ledger: Ledger = new Ledger();
@@ -51,7 +51,9 @@ export class Load {
   }
 
   async start(): Promise<void> {
-    void this.#follow(await this.#connect().queries.cursor(undefined, PATIENT));
+    void this.#follow(
+      await this.#connect().queries.cursor(undefined, LONG_TIMEOUT),
+    );
     for (let i = 0; i < SUBSCRIBERS; i++) void this.#subscribe(i);
     for (let i = 0; i < PRODUCERS + WORKERS; i++) {
       this.#running.push(this.#run(i < PRODUCERS));
@@ -59,7 +61,7 @@ export class Load {
   }
 
   readStats(): ReturnType<Queue["queries"]["stats"]> {
-    return this.#connect().queries.stats(undefined, PATIENT);
+    return this.#connect().queries.stats(undefined, LONG_TIMEOUT);
   }
 
   /** Waits until workers have finished some more jobs. */
@@ -84,7 +86,10 @@ export class Load {
     }, { what: "empty the queue", limitMs: 300_000, everyMs: 20 });
     for (const dead: Job[] = [];;) {
       const from = (dead.at(-1)?.id ?? 0) + 1;
-      const page = await queue.queries.list({ status: "dead", from }, PATIENT);
+      const page = await queue.queries.list(
+        { status: "dead", from },
+        LONG_TIMEOUT,
+      );
       if (page.length === 0) return { stats, dead };
       dead.push(...page);
     }
@@ -168,7 +173,7 @@ export class Load {
     const idempotencyKey = crypto.randomUUID();
     const first = await attempt({ idempotencyKey, timeoutMs: 1_000 });
     if (!isFailure(first) && this.#random.chance(0.9)) return first;
-    const second = await attempt({ idempotencyKey, ...PATIENT });
+    const second = await attempt({ idempotencyKey, ...LONG_TIMEOUT });
     if (first === "refused") return second;
     if (isFailure(second)) return first;
     if (first !== "unknown" && !equal(first, second)) {

@@ -8,11 +8,11 @@ import type { Calls } from "./orms_member.ts";
 
 const program = "tests/verify/sqlite/orms_member.ts";
 /** Kysely does not retry, so no turn may expire on a busy host. */
-const patient = { program, turnMs: 10_000 };
+const longTimeout = { program, turnMs: 10_000 };
 
 describe("Drizzle and Kysely", () => {
   it("count to 90 in concurrent transactions on three members", async () => {
-    await using cluster = await startCluster<Calls>(patient);
+    await using cluster = await startCluster<Calls>(longTimeout);
     const one = cluster.member(1);
     await one.exec("CREATE TABLE t (n); INSERT INTO t VALUES (0)");
     const numbers = [...Array(90).keys()];
@@ -28,7 +28,7 @@ describe("Drizzle and Kysely", () => {
   });
 
   it("migrate on all members at once, return rows and roll back", async () => {
-    await using cluster = await startCluster<Calls>(patient);
+    await using cluster = await startCluster<Calls>(longTimeout);
     const members = IDS.map((id) => cluster.member(id));
     const applied = await Promise.all(members.map((it) => it.runMigrator()));
     assertEquals(applied.sort(), [0, 0, 1]);

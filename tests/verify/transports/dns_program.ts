@@ -11,7 +11,7 @@ import { Host } from "../../../src/testing/suites/transport_host.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { HOSTS } from "../../support/certificates.ts";
-import { PATIENT } from "../../support/ports.ts";
+import { LONG_TIMEOUT } from "../../support/ports.ts";
 
 const TYPES = { 4: 1, 16: 28 } as const;
 const v4 = (last: number) => [127, 0, 0, last];
@@ -54,7 +54,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     address: string,
     options: ConstructorParameters<typeof Transport>[0] & object,
   ) => {
-    const transport = new Transport({ ...PATIENT, ...options });
+    const transport = new Transport({ ...LONG_TIMEOUT, ...options });
     const host = new Host(transport, { deployment: "d", address });
     hosts.push(host);
     await host.start();

@@ -24,7 +24,7 @@ import { lockDirectory } from "../../../storage/node/lock.ts";
 import { createWal } from "../../../storage/wal/wal.ts";
 
 /** With this lease, an opening that waits for it never ends. */
-const ENDLESS_LEASE = { renewMs: 1_000, trustMs: 4_000, patienceMs: 2 ** 30 };
+const ENDLESS_LEASE = { renewMs: 1_000, trustMs: 4_000, expiryMs: 2 ** 30 };
 
 const newList = defineMachine({
   state: { items: [] as string[] },

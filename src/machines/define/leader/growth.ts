@@ -11,7 +11,7 @@
  *
  * @module
  */
-import { decodeCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { decodeCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { RaftError } from "../../../contracts/errors.ts";
 import { type Quota, RESERVE } from "../../../contracts/machine_internals.ts";
 import type { RecordTree } from "../../tree/record_tree.ts";
@@ -85,7 +85,7 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
   if (table === TIMERS) {
     // Without its id and its failures, a timer that restarts itself keeps its size.
     const { name, input } = decodeTimer(decodeCbor(value));
-    const bytes = encodeCborBriefly([name, input], Infinity);
+    const bytes = encodeCborBorrowed([name, input], Infinity);
     return RETRY_BYTES + measureRecord("", bytes);
   }
   return isInternal(table) ? 0 : measureRecord(key, value);

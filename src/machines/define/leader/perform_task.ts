@@ -8,7 +8,7 @@ import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { MAX_INPUT_VALUES, SizeMeter } from "../../../codec/value_size.ts";
 import type { TaskHost } from "../../../contracts/machine_internals.ts";
 import type { Release, Task } from "../releases/release.ts";
-import { encodeBriefly } from "../store/values.ts";
+import { encodeBorrowed } from "../store/values.ts";
 import { abbreviate, type Settlement } from "../timers/timers.ts";
 
 /** The host hashes a result in each call of `dueCommands` until it is applied. */
@@ -55,7 +55,7 @@ function encodeResult(result: unknown, maxEntryBytes: number) {
   // An entry that does not fit would be proposed forever.
   const maxBytes = Math.min(MAX_RESULT_BYTES, Math.floor(maxEntryBytes / 4));
   const meter = new SizeMeter(maxBytes, MAX_INPUT_VALUES);
-  return new Uint8Array(encodeBriefly(result, () => "the result", meter));
+  return new Uint8Array(encodeBorrowed(result, () => "the result", meter));
 }
 
 /**

@@ -4,11 +4,11 @@
  * A task is a timer that names a function of `member.work` instead of a command.
  * The leader commits an attempt, calls the function, and then commits the outcome.
  * An attempt that a crash has cut short is therefore counted, and a task that keeps
- * crashing its process is set aside like a timer. Both requests are due commands,
+ * crashing its process is quarantined like a timer. Both requests are due commands,
  * which the host retries, and never forwards to another leader.
  *
  * A leader that leaves on purpose first *hands back* its attempts: it commits an
- * excuse for each, so that they do not count.
+ * suspension for each, so that they do not count.
  *
  * @module
  */
@@ -23,7 +23,7 @@ import type { Release, Task } from "../releases/release.ts";
 import type { Store } from "../store/store.ts";
 import { listLateTasks } from "../timers/timer_problems.ts";
 import {
-  isSetAside,
+  isQuarantined,
   readAttempts,
   readTimer,
   scheduledTimers,
@@ -37,7 +37,7 @@ const MAX_SETTLEMENTS = 32;
 const SUSPECT_ATTEMPTS = 2;
 /**
  * Suspects start this far apart, so that only the culprit collects attempts. Once
- * set aside, one runs to its end before the next, in case the crash comes late.
+ * quarantined, one runs to its end before the next, in case the crash comes late.
  */
 const STAGGER_MS = 1_000;
 /** The time that a member gets to call `work` after its start. */
@@ -66,7 +66,7 @@ interface Plan {
   waitMs: number;
   /** True if no further suspect may start. */
   hasSuspect: boolean;
-  /** The tasks whose attempt is requested or committed, and has no excuse. */
+  /** The tasks whose attempt is requested or committed, and has no suspension. */
   readonly open: Set<string>;
 }
 
@@ -201,11 +201,11 @@ export class TaskRunner {
       if (dueAt > Date.now()) return wait(plan, dueAt - Date.now());
       const isSuspect = this.#mayBegin(term) &&
         countCrashes(readAttempts(store, id), term) >= SUSPECT_ATTEMPTS;
-      const isAside = isSuspect && isSetAside(store, [name, dueAt, id]);
+      const inQuarantine = isSuspect && isQuarantined(store, [name, dueAt, id]);
       if (isSuspect && plan.hasSuspect) {
         // Keep the slot free: if a new task crashed now, the running suspect
         // would be blamed.
-        if (!isAside) free--;
+        if (!inQuarantine) free--;
         continue;
       }
       plan.hasSuspect ||= isSuspect;
@@ -213,7 +213,11 @@ export class TaskRunner {
       // To a follower, a task is due until it is settled. The host then keeps
       // checking on the leader, whose failure a quiesced group might not notice.
       wait(plan, task.timeoutMs);
-      const aloneMs = isAside ? task.timeoutMs : isSuspect ? STAGGER_MS : 0;
+      const aloneMs = inQuarantine
+        ? task.timeoutMs
+        : isSuspect
+        ? STAGGER_MS
+        : 0;
       const slot = { id, name, task, aloneUntil: plan.now + aloneMs };
       this.#advance(plan, slot, dueAt);
     }
@@ -223,7 +227,7 @@ export class TaskRunner {
   #advance(plan: Plan, slot: Slot, dueAt: number): void {
     const { store, term } = plan;
     const { id } = slot;
-    const { count, term: attemptTerm, excuse } = readAttempts(store, id);
+    const { count, term: attemptTerm, suspension } = readAttempts(store, id);
     if (attemptTerm !== term || term !== this.#lead?.term) {
       // A request cannot be withdrawn, so repeat it until it can be handed back.
       if (this.#mayBegin(term) || this.#open.has(id)) request(plan, id);
@@ -235,13 +239,15 @@ export class TaskRunner {
       const controller = new AbortController();
       plan.open.add(id);
       this.#start({ ...slot, input, attempt, controller, isStarted: false });
-    } else if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
+    } else if (!suspension) {
+      request(plan, id, { attempt, suspension: "handedBack" });
+    }
   }
 
   #reviewRuns(plan: Plan): void {
     const { now, store, term } = plan;
     for (const [id, run] of this.#runs) {
-      const { term: attemptTerm, excuse } = readAttempts(store, id);
+      const { term: attemptTerm, suspension } = readAttempts(store, id);
       if (attemptTerm !== term) {
         this.#drop(id, new Error("The task was cancelled"));
         continue;
@@ -250,7 +256,9 @@ export class TaskRunner {
         plan.hasSuspect = true;
         wait(plan, run.aloneUntil - now);
       }
-      if (excuse === "storeFull" && run.outcome?.result && !this.#hasRoom()) {
+      if (
+        suspension === "storeFull" && run.outcome?.result && !this.#hasRoom()
+      ) {
         // The result keeps its slot, so that no further results pile up.
         wait(plan, ROOM_POLL_MS);
         continue;
@@ -259,7 +267,9 @@ export class TaskRunner {
       const { attempt, outcome } = run;
       if (outcome) request(plan, id, { attempt, ...outcome });
       else if (!this.#isLeaving) plan.open.add(id);
-      else if (!excuse) request(plan, id, { attempt, excuse: "handedBack" });
+      else if (!suspension) {
+        request(plan, id, { attempt, suspension: "handedBack" });
+      }
     }
   }
 
@@ -316,7 +326,7 @@ function wait(plan: Plan, ms: number): void {
 function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
   plan.open.add(id);
   if (end === undefined) plan.requests.push({ name: ATTEMPT, input: id });
-  else if (end.excuse || plan.requests.length < MAX_SETTLEMENTS) {
+  else if (end.suspension || plan.requests.length < MAX_SETTLEMENTS) {
     plan.requests.push({ name: SETTLE, input: { id, ...end } });
   }
 }

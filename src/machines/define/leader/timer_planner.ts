@@ -5,7 +5,7 @@
  * do the same to every successor. So a leader suspects the timers that were due
  * when it was elected, and commits an attempt before it runs one. A timer with an
  * unfinished attempt then runs alone, so that only the culprit collects enough
- * attempts to be set aside.
+ * attempts to be quarantined.
  *
  * @module
  */

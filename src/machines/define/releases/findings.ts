@@ -10,7 +10,7 @@ import { TIMERS } from "../timers/timer_table.ts";
 import { suggestRepair } from "./repair.ts";
 
 /** Returns why the release rejects a record, or `undefined`. */
-type Judge = (id: RowId) => string | undefined;
+type RowValidator = (id: RowId) => string | undefined;
 
 /** More rows than this are not worth repairing by hand. */
 const MAX_REPAIRS = 10;
@@ -54,8 +54,8 @@ export class Findings {
     if (tree.size < size) this.#summaries.delete(table);
   }
 
-  /** Judges the examples again, because all reasons would take too much memory. */
-  summarize(table: string, judge: Judge): void {
+  /** Validates the examples again, because all reasons would take too much memory. */
+  summarize(table: string, validate: RowValidator): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const examples: string[] = [];
@@ -63,7 +63,7 @@ export class Findings {
     // Rows of one table tend to have the same mistake, but fields do not.
     for (const [key] of tree.from("")) {
       const id = { table, key };
-      const reason = judge(id);
+      const reason = validate(id);
       // Its duplicate may be gone, or a schema that reads the clock accepts it now.
       if (reason === undefined) return this.forget({ type: "delete", ...id });
       const isFew = tree.size <= MAX_REPAIRS;

@@ -3,17 +3,17 @@
  *
  * @module
  */
-import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { measureKeyOnly, measureRecord } from "../../tree/records.ts";
 import { Rows } from "../state/transaction.ts";
 import { type Index, listRow } from "../store/indexes.ts";
 import type { Row, RowId } from "../store/records.ts";
 import { isInternal, META, type Store } from "../store/store.ts";
 import type { Release } from "./release.ts";
+import { readCurrentIndexes } from "./release_record.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
-import { readStampedIndexes } from "./stamp.ts";
 
-/** Leaves out the stamp, by which almost every release would grow the state. */
+/** Leaves out the release record, by which almost every release would grow the state. */
 export function measureData(store: Store): number {
   return store.bytes + store.indexBytes - store.bytesOf(META);
 }
@@ -23,11 +23,11 @@ export class Forecast {
   /** What the rewrite will add. The store has the new indexes already. */
   rewriteBytes = 0;
   /**
-   * What rows and indexes need beyond what they do under the stamped release. A
+   * What rows and indexes need beyond what they do under the current release. A
    * migration which that release has begun does not count, or it would block a fix.
    */
   growth = 0;
-  /** How the stamped release sees each table whose size may change. */
+  /** How the current release sees each table whose size may change. */
   readonly #before = new Map<
     string,
     { rows: Rows; indexes: Pick<Index, "on">[] }
@@ -40,7 +40,7 @@ export class Forecast {
       JSON.stringify(indexes.map(({ on }) => on));
     for (const name of store.names.filter((name) => !isInternal(name))) {
       const table = nameAfterUpgrade(release, version, name) ?? "";
-      const indexes = readStampedIndexes(store, name);
+      const indexes = readCurrentIndexes(store, name);
       const own = store.indexes(name);
       const mayChange = describe(indexes) !== describe(own?.indexing.indexes) ||
         migrations.get(table)?.some((migration) => migration.version > oldest);
@@ -67,7 +67,7 @@ export class Forecast {
     let old = begun.length + indexes.length > 0 && decodeOwnCbor(row.value);
     if (begun.length > 0) {
       old = rows.migrate(key, old, begun);
-      oldBytes = measureRecord(key, encodeCborBriefly(old, Infinity));
+      oldBytes = measureRecord(key, encodeCborBorrowed(old, Infinity));
     }
     for (const values of listRow(indexes, key, old)) {
       if (values !== undefined) oldBytes += measureKeyOnly(values + key);

@@ -13,7 +13,7 @@ import { describeRecord, Rows } from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
 import type { Row } from "../store/records.ts";
 import { FIELDS, type Tables } from "../store/store.ts";
-import { encodeBriefly } from "../store/values.ts";
+import { encodeBorrowed } from "../store/values.ts";
 import { decodeTimer, decodeTimerKey, TIMERS } from "../timers/timer_table.ts";
 import { findMissingName } from "../timers/timers.ts";
 import type { Release } from "./release.ts";
@@ -59,7 +59,7 @@ export function createRowCheck(
       decodeOwnCbor(row.value),
       steps,
       (migrated) => {
-        const bytes = encodeBriefly(
+        const bytes = encodeBorrowed(
           migrated,
           () => "the new row",
           MAX_VALUE_BYTES,

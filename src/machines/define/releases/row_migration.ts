@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { encodeCborBriefly } from "../../../codec/cbor.ts";
+import { encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { isPlainObject } from "../../../util/realm.ts";
 import { runWatched } from "../../../util/running_call.ts";
@@ -88,7 +88,7 @@ function findForgotten(
     const result = convert(recordReads({ ...copy, [PROBE]: PROBE }, named));
     const lost = missing.filter((name) => !named.has(name));
     if (lost.length === 0) return lost;
-    const text = decoder.decode(encodeCborBriefly(result, MAX_VALUE_BYTES));
+    const text = decoder.decode(encodeCborBorrowed(result, MAX_VALUE_BYTES));
     return text.includes(PROBE) ? [] : lost;
   } catch {
     // Only a function that processes the whole row can trip over the probe.

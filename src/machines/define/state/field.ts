@@ -20,7 +20,7 @@ import { isInstance, isPlainObject } from "../../../util/realm.ts";
 import { runWatched } from "../../../util/running_call.ts";
 import { type Bounds, encodeKey, toBounds } from "../store/keys.ts";
 import { FIELDS } from "../store/store.ts";
-import { encodeBriefly } from "../store/values.ts";
+import { encodeBorrowed } from "../store/values.ts";
 import type { OutputOf } from "../types.ts";
 import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import { assertValid, RowError } from "./row_schema.ts";
@@ -114,7 +114,7 @@ export function parseField(
     ? declared
     : { initial: declared, schema: undefined };
   const bytes = copyBytes(
-    encodeBriefly(initial, () => `state.${name}`, MAX_VALUE_BYTES),
+    encodeBorrowed(initial, () => `state.${name}`, MAX_VALUE_BYTES),
   );
   const shape = shapeOf(initial);
   const constraint = schema ?? shape;

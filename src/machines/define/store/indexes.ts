@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
 import { describeFound } from "../../../util/describe_value.ts";
 import { isInstance } from "../../../util/realm.ts";
@@ -206,7 +206,7 @@ export class IndexSet {
       this.#remembered.delete(key);
     }
     if (after && indexing.isOld(after)) {
-      const bytes = encodeCborBriefly(listing, Infinity);
+      const bytes = encodeCborBorrowed(listing, Infinity);
       putRecord(this.#remembered, key, 0, bytes);
     }
   }

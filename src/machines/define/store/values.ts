@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { decodeOwnCbor, encodeCborBriefly } from "../../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { NotPlainError, type ValueRules } from "../../../codec/cbor_writer.ts";
 import {
   MAX_VALUES,
@@ -88,14 +88,14 @@ function toMeter(limit: SizeLimit): SizeMeter {
  * @throws {TooLargeError} If the value exceeds a limit.
  * @throws {TypeError} If the value is not plain data.
  */
-export function encodeBriefly(
+export function encodeBorrowed(
   value: unknown,
   describe: () => string,
   limit: SizeLimit,
 ): Uint8Array {
   try {
     toMeter(limit).add(value);
-    return encodeCborBriefly(value, Infinity, RULES);
+    return encodeCborBorrowed(value, Infinity, RULES);
   } catch (cause) {
     if (cause instanceof TooLargeError) {
       cause.subject = describe();
@@ -127,7 +127,7 @@ export function copyValue(
     if (type === "string" || type === "bigint") toMeter(limit).add(value);
     return value;
   }
-  return decodeOwnCbor(encodeBriefly(value, () => name, limit));
+  return decodeOwnCbor(encodeBorrowed(value, () => name, limit));
 }
 
 /** Like {@linkcode copyValue}, but leaves the decoding to the receiver. */
@@ -136,7 +136,7 @@ export function copyAsCbor(
   name: string,
   limit: SizeLimit,
 ): Uint8Array {
-  return encodeBriefly(value, () => name, limit).slice();
+  return encodeBorrowed(value, () => name, limit).slice();
 }
 
 /** Returns true if decoded data has byte fields, which may be views of its source. */

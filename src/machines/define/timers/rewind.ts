@@ -73,9 +73,9 @@ export function rewind(
 function shortenPauses(store: Tables, table: TimerTable, until: number): void {
   for (const [key] of store.tree(BREAKERS)?.from("") ?? []) {
     const name = String(decodeKey(key));
-    const { culprits, pausedUntil, reason } = table.getBreaker(name);
+    const { crashCount, pausedUntil, reason } = table.getBreaker(name);
     if (pausedUntil > until) {
-      table.setBreaker(name, { culprits, pausedUntil: until, reason });
+      table.setBreaker(name, { crashCount, pausedUntil: until, reason });
     }
   }
 }

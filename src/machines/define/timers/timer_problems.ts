@@ -8,13 +8,13 @@ import type { Problem } from "../../../contracts/problems.ts";
 import { decodeKey, toBounds } from "../store/keys.ts";
 import type { Store } from "../store/store.ts";
 import {
-  type AsideKey,
   POSTPONED,
+  QUARANTINE,
+  type QuarantineKey,
   readAttempts,
   readBreaker,
   readTimer,
   scheduledTimers,
-  SET_ASIDE,
 } from "./timer_table.ts";
 
 /** Keeps the list of problems cheap if thousands of timers fail. */
@@ -40,28 +40,28 @@ export function findFailedTimers(store: Store): Map<string, Failure> {
   return found;
 }
 
-/** Yields one problem for each command that has timers set aside. */
-export function* listSetAside(
+/** Yields one problem for each command that has quarantined timers. */
+export function* listQuarantined(
   store: Store,
   tasks: Tasks,
 ): Generator<Problem, void> {
-  const tree = store.tree(SET_ASIDE);
+  const tree = store.tree(QUARANTINE);
   let first = tree?.first("");
   while (tree !== undefined && first !== undefined) {
-    const [key, strikes] = first;
-    const [name, dueAt, id] = decodeKey(key) as AsideKey;
+    const [key, quarantines] = first;
+    const [name, dueAt, id] = decodeKey(key) as QuarantineKey;
     const { from, to } = toBounds({ prefix: [name] });
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
-    const isPaused = decodeCbor(strikes.value) === 0;
+    const isPaused = decodeCbor(quarantines.value) === 0;
     const reason = isPaused && readBreaker(store, name).reason ||
       readTimer(store, dueAt, id).error;
     const kind = tasks.has(name) ? "task" : "command";
     yield {
-      code: "timerSetAside",
+      code: "timerQuarantined",
       subject: name,
       message:
-        `timer ${id} of the ${kind} ${name} is set aside until ${until} (${count} in all): fix the ${kind} and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
+        `timer ${id} of the ${kind} ${name} is quarantined until ${until} (${count} in all): fix the ${kind} and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
     };
     first = tree.first(to);
   }
@@ -75,10 +75,10 @@ export function* listLateTasks(
 ): Generator<Problem, void> {
   for (const name of tasks.keys()) {
     for (const { dueAt, id } of scheduledTimers(store, name)) {
-      const { count, excuse } = readAttempts(store, id);
-      if (count > 0 && excuse !== "storeFull") continue;
+      const { count, suspension } = readAttempts(store, id);
+      if (count > 0 && suspension !== "storeFull") continue;
       if (count === 0 && now < dueAt + LATE_MS) break;
-      const message = excuse
+      const message = suspension
         ? `the result of a task ${name} waits for room in the store: delete data, add memory or raise limits.maxStateBytes`
         : `a task ${name} has been due for more than 5 minutes: raise its concurrency, or lower its timeoutMs`;
       yield { code: "taskLate", subject: name, message };

@@ -19,9 +19,9 @@ export const QUEUES: Index = { name: "", id: "$queues", on: ["queue"] };
 export const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
 const ATTEMPTS = "$attempts";
-/** Maps `[name, dueAt, id]` of a timer that is set aside to its strikes. */
-export const SET_ASIDE = "$setAside";
-/** Maps the name of a command with timers set aside to its {@linkcode Breaker}. */
+/** Maps `[name, dueAt, id]` of a timer that is quarantined to its quarantine count. */
+export const QUARANTINE = "$quarantine";
+/** Maps the name of a command with quarantined timers to its {@linkcode Breaker}. */
 export const BREAKERS = "$breakers";
 /** Has one row, the {@linkcode Clock}. */
 const CLOCK = "$timerClock";
@@ -29,7 +29,7 @@ export const TIMER_TABLES: readonly string[] = [
   TIMERS,
   POSTPONED,
   ATTEMPTS,
-  SET_ASIDE,
+  QUARANTINE,
   BREAKERS,
   CLOCK,
 ];
@@ -66,25 +66,25 @@ export interface Timer extends Omit<TimerRow, "waitMs"> {
   readonly id: string;
   readonly attempts?: Attempts | undefined;
   /**
-   * Defined while the timer is set aside: how often in a row that was its own
+   * Defined while the timer is quarantined: how often in a row that was its own
    * fault, or 0 if it only waits because its command is paused.
    */
-  readonly strikes?: number | undefined;
+  readonly quarantines?: number | undefined;
 }
 
 /** Why an unfinished attempt at a task does not count as a crash. */
-export const EXCUSES = ["handedBack", "storeFull"] as const;
-/** How many leaders have begun to run a timer, and the last one's term and excuse. */
+export const SUSPENSIONS = ["handedBack", "storeFull"] as const;
+/** How many leaders have begun to run a timer, and the last one's term and suspension. */
 export interface Attempts {
   readonly count: number;
   readonly term: Term;
-  readonly excuse?: typeof EXCUSES[number] | undefined;
+  readonly suspension?: typeof SUSPENSIONS[number] | undefined;
 }
 export const NO_ATTEMPTS: Attempts = { count: 0, term: 0 };
-export type AsideKey = [name: string, dueAt: number, id: string];
+export type QuarantineKey = [name: string, dueAt: number, id: string];
 /** The circuit breaker of a name, which pauses all its timers. */
 interface Breaker {
-  readonly culprits: number;
+  readonly crashCount: number;
   readonly pausedUntil: number;
   readonly reason: string;
   readonly lastCrash?: Term | undefined;
@@ -120,13 +120,13 @@ export function decodeTimer(row: unknown): TimerRow {
 }
 
 function decodeAttempts(row: unknown = [0, 0]): Attempts {
-  const [count, term, excuse] = row as unknown[];
-  return { count, term, excuse } as Attempts;
+  const [count, term, suspension] = row as unknown[];
+  return { count, term, suspension } as Attempts;
 }
 
 function decodeBreaker(row: unknown = [0, 0, ""]): Breaker {
-  const [culprits, pausedUntil, reason, lastCrash] = row as unknown[];
-  return { culprits, pausedUntil, reason, lastCrash } as Breaker;
+  const [crashCount, pausedUntil, reason, lastCrash] = row as unknown[];
+  return { crashCount, pausedUntil, reason, lastCrash } as Breaker;
 }
 
 function decodeClock(row: unknown): Clock {
@@ -173,8 +173,8 @@ export function measureRetries(store: Store): number {
   return RETRY_BYTES * (count(TIMERS) - count(POSTPONED));
 }
 
-export function isSetAside(store: Tables, key: AsideKey): boolean {
-  return store.get(SET_ASIDE, encodeKey(key)) !== undefined;
+export function isQuarantined(store: Tables, key: QuarantineKey): boolean {
+  return store.get(QUARANTINE, encodeKey(key)) !== undefined;
 }
 
 export function isStartedIn(id: string, term: Term): boolean {
@@ -227,26 +227,32 @@ export class TimerTable {
     if (!row) return undefined;
     const timer = decodeTimer(row);
     const attempts = decodeAttempts(this.#get(ATTEMPTS, id));
-    const strikes = this.#get<number>(SET_ASIDE, [timer.name, dueAt, id]);
-    return { ...timer, id, attempts, strikes };
+    const quarantines = this.#get<number>(QUARANTINE, [timer.name, dueAt, id]);
+    return { ...timer, id, attempts, quarantines };
   }
 
   /** Replaces the timer with the same id. */
   move(timer: Timer, now: number, dueAt: number): void {
-    const { attempts, error, id, name, strikes } = timer;
+    const { attempts, error, id, name, quarantines } = timer;
     this.remove(id);
     this.#put(timer, now, dueAt);
     // Only failed timers should stay where `findFailedTimers` looks.
     if (error !== undefined || dueAt !== parseDeadline(id)) {
       this.#set(POSTPONED, id, dueAt);
     }
-    if (strikes !== undefined) this.#set(SET_ASIDE, [name, dueAt, id], strikes);
+    if (quarantines !== undefined) {
+      this.#set(QUARANTINE, [name, dueAt, id], quarantines);
+    }
     if (attempts?.count) this.setAttempts(id, attempts);
   }
 
   /** Moves a timer that has not run. A pause applies again once it is due. */
   reschedule(timer: Timer, now: number, dueAt: number): void {
-    this.move({ ...timer, strikes: timer.strikes || undefined }, now, dueAt);
+    this.move(
+      { ...timer, quarantines: timer.quarantines || undefined },
+      now,
+      dueAt,
+    );
   }
 
   /** Returns true if the timer existed. */
@@ -256,17 +262,17 @@ export class TimerTable {
     this.#transaction.rows(ATTEMPTS).delete(encodeKey(id));
     if (this.#transaction.rows(POSTPONED).delete(encodeKey(id))) {
       const { name = "" } = decodeTimer(this.#get(TIMERS, [dueAt, id]) ?? []);
-      const aside = this.#transaction.rows(SET_ASIDE);
-      aside.delete(encodeKey([name, dueAt, id]));
-      if (aside.first(toBounds({ prefix: [name] })) === undefined) {
+      const quarantine = this.#transaction.rows(QUARANTINE);
+      quarantine.delete(encodeKey([name, dueAt, id]));
+      if (quarantine.first(toBounds({ prefix: [name] })) === undefined) {
         this.#transaction.rows(BREAKERS).delete(encodeKey(name));
       }
     }
     return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
   }
 
-  setAttempts(id: string, { count, term, excuse }: Attempts): void {
-    this.#set(ATTEMPTS, id, encodeRow([count, term], excuse));
+  setAttempts(id: string, { count, term, suspension }: Attempts): void {
+    this.#set(ATTEMPTS, id, encodeRow([count, term], suspension));
   }
 
   getBreaker(name: string): Breaker {
@@ -274,7 +280,7 @@ export class TimerTable {
   }
 
   setBreaker(name: string, breaker: Breaker): void {
-    const fields = [breaker.culprits, breaker.pausedUntil, breaker.reason];
+    const fields = [breaker.crashCount, breaker.pausedUntil, breaker.reason];
     this.#set(BREAKERS, name, encodeRow(fields, breaker.lastCrash));
   }
 

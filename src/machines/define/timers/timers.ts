@@ -6,8 +6,8 @@
  * | ------------------------------- | ---------------------------------------- |
  * | does not fit this release       | *deferred*, which counts no failure      |
  * | throws                          | *postponed* with a short backoff         |
- * | is too large or too slow        | *set aside* with a long one              |
- * | blocks or crashes leaders       | set aside, and *blamed* as a culprit     |
+ * | is too large or too slow        | *quarantined* with a long one              |
+ * | blocks or crashes leaders       | quarantined, and *blamed* as a culprit     |
  *
  * Several culprits trip a circuit breaker, which pauses all timers with that name.
  *
@@ -22,9 +22,9 @@ import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
   type Attempts,
-  EXCUSES,
   NO_ATTEMPTS,
   parseDeadline,
+  SUSPENSIONS,
   type Timer,
   type TimerTable,
 } from "./timer_table.ts";
@@ -39,7 +39,7 @@ const HOUR_MS = 3_600_000;
  * Once this many timers have crashed a leader, each culprit pauses all timers with
  * its name. Otherwise, a broken command would cost several failovers per timer.
  */
-const MAX_CULPRITS = 3;
+const BREAKER_THRESHOLD = 3;
 
 /** What a release can run. */
 interface Names {
@@ -74,16 +74,16 @@ export const SETTLEMENT = z.object({
    */
   fault: z.optional(z.enum(["input", "result", "report"])),
   /** If set, the attempt has no outcome yet. */
-  excuse: z.optional(z.enum(EXCUSES)),
+  suspension: z.optional(z.enum(SUSPENSIONS)),
 });
 export type Settlement = z.infer<typeof SETTLEMENT>;
 
 /** Returns how many attempts a crash may have cut short before `term`. */
 export function countCrashes(
-  { count, term: last, excuse }: Attempts,
+  { count, term: last, suspension }: Attempts,
   term: Term,
 ): number {
-  return count > 0 && (last >= term || excuse) ? count - 1 : count;
+  return count > 0 && (last >= term || suspension) ? count - 1 : count;
 }
 
 /** The effect must fit, and the input may already fill half of it. */
@@ -141,11 +141,11 @@ export class Timers {
     if (timer === undefined) return;
     const failed = fail(timer, 1, reason);
     // The leader has survived, so the others with this name need not pause.
-    if (isOverLimit(error)) this.#setAside(failed, afterOverLimit);
+    if (isOverLimit(error)) this.#quarantine(failed, afterOverLimit);
     else this.#postpone(failed, timer.failures);
   }
 
-  /** Sets the timer aside if too many earlier attempts have never finished. */
+  /** Quarantines the timer if too many earlier attempts have never finished. */
   recordAttempt(id: string, term: Term): void {
     const timer = this.#findDue(id);
     const attempts = timer?.attempts ?? NO_ATTEMPTS;
@@ -160,7 +160,11 @@ export class Timers {
     const reason = "it has blocked or crashed several leaders in a row";
     // A task's attempt number is its failures plus its attempts, and must not repeat.
     const failed = fail(timer, Number(isTask), reason);
-    this.#blame(failed, isTask ? afterTaskCrash : afterCrash, attempts.term);
+    this.#recordCrash(
+      failed,
+      isTask ? afterTaskCrash : afterCrash,
+      attempts.term,
+    );
     // The retry gets a single attempt.
     this.#table.setAttempts(id, { count: MAX_ATTEMPTS - 1, term: 0 });
   }
@@ -171,14 +175,16 @@ export class Timers {
    * settled already.
    */
   settle(
-    { attempt, error, excuse, fault, id, result }: Settlement,
+    { attempt, error, suspension, fault, id, result }: Settlement,
     { id: callId, term }: Record<"id" | "term", number>,
   ): void {
     const timer = this.#table.find(id);
     if (timer === undefined) return;
     const { count, term: attemptTerm } = timer.attempts ?? NO_ATTEMPTS;
     if (attemptTerm !== term || timer.failures + count !== attempt) return;
-    if (excuse) return this.#table.setAttempts(id, { count, term, excuse });
+    if (suspension) {
+      return this.#table.setAttempts(id, { count, term, suspension });
+    }
     if (error === undefined) {
       const { report } = this.#names.tasks.get(timer.name) ?? {};
       this.#finish(timer);
@@ -191,7 +197,7 @@ export class Timers {
       this.#defer({ ...timer, attempts: { count: count - 1, term: 0 }, error });
     } else if (fault === "result") {
       // Each retry would repeat the outside call in vain.
-      this.#setAside(fail(timer, count, error), afterTaskCrash);
+      this.#quarantine(fail(timer, count, error), afterTaskCrash);
     } else {
       this.#postpone(fail(timer, count, error), timer.failures);
     }
@@ -205,9 +211,9 @@ export class Timers {
     const timer = this.#table.find(id);
     if (timer?.error === undefined) return false;
     const { pausedUntil } = this.#table.getBreaker(timer.name);
-    // A strike lets the timer run although its command is paused.
-    const strikes = timer.strikes || Number(this.#now < pausedUntil);
-    this.#table.reschedule({ ...timer, strikes }, this.#now, this.#now);
+    // A positive count lets the timer run although its command is paused.
+    const quarantines = timer.quarantines || Number(this.#now < pausedUntil);
+    this.#table.reschedule({ ...timer, quarantines }, this.#now, this.#now);
     return true;
   }
 
@@ -224,23 +230,23 @@ export class Timers {
     const now = this.#now;
     if (isPremature(timer, now)) {
       const deadline = parseDeadline(timer.id);
-      this.#table.move({ ...timer, strikes: undefined }, now, deadline);
+      this.#table.move({ ...timer, quarantines: undefined }, now, deadline);
       return true;
     }
     const { pausedUntil } = this.#table.getBreaker(timer.name);
-    if (now >= pausedUntil || timer.strikes) return false;
+    if (now >= pausedUntil || timer.quarantines) return false;
     // A successful retry of a culprit may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
     const error = "others with this name have blocked or crashed a leader";
-    this.#table.move({ ...timer, error, strikes: 0 }, now, until);
+    this.#table.move({ ...timer, error, quarantines: 0 }, now, until);
     return true;
   }
 
   /** Removes a timer that has succeeded, and resets the backoff of its breaker. */
   #finish({ id, name }: Timer): void {
-    if (this.#table.getBreaker(name).culprits >= MAX_CULPRITS) {
-      const culprits = MAX_CULPRITS - 1;
-      this.#table.setBreaker(name, { culprits, pausedUntil: 0, reason: "" });
+    if (this.#table.getBreaker(name).crashCount >= BREAKER_THRESHOLD) {
+      const crashCount = BREAKER_THRESHOLD - 1;
+      this.#table.setBreaker(name, { crashCount, pausedUntil: 0, reason: "" });
     }
     this.#table.remove(id);
   }
@@ -255,28 +261,37 @@ export class Timers {
 
   #postpone(timer: FailedTimer, retries: number): void {
     const dueAt = this.#now + afterFailure(retries);
-    this.#table.move({ ...timer, strikes: undefined }, this.#now, dueAt);
+    this.#table.move({ ...timer, quarantines: undefined }, this.#now, dueAt);
   }
 
-  #setAside(timer: FailedTimer, backoff: Backoff): void {
-    const { strikes = 0 } = timer;
-    const until = this.#now + backoff(strikes);
-    this.#table.move({ ...timer, strikes: strikes + 1 }, this.#now, until);
+  #quarantine(timer: FailedTimer, backoff: Backoff): void {
+    const { quarantines = 0 } = timer;
+    const until = this.#now + backoff(quarantines);
+    this.#table.move(
+      { ...timer, quarantines: quarantines + 1 },
+      this.#now,
+      until,
+    );
   }
 
   /** @param crash The term in which the timer crashed its leader. */
-  #blame(timer: FailedTimer, backoff: Backoff, crash: Term): void {
-    const { error, name, strikes } = timer;
-    this.#setAside(timer, backoff);
+  #recordCrash(timer: FailedTimer, backoff: Backoff, crash: Term): void {
+    const { error, name, quarantines } = timer;
+    this.#quarantine(timer, backoff);
     // If retries counted, a few bad timers would pause the others forever.
-    if (strikes) return;
+    if (quarantines) return;
     const old = this.#table.getBreaker(name);
     // A crash has one culprit at most, however many tasks it has interrupted.
     if (this.#now < old.pausedUntil || crash === old.lastCrash) return;
-    const culprits = old.culprits + 1;
-    const excess = culprits - MAX_CULPRITS;
+    const crashCount = old.crashCount + 1;
+    const excess = crashCount - BREAKER_THRESHOLD;
     const pausedUntil = excess < 0 ? 0 : this.#now + backoff(excess);
-    const breaker = { culprits, pausedUntil, reason: error, lastCrash: crash };
+    const breaker = {
+      crashCount,
+      pausedUntil,
+      reason: error,
+      lastCrash: crash,
+    };
     this.#table.setBreaker(name, breaker);
   }
 }

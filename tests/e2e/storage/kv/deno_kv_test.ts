@@ -14,7 +14,7 @@ import {
 import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { openDenoKv } from "../../../../storage/kv/deno.ts";
 import {
-  checkRejectedOpenings,
+  checkRefusedOpenings,
   checkUnflushedCommit,
   inFiles,
 } from "../../../support/storage/kv/engines.ts";
@@ -39,7 +39,7 @@ describe("KvStorage in Deno KV after a crash", () => {
   for (const { name, run } of storageCases({ engine })) it(name, run);
 
   it("leaves the files unchanged when it rejects an opening", () =>
-    checkRejectedOpenings(open));
+    checkRefusedOpenings(open));
 });
 
 describe("openDenoKv", () => {

@@ -76,7 +76,7 @@ describe("the dashboard's health summary", () => {
     ],
     [
       "a leader whose release cannot use the state",
-      [leading({ isUnfit: true, serving: false })],
+      [leading({ isIncompatible: true, serving: false })],
       ["may fail", "stored data"],
       ["release on member 1"],
     ],
@@ -325,7 +325,11 @@ describe("the dashboard's health summary", () => {
     const worked = { count: 1, totalMs: 5, failed: 0 };
     const none = { count: 0, totalMs: 0, failed: 0 };
     const reasons = ["880 log entries wait until a quorum has stored them"];
-    const judge = (own: Slot, other: Slot, changes: Partial<Report> = {}) => {
+    const evaluate = (
+      own: Slot,
+      other: Slot,
+      changes: Partial<Report> = {},
+    ) => {
       const slots = (
         slot: Slot,
       ) => [...Array(SLOTS - 2).fill(null), slot, null];
@@ -334,14 +338,14 @@ describe("the dashboard's health summary", () => {
       const reports = fresh(leader, follower, following(3));
       return describeCluster(reports, leader).verdict;
     };
-    const verdict = judge(failed, failed);
+    const verdict = evaluate(failed, failed);
     assertMatch(verdict.title, FAILS);
     assertEquals([verdict.health, verdict.reasons], ["bad", reasons]);
-    assertEquals(judge(failed, worked).health, "good");
+    assertEquals(evaluate(failed, worked).health, "good");
     // Writes through a member without a leader fail. Writes through the other
     // members succeed.
     assertMentions(
-      judge(none, failed, { leader: null }).title,
+      evaluate(none, failed, { leader: null }).title,
       WORKS,
       3,
       "running",

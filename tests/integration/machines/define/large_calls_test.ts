@@ -14,8 +14,9 @@ import {
 } from "../../../support/machines/define/support.ts";
 
 describe("a blog", () => {
-  const patient = { timeoutMs: 120_000 };
-  const start = () => startTestCluster(newBlog, { size: 1, limits: patient });
+  const longTimeout = { timeoutMs: 120_000 };
+  const start = () =>
+    startTestCluster(newBlog, { size: 1, limits: longTimeout });
 
   it("lists 5,000 comments, and deletes an article with as many favourites", async () => {
     await using cluster = await start();
@@ -29,7 +30,7 @@ describe("a blog", () => {
     const client = connect<typeof newBlog>("http://localhost", {
       fetch: async (...request) => await app.request(...request),
     });
-    assertEquals((await client.queries.comments(0, patient)).length, 5_000);
+    assertEquals((await client.queries.comments(0, longTimeout)).length, 5_000);
     assertEquals(await member.commands.deleteUser("ada"), 10_003);
   });
 

@@ -128,7 +128,7 @@ describe("The simulated bank", () => {
   it("outlasts a timer that blocks or crashes its leaders", async () => {
     await reachMarks(
       20,
-      ["timerBlockedLeader", "timerCrashedLeader", "timerSetAside"],
+      ["timerBlockedLeader", "timerCrashedLeader", "timerQuarantined"],
       (seed) => runBuiltin({ seed, overrides: { ...busyBank(1), ticks: 60 } }),
     );
   });
@@ -136,7 +136,7 @@ describe("The simulated bank", () => {
   it("has equal snapshots after an upgrade and after a rollback", async () => {
     await reachMarks(
       12,
-      ["effectRepeated", "releaseRefused", "requestDeclined", "rolledBack"],
+      ["effectRepeated", "releaseRefused", "requestRefused", "rolledBack"],
       (seed) => runBuiltin({ seed, overrides: busyBank(2) }),
     );
   });

@@ -283,7 +283,7 @@ describe("simulate() with an upgrade", () => {
       state: { rows: new Table<number, { text: string }>(), clears: 0 },
       commands: { clear: { run: (state) => state.clears++ } },
     });
-    await reachMarks(12, ["rolledBack", "requestDeclined"], (seed) =>
+    await reachMarks(12, ["rolledBack", "requestRefused"], (seed) =>
       simulate({
         seed,
         overrides,

@@ -160,8 +160,8 @@ describe("Liveness phase", () => {
       deaf,
     );
     assertEquals(failure?.kind, "liveness");
-    const patienceMs = 60 * 10 * 50 + 3 * 50;
-    assert(elapsedMs <= 50 * 50 + patienceMs + 10 * 50, `${elapsedMs} ms`);
+    const maxWaitMs = 60 * 10 * 50 + 3 * 50;
+    assert(elapsedMs <= 50 * 50 + maxWaitMs + 10 * 50, `${elapsedMs} ms`);
   });
 
   it("passes if the group replaces a leader whose disk or machine hangs (H20)", async () => {

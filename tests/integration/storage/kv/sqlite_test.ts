@@ -24,7 +24,7 @@ import {
 } from "../../../../storage/kv/sqlite.ts";
 import { STRIDE } from "../../../support/effort.ts";
 import {
-  checkRejectedOpenings,
+  checkRefusedOpenings,
   checkUnflushedCommit,
   inFiles,
   openSqlite,
@@ -74,7 +74,7 @@ describe("KvStorage in SQLite after its process was killed", () => {
   for (const { name, run } of storageCases({ engine })) it(name, run);
 
   it("leaves the files unchanged when it rejects an opening", () =>
-    checkRejectedOpenings(openSqlite));
+    checkRefusedOpenings(openSqlite));
 });
 
 describe("openSqliteKv", () => {

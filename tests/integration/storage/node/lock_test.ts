@@ -28,9 +28,9 @@ import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { assertMentions } from "../../../support/messages.ts";
 
 /** Short lock intervals, so that the tests do not wait long. */
-const TIMING = { renewMs: 20, trustMs: 100, patienceMs: 200 };
+const TIMING = { renewMs: 20, trustMs: 100, expiryMs: 200 };
 /** Timing generous enough to tolerate a pause of this process. */
-const PATIENT = { renewMs: 60_000, trustMs: 4_000, patienceMs: 5_000 };
+const LONG_TIMEOUT = { renewMs: 60_000, trustMs: 4_000, expiryMs: 5_000 };
 
 async function inFolder(
   body: (folder: string) => Promise<void>,
@@ -167,9 +167,9 @@ async function assertHeldByRenewal(
     fs.utimesSync(path, time, time);
   }, TIMING.renewMs);
   try {
-    // With a short patience, a pause of this process would free the lock.
+    // With a short expiry, a pause of this process would free the lock.
     const error = await assertRejects(
-      () => lockDirectory(folder, { ...TIMING, patienceMs: 10_000 }),
+      () => lockDirectory(folder, { ...TIMING, expiryMs: 10_000 }),
       RaftError,
     );
     assertEquals(error.code, "locked");
@@ -201,7 +201,7 @@ describe("Lock of a data directory", () => {
     inFolder(async (folder) => {
       const first = await lockDirectory(folder);
       setTimeout(() => first.release(), 50);
-      const second = await lockDirectory(folder, PATIENT);
+      const second = await lockDirectory(folder, LONG_TIMEOUT);
       await second.release();
     }));
 
@@ -262,7 +262,7 @@ describe("Lock of a data directory", () => {
           ];
           try {
             assertEquals(await lockHolder(folder), waits ? 7 : undefined);
-            const timing = { ...TIMING, patienceMs: waits ? 0 : Infinity };
+            const timing = { ...TIMING, expiryMs: waits ? 0 : Infinity };
             await (await lockDirectory(folder, timing)).release();
           } finally {
             for (const method of mocks) method.mock.restore();
@@ -303,8 +303,8 @@ describe("Lock of a data directory", () => {
 
   it("is lost by a paused holder that renews it just as another process takes over", () =>
     inFolder(async (folder) => {
-      for (const pausedMs of [0, 2 * PATIENT.trustMs]) {
-        const lock = await lockDirectory(folder, PATIENT);
+      for (const pausedMs of [0, 2 * LONG_TIMEOUT.trustMs]) {
+        const lock = await lockDirectory(folder, LONG_TIMEOUT);
         // The other process has its own lock file, but has not deleted ours yet.
         const other = join(folder, "lock-abcdef01-7-01234567");
         fs.writeFileSync(other, "");

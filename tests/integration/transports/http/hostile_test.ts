@@ -30,7 +30,7 @@ import {
   openStream,
   PATH,
 } from "../../../support/transports/http/http_peer.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
 import { encodeHello } from "../../../support/transports/tcp/tcp_peer.ts";
 import { drawFrom } from "../../../support/random.ts";
@@ -45,11 +45,14 @@ const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
 
 async function host(options: HttpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
-  const made = new Host(new HttpTransport(mergeOptions(PATIENT, options)), {
-    deployment: DEPLOYMENT,
-    address,
-    clientAddress: undefined,
-  });
+  const made = new Host(
+    new HttpTransport(mergeOptions(LONG_TIMEOUT, options)),
+    {
+      deployment: DEPLOYMENT,
+      address,
+      clientAddress: undefined,
+    },
+  );
   await made.start();
   return made;
 }
@@ -367,14 +370,14 @@ describe("a peer of the HTTP transport", () => {
     }
   });
 
-  it("is reported as `rejected` if it is not a Balsa server", async () => {
+  it("is reported as `handshakeRefused` if it is not a Balsa server", async () => {
     const other = await serve(
       (stream) => {
         stream.respond({ ":status": 404, "content-type": "text/html" });
         stream.end("<html>");
       },
     );
-    const reason = await stateAfter(other.address, "rejected");
+    const reason = await stateAfter(other.address, "handshakeRefused");
     assert(reason.includes("404"), reason);
     await other.close();
   });

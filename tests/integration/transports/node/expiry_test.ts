@@ -9,7 +9,7 @@ import {
   TcpTransport,
   type TlsCredentials,
 } from "../../../../transports/tcp/mod.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { present } from "../../../support/present.ts";
 import {
   closeAll,
@@ -50,7 +50,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     const listen = await freeAddress();
     const from = mock.method(TlsSource, "from");
     // No ping and no automatic check runs during a test.
-    const timing = { tuning: { ...PATIENT.tuning, keepaliveMs: 60_000 } };
+    const timing = { tuning: { ...LONG_TIMEOUT.tuning, keepaliveMs: 60_000 } };
     const transport = new Transport({
       ...timing,
       ...SECRET_FOR_TLS,

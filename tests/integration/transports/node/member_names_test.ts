@@ -13,7 +13,7 @@ import {
   TlsCredentialsError,
 } from "../../../../transports/tcp/mod.ts";
 import { HOSTS } from "../../../support/certificates.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
@@ -72,7 +72,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const listen = await freeAddress();
       const address = listen.replace("127.0.0.1", name);
       const options = {
-        ...PATIENT,
+        ...LONG_TIMEOUT,
         ...SECRET_FOR_TLS,
         listen,
         tls: issue(altName),

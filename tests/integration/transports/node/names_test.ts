@@ -12,7 +12,7 @@ import {
 import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { HOSTS } from "../../../support/certificates.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 describe("Names", () => {
@@ -98,11 +98,11 @@ describe("A connection to a host name", () => {
 
   it("uses the shared lookup over TCP and HTTP", async () => {
     assertEquals(
-      await send((listen) => new TcpTransport({ ...PATIENT, listen })),
+      await send((listen) => new TcpTransport({ ...LONG_TIMEOUT, listen })),
       1,
     );
     assertEquals(
-      await send((listen) => new HttpTransport({ ...PATIENT, listen })),
+      await send((listen) => new HttpTransport({ ...LONG_TIMEOUT, listen })),
       1,
     );
   });
@@ -112,7 +112,7 @@ describe("A connection to a host name", () => {
     await assertRejects(
       () =>
         send((listen) =>
-          new TcpTransport({ ...PATIENT, ...SECRET_FOR_TLS, listen, tls })
+          new TcpTransport({ ...LONG_TIMEOUT, ...SECRET_FOR_TLS, listen, tls })
         ),
       Error,
       "expected member.invalid",

@@ -26,7 +26,7 @@ import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { microtasks } from "../../../support/host/world.ts";
 import { CA, HOSTS, OTHER_CA } from "../../../support/certificates.ts";
 import { assertMentions } from "../../../support/messages.ts";
-import { freePorts, PATIENT } from "../../../support/ports.ts";
+import { freePorts, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
 import { translateAddresses } from "./address_translation.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
@@ -87,7 +87,7 @@ async function start(
   const transport = create({
     ...options.tls && SECRET_FOR_TLS,
     listen,
-    ...mergeOptions(PATIENT, options),
+    ...mergeOptions(LONG_TIMEOUT, options),
   });
   const host = new Host(transport, { deployment, address: `${name}:${port}` });
   closers.push(() => transport.close());

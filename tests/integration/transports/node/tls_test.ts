@@ -28,7 +28,7 @@ import {
   INTERMEDIATE,
   OTHER_CA,
 } from "../../../support/certificates.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import type {
   TcpTransportOptions,
   TlsCredentials,
@@ -58,7 +58,7 @@ class Network {
   async host(options: Options, name?: string): Promise<Host> {
     const address = await freeAddress();
     const timing = {
-      tuning: { ...PATIENT.tuning, minBackoffMs: 5, maxBackoffMs: 10 },
+      tuning: { ...LONG_TIMEOUT.tuning, minBackoffMs: 5, maxBackoffMs: 10 },
     };
     const host = new Host(
       new this.#Transport({
@@ -217,7 +217,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         ];
         for (const [tls, words] of cases) {
           const state = await network.dial(target, { tls });
-          assertIncludes(state, ["rejected", ...words]);
+          assertIncludes(state, ["handshakeRefused", ...words]);
           await refusal(target, words);
         }
       }));
@@ -280,7 +280,10 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     it("does not connect to a host without TLS", async () => {
       const plain = await network.host({});
       const state = await network.dial(plain, { tls: HOSTS.host });
-      assertIncludes(state, ["rejected: Cannot connect: ", "does not use TLS"]);
+      assertIncludes(state, [
+        "handshakeRefused: Cannot connect: ",
+        "does not use TLS",
+      ]);
       await plain.transport.close();
     });
 
@@ -309,7 +312,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const [a, b] = [await network.host({ tls }), await network.host({ tls })];
       await a.connect(b);
       const state = await network.dial(b, { tls: HOSTS.host });
-      assertIncludes(state, ["rejected", "is not trusted"]);
+      assertIncludes(state, ["handshakeRefused", "is not trusted"]);
       await Promise.all([a.transport.close(), b.transport.close()]);
     });
 
@@ -365,12 +368,12 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         await host.connect(peer);
       }
       ca = CA;
-      const isRejected = (from: Host, to: Host) =>
-        from.states(to.address).some(({ type }) => type === "rejected");
+      const isRefusal = (from: Host, to: Host) =>
+        from.states(to.address).some(({ type }) => type === "handshakeRefused");
       await eventually("both connections with the old peer are closed", () => {
         old.transport.send(host.address, []);
         host.transport.send(old.address, []);
-        return isRejected(old, host) && isRejected(host, old);
+        return isRefusal(old, host) && isRefusal(host, old);
       });
       await current.connect(host);
       await host.connect(current);
@@ -429,7 +432,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       Date.now = now;
       assertEquals(nearEnd, ["certificateRefused", "certificateExpiring"]);
       const state = await network.dial(host, { tls: UNTRUSTED });
-      assertIncludes(state, ["rejected", "is not trusted"]);
+      assertIncludes(state, ["handshakeRefused", "is not trusted"]);
       await host.transport.close();
     });
 

@@ -19,7 +19,7 @@ import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../../transports/tcp/mod.ts";
 import { damagedFrame, headerFor } from "../../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
 import {
   completeHandshake,
@@ -35,7 +35,7 @@ const FROM = "attacker:1";
 
 async function host(options: TcpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
-  const made = new Host(new TcpTransport(mergeOptions(PATIENT, options)), {
+  const made = new Host(new TcpTransport(mergeOptions(LONG_TIMEOUT, options)), {
     deployment: DEPLOYMENT,
     address,
     clientAddress: undefined,
@@ -460,7 +460,7 @@ describe("a peer of the TCP transport", () => {
     await target.transport.close();
   });
 
-  it("gets the state `rejected` if it refuses the hello, and is dialled again after a pause", async () => {
+  it("gets the state `handshakeRefused` if it refuses the hello, and is dialled again after a pause", async () => {
     const dialler = await host({
       tuning: { minBackoffMs: 5, maxBackoffMs: 10 },
     });
@@ -474,7 +474,7 @@ describe("a peer of the TCP transport", () => {
     const states = dialler.states(listener.address);
     assert(states.length > 0);
     for (const state of states) {
-      assertEquals(state.type, "rejected");
+      assertEquals(state.type, "handshakeRefused");
       assert("reason" in state && state.reason.includes("not yours"));
     }
     await dialler.transport.close();

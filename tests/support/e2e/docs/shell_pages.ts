@@ -41,7 +41,7 @@ export function shellCommandOf(source: string): string {
 /** Number of sites that run at the same time. */
 const PARALLEL_COUNT = 4;
 /** A block that runs longer than this is considered hung. */
-const PATIENCE_MS = 300_000;
+const WAIT_TIMEOUT_MS = 300_000;
 /** How long the expected output may take to appear. */
 const CHANGE_MS = 30_000;
 
@@ -178,7 +178,7 @@ class Site {
         NO_COLOR: "1",
         no_proxy: "127.0.0.1",
       },
-      signal: AbortSignal.timeout(PATIENCE_MS),
+      signal: AbortSignal.timeout(WAIT_TIMEOUT_MS),
     }).output();
     // Write addresses and paths as the page does.
     let output = new TextDecoder().decode(ended.stdout).trimEnd()

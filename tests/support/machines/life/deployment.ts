@@ -68,7 +68,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
   exhaustedAt = -Infinity;
   /** Selects the member for calls; 0 is `connect`. */
   route = 0;
-  /** A fault that strikes this many turns into the next command. */
+  /** A fault that occurs this many turns into the next command. */
   ambush: Fault & { readonly turns: number } | undefined;
   readonly #program: Program<Machine>;
   readonly #apps = new Map<number, () => Hono>();
@@ -219,9 +219,11 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
     send: () => Promise<T>,
   ): Promise<T> {
     await this.heal();
-    const strike = skipTurns(fault.turns).then(() => this.strike(fault));
-    const [first] = await Promise.allSettled([send(), strike]);
-    await strike;
+    const injection = skipTurns(fault.turns).then(() =>
+      this.injectFault(fault)
+    );
+    const [first] = await Promise.allSettled([send(), injection]);
+    await injection;
     if (first.status === "fulfilled") return first.value;
     if (!isRaftError(first.reason)) throw first.reason;
     this.journal.reach("call repeated after a fault");
@@ -289,7 +291,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
   }
 
   /** Takes a member out, after bringing back the one that is missing. */
-  async strike({ kind, target }: Fault): Promise<void> {
+  async injectFault({ kind, target }: Fault): Promise<void> {
     await this.heal();
     const { cluster, isQuiesced, journal } = this;
     const leader = await cluster.leader();

@@ -254,7 +254,7 @@ export class Jobs {
       slots >= CONCURRENCY ||
       job.calls > 0 && hasBadResult(job) ||
       job.behavior !== "succeeds" && isRecent(job.activeAt) ||
-      // It is a suspect, or three of its name are set aside, which pauses the others.
+      // It is a suspect, or three of its name are quarantined, which pauses the others.
       this.#crashesOf(job) >= 2 ||
       [...this.#office.model.jobs.values()]
           .filter((it) => it.name === job.name && this.#crashesOf(it) >= 3)

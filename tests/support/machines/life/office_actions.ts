@@ -115,7 +115,7 @@ const JOB_ACTIONS = {
     await it.site.heal();
     await it.jobs.schedule({ ...order, name: "send", ms: 0 });
     await sleep(50);
-    while (times-- > 0) await it.site.strike({ kind, target: 0 });
+    while (times-- > 0) await it.site.injectFault({ kind, target: 0 });
   }),
   cancel: action(3, {}, (it) => it.jobs.cancelNewest()),
   collect: action(10, {}, (it) => it.jobs.collect()),

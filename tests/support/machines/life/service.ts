@@ -106,7 +106,7 @@ const DURATION = fc.constantFrom(0, 1_000, 5_000, 30_000, 2 * MINUTE_MS);
 export const COMMON_ACTIONS: Record<string, Action<Service>> = {
   advance: action(20, { ms: DURATION }, (it, { ms }) => it.advance(ms)),
   audit: action(4, {}, (it) => it.audit()),
-  fault: action(4, FAULT, (it, fault) => it.site.strike(fault)),
+  fault: action(4, FAULT, (it, fault) => it.site.injectFault(fault)),
   faultDuringNextCommand: action(
     3,
     { ...FAULT, turns: fc.nat(10) },
@@ -129,7 +129,7 @@ export const COMMON_ACTIONS: Record<string, Action<Service>> = {
     async (it, { fault, ms }) => {
       await it.site.heal();
       await sleep(4_000);
-      if (fault) await it.site.strike(fault);
+      if (fault) await it.site.injectFault(fault);
       await it.advance(ms);
     },
   ),

@@ -89,7 +89,7 @@ export function inFiles(open: EngineOpener): EngineUnderTest {
 }
 
 /** Compares the files, whereas the contract suite can only compare the rows. */
-export async function checkRejectedOpenings(open: EngineOpener): Promise<void> {
+export async function checkRefusedOpenings(open: EngineOpener): Promise<void> {
   const directory = temporaryDirectory();
   const attach = () => new KvStorage({ open: () => open(directory) });
   const readFiles = () =>

@@ -8,7 +8,7 @@ import type {
   TransportIdentity,
 } from "../../../../src/contracts/transport.ts";
 import { parseAddress } from "../../../../transports/link/channel.ts";
-import { PATIENT } from "../../ports.ts";
+import { LONG_TIMEOUT } from "../../ports.ts";
 import { sleep } from "../../waiting.ts";
 import { restoreFetchGlobals } from "../../fetch_globals.ts";
 
@@ -82,7 +82,7 @@ export class Mounted implements Transport {
 
   constructor(serve: Serve, setup: object) {
     this.#transport = new HttpTransport({
-      ...PATIENT,
+      ...LONG_TIMEOUT,
       ...setup,
       mounted: true,
       insecure: true,

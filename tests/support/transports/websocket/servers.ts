@@ -18,7 +18,7 @@ import {
   WebSocketTransport,
   type WebSocketTransportOptions,
 } from "../../../../transports/websocket/mod.ts";
-import { freeAddress, isPortFree, PATIENT } from "../../ports.ts";
+import { freeAddress, isPortFree, LONG_TIMEOUT } from "../../ports.ts";
 import { until } from "../../waiting.ts";
 import { restoreFetchGlobals } from "../../fetch_globals.ts";
 import { mergeOptions } from "../options.ts";
@@ -141,7 +141,7 @@ export class Served extends WebSocketTransport {
   constructor(serve: Serve, options: WebSocketTransportOptions) {
     super({
       connect: USES_WS ? connect : undefined,
-      ...mergeOptions(PATIENT, options),
+      ...mergeOptions(LONG_TIMEOUT, options),
     });
     this.#serve = serve;
   }

@@ -77,7 +77,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const reason = "the deployment is shop, expected bank";
-      const state = { type: "rejected", reason } as const;
+      const state = { type: "handshakeRefused", reason } as const;
       world.network.peerState(addressOf(1), addressOf(2), state);
       const error = await world.error(member.propose("a", { timeoutMs: 900 }));
       assertEquals(codeAndOutcome(error), ["noLeader", "notAppended"]);

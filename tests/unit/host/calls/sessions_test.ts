@@ -52,9 +52,9 @@ describe("Session.propose()", () => {
   it("resends the same bytes, even if the schema's output varies", () =>
     withWorld(3, async (world) => {
       const members = [
-        await world.member(1, new StampedJournal()),
-        await world.member(2, new StampedJournal()),
-        await world.member(3, new StampedJournal()),
+        await world.member(1, new NumberedJournal()),
+        await world.member(2, new NumberedJournal()),
+        await world.member(3, new NumberedJournal()),
       ];
       const [leader, follower] = await leaderAndFollower(world, members);
       lose(world, leader, "proposeResponse");
@@ -497,10 +497,10 @@ describe("a machine with its own disk", () => {
 });
 
 /** A journal whose schema returns a different command each time. */
-class StampedJournal extends Journal {
-  #stamp = 0;
+class NumberedJournal extends Journal {
+  #parseCount = 0;
   override readonly command: Schema<string> = {
-    parse: (input: unknown) => `${input} ${++this.#stamp}`,
+    parse: (input: unknown) => `${input} ${++this.#parseCount}`,
   };
 }
 

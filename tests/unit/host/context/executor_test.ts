@@ -25,7 +25,7 @@ import {
  * line of that length.
  */
 class NumberedJournal extends Journal {
-  /** Requests that this release declines. */
+  /** Requests that this release refuses. */
   unknown: readonly string[] = [];
   executedCount = 0;
 
@@ -121,7 +121,7 @@ describe("a machine that forks", () => {
       assertEquals(await world.value(leader.read(null)), ["1:a", "2:c"]);
     }));
 
-  it("keeps the sequence of a declined request free for a retry", () =>
+  it("keeps the sequence of a refused request free for a retry", () =>
     withTrio({}, async ({ follower, machines, world }) => {
       const send = () =>
         follower.session("client").propose("new", { sequence: 1 });

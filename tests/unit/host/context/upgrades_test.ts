@@ -427,7 +427,7 @@ describe("a member whose release is older than the state", () => {
       assertEquals(await fleet.linesAt(2), ["1:a", "2:raise", "2:b"]);
     }));
 
-  it("declines the requests of a learner if no voter can take over", () =>
+  it("refuses the requests of a learner if no voter can take over", () =>
     withOutdated(async (fleet, world) => {
       await world.value(fleet.at(3).changeMembership({ demote: [3] }));
       await fleet.run(2, 1);

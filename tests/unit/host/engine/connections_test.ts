@@ -66,11 +66,11 @@ describe("Connections", () => {
   it("reports a peer's changing rejection reasons at most once a minute", () => {
     const { clock, connections } = newConnections(() => true);
     const reject = (reason: string) =>
-      connections.update("c:1", { type: "rejected", reason });
+      connections.update("c:1", { type: "handshakeRefused", reason });
     assertEquals(reject("one"), "changed");
     assertEquals(reject("two"), "unchanged");
     assertEquals(connections.states.get("c:1"), {
-      type: "rejected",
+      type: "handshakeRefused",
       reason: "one",
     });
     clock.skip(60_000);

@@ -39,7 +39,7 @@ describe("explain()", () => {
       const why = 'wrongDeployment: host-1:1 belongs to "a", host-2:1 to "b"';
       const reason = `Cannot connect: ${why}`;
       world.network.peerState(addressOf(1), addressOf(2), {
-        type: "rejected",
+        type: "handshakeRefused",
         reason,
       });
       assertEquals(member.explain().serving, false);

@@ -25,7 +25,7 @@ describe("explain() on a follower", () => {
         "timed out",
       ]);
       const reason = "Cannot connect: wrongSecret";
-      world.network.peerState(from, to, { type: "rejected", reason });
+      world.network.peerState(from, to, { type: "handshakeRefused", reason });
       assertMentions(
         follower.explain().reasons[0],
         to,

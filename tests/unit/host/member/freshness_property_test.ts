@@ -47,10 +47,10 @@ class Observed {
     const node = this.run.cluster.node(id);
     let known = this.#freshness.get(node);
     if (known === undefined) {
-      // The stamps of different runs must be far apart (H96), also if no entry
+      // The timestamps of different runs must be far apart (H96), also if no entry
       // was committed between two restarts.
-      const firstStamp = 1 + this.#starts++ * 2 ** 31;
-      known = new Freshness({ now: this.run.read(id), firstStamp });
+      const firstTimestamp = 1 + this.#starts++ * 2 ** 31;
+      known = new Freshness({ now: this.run.read(id), firstTimestamp });
       this.#freshness.set(node, known);
     }
     return known;
@@ -61,7 +61,7 @@ class Observed {
     const node = this.run.cluster.node(id);
     const freshness = this.#freshnessOf(id);
     const now = this.run.read(id);
-    node.step(message, freshness.stamp(now));
+    node.step(message, freshness.timestamp(now));
     if (message.from === node.leader && message.term === node.term) {
       freshness.heard(message, node.appliedIndex, now);
     }

@@ -14,7 +14,7 @@ import {
 } from "../../../support/host/world.ts";
 
 const STARTED_AT = 1_000;
-const FIRST_STAMP = 700;
+const FIRST_TIMESTAMP = 700;
 
 function heartbeat(fields: Partial<Heartbeat>): Heartbeat {
   return {
@@ -35,20 +35,20 @@ function preventCommits({ network }: World): void {
 }
 
 function started(): Freshness {
-  return new Freshness({ now: STARTED_AT, firstStamp: FIRST_STAMP });
+  return new Freshness({ now: STARTED_AT, firstTimestamp: FIRST_TIMESTAMP });
 }
 
 describe("the check that a follower has caught up", () => {
   it("keeps a new leader's highest commit index when an older heartbeat arrives late", () => {
     const freshness = started();
-    const stamp = freshness.stamp(1_100);
+    const timestamp = freshness.timestamp(1_100);
     freshness.heard(
       heartbeat({ leaderCommit: 34, echoedTimestamp: 0 }),
       33,
       1_200,
     );
     freshness.heard(
-      heartbeat({ leaderCommit: 33, echoedTimestamp: stamp }),
+      heartbeat({ leaderCommit: 33, echoedTimestamp: timestamp }),
       33,
       1_210,
     );
@@ -60,11 +60,11 @@ describe("the check that a follower has caught up", () => {
 describe("the reported age of stale reads", () => {
   it("includes the delay of the leader's heartbeat", () => {
     const freshness = started();
-    const stamp = freshness.stamp(1_200);
+    const timestamp = freshness.timestamp(1_200);
     assertEquals(freshness.staleMs(1_200), null);
     // The heartbeat waited in a socket buffer while this process was suspended.
     freshness.heard(
-      heartbeat({ leaderCommit: 5, echoedTimestamp: stamp }),
+      heartbeat({ leaderCommit: 5, echoedTimestamp: timestamp }),
       5,
       9_000,
     );
@@ -73,7 +73,10 @@ describe("the reported age of stale reads", () => {
 
   it("decreases only after newly committed entries are applied", () => {
     const freshness = started();
-    const [first, second] = [freshness.stamp(1_100), freshness.stamp(2_000)];
+    const [first, second] = [
+      freshness.timestamp(1_100),
+      freshness.timestamp(2_000),
+    ];
     freshness.heard(
       heartbeat({ leaderCommit: 5, echoedTimestamp: first }),
       5,
@@ -93,9 +96,9 @@ describe("the reported age of stale reads", () => {
   it("stays low when new entries keep arriving before earlier ones are applied", () => {
     const freshness = started();
     for (let now = 1_100; now <= 3_000; now += 100) {
-      const stamp = freshness.stamp(now - 100);
+      const timestamp = freshness.timestamp(now - 100);
       freshness.heard(
-        heartbeat({ leaderCommit: now, echoedTimestamp: stamp }),
+        heartbeat({ leaderCommit: now, echoedTimestamp: timestamp }),
         now - 100,
         now,
       );
@@ -105,7 +108,10 @@ describe("the reported age of stale reads", () => {
 
   it("does not increase when heartbeats arrive out of order", () => {
     const freshness = started();
-    const [first, second] = [freshness.stamp(1_100), freshness.stamp(1_200)];
+    const [first, second] = [
+      freshness.timestamp(1_100),
+      freshness.timestamp(1_200),
+    ];
     freshness.heard(
       heartbeat({ leaderCommit: 5, echoedTimestamp: second }),
       5,
@@ -122,9 +128,12 @@ describe("the reported age of stale reads", () => {
   it("recovers from a wrong commit index once a new leader is elected", () => {
     const freshness = started();
     const wrong = { leaderCommit: Number.MAX_SAFE_INTEGER };
-    const [first, second] = [freshness.stamp(1_100), freshness.stamp(1_200)];
+    const [first, second] = [
+      freshness.timestamp(1_100),
+      freshness.timestamp(1_200),
+    ];
     freshness.heard(heartbeat({ ...wrong, echoedTimestamp: first }), 5, 1_110);
-    // A new leader returns no stamp before it knows the latest commit index.
+    // A new leader returns no timestamp before it knows the latest commit index.
     freshness.heard(
       heartbeat({ term: 2, leaderCommit: 4, echoedTimestamp: 0 }),
       5,
@@ -143,9 +152,16 @@ describe("the reported age of stale reads", () => {
 
   it("is unknown until a heartbeat echoes a timestamp sent since the restart (H96)", () => {
     const freshness = started();
-    for (const stamp of [undefined, 0, FIRST_STAMP - 1, FIRST_STAMP + 600]) {
+    for (
+      const timestamp of [
+        undefined,
+        0,
+        FIRST_TIMESTAMP - 1,
+        FIRST_TIMESTAMP + 600,
+      ]
+    ) {
       freshness.heard(
-        heartbeat({ leaderCommit: 5, echoedTimestamp: stamp }),
+        heartbeat({ leaderCommit: 5, echoedTimestamp: timestamp }),
         5,
         1_500,
       );
@@ -155,7 +171,10 @@ describe("the reported age of stale reads", () => {
 
   it("is unknown after a clock jump, until the leader echoes a new timestamp (H117)", () => {
     const freshness = started();
-    const [before, after] = [freshness.stamp(1_200), freshness.stamp(1_310)];
+    const [before, after] = [
+      freshness.timestamp(1_200),
+      freshness.timestamp(1_310),
+    ];
     freshness.heard(
       heartbeat({ leaderCommit: 5, echoedTimestamp: before }),
       5,

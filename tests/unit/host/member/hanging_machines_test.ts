@@ -216,7 +216,7 @@ describe("a group whose apply() hangs on all members", () => {
 });
 
 describe("a leader whose apply() is slow", () => {
-  const PATIENT = { limits: { timeoutMs: 600_000 } };
+  const LONG_TIMEOUT = { limits: { timeoutMs: 600_000 } };
 
   it("continues to lead during a call of several seconds", () =>
     withMachines(3, async ({ leader, machines, world }) => {
@@ -224,7 +224,7 @@ describe("a leader whose apply() is slow", () => {
       for (const machine of machines) machine.commandMs = 4_000;
       await write(world, leader, ["a"]);
       assertEquals(leader.status().term, term);
-    }, PATIENT));
+    }, LONG_TIMEOUT));
 
   it("gets more time for a large batch if single commands were slow", () =>
     withMachines(3, async ({ leader, machines, world }) => {
@@ -233,7 +233,7 @@ describe("a leader whose apply() is slow", () => {
       await write(world, leader, ["a"]);
       await write(world, leader, lines("b", 40));
       assertEquals(leader.status().term, term);
-    }, PATIENT));
+    }, LONG_TIMEOUT));
 
   it("hands over only once if every call exceeds the initial stall limit", () =>
     withMachines(3, async ({ leader, machines, members, world }) => {
@@ -243,7 +243,7 @@ describe("a leader whose apply() is slow", () => {
       const { term } = next.status();
       for (const line of ["b", "c"]) await write(world, next, [line]);
       assertEquals(next.status().term, term);
-    }, PATIENT));
+    }, LONG_TIMEOUT));
 
   it("still hands over within a minute if it hangs after very slow calls", () =>
     withMachines(3, async ({ leader, machineOf, machines, members, world }) => {
@@ -256,7 +256,7 @@ describe("a leader whose apply() is slow", () => {
       watch(next.propose("b"));
       await world.advance(62_000);
       assert(next.status().role !== "leader");
-    }, PATIENT));
+    }, LONG_TIMEOUT));
 });
 
 describe("a machine that hangs in another method", () => {

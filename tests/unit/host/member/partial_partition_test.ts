@@ -14,7 +14,7 @@ import {
 const FAILURES = [
   { type: "unreachable", reason: "timed out", refused: false },
   { type: "unreachable", reason: "refused", refused: true },
-  { type: "rejected", reason: "rejected" },
+  { type: "handshakeRefused", reason: "handshakeRefused" },
 ] as const;
 const CONNECTED = {
   type: "connected",

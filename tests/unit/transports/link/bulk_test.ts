@@ -23,7 +23,7 @@ import {
 import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { microtasks } from "../../../support/host/world.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 
 const SAMPLE = sampleSnapshot();
 
@@ -140,7 +140,7 @@ describe("a snapshot in large chunks", () => {
     const setup = { maxFrameBytes: 4_096 };
     const [a, b] = await Promise.all(
       [1, 2].map(async () =>
-        new Host(new TcpTransport({ ...PATIENT, ...setup }), {
+        new Host(new TcpTransport({ ...LONG_TIMEOUT, ...setup }), {
           deployment: "d",
           address: await freeAddress(),
         })

@@ -288,7 +288,7 @@ describe("a peer", () => {
     const { length } = to.received;
     await network.run(10_000, send);
     assertEquals(to.received.length, length);
-    assertEquals(from.states(to.address).at(-1)?.type, "rejected");
+    assertEquals(from.states(to.address).at(-1)?.type, "handshakeRefused");
   });
 
   it("that still uses a removed secret gets no more messages", async () => {
@@ -303,7 +303,7 @@ describe("a peer", () => {
     const { length } = to.received;
     await network.run(10_000, send);
     assertEquals(to.received.length, length);
-    assertEquals(from.states(to.address).at(-1)?.type, "rejected");
+    assertEquals(from.states(to.address).at(-1)?.type, "handshakeRefused");
   });
 
   for (const side of ["sender", "receiver"] as const) {

@@ -134,7 +134,7 @@ describe("With idleMs, a link", () => {
     await network.run(100, send);
     secret = "the new secret with 32 bytes or more";
     await network.run(10_500, send);
-    assertEquals(statesOf(from).at(-1), "rejected");
+    assertEquals(statesOf(from).at(-1), "handshakeRefused");
   });
 });
 

@@ -30,7 +30,7 @@ import {
   leave,
   openStream,
 } from "../../../support/transports/http/http_peer.ts";
-import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { type Edit, Relay } from "../../../support/transports/relay.ts";
 import {
   connectWithSecret,
@@ -56,7 +56,7 @@ async function host(
     new TcpTransport({
       ...!isOpen && { secret: SECRET },
       ...options,
-      tuning: { ...PATIENT.tuning, minBackoffMs: 5, ...options.tuning },
+      tuning: { ...LONG_TIMEOUT.tuning, minBackoffMs: 5, ...options.tuning },
     }),
     {
       deployment: DEPLOYMENT,
@@ -86,7 +86,7 @@ function codesOf(host: Host): string[] {
 /** Waits until `dialler` reports that the connection was refused. */
 async function rejection(dialler: Host, address: string): Promise<string> {
   const find = () =>
-    dialler.states(address).find(({ type }) => type === "rejected");
+    dialler.states(address).find(({ type }) => type === "handshakeRefused");
   await eventually("the connection is refused", () => {
     dialler.transport.send(address, messageOf(1));
     return find() !== undefined;

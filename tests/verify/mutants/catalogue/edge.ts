@@ -142,7 +142,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   {
     id: "rpc-resends-without-proof",
     hazard: "§6.3",
-    what: "a call that one member has refused moves to a new receipt",
+    what: "a call that one member has refused moves to a new session",
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/shared_request.ts",
@@ -166,7 +166,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   {
     id: "rpc-drops-placeholders",
     hazard: "§6.3",
-    what: "the positions in a receipt depend on which calls a copy admits",
+    what: "the positions in a session depend on which calls a copy admits",
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/admitted_calls.ts",
@@ -174,8 +174,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
       replace: `calls.filter((call) => call?.caller === caller)`,
     }, {
       file: "src/rpc/admitted_calls.ts",
-      find: `receipts.set(caller, receipt);`,
-      replace: `receipts.set(caller, receipt);
+      find: `proposals.set(caller, proposal);`,
+      replace: `proposals.set(caller, proposal);
     at = calls.slice(0, at).filter((call) => call?.caller === caller).length;`,
     }],
   },
@@ -217,7 +217,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "rpc-key-replaces-receipt",
+    id: "rpc-key-replaces-session",
     hazard: "§6.3",
     what: "a late copy of a keyed call runs after another has met a bug",
     tests: SIMULATED,

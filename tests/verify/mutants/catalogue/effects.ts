@@ -80,8 +80,8 @@ export const EFFECTS: readonly Mutant[] = [
     patches: [{
       file: SPECULATION,
       find: `this.#isInSync = false;
-    return decline(`,
-      replace: `return decline(`,
+    return refuse(`,
+      replace: `return refuse(`,
     }],
   },
   {
@@ -125,8 +125,8 @@ export class Proposals`,
         entries.forEach((entry, at) => {
           const { control } = decodeEntry(entry);
           const proposal = chunk[at];
-          if (control?.type !== "declined" || proposal === undefined) return;
-          this.#refuse(proposal, declined(control.code, control));
+          if (control?.type !== "leaderRefused" || proposal === undefined) return;
+          this.#refuse(proposal, refusedByLeader(control.code, control));
         });`,
     }],
   },

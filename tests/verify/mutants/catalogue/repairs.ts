@@ -15,7 +15,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/releases/old_rows_test.ts"],
     patches: [{
       file: "src/machines/define/state/transaction.ts",
-      find: `? copyBytes(encodeCborBriefly(value, Infinity))`,
+      find: `? copyBytes(encodeCborBorrowed(value, Infinity))`,
       replace: `? undefined`,
     }],
   },
@@ -163,7 +163,7 @@ export const REPAIRS: readonly Mutant[] = [
     }],
   },
   {
-    id: "refused-release-declines-repair",
+    id: "refused-release-refuses-repair",
     hazard: "–",
     what: "no row can be repaired once all members run a refused release",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
@@ -180,8 +180,8 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/leader/harmful_handlers_test.ts"],
     patches: [{
       file: "src/machines/define/timers/timers.ts",
-      find: `{ ...timer, strikes }`,
-      replace: `{ ...timer, strikes, attempts: NO_ATTEMPTS }`,
+      find: `{ ...timer, quarantines }`,
+      replace: `{ ...timer, quarantines, attempts: NO_ATTEMPTS }`,
     }],
   },
   {
@@ -268,7 +268,7 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a table can be added to a migration that has run",
     tests: ["tests/integration/machines/define/releases/invalid_data_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/stamp.ts",
+      file: "src/machines/define/releases/release_record.ts",
       find: `if (added !== undefined) {`,
       replace: `if (added === "") {`,
     }],
@@ -279,7 +279,7 @@ export const REPAIRS: readonly Mutant[] = [
     what: "invalid rows are no longer listed after a restart",
     tests: ["tests/integration/machines/define/releases/invalid_data_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/stamp.ts",
+      file: "src/machines/define/releases/release_record.ts",
       find: `if (own === current) return wasExempt;`,
       replace: `if (own === current) return wasExempt && false;`,
     }],

@@ -158,7 +158,7 @@ export const TABLES: readonly Mutant[] = [
   {
     id: "suspects-run-together",
     hazard: "–",
-    what: "the neighbours of a crashing timer are set aside with it",
+    what: "the neighbours of a crashing timer are quarantined with it",
     tests: HARM_TESTS,
     patches: [{
       file: `${DEFINE}/leader/timer_planner.ts`,
@@ -173,8 +173,8 @@ export const TABLES: readonly Mutant[] = [
     tests: HARM_TESTS,
     patches: [{
       file: `${DEFINE}/timers/timers.ts`,
-      find: `MAX_CULPRITS = 3`,
-      replace: `MAX_CULPRITS = Infinity`,
+      find: `BREAKER_THRESHOLD = 3`,
+      replace: `BREAKER_THRESHOLD = Infinity`,
     }],
   },
   {
@@ -184,8 +184,8 @@ export const TABLES: readonly Mutant[] = [
     tests: HARM_TESTS,
     patches: [{
       file: `${DEFINE}/timers/timers.ts`,
-      find: `this.#setAside(failed, afterOverLimit)`,
-      replace: `this.#blame(failed, afterOverLimit, NaN)`,
+      find: `this.#quarantine(failed, afterOverLimit)`,
+      replace: `this.#recordCrash(failed, afterOverLimit, NaN)`,
     }],
   },
   {
@@ -289,7 +289,7 @@ export const TABLES: readonly Mutant[] = [
     what: "the second attempt at a release skips the check",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/stamp.ts`,
+      file: `${DEFINE}/releases/release_record.ts`,
       find: `own === previous ? "" : current`,
       replace: `current`,
     }],

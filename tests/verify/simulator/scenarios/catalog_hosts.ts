@@ -178,16 +178,16 @@ export class CatalogHosts {
   /** May end a server for good, after the faults. Returns true if it has. */
   async loseServer(): Promise<boolean> {
     if (this.#lost !== undefined || this.#random.chance(0.3)) return false;
-    return await this.#strike((server, { id }) => this.#lose(server, id));
+    return await this.#injectFault((server, { id }) => this.#lose(server, id));
   }
 
   /** Like `loseServer`, but the server returns with an empty disk. */
   loseDisk(): Promise<boolean> {
-    return this.#strike((server, member) => this.#wipe(server, member));
+    return this.#injectFault((server, member) => this.#wipe(server, member));
   }
 
   /** Applies a fault to a random voter, if the others are a quorum. */
-  async #strike(
+  async #injectFault(
     fault: (server: Server, member: MemberStatus) => void | Promise<void>,
   ): Promise<boolean> {
     const voters = this.survivors.filter(hasVote);

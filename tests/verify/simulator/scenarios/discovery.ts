@@ -120,12 +120,12 @@ export class DiscoveryScenario implements Scenario {
       const { address, host } = server;
       const member = host?.member(GROUP);
       const reason = host?.status().waiting[0]?.reason;
-      const excuse = this.#isStuck ? "needs a quorum" : "was removed";
+      const expectedReason = this.#isStuck ? "needs a quorum" : "was removed";
       const { id = 0, ready } = member?.status() ?? {};
       const isLost = member !== undefined && !this.#isStuck &&
         isJoining(member.status());
       const isPlaced = this.#isStuck || barred.has(address)
-        ? reason === undefined || reason.includes(excuse)
+        ? reason === undefined || reason.includes(expectedReason)
         : ready && conf?.votersOutgoing.length === 0 &&
           conf.addresses.some((it) => it.id === id) &&
           !conf.staging.includes(id);

@@ -20,7 +20,7 @@ import {
 import { TableMachine } from "../../../../src/machines/define/machine.ts";
 import { FIELDS, META } from "../../../../src/machines/define/store/store.ts";
 import type { Write } from "../../../../src/machines/define/store/writes.ts";
-import { isUnfit } from "../../../../src/rsm/versions.ts";
+import { isIncompatible } from "../../../../src/rsm/versions.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
   splitReply,
@@ -103,7 +103,7 @@ export class EffectAudit implements HandlerAudit {
   checkedRelease(): void {
     const { exposesFault } = this.#parts;
     const { machine, parts: { executions }, versions } = this.#handlers;
-    if (exposesFault === undefined || isUnfit(versions)) return;
+    if (exposesFault === undefined || isIncompatible(versions)) return;
     if (!(machine instanceof TableMachine)) return;
     executions.isFaultExposed ||= machine.inspect(exposesFault) === true;
   }

@@ -38,7 +38,7 @@ interface RegisterEffect extends RegisterCommand {
   readonly version?: number;
 }
 
-/** The leader declines one in this many writes, and fails on as many. */
+/** The leader refuses one in this many writes, and fails on as many. */
 const REFUSED_EVERY = 41;
 
 interface RegisterFork extends MachineFork {
@@ -91,7 +91,7 @@ class ForkingRegisters extends RegisterMachine {
       execute: (request, { index }) => {
         // A retry has another index, so it usually succeeds.
         const fate = (request.id + index) % REFUSED_EVERY;
-        if (fate === 0) throw new RaftError("unsupported", "Declined");
+        if (fate === 0) throw new RaftError("unsupported", "Refused");
         const before = written.get(request.key) ?? this.query(request);
         written.set(request.key, nextList(request, before));
         if (fate === 1) throw new Error("Failed halfway");

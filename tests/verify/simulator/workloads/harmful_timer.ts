@@ -20,7 +20,7 @@ import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 
 /** A step of the wall clocks that makes the pending timers due. */
 const TIMER_STEP_MS = 20_000;
-/** Runs of a harmful timer after which it must be set aside. */
+/** Runs of a harmful timer after which it must be quarantined. */
 const HARMFUL_RUNS = 4;
 /** Long enough for an election. */
 const OUTAGE_TIMEOUTS = 3;
@@ -28,7 +28,7 @@ const OUTAGE_TIMEOUTS = 3;
 /** Called after a leader has run the command of a timer. */
 export type OnTimer = (id: unknown, leader: MemberId) => void;
 
-/** The timer must commit or be set aside, and all other due timers must run. */
+/** The timer must commit or be quarantined, and all other due timers must run. */
 export async function outlastHarmfulTimer(
   world: Simulation,
   random: SimRandom,
@@ -54,8 +54,8 @@ export async function outlastHarmfulTimer(
   onTimers.delete(group);
   const machine = handlers()?.own;
   const problems = (machine && internalsOf(machine).problems?.()) ?? [];
-  if (problems.some(({ code }) => code === "timerSetAside")) {
-    world.marks.hit("timerSetAside");
+  if (problems.some(({ code }) => code === "timerQuarantined")) {
+    world.marks.hit("timerQuarantined");
   }
   await serve(world, "after a harmful timer");
 }

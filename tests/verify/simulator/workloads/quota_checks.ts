@@ -39,7 +39,7 @@ export function checkQuota(
   }
   const { writes, events } = parseEffect(effect);
   if (bytes >= quota && writes.length > 0) marks.hit("fullStoreWritten");
-  const refused = outcomes.filter(({ declined }) => declined === "storeFull");
+  const refused = outcomes.filter((outcome) => outcome.refused === "storeFull");
   if (refused.length === 0) return;
   marks.hit("storeFull");
   if (refused.length < outcomes.length) return marks.hit("batchPartlyRefused");

@@ -91,9 +91,9 @@ export class RemoteChecks {
 export class RemoteCommand {
   /** Its `caller` is the expected identity, or `undefined` if it is denied. */
   readonly tagged: NamedCall;
-  /** The receipt under which it was last sent. */
+  /** The session under which it was last sent. */
   nonce: string | undefined;
-  /** True if the leader has cut it from the batch of that receipt. */
+  /** True if the leader has cut it from the batch of that session. */
   wasCut = false;
   readonly #tracked: TrackedCommand;
   readonly #earlier: RemoteCommand | undefined;
@@ -109,7 +109,7 @@ export class RemoteCommand {
 
   get hasMetBug(): boolean {
     const outcome = this.#decision?.outcome;
-    return outcome?.declined === undefined && outcome?.error?.isBug === true;
+    return outcome?.refused === undefined && outcome?.error?.isBug === true;
   }
 
   /** True if it has the result of an earlier call with its key. */
@@ -148,7 +148,7 @@ export class RemoteCommand {
     const outcome = this.#decision?.outcome;
     const hasResult = outcome === undefined
       ? this.#firstResult !== undefined
-      : outcome.declined === undefined;
+      : outcome.refused === undefined;
     if (!hasResult) return;
     this.#fail(`failed with ${code} and notAppended, but its key has a result`);
   }
@@ -159,7 +159,7 @@ export class RemoteCommand {
     if (earlier === undefined) return undefined;
     const decision = earlier.#decision;
     const isStored = decision !== undefined && !earlier.hasMetBug &&
-      decision.outcome.declined === undefined;
+      decision.outcome.refused === undefined;
     return isStored ? decision : earlier.#firstResult;
   }
 

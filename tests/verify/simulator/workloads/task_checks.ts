@@ -29,7 +29,7 @@ export interface Task {
   /** The term in which each attempt has begun. */
   readonly attempts: Map<number, Term>;
   /** The attempts that do not count, so that their number is used again. */
-  readonly excused: Set<number>;
+  readonly suspendedAttempts: Set<number>;
   /** The attempts whose function has returned. */
   readonly successes: Set<number>;
   /** The id of the timer that reports it. */
@@ -58,9 +58,9 @@ export class TaskChecks {
     for (const write of effect.writes) {
       if (!("key" in write)) continue;
       const { table, key, type } = write;
-      if (table === "$setAside" && type === "put") {
+      if (table === "$quarantine" && type === "put") {
         const [name] = decodeKey(key) as [string];
-        if (name in TASKS) this.#marks.hit("taskSetAside");
+        if (name in TASKS) this.#marks.hit("taskQuarantined");
       }
       if (table !== TIMERS) continue;
       const [, id] = decodeKey(key) as [number, string];
@@ -68,11 +68,11 @@ export class TaskChecks {
       else written.set(id, decodeTimer(decodeOwnCbor(write.value.slice())));
     }
     for (const [{ input, name }] of effect.calls) {
-      const isExcuse = name === SETTLE && effect.writes.length > 0 &&
+      const isSuspended = name === SETTLE && effect.writes.length > 0 &&
         effect.writes.every(({ table }) => table === "$attempts");
-      if (!isExcuse) continue;
+      if (!isSuspended) continue;
       const { attempt, id } = input as Settlement;
-      this.#pending.get(id)?.excused.add(attempt);
+      this.#pending.get(id)?.suspendedAttempts.add(attempt);
     }
     for (const [id, timer] of written) {
       if (!this.#pending.has(id)) this.#added(id, timer);
@@ -103,7 +103,7 @@ export class TaskChecks {
       // A deposed leader may be late with an attempt that it has committed.
       const isLate = core?.role !== "leader" || term < otherTerm;
       if (other < attempt || other > attempt && isLate) continue;
-      if (other === attempt && task.excused.has(attempt)) {
+      if (other === attempt && task.suspendedAttempts.has(attempt)) {
         this.#marks.hit("taskHandedBack");
       } else refute(task, `runs as attempt ${attempt} after attempt ${other}`);
     }
@@ -123,7 +123,7 @@ export class TaskChecks {
       order: input as number,
       id,
       attempts: new Map(),
-      excused: new Set(),
+      suspendedAttempts: new Set(),
       successes: new Set(),
     };
     if (this.#tasks.has(`${name} ${input}`)) refute(task, "has come back");

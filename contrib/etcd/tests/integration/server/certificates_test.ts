@@ -14,7 +14,7 @@ import {
   TRUSTED,
 } from "../../../../../tests/support/transports/certificate_checks.ts";
 import { OWN } from "../../../../../tests/support/transports/identities.ts";
-import { PATIENT } from "../../../../../tests/support/ports.ts";
+import { LONG_TIMEOUT } from "../../../../../tests/support/ports.ts";
 import { listen } from "../../../http/listen.ts";
 import { webSocketTransport } from "../../../server/websocket.ts";
 import { onOneMember } from "../../support/etcd/cluster.ts";
@@ -25,7 +25,7 @@ describe("The server's WebSocket transport", () => {
   afterEach(closeAll);
 
   const create = (ca = () => OWN.ca) =>
-    webSocketTransport({ ...PATIENT, insecure: true }, ca);
+    webSocketTransport({ ...LONG_TIMEOUT, insecure: true }, ca);
 
   it("sends data only to a good certificate", async () => {
     const client = member(

@@ -477,7 +477,7 @@ describe("A unique index", () => {
     });
   });
 
-  it("judges the final rows, whatever the handler has read or looked up before", () => {
+  it("validates the final rows, whatever the handler has read or looked up before", () => {
     const leader = new Leader(release());
     const draw = drawFrom(90);
     let stored = new Map<number, string | null>();

@@ -9,7 +9,7 @@ import { type Command, TestProcess } from "../../process.ts";
 
 const IDS = [1, 2, 3];
 /** Elections on a busy host would fail the requests that are not retried. */
-const PATIENT = ["--election-timeout=2s", "--timeout=30s"];
+const LONG_TIMEOUT = ["--election-timeout=2s", "--timeout=30s"];
 
 export class Launcher extends TestProcess {
   readonly #port: number;
@@ -26,7 +26,7 @@ export class Launcher extends TestProcess {
       `--http=127.0.0.1:${port}`,
       `--raft=127.0.0.1:${port + 3}`,
       `--data=${temporaryDirectory()}`,
-      ...PATIENT,
+      ...LONG_TIMEOUT,
       ...flags,
     ], port);
   }

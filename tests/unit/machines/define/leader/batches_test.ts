@@ -230,11 +230,11 @@ describe("the calls of one turn during a failover", () => {
       await world.until("no leader", () => follower.status().leader === null);
       const { add } = follower.commands;
       const hasty = settle(add({ value: 1 }, { timeoutMs: 200 }));
-      const patient = add({ value: 2 }, { timeoutMs: 60_000 });
+      const longCall = add({ value: 2 }, { timeoutMs: 60_000 });
       assertEquals(await world.value(hasty), ["noLeader notAppended"]);
       assert(follower.pendingCount > 0);
       for (const id of others) await trio.restart(id, newJournal);
-      await world.value(patient);
+      await world.value(longCall);
       assertEquals(await world.value(follower.queries.values()), [2]);
     }));
 });

@@ -58,9 +58,9 @@ function jobs(onStep: (label: string, step: number) => void) {
   });
 }
 
-function listSetAside({ machine }: Leader): string[] {
+function listQuarantined({ machine }: Leader): string[] {
   return hooksOf(machine).problems().filter(({ code }) =>
-    code === "timerSetAside"
+    code === "timerQuarantined"
   )
     .map(({ message }) => message);
 }
@@ -91,7 +91,7 @@ class Group {
 }
 
 describe("a timer that takes its leader down", () => {
-  it("is set aside without its neighbours, and retried ever more rarely until it is fixed", () =>
+  it("is quarantined without its neighbours, and retried ever more rarely until it is fixed", () =>
     withWallClock((clock) => {
       const group = new Group();
       const { leader } = group;
@@ -102,11 +102,11 @@ describe("a timer that takes its leader down", () => {
         return group.drain().crashes;
       });
       assertEquals(crashes.join(""), "10100010000000");
-      assertEachMentions(listSetAside(leader), ["work", "crashed"]);
+      assertEachMentions(listQuarantined(leader), ["work", "crashed"]);
       group.isFixed = true;
       clock.now += HOUR_MS;
       group.drain();
-      assertEquals([leader.events, listSetAside(leader)], [
+      assertEquals([leader.events, listQuarantined(leader)], [
         ["a", "b", "bad"],
         [],
       ]);
@@ -148,7 +148,7 @@ describe("a timer that takes its leader down", () => {
       clock.now -= 9_000 * HOUR_MS;
       leader.call("start", ["b"]);
       assertEquals(group.drain().crashes, 0);
-      assertEquals(listSetAside(leader).length, 1);
+      assertEquals(listQuarantined(leader).length, 1);
       group.isFixed = true;
       clock.now += HOUR_MS;
       group.drain();
@@ -174,7 +174,7 @@ describe("a timer that takes its leader down", () => {
       const group = new Group();
       group.leader.call("start", new Array(100).fill("bad"));
       assertEquals(group.drain().crashes, 8);
-      assertEachMentions(listSetAside(group.leader), ["100 in all"]);
+      assertEachMentions(listQuarantined(group.leader), ["100 in all"]);
       group.isFixed = true;
       clock.now += HOUR_MS;
       group.drain();
@@ -236,7 +236,7 @@ describe("the backstop on the wall clock", () => {
       assertEquals(leader.events, ["a"]);
     }));
 
-  it("sets slow timers aside without pausing the others of their command", () =>
+  it("quarantines slow timers without pausing the others of their command", () =>
     withWallClock((clock) => {
       const leader = new Leader(jobs((label) => {
         if (label === "slow") clock.now += 15;
@@ -245,7 +245,11 @@ describe("the backstop on the wall clock", () => {
       leader.call("start", ["slow", "slow", "slow", "slow", "a"]);
       leader.runAllDue();
       assertEquals(leader.events, ["a"]);
-      assertEachMentions(listSetAside(leader), ["work", "4 in all", "700 ms"]);
+      assertEachMentions(listQuarantined(leader), [
+        "work",
+        "4 in all",
+        "700 ms",
+      ]);
     }));
 });
 

@@ -219,7 +219,7 @@ describe("A task", () => {
     }
   });
 
-  it("is set aside after three crashes, and the others complete", () =>
+  it("is quarantined after three crashes, and the others complete", () =>
     withWorker(
       (name, { attempt }) => name === "bad" || attempt < 3 ? hang() : name,
       async (worker) => {
@@ -234,7 +234,7 @@ describe("A task", () => {
         assertEquals(worker.events, ["a"]);
         assertMentions(
           worker.problems.join(),
-          "timerSetAside",
+          "timerQuarantined",
           "the task send",
         );
         await worker.advance(60_000);
@@ -294,7 +294,7 @@ describe("A task", () => {
     }
   });
 
-  it("is set aside until its result can be stored", async () => {
+  it("is quarantined until its result can be stored", async () => {
     for (
       let result of [
         new URL("https://a"),
@@ -308,11 +308,14 @@ describe("A task", () => {
         await worker.advance();
         await worker.advance(59_999);
         assertEquals(worker.calls, ["a1"]);
-        assertMentions(worker.problems.join(), "timerSetAside", "result");
+        assertMentions(worker.problems.join(), "timerQuarantined", "result");
         result = "less";
         await worker.advance(60_000);
         assertEquals(worker.events, ["less"]);
-        assertEquals(worker.problems.join().includes("timerSetAside"), false);
+        assertEquals(
+          worker.problems.join().includes("timerQuarantined"),
+          false,
+        );
       });
     }
   });
@@ -327,7 +330,7 @@ describe("A task", () => {
       },
     ));
 
-  it("does not pause its name because one crash has set many aside", () =>
+  it("does not pause its name because one crash has quarantined many", () =>
     withWorker((name) => name === "ok" ? name : hang(), async (worker) => {
       const release = withTasks({
         send: { input: z.string(), report: "sent" },
@@ -337,7 +340,7 @@ describe("A task", () => {
         await worker.crash(release);
         for (let second = 0; second < 5; second++) await worker.advance(1_000);
       }
-      assertMentions(worker.problems.join(), "timerSetAside", "4 in all");
+      assertMentions(worker.problems.join(), "timerQuarantined", "4 in all");
       await worker.crash();
       worker.start("ok");
       await worker.advance();

@@ -109,7 +109,7 @@ describe("a release with the same version", () => {
     assertEquals(leader.ask("fields"), { a: undefined, b: 2 });
   });
 
-  it("stores its defaults even if its first call is declined", async () => {
+  it("stores its defaults even if its first call is refused", async () => {
     const leader = new Leader(release({ fields: { a: 1 } }));
     assertCode(assertThrows(() => leader.call("other")), "unknownCommand");
     leader.call("assign", {});

@@ -88,7 +88,7 @@ describe("the limit of a call", () => {
     }
   });
 
-  it("sets a timer aside without pausing the others of its command", () =>
+  it("quarantines a timer without pausing the others of its command", () =>
     withWallClock(() => {
       const done: number[] = [];
       const leader = start((count, read) => {
@@ -100,7 +100,7 @@ describe("the limit of a call", () => {
       assertEquals(done, [1]);
       assertMentions(
         leader.problems.join(),
-        "timerSetAside",
+        "timerQuarantined",
         "4 in all",
         "callOverLimit",
       );

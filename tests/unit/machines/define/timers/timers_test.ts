@@ -233,7 +233,7 @@ describe("a timer whose command fails", () => {
       await leader.restart(
         defineMachine({ state: {}, commands: {} }),
       );
-      // The release stamps the state, and tries the timer.
+      // The release records itself, and tries the timer.
       assertEquals(leader.runDue(), 2);
       await leader.restart(alarms());
       leader.runDue();

@@ -16,10 +16,13 @@ const MAX_SPARE_BYTES = 1_024;
 const spares = new Array<Uint8Array | undefined>(MAX_SPARE_BYTES + 1);
 
 /** Calls `use` with a deep copy, whose byte arrays are recycled afterwards. */
-export function lendCopy(value: unknown, use: (copy: unknown) => void): void {
-  const lent: Uint8Array[] = [];
-  use(deepCopy(value, (bytes) => lendBytes(bytes, lent)));
-  for (const bytes of lent) spares[bytes.length] = bytes;
+export function withBorrowedCopy(
+  value: unknown,
+  use: (copy: unknown) => void,
+): void {
+  const borrowed: Uint8Array[] = [];
+  use(deepCopy(value, (bytes) => borrowBytes(bytes, borrowed)));
+  for (const bytes of borrowed) spares[bytes.length] = bytes;
 }
 
 /** Copies plain data, with `mapBytes` for its byte arrays. Shares other objects. */
@@ -43,12 +46,12 @@ export function deepCopy(
   return hasPrototype ? record : Object.setPrototypeOf(record, null);
 }
 
-function lendBytes(bytes: Uint8Array, lent: Uint8Array[]): Uint8Array {
+function borrowBytes(bytes: Uint8Array, borrowed: Uint8Array[]): Uint8Array {
   const { length } = bytes;
   if (length === 0 || length > MAX_SPARE_BYTES) return new Uint8Array(bytes);
   const copy = spares[length] ?? new Uint8Array(length);
   spares[length] = undefined;
   copy.set(bytes);
-  lent.push(copy);
+  borrowed.push(copy);
   return copy;
 }

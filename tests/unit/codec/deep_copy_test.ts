@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { lendCopy } from "../../../src/codec/lent_copy.ts";
+import { withBorrowedCopy } from "../../../src/codec/deep_copy.ts";
 
 function sample(byte: number) {
   const bytes = (length: number) => new Uint8Array(length).fill(byte++);
@@ -12,10 +12,10 @@ function sample(byte: number) {
 }
 type Sample = ReturnType<typeof sample>;
 
-describe("lendCopy()", () => {
+describe("withBorrowedCopy()", () => {
   it("protects every part of the original from changes", () => {
     const original = sample(1);
-    lendCopy(original, (copy) => {
+    withBorrowedCopy(original, (copy) => {
       assertEquals(copy, original);
       const { list, map } = copy as Sample;
       for (const bytes of list.reverse()) bytes.fill(0);
@@ -29,8 +29,11 @@ describe("lendCopy()", () => {
 
   it("gives each byte array its own buffer, even in a nested call", () => {
     for (const byte of [1, 11]) {
-      lendCopy(sample(byte), (outer) => {
-        lendCopy(sample(21), (inner) => assertEquals(inner, sample(21)));
+      withBorrowedCopy(sample(byte), (outer) => {
+        withBorrowedCopy(
+          sample(21),
+          (inner) => assertEquals(inner, sample(21)),
+        );
         assertEquals(
           (outer as Sample).list.map(({ buffer }) => new Uint8Array(buffer)),
           sample(byte).list,

@@ -1,7 +1,7 @@
 /**
  * The records in `META` about releases: which one writes the state, which
  * migrations have run, and which releases an operator has accepted. Every leader
- * updates the stamp with its first effect, so a release that finds itself there has
+ * updates the release record with its first effect, so a release that finds itself there has
  * nothing to check.
  *
  * @module
@@ -15,9 +15,9 @@ import { FIELDS, META, type Tables } from "../store/store.ts";
 import { put, type Write } from "../store/writes.ts";
 import type { Release } from "./release.ts";
 
-const STAMP_KEY = encodeKey("release");
+const RELEASE_KEY = encodeKey("release");
 
-interface Stamp {
+interface ReleaseRecord {
   /** The fingerprints of the release and its predecessor. */
   readonly current: string;
   readonly previous: string;
@@ -33,8 +33,8 @@ interface Stamp {
 export class AbandonedDataError extends TypeError {}
 
 /** Returns true if the last effect came from this release. */
-export function isStamped(store: Tables, release: Release): boolean {
-  return readStamp(store).current === release.fingerprint();
+export function isCurrent(store: Tables, release: Release): boolean {
+  return readReleaseRecord(store).current === release.fingerprint();
 }
 
 /**
@@ -44,18 +44,18 @@ export function isStamped(store: Tables, release: Release): boolean {
  * in the middle of a rollout, and rule out the rollback.
  */
 export function isExempt(store: Tables, release: Release): boolean {
-  const { current, previous, wasExempt } = readStamp(store);
+  const { current, previous, wasExempt } = readReleaseRecord(store);
   const own = release.fingerprint();
   if (own === current) return wasExempt;
   return own === previous || isAccepted(store, release);
 }
 
-/** Returns the indexes that the stamped release has on a table, without names. */
-export function readStampedIndexes(
+/** Returns the indexes that the current release has on a table, without names. */
+export function readCurrentIndexes(
   store: Tables,
   table: string,
 ): Pick<Index, "on">[] {
-  return readStamp(store).indexes.filter(([name]) => name === table)
+  return readReleaseRecord(store).indexes.filter(([name]) => name === table)
     .map(([, on]) => ({ on }));
 }
 
@@ -64,16 +64,16 @@ export function accept(store: Tables, id: string): Write {
   return put(META, acceptanceKey(id), store.versions.stored, encodeCbor(null));
 }
 
-export function writeStamp(
+export function writeReleaseRecord(
   store: Tables,
   release: Release,
   transaction: Transaction,
 ): void {
-  const { current, previous } = readStamp(store);
+  const { current, previous } = readReleaseRecord(store);
   const own = release.fingerprint();
   if (own === current) return;
   const meta = transaction.rows(META);
-  const stamp = encodeStamp({
+  const releaseRecord = encodeReleaseRecord({
     current: own,
     // A release that was rolled back must check what is written from now on.
     previous: own === previous ? "" : current,
@@ -83,7 +83,7 @@ export function writeStamp(
       (release.indexes.get(table) ?? []).map(({ on }) => [table, on] as const)
     ),
   });
-  meta.set(STAMP_KEY, stamp);
+  meta.set(RELEASE_KEY, releaseRecord);
   for (const [version, { changes }] of release.steps) {
     const key = migrationKey(version);
     if (!meta.has(key)) meta.set(key, changes);
@@ -123,9 +123,9 @@ export function assertNoneAbandoned(
   migrated: Tables,
   release: Release,
 ): void {
-  if (isStamped(original, release) || isAccepted(original, release)) return;
+  if (isCurrent(original, release) || isAccepted(original, release)) return;
   const declared = declaredNames(release);
-  const { previous, names } = readStamp(original);
+  const { previous, names } = readReleaseRecord(original);
   // The new name of a renamed table cannot be that of another one too.
   const renamed = [...release.steps]
     .filter(([version]) => version > original.versions.stored)
@@ -160,14 +160,16 @@ function migrationKey(version: number): string {
   return encodeKey(["migration", version]);
 }
 
-function encodeStamp({ current, previous, names, wasExempt, indexes }: Stamp) {
+function encodeReleaseRecord(
+  { current, previous, names, wasExempt, indexes }: ReleaseRecord,
+) {
   return [current, previous, names, wasExempt, indexes] as const;
 }
 
-function readStamp(store: Tables): Stamp {
-  const record = store.get(META, STAMP_KEY);
+function readReleaseRecord(store: Tables): ReleaseRecord {
+  const record = store.get(META, RELEASE_KEY);
   const [current, previous, names, wasExempt, indexes] = record
-    ? decodeCbor(record.value) as ReturnType<typeof encodeStamp>
+    ? decodeCbor(record.value) as ReturnType<typeof encodeReleaseRecord>
     : ["", "", [], false, []];
   return { current, previous, names, wasExempt, indexes };
 }
