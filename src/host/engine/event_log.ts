@@ -117,7 +117,8 @@ export class HostEventLog {
       if (known !== undefined) this.#clock.clearTimer(known.timer);
       return this.#info("peer", `${address} is connected`);
     }
-    const reason = `${address} is ${state.type}: ${state.reason}`;
+    const status = state.type === "unreachable" ? state.type : "refused";
+    const reason = `${address} is ${status}: ${state.reason}`;
     const outage: Outage = known ?? {
       reason,
       timer: this.#clock.setTimer(() => {
@@ -127,7 +128,7 @@ export class HostEventLog {
     };
     outage.reason = reason;
     this.#outages.set(address, outage);
-    // Rejections, such as for a wrong secret, are not transient.
+    // Refusals, such as for a wrong secret, are not transient.
     if (state.type === "handshakeRefused") this.#warn("peer", reason);
     else this.#info("peer", reason);
   }
