@@ -2,7 +2,7 @@
  * Detects links that keep reconnecting without progress. Heartbeats still pass
  * between the breaks, so nothing else shows that such a link is useless.
  *
- * Each end judges by what it knows for certain: a leader by the entries that a
+ * Each end relies on what it knows for certain: a leader by the entries that a
  * member has stored, and a receiver by the frames that arrive whole.
  *
  * @module

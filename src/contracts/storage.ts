@@ -71,7 +71,7 @@ export interface OpenedStorage {
 export interface StorageRepair {
   /**
    * - `"tornTail"`: an incomplete last write was cut off.
-   * - `"damagedSnapshot"`: a snapshot was moved aside. An older snapshot and
+   * - `"damagedSnapshot"`: a snapshot was quarantined. An older snapshot and
    *   the log contain all its data.
    * - `"damagedIndex"`: an index file was damaged. The storage replaces it. The
    *   file contains no data of its own and only makes opening faster.

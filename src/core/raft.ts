@@ -131,7 +131,7 @@ export class Raft {
   /** Tracks whether the leader's process is suspected to have exited. */
   readonly failureDetector: FailureDetector = new FailureDetector();
   readonly disk: DiskWatch;
-  /** Whether the host was stalled, and so unfit to lead, at the last tick. */
+  /** Whether the host was stalled, and so unable to lead, at the last tick. */
   isHostStalled = false;
   /** Whether this leader has tried a transfer since it became stalled. */
   hasHandedOver = false;

@@ -130,7 +130,7 @@ export function notifyRemoved(raft: Raft): void {
  * - A membership change is not committed yet. The other members would later
  *   treat the entry as a proof of this change.
  * - A leadership transfer is in progress. The target may already be campaigning
- *   without this entry, and voters that have it would reject the target.
+ *   without this entry, and voters that have it would refuse the target.
  */
 function appendProof(raft: Raft): void {
   assertInvariant(

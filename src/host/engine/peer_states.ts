@@ -20,7 +20,7 @@ export type PeerChange = "unchanged" | "late" | "changed" | "returned";
 export class PeerStates {
   readonly #states = new Map<string, PeerState>();
   readonly byAddress: ReadonlyMap<string, PeerState> = this.#states;
-  /** Time at which each host was last reported as rejected. */
+  /** Time at which a refused handshake was last reported, by host. */
   readonly #reportedAt = new Map<string, number>();
   readonly #onForgotten: (address: string) => void;
 
@@ -39,7 +39,7 @@ export class PeerStates {
     if (state.type === "handshakeRefused") {
       const reportedAt = this.#reportedAt.get(address) ?? -Infinity;
       const isPaused = now - reportedAt < REPORT_PAUSE_MS;
-      // Rate-limit rejections, since the peer could vary the reason each time.
+      // Rate-limit these, since the peer could vary the reason each time.
       if (before?.type === "handshakeRefused" && isPaused) return "unchanged";
       this.#reportedAt.set(address, now);
     }

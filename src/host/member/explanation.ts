@@ -89,7 +89,7 @@ function explainProgress(
   );
   const { isMachineStalled, problems } = observations;
   const reasons: string[] = [];
-  // A follower hears only from the leader, so it cannot judge the others.
+  // A follower hears only from the leader, so it cannot assess the others.
   const knowsOthers = leads || leader === null;
   const hasQuorum = !knowsOthers ||
     hasMajority(conf.voters, silent) &&

@@ -12,8 +12,8 @@ export interface FreshnessOptions {
   /** Current reading of the clock. */
   readonly now: number;
   /**
-   * The first timestamp of this run. A timestamp is a time that this member puts on its
-   * heartbeat responses. The timestamps of different runs are far apart (H96).
+   * The first timestamp of this run. The timestamps on the heartbeat responses
+   * of different runs are far apart (H96).
    */
   readonly firstTimestamp: number;
 }
@@ -99,7 +99,7 @@ export class Freshness {
     }
     const respondedAt = this.#startedAt + message.echoedTimestamp -
       this.#firstTimestamp;
-    // If the timestamp is from an earlier run, `respondedAt` is in the future or long
+    // For a timestamp of an earlier run, `respondedAt` is in the future or long
     // before the start of this run. `#prove` ignores times before the start.
     if (respondedAt <= now) this.#prove(respondedAt, committed, appliedIndex);
   }

@@ -16,7 +16,7 @@ import type { Sender } from "../engine/connections.ts";
 import { isVoteRequest } from "../context/conflicts.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/** Checks the messages to one member, and rejects their senders if necessary. */
+/** Checks the messages to one member, and refuses their senders if necessary. */
 export class MessageGate {
   readonly #context: MemberContext;
   readonly #replacedAt = new Map<MemberId, number>();
@@ -126,7 +126,7 @@ export class MessageGate {
   }
 
   /**
-   * Tells a member on another host that this group rejects it. Usually that
+   * Tells a member on another host that this group refuses it. Usually that
    * member returned with another disk or with an old copy of its disk.
    */
   #refuse(

@@ -50,7 +50,7 @@ export class DiskLoss {
    * entries.
    */
   heldThrough: LogIndex = 0;
-  /** Whether the group rejected the member, which then stopped permanently. */
+  /** Whether the group refused the member, which then stopped permanently. */
   isRefused = false;
   #kind: LossKind = "emptied";
   /** The index up to which the member must recover its log; 0 once it has. */
@@ -71,7 +71,7 @@ export class DiskLoss {
    *   missing entries. Until then, a candidate may count the member's vote only
    *   if the candidate holds all committed entries of the lost disk.
    * - `emptied`: the member has an empty disk. The group knows the id of the
-   *   lost disk, so it rejects the member.
+   *   lost disk, so it refuses the member.
    *
    * @param committed Last index that the group has committed.
    */
@@ -87,7 +87,7 @@ export class DiskLoss {
 
   /**
    * The last index that the member may have acknowledged and lost, or 0. It
-   * never resets if the disk was wiped, because the group rejects the member.
+   * never resets if the disk was wiped, because the group refuses the member.
    */
   get missingThrough(): LogIndex {
     const isWhole = this.#kind === "older" &&
@@ -99,12 +99,12 @@ export class DiskLoss {
     return this.#missingThrough;
   }
 
-  /** Whether the member was rejected or has yet to recover its log. */
+  /** Whether the member was refused or has yet to recover its log. */
   get isOpen(): boolean {
     return this.isRefused || this.missingThrough > 0;
   }
 
-  /** Whether the member runs on an empty disk and has not been rejected yet. */
+  /** Whether the member runs on an empty disk and has not been refused yet. */
   get isEmptied(): boolean {
     return !this.isRefused && this.#kind === "emptied" &&
       this.#missingThrough > 0;

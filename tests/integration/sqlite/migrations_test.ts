@@ -155,7 +155,7 @@ describe("importFrom", () => {
 });
 
 describe("A call with foreign keys off", () => {
-  it("does not let an old orphan excuse a new one", async () => {
+  it("does not let an old orphan hide a new one", async () => {
     const importFrom = fileWith(`foreign_keys = OFF;
       CREATE TABLE p (a, b, PRIMARY KEY (b, a)); INSERT INTO p VALUES (1, 2);
       CREATE TABLE c (b PRIMARY KEY, a, FOREIGN KEY (b, a) REFERENCES P) WITHOUT ROWID;

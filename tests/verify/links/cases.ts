@@ -1,5 +1,5 @@
 /**
- * What `verify links` does to a cluster. `Cluster.check` judges the terms, bytes
+ * What `verify links` does to a cluster. `Cluster.check` verifies the terms, bytes
  * and values, so a case asserts only what is special to it.
  *
  * @module

@@ -190,7 +190,7 @@ await check(
 );
 await check("faults explain all failed calls", () => load.violations);
 for (const { isLevel, text } of compareQuarters(samples)) {
-  if (minutes < FULL_MINUTES) print(`too short to judge: ${text}`);
+  if (minutes < FULL_MINUTES) print(`too short to evaluate: ${text}`);
   else await check(text, () => isLevel ? [] : ["it does not level off"]);
 }
 

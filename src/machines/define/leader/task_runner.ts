@@ -7,7 +7,7 @@
  * crashing its process is quarantined like a timer. Both requests are due commands,
  * which the host retries, and never forwards to another leader.
  *
- * A leader that leaves on purpose first *hands back* its attempts: it commits an
+ * A leader that leaves on purpose first *hands back* its attempts: it commits a
  * suspension for each, so that they do not count.
  *
  * @module
@@ -36,7 +36,7 @@ const MAX_SETTLEMENTS = 32;
 /** From this many unfinished attempts on, a task is suspected of causing them. */
 const SUSPECT_ATTEMPTS = 2;
 /**
- * Suspects start this far apart, so that only the culprit collects attempts. Once
+ * Suspects start this far apart, so that a crash counts against only one. Once
  * quarantined, one runs to its end before the next, in case the crash comes late.
  */
 const STAGGER_MS = 1_000;

@@ -4,7 +4,7 @@
  * A timer that blocks or crashes its leader leaves no trace in the log, and would
  * do the same to every successor. So a leader suspects the timers that were due
  * when it was elected, and commits an attempt before it runs one. A timer with an
- * unfinished attempt then runs alone, so that only the culprit collects enough
+ * unfinished attempt then runs alone, so that only a faulty one collects enough
  * attempts to be quarantined.
  *
  * @module

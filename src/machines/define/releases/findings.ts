@@ -54,7 +54,7 @@ export class Findings {
     if (tree.size < size) this.#summaries.delete(table);
   }
 
-  /** Validates the examples again, because all reasons would take too much memory. */
+  /** Validates the examples again, to avoid keeping every reason in memory. */
   summarize(table: string, validate: RowValidator): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;

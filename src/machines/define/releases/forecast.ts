@@ -13,7 +13,7 @@ import type { Release } from "./release.ts";
 import { readCurrentIndexes } from "./release_record.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
 
-/** Leaves out the release record, by which almost every release would grow the state. */
+/** Leaves out the release record, or almost every release would grow the state. */
 export function measureData(store: Store): number {
   return store.bytes + store.indexBytes - store.bytesOf(META);
 }

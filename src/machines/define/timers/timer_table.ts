@@ -19,9 +19,9 @@ export const QUEUES: Index = { name: "", id: "$queues", on: ["queue"] };
 export const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
 const ATTEMPTS = "$attempts";
-/** Maps `[name, dueAt, id]` of a timer that is quarantined to its quarantine count. */
+/** Maps `[name, dueAt, id]` of a quarantined timer to its quarantine count. */
 export const QUARANTINE = "$quarantine";
-/** Maps the name of a command with quarantined timers to its {@linkcode Breaker}. */
+/** Maps a command with quarantined timers to its {@linkcode Breaker}. */
 export const BREAKERS = "$breakers";
 /** Has one row, the {@linkcode Clock}. */
 const CLOCK = "$timerClock";
@@ -74,7 +74,7 @@ export interface Timer extends Omit<TimerRow, "waitMs"> {
 
 /** Why an unfinished attempt at a task does not count as a crash. */
 export const SUSPENSIONS = ["handedBack", "storeFull"] as const;
-/** How many leaders have begun to run a timer, and the last one's term and suspension. */
+/** How many leaders have begun to run a timer, and the state of the last attempt. */
 export interface Attempts {
   readonly count: number;
   readonly term: Term;

@@ -6,10 +6,10 @@
  * | ------------------------------- | ---------------------------------------- |
  * | does not fit this release       | *deferred*, which counts no failure      |
  * | throws                          | *postponed* with a short backoff         |
- * | is too large or too slow        | *quarantined* with a long one              |
- * | blocks or crashes leaders       | quarantined, and *blamed* as a culprit     |
+ * | is too large or too slow        | *quarantined* with a long one            |
+ * | blocks or crashes leaders       | quarantined, and counted as a crash      |
  *
- * Several culprits trip a circuit breaker, which pauses all timers with that name.
+ * Several crashes trip a circuit breaker, which pauses all timers with that name.
  *
  * @module
  */
@@ -36,7 +36,7 @@ const BRIEF_ERROR_BYTES = 64;
 const MAX_ATTEMPTS = 3;
 const HOUR_MS = 3_600_000;
 /**
- * Once this many timers have crashed a leader, each culprit pauses all timers with
+ * Once this many timers have crashed a leader, each new one pauses all timers with
  * its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const BREAKER_THRESHOLD = 3;
@@ -235,7 +235,7 @@ export class Timers {
     }
     const { pausedUntil } = this.#table.getBreaker(timer.name);
     if (now >= pausedUntil || timer.quarantines) return false;
-    // A successful retry of a culprit may end the pause early.
+    // A successful retry of a timer that crashed may end the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
     const error = "others with this name have blocked or crashed a leader";
     this.#table.move({ ...timer, error, quarantines: 0 }, now, until);
@@ -281,7 +281,7 @@ export class Timers {
     // If retries counted, a few bad timers would pause the others forever.
     if (quarantines) return;
     const old = this.#table.getBreaker(name);
-    // A crash has one culprit at most, however many tasks it has interrupted.
+    // A crash counts only once, however many tasks it has interrupted.
     if (this.#now < old.pausedUntil || crash === old.lastCrash) return;
     const crashCount = old.crashCount + 1;
     const excess = crashCount - BREAKER_THRESHOLD;

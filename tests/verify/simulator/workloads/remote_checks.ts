@@ -185,7 +185,7 @@ export function checkAnswer(
   );
 }
 
-/** No fault excuses the error of another call, or one that blames the caller wrongly. */
+/** No fault explains the error of another call, or one that blames the caller wrongly. */
 export function checkRejection(
   user: string,
   call: NamedCall,

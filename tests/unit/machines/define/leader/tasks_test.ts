@@ -268,7 +268,7 @@ describe("A task", () => {
   it("keeps counting its attempts after other tasks have paused it", () =>
     withWorker(hang, async (worker) => {
       const ids = worker.start("a", "b", "c", "d");
-      // The last one has begun when the third culprit pauses them all.
+      // The last one has begun when the third faulty task pauses them all.
       for (let crashes = 0; crashes < 12; crashes++) {
         await worker.advance();
         await worker.crash();
@@ -387,7 +387,7 @@ describe("A task", () => {
     }
   });
 
-  it("waits with a result that the store has no room for, and without blame", () =>
+  it("waits with a result that the store has no room for, and counts no crash", () =>
     withWorker(() => "x".repeat(1_900), async (worker) => {
       const setQuota = (bytes: number) =>
         hooksOf(worker.machine).limitState((it) => it * bytes, () => bytes);
