@@ -1,14 +1,20 @@
 /** Tests that the tasks cannot report a failed or skipped check as passed. */
 import { spawnSync } from "node:child_process";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
 import process from "node:process";
 import { afterEach, before, beforeEach, describe, it, mock } from "node:test";
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { chooseConfig } from "../../../tools/choose_config.ts";
 import { findBun } from "../../../tools/programs.ts";
 import { runSteps } from "../../support/runner/progress.ts";
 import { type Counts, NO_COUNTS } from "../../support/runner/report.ts";
 import type { Step } from "../../support/runner/steps.ts";
+import {
+  findTests,
+  matchesName,
+  RUNTIME_DEPENDENT,
+} from "../../support/runner/tiers.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const MIXED_RESULTS = `
@@ -87,6 +93,44 @@ for (const task of ["test", "test:bun", "test:node"]) {
     });
   });
 }
+
+describe("the lists of test files", () => {
+  it("do not stop the runner if their files are deleted", () => {
+    const cwd = temporaryDirectory();
+    for (const root of ["tests", "contrib/etcd/tests"]) {
+      mkdirSync(join(cwd, root), { recursive: true });
+    }
+    // This program loads both the tiers and the steps.
+    const program = resolve("tests/support/runner/verify.ts");
+    const args = [
+      "run",
+      "-A",
+      "-c",
+      resolve(chooseConfig()),
+      program,
+      "--list",
+    ];
+    const { status, stderr } = spawnSync(process.execPath, args, { cwd });
+    assertEquals(status, 0, `${stderr}`);
+  });
+
+  it("report a missing file that a step names as a failure", () => {
+    const script =
+      `import { runTests } from "./tests/support/runner/runtimes.ts";
+      console.log(JSON.stringify(await runTests("deno", ["missing_test.ts"])));`;
+    const { stdout } = spawnSync(process.execPath, ["eval", script]);
+    assertStringIncludes(`${stdout}`, `"failed":1`);
+  });
+
+  // A renamed test would otherwise silently stop running on Bun and Node.
+  it("name only runtime-dependent tests that exist", () => {
+    const files = findTests("deno");
+    const stale = RUNTIME_DEPENDENT.filter((name) =>
+      !files.some((file) => matchesName(file, name))
+    );
+    assertEquals(stale, []);
+  });
+});
 
 describe("deno task verify", () => {
   let folder: string;

@@ -146,9 +146,14 @@ function writeBatches(
   files: readonly string[],
   folder: string,
 ): Batch[] {
-  // The largest batches start first, so that the cores finish together.
+  // The largest batches start first, so that the cores finish together. A
+  // missing file must fail only its own batch.
   const sizeOf = (batch: readonly string[]) =>
-    batch.reduce((sum, file) => sum + statSync(file).size, 0);
+    batch.reduce(
+      (sum, file) =>
+        sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0),
+      0,
+    );
   const groups = [...Map.groupBy(files, findBatch)]
     .sort(([, a], [, b]) => sizeOf(b) - sizeOf(a));
   return groups.map(([name, files], index) => {

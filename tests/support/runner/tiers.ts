@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { readdirSync, statSync } from "node:fs";
 import { join, relative, sep } from "node:path";
 
 /** The runtimes that the tests run on. */
@@ -20,8 +20,8 @@ export const CI_SEEDS = 60;
 const ETCD_TESTS = "contrib/etcd/tests";
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
-const RUNTIME_DEPENDENT = [
-  ...findPrefixes("tests/unit", [
+export const RUNTIME_DEPENDENT: readonly string[] = [
+  ...under("tests/unit", [
     "codec",
     "machines/define/state/inspect",
     "machines/define/realms",
@@ -32,7 +32,7 @@ const RUNTIME_DEPENDENT = [
     "storage/wal/platform_limits",
     "util",
   ]),
-  ...findPrefixes("tests/integration", [
+  ...under("tests/integration", [
     "admin/fragmentation",
     "admin/listener",
     "admin/scheduled_backups",
@@ -76,8 +76,8 @@ const RUNTIME_DEPENDENT = [
     "workers/transfers",
     "workers/values",
   ]),
-  ...findPrefixes("tests/e2e", ["examples/kv/fragmentation"]),
-  ...findPrefixes(`${ETCD_TESTS}/integration`, [
+  ...under("tests/e2e", ["examples/kv/fragmentation"]),
+  ...under(`${ETCD_TESTS}/integration`, [
     "etcd/fragments",
     "http/listen",
     "http/protocols",
@@ -156,7 +156,7 @@ export function findTier(path: string): Tier {
 
 /** Returns true if CI also runs the file on Bun and Node. */
 export function dependsOnRuntime(file: string): boolean {
-  return RUNTIME_DEPENDENT.some((prefix) => file.startsWith(prefix));
+  return RUNTIME_DEPENDENT.some((name) => matchesName(file, name));
 }
 
 /** Returns the paths whose test files share a process with this one. */
@@ -172,15 +172,11 @@ export function findBatch(file: string): string {
   return joined === undefined ? folder : `tests/unit/{${joined}}`;
 }
 
-/**
- * @param names Folders, or files without `_test.ts`.
- * @throws {Error} If a name is stale, since its tests would silently stop running.
- */
-function findPrefixes(root: string, names: readonly string[]): string[] {
-  return names.map((name) => {
-    const candidates = [`${root}/${name}_test.ts`, `${root}/${name}/`];
-    const path = candidates.find(existsSync);
-    if (path !== undefined) return path;
-    throw new Error(`Cannot repeat ${root}/${name}: it does not exist`);
-  });
+/** @param name A folder, or a file without `_test.ts`. */
+export function matchesName(file: string, name: string): boolean {
+  return file === `${name}_test.ts` || file.startsWith(`${name}/`);
+}
+
+function under(root: string, names: readonly string[]): string[] {
+  return names.map((name) => `${root}/${name}`);
 }
