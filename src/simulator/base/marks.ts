@@ -3,7 +3,7 @@
  * Passing runs prove little if these events never happen (H138).
  *
  * A mark with a colon is one of a family, such as `read:timeout` for the errors
- * of reads. `tests/verify/simulator/marks.ts` lists what a campaign must hit.
+ * of reads. `tests/support/simulator/marks.ts` lists what a campaign must hit.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
 import { MAX_VALUE_BYTES } from "../../support/checked_values.ts";
-import { runFaults } from "../../verify/chaos/fault_run.ts";
+import { runFaults } from "../../support/chaos/fault_run.ts";
 
 describe("Cluster whose members are killed under load", () => {
   for (const transport of ["tcp", "http"] as const) {

@@ -7,7 +7,7 @@ import {
   type RegisterInput,
   type RegisterOperation,
   type Value,
-} from "../../verify/chaos/register_history.ts";
+} from "../../support/chaos/register_history.ts";
 
 /** An operation that has returned, with the value that it found. */
 function operation(

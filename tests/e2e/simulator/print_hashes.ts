@@ -1,6 +1,6 @@
 /** Prints the hashes of some simulated runs, one per line. */
-import { REAL_PARTS } from "../../verify/simulator/real_links.ts";
-import { runBuiltin } from "../../verify/simulator/run_builtin.ts";
+import { REAL_PARTS } from "../../support/simulator/real_links.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 // Seed 124 runs the bank with a migration.
 for (const seed of [2, 4, 5, 124]) {

@@ -6,7 +6,7 @@ import {
   type SimResult,
 } from "../../../src/simulator/mod.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
-import { runBuiltin } from "../../verify/simulator/run_builtin.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 /** A bug for the tests: the last entry of each batch is not written. */
 const BROKEN: SimHooks = {

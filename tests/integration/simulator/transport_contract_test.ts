@@ -22,9 +22,9 @@ import {
   newNetwork,
   newProcess,
   newTime,
-} from "../../verify/simulator/fixtures.ts";
-import { newBottlenecks } from "../../verify/simulator/bottleneck.ts";
-import { newRealLinks } from "../../verify/simulator/real_links.ts";
+} from "../../support/simulator/fixtures.ts";
+import { newBottlenecks } from "../../support/simulator/bottleneck.ts";
+import { newRealLinks } from "../../support/simulator/real_links.ts";
 import { sleep } from "../../support/waiting.ts";
 
 /** The id of the host at an address. */

@@ -354,11 +354,11 @@ describe("Module graph", () => {
     assertEquals(breaches(), []);
   });
 
-  it("has no imports between tiers, except of the programs in tests/verify", () => {
+  it("has no imports between tiers, or from tests/support into a tier", () => {
     const tierOf = (path: string) => /(?:^|\/)tests\/(\w+)/.exec(path)?.[1];
     const found = graph.imports.filter(({ from, to, isLocal }) =>
       isLocal && tierOf(from) !== undefined &&
-      ![undefined, tierOf(from), "support", "verify"].includes(tierOf(to))
+      ![undefined, tierOf(from), "support"].includes(tierOf(to))
     );
     assertEquals(found.map(describeImport), []);
   });

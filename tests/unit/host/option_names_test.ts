@@ -35,7 +35,7 @@ import {
   type World,
 } from "../../support/host/world.ts";
 import { MemoryKv } from "../../support/storage/kv/memory_kv.ts";
-import { adding } from "../../verify/simulator/adder.ts";
+import { adding } from "../../support/simulator/adder.ts";
 
 /**
  * A function with options. The tests call it with valid options plus the tested

@@ -11,8 +11,8 @@ import { requires } from "../../support/requires.ts";
 import { isTransport } from "../../support/e2e/examples/kv/cluster.ts";
 import { buildProgram, isForm } from "../../support/e2e/examples/kv/program.ts";
 import { RUNTIMES } from "../../support/e2e/runtimes.ts";
-import { runFaults } from "./fault_run.ts";
-import { DELAY_FAULT } from "./faults.ts";
+import { runFaults } from "../../support/chaos/fault_run.ts";
+import { DELAY_FAULT } from "../../support/chaos/faults.ts";
 import { isSandboxed, runInSandbox } from "../../support/e2e/network.ts";
 
 const USAGE = `deno task chaos [--network] [--faults WORDS,WORDS]

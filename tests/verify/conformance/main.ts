@@ -6,12 +6,12 @@
 import { resolve } from "node:path";
 import process from "node:process";
 import { entropicRandom } from "../../../src/util/random.ts";
-import { parseArguments, USAGE } from "./arguments.ts";
-import { KitError, readKit } from "./kit_files.ts";
-import { type Outcome, runKit } from "./run_kit.ts";
-import { runStatistics } from "./statistics.ts";
+import { parseArguments, USAGE } from "../../support/conformance/arguments.ts";
+import { KitError, readKit } from "../../support/conformance/kit_files.ts";
+import { type Outcome, runKit } from "../../support/conformance/run_kit.ts";
+import { runStatistics } from "../../support/conformance/statistics.ts";
 
-const OWN_FOLDER = "tests/verify/conformance/kit";
+const OWN_FOLDER = "tests/support/conformance/kit";
 
 const EXIT = { passed: 0, failed: 1, unusable: 2 } as const;
 

@@ -11,7 +11,10 @@
 import process from "node:process";
 import { parseArgs } from "node:util";
 import * as z from "zod";
-import { type CrashFailure, runCampaign } from "./campaign.ts";
+import {
+  type CrashFailure,
+  runCampaign,
+} from "../../support/crash/campaign.ts";
 
 /** Maximum number of failures to print. */
 const MAX_PRINTED_FAILURES = 10;

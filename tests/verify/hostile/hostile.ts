@@ -10,7 +10,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { withToken } from "../../../transports/websocket/token.ts";
-import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
+import {
+  CLIENT_FLAGS,
+  RegisterClients,
+} from "../../support/chaos/register_clients.ts";
 import {
   KvCluster,
   type TransportName,

@@ -1,9 +1,9 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { runCampaign } from "./campaign.ts";
-import { MUTANTS } from "./catalogue/mod.ts";
-import { chooseMutants, type Mutant } from "./mutant.ts";
-import { describeVerdict } from "./report.ts";
+import { runCampaign } from "../../support/mutants/campaign.ts";
+import { MUTANTS } from "../../support/mutants/catalogue/mod.ts";
+import { chooseMutants, type Mutant } from "../../support/mutants/mutant.ts";
+import { describeVerdict } from "../../support/mutants/report.ts";
 
 const VOTE = "raft.vote = message.from;";
 const tests = ["tests/unit/core/election_test.ts"];

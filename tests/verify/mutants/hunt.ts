@@ -7,10 +7,10 @@
  */
 import process from "node:process";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
-import { REAL_PARTS } from "../simulator/real_links.ts";
-import { simulateNamed } from "../simulator/scenarios.ts";
-import type { SimulatorCheck } from "./plan.ts";
-import { runBuiltin } from "../simulator/run_builtin.ts";
+import { REAL_PARTS } from "../../support/simulator/real_links.ts";
+import { simulateNamed } from "../../support/simulator/scenarios.ts";
+import type { SimulatorCheck } from "../../support/mutants/plan.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 const { from, through, stride, runs }: SimulatorCheck = JSON.parse(
   process.argv[2] ?? "",

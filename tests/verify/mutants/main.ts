@@ -6,11 +6,19 @@
  */
 import { writeFile } from "node:fs/promises";
 import process from "node:process";
-import { type MutantArguments, parseArguments, USAGE } from "./arguments.ts";
-import { runCampaign } from "./campaign.ts";
-import { MUTANTS } from "./catalogue/mod.ts";
-import { chooseMutants, type Mutant, takeShard } from "./mutant.ts";
-import { describeSum, describeVerdict } from "./report.ts";
+import {
+  type MutantArguments,
+  parseArguments,
+  USAGE,
+} from "../../support/mutants/arguments.ts";
+import { runCampaign } from "../../support/mutants/campaign.ts";
+import { MUTANTS } from "../../support/mutants/catalogue/mod.ts";
+import {
+  chooseMutants,
+  type Mutant,
+  takeShard,
+} from "../../support/mutants/mutant.ts";
+import { describeSum, describeVerdict } from "../../support/mutants/report.ts";
 
 const EXIT = { ok: 0, failed: 1, usage: 64 } as const;
 

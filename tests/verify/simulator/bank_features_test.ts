@@ -1,8 +1,11 @@
 /** The mutants of indexes, live queries and tasks rely on these runs to find them. */
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../src/simulator/platform/network.ts";
-import { reachMarks } from "./fixtures.ts";
-import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
+import { reachMarks } from "../../support/simulator/fixtures.ts";
+import {
+  type BuiltinOverrides,
+  runBuiltin,
+} from "../../support/simulator/run_builtin.ts";
 
 const overrides: BuiltinOverrides = {
   ticks: 500,

@@ -1,8 +1,8 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import type { SimOverrides } from "../../../src/simulator/mod.ts";
-import { findFailure } from "./fixtures.ts";
-import { BUGS, runSeed, startBug } from "./bugs.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { BUGS, runSeed, startBug } from "../../support/simulator/bugs.ts";
 
 /** Maximum number of seeds to try for each bug. */
 const SEED_BUDGET = 60;

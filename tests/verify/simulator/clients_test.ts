@@ -5,10 +5,10 @@ import { LocalGroup } from "../../../src/host/local_group.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
-import { adding } from "./adder.ts";
-import { findFailure } from "./fixtures.ts";
-import { replace } from "./bugs.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { adding } from "../../support/simulator/adder.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { replace } from "../../support/simulator/bugs.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 /** Clients that write one command at a time, without sessions. */
 const WRITERS: SimOverrides = {

@@ -6,8 +6,8 @@ import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
-import { findFailure } from "./fixtures.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 import { changeMessages } from "../../support/simulator/hooks.ts";
 
 /** One group without membership changes. */

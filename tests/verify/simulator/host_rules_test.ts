@@ -3,9 +3,12 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
-import { findFailure } from "./fixtures.ts";
-import { replace } from "./bugs.ts";
-import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { replace } from "../../support/simulator/bugs.ts";
+import {
+  type BuiltinOverrides,
+  runBuiltin,
+} from "../../support/simulator/run_builtin.ts";
 
 /**
  * Operators that use the public API. The only faults are pauses and isolated

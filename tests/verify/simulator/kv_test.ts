@@ -2,10 +2,10 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
-import { findFailure } from "./fixtures.ts";
-import { replace as replaceMethod } from "./bugs.ts";
-import { simulateKv } from "./kv/run.ts";
-import { REAL_PARTS } from "./real_links.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { replace as replaceMethod } from "../../support/simulator/bugs.ts";
+import { simulateKv } from "../../support/simulator/kv/run.ts";
+import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 
 /** Seeds with short runs. `deno task sim --machine kv` runs more seeds. */
 const SEEDS = [9, 10, 11, 12, 13, 14, 15, 16];

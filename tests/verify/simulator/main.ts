@@ -9,8 +9,12 @@ import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
 import type { FailureKind } from "../../../src/simulator/base/violation.ts";
 import { shrink, type SimResult } from "../../../src/simulator/mod.ts";
-import { parseArguments, type SimArguments, USAGE } from "./arguments.ts";
-import { BUGS, runSeed, startBug } from "./bugs.ts";
+import {
+  parseArguments,
+  type SimArguments,
+  USAGE,
+} from "../../support/simulator/arguments.ts";
+import { BUGS, runSeed, startBug } from "../../support/simulator/bugs.ts";
 import {
   type CampaignSummary,
   reportOf,
@@ -19,11 +23,11 @@ import {
   selectShare,
   summarize,
   withScenarios,
-} from "./campaign.ts";
-import { REAL_PARTS } from "./real_links.ts";
-import { addMarks, ALL_MARKS } from "./marks.ts";
-import { recordTrace, replayTrace } from "./trace.ts";
-import { resolveOptions } from "./run_builtin.ts";
+} from "../../support/simulator/campaign.ts";
+import { REAL_PARTS } from "../../support/simulator/real_links.ts";
+import { addMarks, ALL_MARKS } from "../../support/simulator/marks.ts";
+import { recordTrace, replayTrace } from "../../support/simulator/trace.ts";
+import { resolveOptions } from "../../support/simulator/run_builtin.ts";
 
 const EXIT = {
   ok: 0,

@@ -1,9 +1,14 @@
 /** Searches seeds for coverage marks. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { reachMarks } from "./fixtures.ts";
-import { addMarks, ALL_MARKS, noMarks, SCENARIO_MARKS } from "./marks.ts";
-import { runBuiltin } from "./run_builtin.ts";
+import { reachMarks } from "../../support/simulator/fixtures.ts";
+import {
+  addMarks,
+  ALL_MARKS,
+  noMarks,
+  SCENARIO_MARKS,
+} from "../../support/simulator/marks.ts";
+import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 describe("simulate()", () => {
   it("passes for eight seeds and reaches more than half of the coverage marks (H138)", async () => {

@@ -5,7 +5,7 @@ import { defineMachine } from "../../../mod.ts";
 import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
 import { deepMerge } from "../../../src/simulator/options/overrides.ts";
 import { isRecord } from "../../../src/util/is_object.ts";
-import { adding } from "./adder.ts";
+import { adding } from "../../support/simulator/adder.ts";
 
 const MAX_SEEDS = 30;
 

@@ -15,14 +15,14 @@ import {
   RegisterMachine,
   type RegisterQuery,
   registerWorkload,
-} from "./workloads/registers.ts";
-import { findFailure } from "./fixtures.ts";
-import { startBug } from "./bugs.ts";
+} from "../../support/simulator/workloads/registers.ts";
+import { findFailure } from "../../support/simulator/fixtures.ts";
+import { startBug } from "../../support/simulator/bugs.ts";
 import {
   type BuiltinOverrides,
   type BuiltinRun,
   runBuiltin,
-} from "./run_builtin.ts";
+} from "../../support/simulator/run_builtin.ts";
 import { changeMessages } from "../../support/simulator/hooks.ts";
 
 const SEEDS = 25;

@@ -1,10 +1,13 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
-import type { Mark } from "./marks.ts";
+import type { Mark } from "../../support/simulator/marks.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
-import { reachMarks } from "./fixtures.ts";
-import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
+import { reachMarks } from "../../support/simulator/fixtures.ts";
+import {
+  type BuiltinOverrides,
+  runBuiltin,
+} from "../../support/simulator/run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */
 const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {

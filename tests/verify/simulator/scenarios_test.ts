@@ -1,8 +1,11 @@
 /** Tests the scenarios, in which the hosts run whole programs. */
 import { assertEquals, assertGreater } from "@std/assert";
 import { it } from "node:test";
-import { CAMPAIGN_SCENARIOS, simulateNamed } from "./scenarios.ts";
-import { REAL_PARTS } from "./real_links.ts";
+import {
+  CAMPAIGN_SCENARIOS,
+  simulateNamed,
+} from "../../support/simulator/scenarios.ts";
+import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 
 for (const name of CAMPAIGN_SCENARIOS) {
   it(`the scenario ${name} passes its checks and is deterministic`, async () => {

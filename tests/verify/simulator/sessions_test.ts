@@ -6,13 +6,24 @@ import { simulate } from "../../../src/simulator/mod.ts";
 import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { simulateWith } from "../../../src/simulator/simulate.ts";
 import type { World } from "../../../src/simulator/world/world.ts";
-import { watchCoverage } from "./coverage.ts";
-import { type Coverage, type Mark, MARKS } from "./marks.ts";
+import { watchCoverage } from "../../support/simulator/coverage.ts";
+import {
+  type Coverage,
+  type Mark,
+  MARKS,
+} from "../../support/simulator/marks.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { SessionOptions } from "../../../src/simulator/options/options.ts";
-import { Adder, type AdderHistory, adding } from "./adder.ts";
-import { reachMarks } from "./fixtures.ts";
-import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
+import {
+  Adder,
+  type AdderHistory,
+  adding,
+} from "../../support/simulator/adder.ts";
+import { reachMarks } from "../../support/simulator/fixtures.ts";
+import {
+  type BuiltinOverrides,
+  runBuiltin,
+} from "../../support/simulator/run_builtin.ts";
 
 const OPTIONS: SessionOptions = {
   clientRate: 1,

@@ -1,10 +1,10 @@
 /** Tests that the scenario `sqlite` reaches what it is meant to check. */
 import { assertEquals } from "@std/assert";
 import { it } from "node:test";
-import { simulateScenario } from "./scenarios/simulate_scenario.ts";
-import { simulateNamed } from "./scenarios.ts";
-import { SqliteScenario } from "./sqlite.ts";
-import { KINDS } from "./sqlite_bank.ts";
+import { simulateScenario } from "../../support/simulator/scenarios/simulate_scenario.ts";
+import { simulateNamed } from "../../support/simulator/scenarios.ts";
+import { SqliteScenario } from "../../support/simulator/sqlite.ts";
+import { KINDS } from "../../support/simulator/sqlite_bank.ts";
 
 it("the scenario sqlite is deterministic", async () => {
   for (const seed of [1, 2]) {

@@ -10,7 +10,7 @@ import { errorCode } from "../../../storage/common/errors.ts";
 import { present } from "../../support/present.ts";
 import type { Random } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
-import { NETWORK_FAULTS } from "../chaos/faults.ts";
+import { NETWORK_FAULTS } from "../../support/chaos/faults.ts";
 import type { Network } from "../../support/e2e/network.ts";
 import type { Operator } from "../../support/e2e/examples/job_queue/operator.ts";
 import type { Servers } from "../../support/e2e/examples/job_queue/servers.ts";

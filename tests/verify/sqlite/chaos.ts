@@ -18,7 +18,7 @@ import {
   ELECTION_MS,
   NETWORK_FAULTS,
   type Stage,
-} from "../chaos/faults.ts";
+} from "../../support/chaos/faults.ts";
 import {
   isSandboxed,
   Network,

@@ -6,7 +6,7 @@ import {
   EventQueue,
   VirtualTime,
 } from "../../../../src/simulator/base/virtual_time.ts";
-import { newTime } from "../../../verify/simulator/fixtures.ts";
+import { newTime } from "../../../support/simulator/fixtures.ts";
 
 describe("VirtualTime", () => {
   it("runs one event at a time, in order", async () => {

@@ -24,9 +24,9 @@ import type { MemberView } from "../../../../src/simulator/checks/member_view.ts
 import {
   announcesCommit,
   drawJointPlan,
-} from "../../../verify/simulator/attacks/schedules.ts";
+} from "../../../support/simulator/attacks/schedules.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import { assertViolation } from "../../../verify/simulator/fixtures.ts";
+import { assertViolation } from "../../../support/simulator/fixtures.ts";
 
 /** Members 1 and 2 are data voters. Member 3 is a witness. */
 const CONF: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3], witnesses: [3] };

@@ -12,7 +12,7 @@ import type { MemberView } from "../../../../src/simulator/checks/member_view.ts
 import { Oracle } from "../../../../src/simulator/checks/oracle.ts";
 import type { GroupDisk } from "../../../../src/simulator/world/disk.ts";
 import { log } from "../../../support/core/cluster.ts";
-import { newView } from "../../../verify/simulator/fixtures.ts";
+import { newView } from "../../../support/simulator/fixtures.ts";
 
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3] };
 

@@ -16,9 +16,9 @@ import {
 } from "../../../../src/simulator/checks/message_checks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { checkAcceptedChange } from "../../../verify/simulator/attacks/accepted_change.ts";
-import { drawStranded } from "../../../verify/simulator/attacks/schedules.ts";
-import { assertViolation } from "../../../verify/simulator/fixtures.ts";
+import { checkAcceptedChange } from "../../../support/simulator/attacks/accepted_change.ts";
+import { drawStranded } from "../../../support/simulator/attacks/schedules.ts";
+import { assertViolation } from "../../../support/simulator/fixtures.ts";
 
 const CONF: ConfState = {
   ...EMPTY_CONF,

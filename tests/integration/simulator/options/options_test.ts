@@ -4,7 +4,7 @@ import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import { applyOverrides } from "../../../../src/simulator/options/overrides.ts";
 import type { SimOptions } from "../../../../src/simulator/options/options.ts";
 import { simulate } from "../../../../src/simulator/mod.ts";
-import { Adder, adding } from "../../../verify/simulator/adder.ts";
+import { Adder, adding } from "../../../support/simulator/adder.ts";
 import { scaled } from "../../../support/effort.ts";
 
 /** Starts a simulation with options that the types may not allow. */

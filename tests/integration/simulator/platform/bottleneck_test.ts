@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { newBottlenecks } from "../../../verify/simulator/bottleneck.ts";
-import { newTime } from "../../../verify/simulator/fixtures.ts";
+import { newBottlenecks } from "../../../support/simulator/bottleneck.ts";
+import { newTime } from "../../../support/simulator/fixtures.ts";
 
 describe("A simulated bottleneck", () => {
   it("shares its bandwidth in one direction, and delays a small flow by about one queue", async () => {

@@ -3,8 +3,8 @@ import { assert, assertEquals } from "@std/assert";
 import { RawNode } from "../../../../src/core/raw_node.ts";
 import { SimRandom } from "../../../../src/simulator/mod.ts";
 import { SimClock } from "../../../../src/simulator/platform/process.ts";
-import { newProcess, newTime } from "../../../verify/simulator/fixtures.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { newProcess, newTime } from "../../../support/simulator/fixtures.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 
 describe("SimProcess", () => {
   it("keeps the order of scheduled callbacks", async () => {

@@ -21,7 +21,7 @@ import {
   newNetwork,
   newProcess,
   newTime,
-} from "../../../verify/simulator/fixtures.ts";
+} from "../../../support/simulator/fixtures.ts";
 
 /** A host that records what it receives. */
 class Listener implements TransportHandler {

@@ -1,13 +1,13 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { parseArguments } from "../../../verify/simulator/arguments.ts";
+import { parseArguments } from "../../../support/simulator/arguments.ts";
 import {
   SCENARIO_SEEDS,
   type SeedReport,
   selectShare,
   summarize,
-} from "../../../verify/simulator/campaign.ts";
-import { ALL_MARKS, noMarks } from "../../../verify/simulator/marks.ts";
+} from "../../../support/simulator/campaign.ts";
+import { ALL_MARKS, noMarks } from "../../../support/simulator/marks.ts";
 
 describe("parseArguments()", () => {
   it("parses one seed, a range and a trace", () => {

@@ -4,8 +4,8 @@ import { assertEquals, assertGreater } from "@std/assert";
 import {
   BandwidthScenario,
   type Plan,
-} from "../../../verify/simulator/scenarios/bandwidth.ts";
-import { simulateScenario } from "../../../verify/simulator/scenarios/simulate_scenario.ts";
+} from "../../../support/simulator/scenarios/bandwidth.ts";
+import { simulateScenario } from "../../../support/simulator/scenarios/simulate_scenario.ts";
 
 async function assertPasses(plan: Plan): Promise<void> {
   const { failure, okCount } = await simulateScenario(

@@ -2,11 +2,11 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { scaled } from "../../../support/effort.ts";
-import { reachMarks } from "../../../verify/simulator/fixtures.ts";
+import { reachMarks } from "../../../support/simulator/fixtures.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,
-} from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/run_builtin.ts";
 
 /** Many requests, changes of the leader and restarts, in a short time. */
 function busyBank(releaseCount: number): BuiltinOverrides {

@@ -1,11 +1,11 @@
 /** The mutants of batches rely on these runs to find them. */
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
-import { reachMarks } from "../../../verify/simulator/fixtures.ts";
+import { reachMarks } from "../../../support/simulator/fixtures.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,
-} from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/run_builtin.ts";
 
 function runBursts(overrides: BuiltinOverrides) {
   return (seed: number) =>

@@ -13,9 +13,12 @@ import {
   type SimOverrides,
   simulate,
 } from "../../../../src/simulator/mod.ts";
-import { Adder, adding } from "../../../verify/simulator/adder.ts";
-import { findFailure, reachMarks } from "../../../verify/simulator/fixtures.ts";
-import { createReplacer } from "../../../verify/simulator/trace.ts";
+import { Adder, adding } from "../../../support/simulator/adder.ts";
+import {
+  findFailure,
+  reachMarks,
+} from "../../../support/simulator/fixtures.ts";
+import { createReplacer } from "../../../support/simulator/trace.ts";
 
 const overrides: SimOverrides = {
   ticks: 200,

@@ -5,8 +5,8 @@ import { Violation } from "../../../../src/simulator/base/violation.ts";
 import { runLiveness } from "../../../../src/simulator/liveness.ts";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { Simulation } from "../../../../src/simulator/simulation.ts";
-import { Adder, adding } from "../../../verify/simulator/adder.ts";
-import { resolveOptions } from "../../../verify/simulator/run_builtin.ts";
+import { Adder, adding } from "../../../support/simulator/adder.ts";
+import { resolveOptions } from "../../../support/simulator/run_builtin.ts";
 
 const LOST = { type: "unreachable", refused: true, reason: "refused" } as const;
 const CONNECTED = {

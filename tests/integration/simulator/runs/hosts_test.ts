@@ -8,11 +8,11 @@ import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import type { FaultKind } from "../../../../src/simulator/options/options.ts";
 import type { SimHooks } from "../../../../src/simulator/world/context.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
-import { reachMarks } from "../../../verify/simulator/fixtures.ts";
+import { reachMarks } from "../../../support/simulator/fixtures.ts";
 import {
   type BuiltinResult,
   runBuiltin,
-} from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/run_builtin.ts";
 import { changeMessages } from "../../../support/simulator/hooks.ts";
 
 async function run(

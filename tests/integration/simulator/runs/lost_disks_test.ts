@@ -21,8 +21,8 @@ import {
   assertViolation,
   newView,
   reachMarks,
-} from "../../../verify/simulator/fixtures.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/fixtures.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3] };
 

@@ -22,14 +22,14 @@ import {
   drawRegisterShares,
   RegisterMachine,
   registerWorkload,
-} from "../../../verify/simulator/workloads/registers.ts";
+} from "../../../support/simulator/workloads/registers.ts";
 import {
   Adder,
   type AdderHistory,
   adding,
-} from "../../../verify/simulator/adder.ts";
+} from "../../../support/simulator/adder.ts";
 import { scaled } from "../../../support/effort.ts";
-import { findFailure } from "../../../verify/simulator/fixtures.ts";
+import { findFailure } from "../../../support/simulator/fixtures.ts";
 
 /** Options for runs with restarts, restored snapshots and sent snapshots. */
 const BUSY: SimOverrides = {

@@ -12,7 +12,10 @@ import { ConfChecks } from "../../../../src/simulator/checks/conf_checks.ts";
 import { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
 import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 import { Oracle } from "../../../../src/simulator/checks/oracle.ts";
-import { newCoreOptions, newView } from "../../../verify/simulator/fixtures.ts";
+import {
+  newCoreOptions,
+  newView,
+} from "../../../support/simulator/fixtures.ts";
 
 /** A member with the configuration `conf` and an empty log. */
 function memberBy(id: MemberId, conf: ConfState): MemberView {

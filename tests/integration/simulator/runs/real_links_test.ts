@@ -10,14 +10,14 @@ import {
   newNetwork,
   newProcess,
   newTime,
-} from "../../../verify/simulator/fixtures.ts";
-import { newRealLinks } from "../../../verify/simulator/real_links.ts";
-import { REAL_PARTS } from "../../../verify/simulator/real_links.ts";
-import { addMarks, noMarks } from "../../../verify/simulator/marks.ts";
+} from "../../../support/simulator/fixtures.ts";
+import { newRealLinks } from "../../../support/simulator/real_links.ts";
+import { REAL_PARTS } from "../../../support/simulator/real_links.ts";
+import { addMarks, noMarks } from "../../../support/simulator/marks.ts";
 import {
   type BuiltinResult,
   runBuiltin,
-} from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/run_builtin.ts";
 
 function run(seed: number, realParts = true): Promise<BuiltinResult> {
   const overrides = { ticks: 400, host: { realParts } };

@@ -18,8 +18,8 @@ import type {
 import {
   LogContent,
   newLogContent,
-} from "../../../verify/simulator/real_log.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/real_log.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 
 const IDENTITY = { deployment: "simulation" };
 const CONF = { ...EMPTY_CONF, voters: [1] };

@@ -1,12 +1,12 @@
 /** The mutants of remote calls rely on these runs to find them. */
 import { describe, it } from "node:test";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
-import { reachMarks } from "../../../verify/simulator/fixtures.ts";
-import { REMOTE_MARKS } from "../../../verify/simulator/marks.ts";
+import { reachMarks } from "../../../support/simulator/fixtures.ts";
+import { REMOTE_MARKS } from "../../../support/simulator/marks.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,
-} from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/run_builtin.ts";
 
 const overrides: BuiltinOverrides = {
   ticks: 600,

@@ -16,7 +16,7 @@ import {
   SessionModel,
 } from "../../../../src/simulator/checks/session_checks.ts";
 import { refOf } from "../../../support/rsm/runner_support.ts";
-import { assertViolation } from "../../../verify/simulator/fixtures.ts";
+import { assertViolation } from "../../../support/simulator/fixtures.ts";
 
 describe("SessionModel", () => {
   it("makes the same decisions as the real session table for all limits (H103, H106)", () => {

@@ -6,8 +6,8 @@ import {
   type SimResult,
   simulate,
 } from "../../../../src/simulator/mod.ts";
-import { adding } from "../../../verify/simulator/adder.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import { adding } from "../../../support/simulator/adder.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 
 const TICKS = 200;
 

@@ -4,8 +4,8 @@ import {
   recordTrace,
   replayTrace,
   TRACE_VERSION,
-} from "../../../verify/simulator/trace.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+} from "../../../support/simulator/trace.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 
 const RUN = { seed: 6, overrides: { ticks: 100, members: 3, groups: 1 } };
 

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { Mark } from "../../../verify/simulator/marks.ts";
-import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+import type { Mark } from "../../../support/simulator/marks.ts";
+import { runBuiltin } from "../../../support/simulator/run_builtin.ts";
 import {
   type StateKind,
   toFaultKind,
-} from "../../../verify/simulator/workloads/wrong_states.ts";
+} from "../../../support/simulator/workloads/wrong_states.ts";
 
 /** Largest number of seeds that may be necessary to reach the marks. */
 const MAX_SEEDS = 12;

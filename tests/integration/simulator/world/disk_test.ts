@@ -31,7 +31,7 @@ import {
   newProcess,
   newTime,
   newView,
-} from "../../../verify/simulator/fixtures.ts";
+} from "../../../support/simulator/fixtures.ts";
 
 const OPTIONS: DiskOptions = {
   minFlushMs: 10,

@@ -18,8 +18,11 @@ import {
   runStep,
   type Step,
   StepDrawer,
-} from "../../../verify/crash/steps.ts";
-import { purgedMarkers, requireErased } from "../../../verify/crash/erasure.ts";
+} from "../../../support/crash/steps.ts";
+import {
+  purgedMarkers,
+  requireErased,
+} from "../../../support/crash/erasure.ts";
 import { recordedBatches } from "../../../support/storage/wal/fixtures.ts";
 import { scaled } from "../../../support/effort.ts";
 import {

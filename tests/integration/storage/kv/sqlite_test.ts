@@ -16,7 +16,7 @@ import {
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { recordedBatches } from "../../../support/storage/wal/fixtures.ts";
-import { openAndDescribe } from "../../../verify/crash/steps.ts";
+import { openAndDescribe } from "../../../support/crash/steps.ts";
 import {
   openSqliteKv,
   runtimeDriver,

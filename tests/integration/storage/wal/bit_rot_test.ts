@@ -29,7 +29,7 @@ import {
   describe as describeAll,
   runStep,
   type Step,
-} from "../../../verify/crash/steps.ts";
+} from "../../../support/crash/steps.ts";
 import { STRIDE } from "../../../support/effort.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
 import {

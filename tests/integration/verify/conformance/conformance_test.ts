@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
-import { readKit } from "../../../verify/conformance/kit_files.ts";
-import { type Outcome, runKit } from "../../../verify/conformance/run_kit.ts";
-import { runStatistics } from "../../../verify/conformance/statistics.ts";
+import { readKit } from "../../../support/conformance/kit_files.ts";
+import { type Outcome, runKit } from "../../../support/conformance/run_kit.ts";
+import { runStatistics } from "../../../support/conformance/statistics.ts";
 
-const KIT = "tests/verify/conformance/kit";
+const KIT = "tests/support/conformance/kit";
 
 /** Number of all cases in the kit. Must not decrease. */
 const CASES = 358;

@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-const KIT = "tests/verify/conformance/kit";
+const KIT = "tests/support/conformance/kit";
 
 interface Run {
   readonly code: number;

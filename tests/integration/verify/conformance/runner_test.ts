@@ -3,21 +3,21 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
-import { parseArguments } from "../../../verify/conformance/arguments.ts";
-import type { Level } from "../../../verify/conformance/compare.ts";
+import { parseArguments } from "../../../support/conformance/arguments.ts";
+import type { Level } from "../../../support/conformance/compare.ts";
 import {
   KitError,
   type KitFile,
   readKit,
-} from "../../../verify/conformance/kit_files.ts";
-import { parseScenarioFile } from "../../../verify/conformance/kit_schema.ts";
-import type { ScenarioFile } from "../../../verify/conformance/kit_types.ts";
-import { type Outcome, runKit } from "../../../verify/conformance/run_kit.ts";
-import { runStatistics } from "../../../verify/conformance/statistics.ts";
-import { parseTxt } from "../../../verify/conformance/txt.ts";
+} from "../../../support/conformance/kit_files.ts";
+import { parseScenarioFile } from "../../../support/conformance/kit_schema.ts";
+import type { ScenarioFile } from "../../../support/conformance/kit_types.ts";
+import { type Outcome, runKit } from "../../../support/conformance/run_kit.ts";
+import { runStatistics } from "../../../support/conformance/statistics.ts";
+import { parseTxt } from "../../../support/conformance/txt.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-const KIT = "tests/verify/conformance/kit";
+const KIT = "tests/support/conformance/kit";
 const CONFIG = { electionTicks: 10, heartbeatTicks: 1 };
 
 /**

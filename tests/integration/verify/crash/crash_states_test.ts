@@ -8,11 +8,11 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RECORD } from "../../../../storage/wal/format.ts";
 import { typesIn } from "../../../support/storage/wal/fixtures.ts";
-import { runCampaign } from "../../../verify/crash/campaign.ts";
-import { PossibleDisks } from "../../../verify/crash/possible_disks.ts";
-import { type Image, Recorder } from "../../../verify/crash/recorder.ts";
-import { recordRun } from "../../../verify/crash/run.ts";
-import { EMPTY_DISK, fingerprint } from "../../../verify/crash/trial.ts";
+import { runCampaign } from "../../../support/crash/campaign.ts";
+import { PossibleDisks } from "../../../support/crash/possible_disks.ts";
+import { type Image, Recorder } from "../../../support/crash/recorder.ts";
+import { recordRun } from "../../../support/crash/run.ts";
+import { EMPTY_DISK, fingerprint } from "../../../support/crash/trial.ts";
 import { Random } from "../../../support/random.ts";
 
 /** Number of cases to test. `deno task verify crash` can test more. */

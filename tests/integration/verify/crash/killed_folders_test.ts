@@ -16,10 +16,10 @@ import {
   DEPLOYMENT,
   DIRECTORY,
 } from "../../../support/storage/wal/fixtures.ts";
-import { PossibleDisks } from "../../../verify/crash/possible_disks.ts";
-import { type Image, Recorder } from "../../../verify/crash/recorder.ts";
-import { runStep } from "../../../verify/crash/steps.ts";
-import { EMPTY_DISK, logOn } from "../../../verify/crash/trial.ts";
+import { PossibleDisks } from "../../../support/crash/possible_disks.ts";
+import { type Image, Recorder } from "../../../support/crash/recorder.ts";
+import { runStep } from "../../../support/crash/steps.ts";
+import { EMPTY_DISK, logOn } from "../../../support/crash/trial.ts";
 import { Random } from "../../../support/random.ts";
 
 const random = new Random(1);

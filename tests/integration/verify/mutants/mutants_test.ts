@@ -3,17 +3,17 @@ import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
-import { parseArguments } from "../../../verify/mutants/arguments.ts";
-import { MUTANTS } from "../../../verify/mutants/catalogue/mod.ts";
+import { parseArguments } from "../../../support/mutants/arguments.ts";
+import { MUTANTS } from "../../../support/mutants/catalogue/mod.ts";
 import {
   chooseMutants,
   type Mutant,
   patchedFiles,
   StalePatchError,
   takeShard,
-} from "../../../verify/mutants/mutant.ts";
-import { planChecks, selectTests } from "../../../verify/mutants/plan.ts";
-import { describeSum } from "../../../verify/mutants/report.ts";
+} from "../../../support/mutants/mutant.ts";
+import { planChecks, selectTests } from "../../../support/mutants/plan.ts";
+import { describeSum } from "../../../support/mutants/report.ts";
 
 function readSource(file: string): string {
   return readFileSync(join(process.cwd(), file), "utf8");

@@ -30,7 +30,7 @@ import {
   STORAGE_ID,
   storageOn,
 } from "../../../support/storage/kv/kv_fixtures.ts";
-import { openAndDescribe } from "../../../verify/crash/steps.ts";
+import { openAndDescribe } from "../../../support/crash/steps.ts";
 import { STRIDE } from "../../../support/effort.ts";
 
 /** Creates data with every kind of row. */

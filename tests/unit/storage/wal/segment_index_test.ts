@@ -11,7 +11,7 @@ import {
   commands,
   createGroup,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { describe as describeAll } from "../../../verify/crash/steps.ts";
+import { describe as describeAll } from "../../../support/crash/steps.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
 import {
   activeSegment,

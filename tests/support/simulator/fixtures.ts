@@ -33,7 +33,7 @@ import {
   Wiring,
   type WiringParts,
 } from "../../../src/simulator/platform/wiring.ts";
-import { restored } from "../../support/core/cluster.ts";
+import { restored } from "../core/cluster.ts";
 import { addMarks, type Coverage, noMarks } from "./marks.ts";
 
 /** Creates virtual time without an observer and without a limit. */

@@ -11,7 +11,7 @@ import { describeData } from "../../../../src/util/describe_data.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";
-import { recountBytes } from "../../../support/machines/define/recount.ts";
+import { recountBytes } from "../../machines/define/recount.ts";
 
 /**
  * Called before `machine` applies an effect.

@@ -9,7 +9,7 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../../../support/simulator/linearizability.ts";
+} from "../linearizability.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type {

@@ -31,7 +31,7 @@ import type { MachineOwner } from "../../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
 import { applyOverrides } from "../../../../src/simulator/options/overrides.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
-import { machineWith } from "../../../support/machines/kv/support.ts";
+import { machineWith } from "../../machines/kv/support.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
 import { checkTokens, type KvHistory } from "./locks.ts";
 import { drawOperation } from "./operations.ts";

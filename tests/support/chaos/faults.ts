@@ -5,13 +5,9 @@
  */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { KvCluster } from "../../support/e2e/examples/kv/cluster.ts";
-import {
-  DELAY_MS,
-  type Loss,
-  type Network,
-} from "../../support/e2e/network.ts";
-import { sleep } from "../../support/waiting.ts";
+import type { KvCluster } from "../e2e/examples/kv/cluster.ts";
+import { DELAY_MS, type Loss, type Network } from "../e2e/network.ts";
+import { sleep } from "../waiting.ts";
 
 /** The cluster at the start of a fault. */
 export interface Stage<Cluster = KvCluster> {

@@ -9,7 +9,7 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../../../support/simulator/linearizability.ts";
+} from "../linearizability.ts";
 
 /** The calls of a catalog that concern one name. */
 export type NameCall =

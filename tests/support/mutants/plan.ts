@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { CI_SEEDS, findTier } from "../../support/runner/tiers.ts";
+import { CI_SEEDS, findTier } from "../runner/tiers.ts";
 import { SCENARIO_SEEDS } from "../simulator/campaign.ts";
 import {
   CAMPAIGN_SCENARIOS,

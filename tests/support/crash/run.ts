@@ -4,7 +4,7 @@
  * @module
  */
 import type { Storage } from "../../../src/contracts/storage.ts";
-import { DEPLOYMENT } from "../../support/storage/wal/fixtures.ts";
+import { DEPLOYMENT } from "../storage/wal/fixtures.ts";
 import { purgedMarkers } from "./erasure.ts";
 import { type DiskEvent, Recorder } from "./recorder.ts";
 import {
@@ -15,7 +15,7 @@ import {
   StepDrawer,
 } from "./steps.ts";
 import { EMPTY_DISK, logOn, type LogOptions } from "./trial.ts";
-import { Random } from "../../support/random.ts";
+import { Random } from "../random.ts";
 
 const STEPS_PER_LIFE = 9;
 const LIVES = 2;

@@ -10,7 +10,7 @@ import {
   type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../support/simulator/linearizability.ts";
+} from "../simulator/linearizability.ts";
 
 /** The value of a key; `null` if the key does not exist. */
 export type Value = string | null;

@@ -5,7 +5,7 @@
  * @module
  */
 import { type FileId, FOLDER, type Image } from "./recorder.ts";
-import type { Random } from "../../support/random.ts";
+import type { Random } from "../random.ts";
 
 /**
  * Size of a sector. After a crash, each sector independently has old, new or

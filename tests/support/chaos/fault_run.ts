@@ -7,10 +7,7 @@
  */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, readdirSync } from "node:fs";
-import {
-  KvCluster,
-  type MemberOptions,
-} from "../../support/e2e/examples/kv/cluster.ts";
+import { KvCluster, type MemberOptions } from "../e2e/examples/kv/cluster.ts";
 import {
   DELAY_FAULT,
   DISK_FAULT,
@@ -21,10 +18,10 @@ import {
   PROXY_FAULT,
   type Stage,
 } from "./faults.ts";
-import { isSandboxed, Network } from "../../support/e2e/network.ts";
+import { isSandboxed, Network } from "../e2e/network.ts";
 import { CLIENT_FLAGS, RegisterClients } from "./register_clients.ts";
-import { MAX_VALUE_BYTES } from "../../support/checked_values.ts";
-import { sleep } from "../../support/waiting.ts";
+import { MAX_VALUE_BYTES } from "../checked_values.ts";
+import { sleep } from "../waiting.ts";
 
 export interface FaultRunOptions extends MemberOptions {
   /**

@@ -17,7 +17,7 @@ import { PossibleDisks } from "../crash/possible_disks.ts";
 import { type DiskEvent, type Image, Recorder } from "../crash/recorder.ts";
 import { CheckedLog, type WrittenCommand } from "./checked_log.ts";
 import { OperationTracker } from "./operation_tracker.ts";
-import { Random } from "../../support/random.ts";
+import { Random } from "../random.ts";
 
 const DIRECTORY = "/log";
 const EMPTY_DISK: Image = { files: new Map(), folders: new Set() };

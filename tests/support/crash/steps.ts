@@ -19,8 +19,8 @@ import {
   RICH_CONF,
 } from "../../../src/testing/suites/storage_samples.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
-import { DEPLOYMENT } from "../../support/storage/wal/fixtures.ts";
-import type { Random } from "../../support/random.ts";
+import { DEPLOYMENT } from "../storage/wal/fixtures.ts";
+import type { Random } from "../random.ts";
 
 /** A step of a run. */
 export type Step =

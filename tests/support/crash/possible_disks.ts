@@ -23,7 +23,7 @@ import {
   type Marks,
   type NameChange,
 } from "./recorder.ts";
-import type { Random } from "../../support/random.ts";
+import type { Random } from "../random.ts";
 
 interface PendingNames {
   readonly index: number;

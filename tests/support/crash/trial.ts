@@ -6,11 +6,7 @@
 import { crc32 } from "node:zlib";
 import type { WalStorageOptions } from "../../../storage/wal/mod.ts";
 import { createWal, type WalStorage } from "../../../storage/wal/wal.ts";
-import {
-  DEPLOYMENT,
-  DIRECTORY,
-  STORAGE_ID,
-} from "../../support/storage/wal/fixtures.ts";
+import { DEPLOYMENT, DIRECTORY, STORAGE_ID } from "../storage/wal/fixtures.ts";
 import { requireErased } from "./erasure.ts";
 import { PossibleDisks } from "./possible_disks.ts";
 import { type Image, Recorder } from "./recorder.ts";
@@ -21,7 +17,7 @@ import {
   nextSnapshot,
 } from "./second_life.ts";
 import { describe, openAndDescribe, runStep } from "./steps.ts";
-import type { Random } from "../../support/random.ts";
+import type { Random } from "../random.ts";
 
 /** Options for the logs of a run. */
 export type LogOptions = Pick<

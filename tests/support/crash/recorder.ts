@@ -10,8 +10,8 @@ import type {
   OpenMode,
   WalFileSystem,
 } from "../../../storage/node/file_system.ts";
-import { SystemError } from "../../support/storage/wal/fake_file_system.ts";
-import type { Random } from "../../support/random.ts";
+import { SystemError } from "../storage/wal/fake_file_system.ts";
+import type { Random } from "../random.ts";
 
 /** Number of a file. It stays the same when the file is renamed. */
 export type FileId = number;

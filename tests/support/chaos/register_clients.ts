@@ -8,19 +8,16 @@ import { Buffer } from "node:buffer";
 import { isDeepStrictEqual } from "node:util";
 import { createParser } from "eventsource-parser";
 import * as z from "zod";
-import type { KvCluster } from "../../support/e2e/examples/kv/cluster.ts";
+import type { KvCluster } from "../e2e/examples/kv/cluster.ts";
 import {
   RegisterHistory,
   type RegisterInput,
   type Value,
 } from "./register_history.ts";
 import { ownKey, RegisterValues } from "./register_values.ts";
-import {
-  BOUNDARY_SIZES,
-  MIN_BYTES_WITH_ID,
-} from "../../support/checked_values.ts";
-import { Random } from "../../support/random.ts";
-import { sleep, until } from "../../support/waiting.ts";
+import { BOUNDARY_SIZES, MIN_BYTES_WITH_ID } from "../checked_values.ts";
+import { Random } from "../random.ts";
+import { sleep, until } from "../waiting.ts";
 
 /**
  * Flags that the members need. The check at the end of a run reads the changes

@@ -13,7 +13,7 @@ import {
   EMPTY_DISK,
   fingerprint,
 } from "./trial.ts";
-import { Random } from "../../support/random.ts";
+import { Random } from "../random.ts";
 
 const DISKS_PER_MOMENT = 40;
 

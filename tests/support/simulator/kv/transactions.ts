@@ -9,7 +9,7 @@ import {
   type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../../support/simulator/linearizability.ts";
+} from "../linearizability.ts";
 import type {
   KvAnswer,
   KvCommand,

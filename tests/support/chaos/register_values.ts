@@ -11,9 +11,9 @@ import {
   drawSize,
   MIN_BYTES_WITH_ID,
   verifyValue,
-} from "../../support/checked_values.ts";
-import { present } from "../../support/present.ts";
-import type { Random } from "../../support/random.ts";
+} from "../checked_values.ts";
+import { present } from "../present.ts";
+import type { Random } from "../random.ts";
 
 const OWN_KEY = "own/";
 
