@@ -77,7 +77,8 @@ export class CallQueue {
         gapMs <= MAX_GAP_MS;
       if (!fits && calls.length > 0) {
         this.#start(calls);
-        [calls, length] = [[], call.length];
+        calls = [];
+        length = call.length;
       }
       calls.push(call);
     }

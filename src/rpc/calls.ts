@@ -57,6 +57,7 @@ export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
 
 async function run(member: AnyGroup, call: Call): Promise<unknown> {
   const { timeoutMs } = call;
+  const wait = { timeoutMs };
   switch (call.type) {
     case "propose":
       return await member.session(call.client).propose(call.command, {
@@ -64,33 +65,23 @@ async function run(member: AnyGroup, call: Call): Promise<unknown> {
         timeoutMs,
       });
     case "command":
-      return await (member as LocalGroup).command(call.command, {
-        timeoutMs,
-      });
+      return await (member as LocalGroup).command(call.command, wait);
     case "commands":
       return await (member as LocalGroup).commandsOnce(call.calls, call);
     case "read":
       return await member.read(call.query, { ...call.options, timeoutMs });
     case "remove":
-      return await member.changeMembership({ remove: [call.id] }, {
-        timeoutMs,
-      });
-    case "commitIndex":
-      return await recentCommitIndex(member, timeoutMs);
+      return await member.changeMembership({ remove: [call.id] }, wait);
+    case "commitIndex": {
+      const { quiesced, ready } = member.status();
+      // A quiesced member may have fallen behind the group without noticing.
+      if (quiesced || !ready) await member.barrier(wait);
+      return member.status().commitIndex;
+    }
     case "status":
-      await member.barrier({ timeoutMs });
+      await member.barrier(wait);
       return member.status();
   }
-}
-
-async function recentCommitIndex(
-  member: AnyGroup,
-  timeoutMs: number,
-): Promise<LogIndex> {
-  const { quiesced, ready } = member.status();
-  // A quiesced member may have fallen behind the group without noticing.
-  if (quiesced || !ready) await member.barrier({ timeoutMs });
-  return member.status().commitIndex;
 }
 
 /** Makes an error retryable if it is due to the condition of this member. */

@@ -58,7 +58,7 @@ export interface StreamContent {
 const FEED_MS = 60_000;
 export const MAX_READERS = 4_096;
 /**
- * Readers that have caught up get one write per this interval, all together. A
+ * The host spaces its writes to caught-up readers by this interval, because a
  * write to a socket costs as much as hundreds of events in it.
  */
 const WRITE_MS = 0.1;
@@ -129,7 +129,7 @@ export class RemoteFeeds {
     pipe?: FeedPipe,
   ): Response {
     const { weight } = content;
-    // No caller may hold more than remains free.
+    // A caller may hold no more than is still free, so it cannot starve the others.
     const held = this.#readersByCaller.get(caller) ?? 0;
     if (held + weight > MAX_READERS - this.#readerCount) {
       throw new RaftError("overloaded", "Cannot stream: too many readers");
@@ -164,7 +164,8 @@ export class RemoteFeeds {
     writer: FeedWriter,
     content: StreamContent,
   ): Promise<void> {
-    const [{ budget }, { clock }] = [feed, this.#engine];
+    const { budget } = feed;
+    const { clock } = this.#engine;
     const ending = new AbortController();
     const { signal } = ending;
     const end = () => ending.abort();
@@ -243,11 +244,11 @@ export class RemoteFeeds {
 function* coalesce(
   page: readonly Iterable<Uint8Array>[],
 ): Generator<Uint8Array, undefined> {
-  let chunks: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   let bytes = 0;
   const take = () => {
-    const taken = chunks;
-    [chunks, bytes] = [[], 0];
+    const taken = chunks.splice(0);
+    bytes = 0;
     return taken.length === 1 ? taken[0] as Uint8Array : joinBytes(taken);
   };
   for (const entry of page) {

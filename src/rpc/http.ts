@@ -150,7 +150,8 @@ async function download(
   while (!signal.aborted) {
     const { done, value } = await reader.read();
     if (done) return joinBytes(chunks);
-    onProgress((received += value.length) / length || 0);
+    received += value.length;
+    onProgress(received / length || 0);
     chunks.push(value);
   }
   // A custom `fetch` may ignore the signal.

@@ -94,7 +94,8 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
     return (call: NamedCall, options: ReadOptions) =>
       enqueue(http, queue, call, options, outcome);
   };
-  const [command, query] = [createCaller("command"), createCaller("query")];
+  const command = createCaller("command");
+  const query = createCaller("query");
   const live = new LiveClient(http);
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>

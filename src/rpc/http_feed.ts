@@ -9,7 +9,7 @@ import type { FeedItem } from "../host/options.ts";
 import { sleep } from "../util/timers.ts";
 import { backoffMs } from "./failover.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
-import { openStream, spreadOut } from "./http_stream.ts";
+import { createStreamFailover, openStream } from "./http_stream.ts";
 import { needsOtherRelease, TIMEOUT_MS } from "./protocol.ts";
 import { takeTurn, untilVisible } from "./stream_turns.ts";
 
@@ -19,10 +19,11 @@ export async function* follow<E>(
   signal: AbortSignal,
 ): AsyncIterable<FeedItem<E>> {
   const { clock } = context;
-  const failover = spreadOut(context);
+  const failover = createStreamFailover(context);
   const memberCount = failover.addresses.length;
   let hasConnected = false;
-  let [failures, refusals] = [0, 0];
+  let failures = 0;
+  let refusals = 0;
   while (!signal.aborted) {
     // Even a hidden tab connects once, to learn where its feed begins.
     if (hasConnected) await untilVisible(signal);

@@ -26,7 +26,7 @@ import {
   parseBody,
   readHeaders,
 } from "./http.ts";
-import { openStream, spreadOut } from "./http_stream.ts";
+import { createStreamFailover, openStream } from "./http_stream.ts";
 import {
   type LiveMessage,
   MAX_SHARED_CALLS,
@@ -91,7 +91,10 @@ export class LiveClient {
     const query: Query = { call, length, missCount: 0, wake: noop };
     let isOver = false;
     const served = this.#keepServed(query, signal);
-    served.catch(noop).then(() => (isOver = true, query.wake()));
+    served.catch(noop).then(() => {
+      isOver = true;
+      query.wake();
+    });
     for (let yielded; !signal.aborted;) {
       if (query.digest !== yielded) {
         yielded = query.digest;
@@ -105,7 +108,7 @@ export class LiveClient {
   async #keepServed(query: Query, signal: AbortSignal): Promise<void> {
     const http = this.#http;
     // A Worker has no entropy while it loads.
-    const failover = this.#failover ??= spreadOut(http);
+    const failover = this.#failover ??= createStreamFailover(http);
     // A custom `fetch` may act for several users, but not in a page.
     const mayShare = http.sharing === "task" || isBrowserPage();
     for (let retry = "shared"; !signal.aborted;) {
@@ -130,7 +133,7 @@ export class LiveClient {
         void (key ? runDetached(run) : run());
       }
       const ending = await connection.serve(query, signal);
-      ({ retry } = ending);
+      retry = ending.retry;
       if (retry === "never" || query.missCount++ > failover.addresses.length) {
         throw ending.error ?? new RaftError(
           "unreachable",
@@ -258,7 +261,9 @@ class SharedStream {
     }
     query.missCount = 0;
     if (result === undefined) return;
-    Object.assign(query, { digest, result }).wake();
+    query.digest = digest;
+    query.result = result;
+    query.wake();
   }
 
   #remove(query: Query, ending: Ending): void {

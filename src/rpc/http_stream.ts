@@ -31,7 +31,7 @@ export interface StreamRequest {
   readonly search?: string;
   readonly body?: string;
   readonly headers: () => Promise<HeaderRecord>;
-  /** For the first message. */
+  /** When the first message must have arrived. */
   readonly deadline: number;
   /** Ends the stream without an error. */
   readonly signal: AbortSignal;
@@ -39,7 +39,9 @@ export interface StreamRequest {
 }
 
 /** Any member can serve a stream, so clients begin with a random one. */
-export function spreadOut({ addresses, clock }: HttpContext): Failover {
+export function createStreamFailover(
+  { addresses, clock }: HttpContext,
+): Failover {
   const first = Math.floor(clock.random() * addresses.length);
   const rotated = [...addresses.slice(first), ...addresses.slice(0, first)];
   return new Failover(rotated, clock);
@@ -55,16 +57,15 @@ export async function* openStream(
   const send = async (attempt: Attempt) => {
     const connection = listen(context, attempt, stream);
     const next = await connection.next();
-    if (!next.done) return { value: { connection, next } };
+    if (!next.done) return { value: { connection, first: next } };
     return next.value ?? Promise.reject("the connection has ended");
   };
   let connection: Connection | undefined;
   turn.isBusy = true;
   try {
-    let next: Awaited<ReturnType<Connection["next"]>>;
-    ({ connection, next } = await failover.run(
-      { kind: "read", deadline, signal, send },
-    ));
+    const opened = await failover.run({ kind: "read", deadline, signal, send });
+    connection = opened.connection;
+    let next: Awaited<ReturnType<Connection["next"]>> = opened.first;
     for (; !next.done; next = await connection.next()) {
       if (signal.aborted) return;
       yield next.value;
@@ -85,7 +86,7 @@ async function* listen(
 ): Connection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, overtaken, ended);
-  const inTime = <T>(work: Promise<T>) =>
+  const withTimeout = <T>(work: Promise<T>) =>
     within(work, 2.5 * PING_MS, { clock: context.clock, signal });
   let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   const cancel = () => reader?.cancel().catch(noop);
@@ -95,22 +96,24 @@ async function* listen(
     release();
   });
   try {
-    const given = await inTime(headers());
+    const given = await withTimeout(headers());
     const url = address + ROUTE + search;
-    const response = await inTime(request(context, url, given, signal, body));
+    const response = await withTimeout(
+      request(context, url, given, signal, body),
+    );
     const type = response.headers.get("content-type");
     const isStream = type?.startsWith("text/event-stream");
     const fail = (text: string) =>
       toFailure(context, address, response, parseBody(text), isStream);
     if (!isStream || response.body === null) {
-      return fail(await inTime(response.text()));
+      return fail(await withTimeout(response.text()));
     }
     reader = response.body.getReader();
     const messages: EventSourceMessage[] = [];
     const parser = createParser({ onEvent: (event) => messages.push(event) });
     const decoder = new TextDecoder();
     for (;;) {
-      const { done, value } = await inTime(reader.read());
+      const { done, value } = await withTimeout(reader.read());
       if (done) return;
       parser.feed(decoder.decode(value, { stream: true }));
       turn.isBusy = messages.length === 0;

@@ -50,7 +50,8 @@ const WATCH = {
 
 export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
   const schemas: Record<string, unknown> = {};
-  const [bodies, queries]: [object[], object[]] = [[], []];
+  const bodies: object[] = [];
+  const queries: object[] = [];
   for (const [name, { schema, type }] of exposed) {
     if (type === "watch") continue;
     const id = name.replace(

@@ -65,11 +65,13 @@ export async function takeTurn(
   if (!isBrowserPage()) return turn;
   const { signal } = turn;
   const name = `balsa ${new URL(`${addresses[0]}`).origin} `;
-  const isWanted = await lock(name, signal).catch(() => count(name, signal));
+  const hasWaiters = await holdLock(name, signal).catch(() =>
+    announce(name, signal)
+  );
   const watch = async () => {
     for (let turns = 1; !signal.aborted; turns++) {
       await sleep(TURN_MS, { clock, signal });
-      const mustEnd = await isWanted() || isHidden();
+      const mustEnd = await hasWaiters() || isHidden();
       if (mustEnd && (!turn.isBusy || turns >= MAX_BUSY_TURNS)) turn.end();
     }
   };
@@ -94,15 +96,16 @@ function startTurn(ended: AbortSignal): Turn {
  * Holds the first free one of `MAX_STREAMS` locks until the signal aborts. The
  * result tells whether another stream is waiting for it.
  */
-async function lock(name: string, held: AbortSignal) {
+async function holdLock(name: string, held: AbortSignal) {
   const { locks } = page.navigator;
   const granted = new AbortController();
   const { signal } = joinSignals(granted.signal, held);
-  await new Promise((resolve, reject) => {
+  await new Promise<void>((resolve, reject) => {
     for (let slot = 0; slot < MAX_STREAMS; slot++) {
       locks.request(name + slot, { signal }, () => {
         if (signal.aborted) return;
-        resolve(granted.abort());
+        granted.abort();
+        resolve();
         return untilAborted(held);
       }).catch(reject);
     }
@@ -115,7 +118,7 @@ async function lock(name: string, held: AbortSignal) {
  * Without locks, the streams announce themselves. If there are too many, each one
  * keeps reconnecting, which lets the browser's own queue advance.
  */
-function count(name: string, held: AbortSignal): () => boolean {
+function announce(name: string, held: AbortSignal): () => boolean {
   if (typeof BroadcastChannel === "undefined") return () => false;
   const channel = new BroadcastChannel(name);
   let otherCount = 0;
