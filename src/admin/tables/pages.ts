@@ -27,7 +27,7 @@ import {
   type TableKey,
   toBounds,
 } from "../../machines/define/store/keys.ts";
-import { type Row, versionOf } from "../../machines/define/store/records.ts";
+import type { Row } from "../../machines/define/store/records.ts";
 import { FIELDS } from "../../machines/define/store/store.ts";
 import {
   decodeTimer,
@@ -52,7 +52,7 @@ const ROWS: Layout = {
   describe: (key, value, row) => ({
     key: toExactJson(key),
     value: toExactJson(value),
-    version: versionOf(row),
+    version: row.revision,
     etag: computeEtag(row),
   }),
 };

@@ -81,13 +81,13 @@ export function parseCall(call: unknown): NamedCall {
   return parsed;
 }
 
-function parseText(name: string, value: unknown, most = Infinity): string {
+function parseText(name: string, value: unknown, max = Infinity): string {
   const isText = typeof value === "string" && value !== "";
-  if (isText && value.length <= most) return value;
+  if (isText && value.length <= max) return value;
   throw new RaftError(
     "invalidCommand",
     `The ${name} is ${describeFound(value)}, expected ${
-      isText ? `at most ${most} characters` : "a non-empty string"
+      isText ? `at most ${max} characters` : "a non-empty string"
     }`,
   );
 }
@@ -175,7 +175,7 @@ function describeError(
 }
 
 /** Returns an effect without events. */
-export function effectOf(reply: Reply, writes: readonly Write[] = []): Effect {
+export function effectOf<T>(reply: T, writes: Write[] = []): Effect<T> {
   return { reply, writes, events: [] };
 }
 
@@ -188,7 +188,7 @@ export function parseEffect(command: unknown): Effect {
   if (!Array.isArray(command) || command.length !== 3) throwUnsupported();
   const [reply, encoded, events] = command;
   if (!Array.isArray(encoded) || !Array.isArray(events)) throwUnsupported();
-  const writes = encoded.map((one) => decodeWrite(one) ?? throwUnsupported());
+  const writes = encoded.map((item) => decodeWrite(item) ?? throwUnsupported());
   return { reply, writes, events };
 }
 

@@ -21,6 +21,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
+import { type Effect, effectOf } from "./calls.ts";
 import type { Release } from "./releases/release.ts";
 import { Transaction } from "./state/transaction.ts";
 import { decodeKey, encodeKey } from "./store/keys.ts";
@@ -66,68 +67,65 @@ interface Totals {
   readonly largest: string;
 }
 
-/** A call that has an idempotency key. */
-export class KeyedCall {
-  readonly #store: Tables;
-  readonly #release: Release;
-  readonly #call: NamedCall;
-  readonly #id: string;
-  readonly #digest: Uint8Array;
-
-  /** Must precede the schema and the handler, which may change the input. */
-  constructor(store: Tables, release: Release, call: NamedCall) {
-    this.#store = store;
-    this.#release = release;
-    this.#call = call;
-    this.#id = digestKey(call);
-    this.#digest = digest([call.name, canonicalize(call.input)]);
-  }
-
-  /** @throws {RaftError} `keyReused` if the first call was a different one. */
-  findFirstReply(): Reply | undefined {
-    const first = readRow<FirstCall>(this.#store, KEYS, encodeKey(this.#id));
-    if (first === undefined) return undefined;
-    const [digest, reply] = first;
-    if (isSameBytes(digest, this.#digest)) return decodeOwnCbor(reply) as Reply;
+/**
+ * Returns the reply of the first call with this key. If there was none, runs
+ * `handle`, and adds the writes that store its reply.
+ *
+ * @throws {RaftError} `keyReused` if the first call was a different one, or
+ * `tooManyKeys`.
+ */
+export function runOnce(
+  store: Tables,
+  { release, maxStateBytes }: { release: Release; maxStateBytes(): number },
+  call: NamedCall,
+  handle: () => Effect,
+): Effect {
+  const { caller = NO_CALLER, name } = call;
+  const id = digestKey(call);
+  // This precedes `handle`, which may change the input, or in a later release
+  // refuse it.
+  const callDigest = digest([name, canonicalize(call.input)]);
+  const first = readRow<FirstCall>(store, KEYS, encodeKey(id));
+  if (first !== undefined) {
+    const [firstDigest, reply] = first;
+    if (isSameBytes(firstDigest, callDigest)) {
+      return effectOf(decodeOwnCbor(reply) as Reply);
+    }
     throw new RaftError(
       "keyReused",
-      `Cannot call ${this.#call.name}: its idempotency key was already used with another command or input`,
+      `Cannot call ${name}: its idempotency key was already used with another command or input`,
     );
   }
 
-  /**
-   * Returns the writes that store the key.
-   *
-   * @throws {RaftError} `tooManyKeys`.
-   */
-  record(reply: Reply, quota: number): Write[] {
-    const [store, release] = [this.#store, this.#release];
-    const { retentionMs } = release.idempotency;
-    const maxBytes = maxKeyBytes(release, quota);
-    const { caller = NO_CALLER, name } = this.#call;
-    const { time, wallTime, used, largest } = advanceClock(store, release);
-    const encoded = encodeCbor(reply);
-    const bytes = measureKey(caller) + encoded.length;
-    const free = maxBytes - used - bytes;
-    const held = caller === NO_CALLER ? 0 : readUsage(store, caller) + bytes;
-    if (held > free) {
-      const whose = free < 0 ? "the group" : "this caller";
-      throw new RaftError(
-        "tooManyKeys",
-        `Cannot call ${name}: ${whose} has no room for another idempotency key until older ones expire (idempotency.maxBytes)`,
-      );
-    }
-    const step = stepMs(release);
-    // Rounded up, so that keys expire together and not in an entry each.
-    const expiresAt = (Math.ceil((time + retentionMs) / step) + 1) * step;
-    const changes = new Transaction(store, release);
-    changes.rows(KEYS).set(encodeKey(this.#id), [this.#digest, encoded]);
-    changes.rows(EXPIRY).set(encodeKey([expiresAt, this.#id]), [caller, bytes]);
-    if (held > 0) changes.rows(USAGE).set(encodeKey(caller), held);
-    const top = held > readUsage(store, largest) ? caller : largest;
-    writeTotals(changes, { time, wallTime, used: used + bytes, largest: top });
-    return changes.writes();
+  const effect = handle();
+  const { reply } = effect;
+  // A bug has changed nothing, and the retry should work once it is fixed.
+  if (reply.error?.isBug) return effect;
+
+  const { retentionMs } = release.idempotency;
+  const maxBytes = maxKeyBytes(release, maxStateBytes());
+  const { time, wallTime, used, largest } = advanceClock(store, release);
+  const encoded = encodeCbor(reply);
+  const bytes = measureKey(caller) + encoded.length;
+  const free = maxBytes - used - bytes;
+  const held = caller === NO_CALLER ? 0 : readUsage(store, caller) + bytes;
+  if (held > free) {
+    const whose = free < 0 ? "the group" : "this caller";
+    throw new RaftError(
+      "tooManyKeys",
+      `Cannot call ${name}: ${whose} has no room for another idempotency key until older ones expire (idempotency.maxBytes)`,
+    );
   }
+  const step = stepMs(release);
+  // Rounded up, so that keys expire together and not in an entry each.
+  const expiresAt = (Math.ceil((time + retentionMs) / step) + 1) * step;
+  const changes = new Transaction(store, release);
+  changes.rows(KEYS).set(encodeKey(id), [callDigest, encoded]);
+  changes.rows(EXPIRY).set(encodeKey([expiresAt, id]), [caller, bytes]);
+  if (held > 0) changes.rows(USAGE).set(encodeKey(caller), held);
+  const top = held > readUsage(store, largest) ? caller : largest;
+  writeTotals(changes, { time, wallTime, used: used + bytes, largest: top });
+  return { ...effect, writes: [...effect.writes, ...changes.writes()] };
 }
 
 /** Returns the writes that advance the clock and delete some expired keys. */
@@ -189,9 +187,8 @@ export function* checkKeyCapacity(
   // A key is kept for an extra step, and its expiry is rounded up to another.
   const lifetimeMs = release.idempotency.retentionMs + 2 * stepMs(release);
   const rate = maxBytes / keyBytes / (lifetimeMs / 1_000);
-  const [total, single] = [rate, rate / 2].map((perSecond) =>
-    Number(perSecond.toPrecision(2))
-  );
+  const total = Number(rate.toPrecision(2));
+  const single = Number((rate / 2).toPrecision(2));
   const room = formatBytes(maxBytes);
   yield {
     code: "keysNearLimit",

@@ -47,7 +47,9 @@ export function measureGrowth(
 ): { bytes: number; rows: number; stage: Stage } {
   /** Ranges may overlap each other, and the rows that are written after them. */
   const trimmed = new Map<string, RecordTree>();
-  let [bytes, rows, timers] = [0, 0, 0];
+  let bytes = 0;
+  let rows = 0;
+  let timers = 0;
   let changesRow = false;
   for (const write of writes) {
     const { table, type } = write;

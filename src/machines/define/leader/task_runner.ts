@@ -177,7 +177,8 @@ export class TaskRunner {
     const { tasks } = this.#release;
     const now = Date.now();
     if (tasks.size > 0 && this.#host === undefined) {
-      if (now < (this.#unattendedSince ??= now) + ATTACH_MS) return;
+      this.#unattendedSince ??= now;
+      if (now < this.#unattendedSince + ATTACH_MS) return;
       const message =
         "the machine has tasks, which will not run while this member leads: call member.work() on every member";
       yield { code: "noTaskWorker", message };
@@ -213,11 +214,8 @@ export class TaskRunner {
       // To a follower, a task is due until it is settled. The host then keeps
       // checking on the leader, whose failure a quiesced group might not notice.
       wait(plan, task.timeoutMs);
-      const aloneMs = inQuarantine
-        ? task.timeoutMs
-        : isSuspect
-        ? STAGGER_MS
-        : 0;
+      let aloneMs = isSuspect ? STAGGER_MS : 0;
+      if (inQuarantine) aloneMs = task.timeoutMs;
       const slot = { id, name, task, aloneUntil: plan.now + aloneMs };
       this.#advance(plan, slot, dueAt);
     }

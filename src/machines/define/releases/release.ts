@@ -181,7 +181,8 @@ export function parseDefinition(given: unknown): Release {
   return {
     version,
     // Deferred, because a lazy schema may refer to one that is declared later.
-    fingerprint: () => hash ??= fingerprint(listDemands(definition, fields)),
+    fingerprint: () =>
+      hash ??= fingerprint(listConstraints(definition, fields)),
     fields,
     tables,
     validators,
@@ -196,7 +197,7 @@ export function parseDefinition(given: unknown): Release {
 }
 
 /** Returns the parts of a definition that stored data must agree with. */
-function listDemands(
+function listConstraints(
   { commands, migrations, state, tasks, version }: Definition,
   fields: Release["fields"],
 ): unknown {

@@ -6,12 +6,12 @@
  *
  * @module
  */
-import { decodeCbor, encodeCbor } from "../../../codec/cbor.ts";
+import { encodeCbor } from "../../../codec/cbor.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
 import type { Transaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
-import { FIELDS, META, type Tables } from "../store/store.ts";
+import { FIELDS, META, readRow, type Tables } from "../store/store.ts";
 import { put, type Write } from "../store/writes.ts";
 import type { Release } from "./release.ts";
 
@@ -73,17 +73,14 @@ export function writeReleaseRecord(
   const own = release.fingerprint();
   if (own === current) return;
   const meta = transaction.rows(META);
-  const releaseRecord = encodeReleaseRecord({
-    current: own,
-    // A release that was rolled back must check what is written from now on.
-    previous: own === previous ? "" : current,
-    names: declaredNames(release),
-    wasExempt: isExempt(store, release),
-    indexes: release.tables.flatMap((table) =>
-      (release.indexes.get(table) ?? []).map(({ on }) => [table, on] as const)
-    ),
-  });
-  meta.set(RELEASE_KEY, releaseRecord);
+  // A release that was rolled back must check what is written from now on.
+  const replaced = own === previous ? "" : current;
+  const names = declaredNames(release);
+  const wasExempt = isExempt(store, release);
+  const indexes = release.tables.flatMap((table) =>
+    (release.indexes.get(table) ?? []).map(({ on }) => [table, on])
+  );
+  meta.set(RELEASE_KEY, [own, replaced, names, wasExempt, indexes]);
   for (const [version, { changes }] of release.steps) {
     const key = migrationKey(version);
     if (!meta.has(key)) meta.set(key, changes);
@@ -99,9 +96,8 @@ export function writeReleaseRecord(
 export function assertNoneEdited(store: Tables, { steps }: Release): void {
   const { stored, oldest } = store.versions;
   for (const [version, { changes }] of steps) {
-    const record = store.get(META, migrationKey(version));
-    if (record === undefined) continue;
-    const ran = decodeCbor(record.value) as string[];
+    const ran = readRow<string[]>(store, META, migrationKey(version));
+    if (ran === undefined) continue;
     const added = changes.find((change) => !ran.includes(change));
     const removed = ran.find((change) => !changes.includes(change));
     if (added !== undefined) {
@@ -160,18 +156,10 @@ function migrationKey(version: number): string {
   return encodeKey(["migration", version]);
 }
 
-function encodeReleaseRecord(
-  { current, previous, names, wasExempt, indexes }: ReleaseRecord,
-) {
-  return [current, previous, names, wasExempt, indexes] as const;
-}
-
 function readReleaseRecord(store: Tables): ReleaseRecord {
-  const record = store.get(META, RELEASE_KEY);
-  const [current, previous, names, wasExempt, indexes] = record
-    ? decodeCbor(record.value) as ReturnType<typeof encodeReleaseRecord>
-    : ["", "", [], false, []];
-  return { current, previous, names, wasExempt, indexes };
+  const [current, previous, names, wasExempt, indexes] =
+    readRow<unknown[]>(store, META, RELEASE_KEY) ?? ["", "", [], false, []];
+  return { current, previous, names, wasExempt, indexes } as ReleaseRecord;
 }
 
 function declaredNames({ fields, tables }: Release): string[] {

@@ -18,7 +18,7 @@ export interface Room {
 export class RoomCheck {
   refusal: string | undefined;
   readonly #room: Room;
-  /** Once the release has passed: the predicted size, and the way to go then. */
+  /** Once the release has passed: the predicted size, and the growth still to come. */
   #granted: { readonly size: number; readonly pending: number } | undefined;
 
   constructor(room: Room) {
@@ -49,7 +49,9 @@ export class RoomCheck {
       this.#granted = { size, pending };
       return;
     }
-    const [from, to, max] = [size - growth, size, quota].map(formatBytes);
+    const from = formatBytes(size - growth);
+    const to = formatBytes(size);
+    const max = formatBytes(quota);
     this.refusal =
       `This release would grow the state from ${from} to ${to}, and this member's quota is ${max}. Delete data, add memory or raise limits.maxStateBytes`;
   }

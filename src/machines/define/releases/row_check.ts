@@ -1,5 +1,5 @@
 /**
- * What a release demands of a single stored row, field or timer.
+ * Validates a single stored row, field or timer against a release.
  *
  * @module
  */
@@ -47,6 +47,7 @@ export function createRowCheck(
   });
   if (!validate && !release.migrations.has(table)) return undefined;
   const rows = new Rows(table, store, release);
+  const describeNewRow = () => "the new row";
   return (key, row) => {
     const steps = rows.pendingMigrations(row);
     if (steps.length === 0) return validate?.(key, decodeOwnCbor(row.value));
@@ -54,21 +55,13 @@ export function createRowCheck(
     let length = 2 * MAX_CHAR_BYTES * (table.length + key.length);
     let newBytes = 0;
     // The new row is only measured and validated, so it needs no copy.
-    const value = rows.migrate(
-      key,
-      decodeOwnCbor(row.value),
-      steps,
-      (migrated) => {
-        const bytes = encodeBorrowed(
-          migrated,
-          () => "the new row",
-          MAX_VALUE_BYTES,
-        );
-        length += bytes.length;
-        newBytes = measureRecord(key, bytes);
-        return migrated;
-      },
-    );
+    const measure = (migrated: unknown) => {
+      const bytes = encodeBorrowed(migrated, describeNewRow, MAX_VALUE_BYTES);
+      length += bytes.length;
+      newBytes = measureRecord(key, bytes);
+      return migrated;
+    };
+    const value = rows.migrate(key, decodeOwnCbor(row.value), steps, measure);
     validate?.(key, value);
     if (length <= maxBytes) return newBytes;
     throw new RangeError(
@@ -123,9 +116,9 @@ export function nameAfterUpgrade(
   return dropped.includes(name) ? undefined : name;
 }
 
-function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
+function checkTimer(release: Release, key: string, row: Row): void {
   const { name, input, origin } = decodeTimer(decodeOwnCbor(row.value));
-  const missing = findMissingName({ name, origin }, { commands, tasks });
+  const missing = findMissingName({ name, origin }, release);
   const refuse = (why: string) => {
     const { id } = decodeTimerKey(key);
     return new TypeError(
@@ -137,7 +130,7 @@ function checkTimer({ commands, tasks }: Release, key: string, row: Row): void {
   if (missing !== undefined) throw refuse("this release lacks");
   if (origin?.wasInvalid) return;
   try {
-    (commands.get(name) ?? tasks.get(name))?.parse(input);
+    (release.commands.get(name) ?? release.tasks.get(name))?.parse(input);
   } catch (error) {
     throw refuse(`now refuses its input (${describeRefusal(error)})`);
   }

@@ -44,9 +44,10 @@ export function guardMigration(
         );
       }
       if (!isPlainObject(migrated)) return migrated;
-      const [before, after] = [Object.keys(old), Object.keys(migrated)];
-      const isLike = (one: Outcome) =>
-        isSameList(one.before, before) && isSameList(one.after, after);
+      const before = Object.keys(old);
+      const after = Object.keys(migrated);
+      const isLike = (seen: Outcome) =>
+        isSameList(seen.before, before) && isSameList(seen.after, after);
       if (approved.some(isLike)) return migrated;
       const missing = before.filter((name) => !Object.hasOwn(migrated, name));
       const lost = findForgotten(old, missing, (row) => convert(row, key));
@@ -65,9 +66,9 @@ export function guardMigration(
   };
 }
 
-function isSameList(one: readonly string[], other: readonly string[]): boolean {
-  return one.length === other.length &&
-    one.every((item, at) => item === other[at]);
+function isSameList(a: readonly string[], b: readonly string[]): boolean {
+  return a.length === b.length &&
+    a.every((item, at) => item === b[at]);
 }
 
 /**

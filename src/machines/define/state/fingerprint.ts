@@ -36,7 +36,8 @@ export function idOfRelease(fingerprint: string): string {
  * needless difference, such as from another bundler, only costs a check.
  */
 export function fingerprint(parts: unknown): string {
-  const [exact, timeless] = [new HashPair(1, 2), new HashPair(1, 2)];
+  const exact = new HashPair(1, 2);
+  const timeless = new HashPair(1, 2);
   const add = (text: string) => {
     exact.text(text);
     timeless.text(text.replace(TIMESTAMP, ""));

@@ -113,13 +113,13 @@ export class Selection {
   }
 
   *scan<T>(read: Reader<T>, limit: number = this.#limit): Generator<T, void> {
-    const [index, reverse] = [this.#index, this.#reverse];
+    const index = this.#index;
     let rows = this.#rows();
     const tree = this.#lookUp(rows, limit);
     const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
     let count = 0;
     for (const bounds of rest) {
-      const cursor = new Cursor(bounds, reverse);
+      const cursor = new Cursor(bounds, this.#reverse);
       while (count < limit) {
         // The handler may have returned since the previous row.
         if (count > 0) rows = this.#rows();
@@ -158,19 +158,15 @@ export class Selection {
     count: number,
   ): { head: readonly Bounds[]; rest: readonly Bounds[] } {
     if (count === Infinity) return { head: intervals, rest: [] };
-    const [heads, rests]: [Bounds[], Bounds[]] = [[], []];
+    const heads: Bounds[] = [];
+    const rests: Bounds[] = [];
+    const space = this.#index?.id;
     for (const bounds of intervals) {
       if (count === 0) {
         rests.push(bounds);
         continue;
       }
-      const part = rows.split(
-        bounds,
-        count,
-        this.#reverse,
-        this.#index?.id,
-        tree,
-      );
+      const part = rows.split(bounds, count, this.#reverse, space, tree);
       count -= part.count;
       heads.push(part.head);
       if (part.rest) rests.push(part.rest);

@@ -198,8 +198,9 @@ export class Table<
     name: Name,
   ): TableIndex<Key, Row, IndexValues<Key, Row, Indexes[Name]>> {
     const rows = () => this.#rows("read");
-    rows();
-    const index = bindings.get(this)?.indexes.find((one) => one.name === name);
+    rows(); // Throws outside a handler.
+    const indexes = bindings.get(this)?.indexes;
+    const index = indexes?.find((index) => index.name === name);
     if (index !== undefined) return new TableIndex(rows, index);
     throw new TypeError(
       `Cannot use the index ${String(name)}: the table has none with this name`,

@@ -213,7 +213,8 @@ export class IndexSet {
 
   move(key: string, from: Listing, to: Listing, onWrite?: RangeListener): void {
     for (const [at, [{ id }, tree]] of this.#trees.entries()) {
-      const [old, values] = [from[at], to[at]];
+      const old = from[at];
+      const values = to[at];
       if (old === values) continue;
       if (old !== undefined) {
         this.#count(-1, tree.delete(old + key));

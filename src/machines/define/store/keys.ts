@@ -90,11 +90,11 @@ export type AnyRange<Bound = unknown> =
 export interface Bounds {
   readonly from: string;
   readonly to: string;
-  /** Spares a comparison with `to`, which is slow for a new string. */
+  /** True if the range holds only `from`. Comparing with `to` would be slower. */
   readonly isSingle?: true;
 }
 
-/** Contains every sort key. */
+/** Contains every sort key, because "u" follows all tags. */
 export const ALL: Bounds = { from: "", to: "u" };
 
 export const MAX_KEY_LENGTH = 2_000;
@@ -108,11 +108,11 @@ export function encodeKey(key: unknown): string {
   const sortKey = Array.isArray(key)
     ? `t${[...key].map(encodePart).join("")}`
     : encodePart(key);
-  if (sortKey.length <= MAX_KEY_LENGTH + 2) return sortKey;
+  // The tag and the terminator of a string do not count.
+  const length = sortKey.length - 2;
+  if (length <= MAX_KEY_LENGTH) return sortKey;
   throw new RangeError(
-    `Cannot use the key: it has ${
-      sortKey.length - 2
-    } characters, expected at most ${MAX_KEY_LENGTH}`,
+    `Cannot use the key: it has ${length} characters, expected at most ${MAX_KEY_LENGTH}`,
   );
 }
 
@@ -187,22 +187,14 @@ export function successor(sortKey: string): string {
 
 /** @throws {TypeError | RangeError} If a bound is not a key. */
 export function toBounds(range: AnyRange): Bounds {
-  const [from, after, to, prefix] = [
-    range.from,
-    range.after,
-    range.to,
-    range.prefix,
-  ].map((key) => key === undefined ? key : encodeKey(key));
-  const start = typeof range.prefix === "string"
-    ? prefix?.slice(0, -1)
-    : prefix;
-  return narrowBounds({
-    from,
-    after,
-    to,
-    prefix: start,
-    reverse: range.reverse,
-  });
+  const encode = (key: unknown) => key === undefined ? key : encodeKey(key);
+  const from = encode(range.from);
+  const after = encode(range.after);
+  const to = encode(range.to);
+  let prefix = encode(range.prefix);
+  // Without its terminator, a string also matches longer ones.
+  if (typeof range.prefix === "string") prefix = prefix?.slice(0, -1);
+  return narrowBounds({ from, after, to, prefix, reverse: range.reverse });
 }
 
 /** Intersects the bounds of a range that is given as sort keys. */

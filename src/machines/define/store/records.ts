@@ -7,17 +7,13 @@ import type { RecordTree, Written } from "../../tree/record_tree.ts";
 
 /** A stored or staged record. */
 export interface Row {
+  /** The version of the release that wrote it. */
   readonly revision: number;
   readonly value: Uint8Array;
 }
 
 /** The table and the sort key of a row. */
 export type RowId = { readonly table: string; readonly key: string };
-
-/** Returns the version of the release that wrote a record. */
-export function versionOf(record: Row): number {
-  return record.revision;
-}
 
 export function putRecord(
   tree: RecordTree,

@@ -192,14 +192,15 @@ export class Store implements Tables {
   forkTable(name: string, from: Store): void {
     const table = from.#tables.get(name);
     if (table === undefined) return;
-    const [tree, indexes] = [table.tree.fork(), table.indexes?.fork()];
+    const tree = table.tree.fork();
+    const indexes = table.indexes?.fork();
     this.#tables.set(name, { ...table, tree, indexes });
   }
 
   /** Captures the tables in the order of their names. O(tables). */
   capture(): (readonly [name: string, records: TreeCapture])[] {
     return [...this.#tables]
-      .sort(([one], [other]) => one < other ? -1 : 1)
+      .sort(([a], [b]) => a < b ? -1 : 1)
       .map(([name, { tree }]) => [name, tree.capture()]);
   }
 
@@ -211,9 +212,10 @@ export class Store implements Tables {
     for (const [name, table] of this.#tables) {
       const indexing = this.findIndexing(name, this.versions.stored);
       if (indexing === table.indexes?.indexing) continue;
-      const indexes = table.indexes = indexing && new IndexSet(indexing);
-      for (const [key, row] of indexes ? table.tree.from("") : []) {
-        indexes?.update(key, undefined, row);
+      table.indexes = indexing && new IndexSet(indexing);
+      if (table.indexes === undefined) continue;
+      for (const [key, row] of table.tree.from("")) {
+        table.indexes.update(key, undefined, row);
       }
     }
   }

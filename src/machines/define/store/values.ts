@@ -35,7 +35,7 @@ interface Runtime {
     getBuiltinModule?(id: "node:util"): { isDeepStrictEqual?: IsEqual };
   };
 }
-type IsEqual = (one: unknown, other: unknown) => boolean;
+type IsEqual = (a: unknown, b: unknown) => boolean;
 let isEqual: IsEqual | undefined;
 
 /**

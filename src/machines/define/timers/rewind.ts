@@ -22,7 +22,7 @@ import {
   type TimerTable,
 } from "./timer_table.ts";
 
-/** The recorded time has a margin of `SKEW_MS`, and the clocks may differ by as much. */
+/** `latest` is stored `SKEW_MS` ahead, and two clocks may differ by as much again. */
 const REWIND_AFTER_MS = 2 * SKEW_MS;
 /** Rewinding this many bytes of timers takes a few milliseconds. */
 const SLICE_BYTES = 128 << 10;
@@ -50,7 +50,8 @@ export function rewind(
 ): void {
   let { latest, cursor } = readClock(store);
   if (latest > now + REWIND_AFTER_MS) {
-    [latest, cursor] = [now, encodeKey([now])];
+    latest = now;
+    cursor = encodeKey([now]);
     shortenPauses(store, table, now + MAX_PAUSE_MS);
   }
   if (cursor === undefined) return;

@@ -248,11 +248,8 @@ export class TimerTable {
 
   /** Moves a timer that has not run. A pause applies again once it is due. */
   reschedule(timer: Timer, now: number, dueAt: number): void {
-    this.move(
-      { ...timer, quarantines: timer.quarantines || undefined },
-      now,
-      dueAt,
-    );
+    const quarantines = timer.quarantines || undefined;
+    this.move({ ...timer, quarantines }, now, dueAt);
   }
 
   /** Returns true if the timer existed. */

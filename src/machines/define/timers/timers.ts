@@ -18,6 +18,7 @@ import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
+import type { Release } from "../releases/release.ts";
 import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
@@ -40,12 +41,6 @@ const HOUR_MS = 3_600_000;
  * its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const BREAKER_THRESHOLD = 3;
-
-/** What a release can run. */
-interface Names {
-  readonly commands: ReadonlyMap<string, unknown>;
-  readonly tasks: ReadonlyMap<string, { readonly report?: string | undefined }>;
-}
 
 type FailedTimer = Timer & { readonly error: string };
 type Backoff = (retries: number) => number;
@@ -92,7 +87,7 @@ export function abbreviate(error: unknown, maxBytes: number): string {
 }
 
 /** Cuts a reason to what a full store can take. */
-export function makeBrief(reason: string): string {
+export function truncateReason(reason: string): string {
   const room = new Uint8Array(BRIEF_ERROR_BYTES);
   return reason.slice(0, new TextEncoder().encodeInto(reason, room).read);
 }
@@ -100,7 +95,7 @@ export function makeBrief(reason: string): string {
 /** Returns the command or task that a timer needs, but the release lacks. */
 export function findMissingName(
   { name, origin: { report } = {} }: Pick<Timer, "name" | "origin">,
-  { commands, tasks }: Names,
+  { commands, tasks }: Release,
 ): string | undefined {
   if (!commands.has(name) && !tasks.has(name)) return name;
   const isServed = !report || tasks.get(name)?.report || commands.has(report);
@@ -116,12 +111,12 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
 /** The decisions of one request. Each ignores a timer that no longer exists. */
 export class Timers {
   readonly #table: TimerTable;
-  readonly #names: Names;
+  readonly #release: Release;
   readonly #now: number;
 
-  constructor(table: TimerTable, names: Names, now: number) {
+  constructor(table: TimerTable, release: Release, now: number) {
     this.#table = table;
-    this.#names = names;
+    this.#release = release;
     this.#now = now;
   }
 
@@ -150,7 +145,7 @@ export class Timers {
     const timer = this.#findDue(id);
     const attempts = timer?.attempts ?? NO_ATTEMPTS;
     if (timer === undefined || attempts.term === term) return;
-    const isTask = this.#names.tasks.has(timer.name);
+    const isTask = this.#release.tasks.has(timer.name);
     // A command is checked when it fires, but a task has no later request.
     if (isTask && this.#holdBack(timer)) return;
     const crashes = countCrashes(attempts, term);
@@ -159,12 +154,9 @@ export class Timers {
     }
     const reason = "it has blocked or crashed several leaders in a row";
     // A task's attempt number is its failures plus its attempts, and must not repeat.
-    const failed = fail(timer, Number(isTask), reason);
-    this.#recordCrash(
-      failed,
-      isTask ? afterTaskCrash : afterCrash,
-      attempts.term,
-    );
+    const failed = fail(timer, isTask ? 1 : 0, reason);
+    const backoff = isTask ? afterTaskCrash : afterCrash;
+    this.#recordCrash(failed, backoff, attempts.term);
     // The retry gets a single attempt.
     this.#table.setAttempts(id, { count: MAX_ATTEMPTS - 1, term: 0 });
   }
@@ -186,7 +178,7 @@ export class Timers {
       return this.#table.setAttempts(id, { count, term, suspension });
     }
     if (error === undefined) {
-      const { report } = this.#names.tasks.get(timer.name) ?? {};
+      const { report } = this.#release.tasks.get(timer.name) ?? {};
       this.#finish(timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
@@ -220,7 +212,7 @@ export class Timers {
   /** Defers the timer instead if this release cannot run it, as after a rollback. */
   #findDue(id: string): Timer | undefined {
     const timer = this.#table.find(id, this.#now);
-    const missing = timer && findMissingName(timer, this.#names);
+    const missing = timer && findMissingName(timer, this.#release);
     if (timer === undefined || missing === undefined) return timer;
     this.#defer({ ...timer, error: `a leader's release lacked ${missing}` });
   }
@@ -267,11 +259,8 @@ export class Timers {
   #quarantine(timer: FailedTimer, backoff: Backoff): void {
     const { quarantines = 0 } = timer;
     const until = this.#now + backoff(quarantines);
-    this.#table.move(
-      { ...timer, quarantines: quarantines + 1 },
-      this.#now,
-      until,
-    );
+    const quarantined = { ...timer, quarantines: quarantines + 1 };
+    this.#table.move(quarantined, this.#now, until);
   }
 
   /** @param crash The term in which the timer crashed its leader. */

@@ -64,9 +64,9 @@ export const BATCH_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: RUNNER,
-      find: `bytes += one.bytes;`,
-      replace: `bytes += one.bytes;
-      this.#state.stage(one.writes);`,
+      find: `bytes += effect.bytes;`,
+      replace: `bytes += effect.bytes;
+      this.#state.stage(effect.writes);`,
     }],
   },
   {

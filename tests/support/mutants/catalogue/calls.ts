@@ -544,8 +544,8 @@ const KEY_MUTANTS: readonly Mutant[] = [
     tests: BANK_TESTS,
     patches: [{
       file: IDEMPOTENCY,
-      find: `[call.name, canonicalize(call.input)]`,
-      replace: `[call.name]`,
+      find: `[name, canonicalize(call.input)]`,
+      replace: `[name]`,
     }],
   },
   {

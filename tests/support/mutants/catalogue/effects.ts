@@ -194,8 +194,8 @@ export class Proposals`,
     tests: bankTests,
     patches: [{
       file: "src/machines/define/state/transaction.ts",
-      find: `version > written &&`,
-      replace: `version >= written &&`,
+      find: `version > record.revision &&`,
+      replace: `version >= record.revision &&`,
     }],
   },
   {

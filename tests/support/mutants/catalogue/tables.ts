@@ -195,7 +195,7 @@ export const TABLES: readonly Mutant[] = [
     tests: HARM_TESTS,
     patches: [{
       file: `${DEFINE}/state/state_view.ts`,
-      find: `budget?.assertKept();`,
+      find: `budget?.throwIfExceeded();`,
       replace: ``,
     }],
   },
@@ -206,8 +206,8 @@ export const TABLES: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/store/indexes_test.ts"],
     patches: [{
       file: `${DEFINE}/leader/command_runner.ts`,
-      find: `exactly(runNext, reload)`,
-      replace: `exactly(runNext)`,
+      find: `retryOnMissedEdit(runNext, reload)`,
+      replace: `retryOnMissedEdit(runNext)`,
     }],
   },
   {
@@ -323,8 +323,8 @@ export const TABLES: readonly Mutant[] = [
     tests: MIGRATION_TESTS,
     patches: [{
       file: `${DEFINE}/state/transaction.ts`,
-      find: `version > written`,
-      replace: `version >= written`,
+      find: `version > record.revision`,
+      replace: `version >= record.revision`,
     }],
   },
   {
