@@ -48,10 +48,11 @@ export function crc32Range(
   bytes: Uint8Array,
   start: number,
   end: number,
+  seed = 0,
 ): number {
   return end - start <= 32
-    ? portableCrc32(bytes, 0, start, end)
-    : crc32(bytes.subarray(start, end));
+    ? portableCrc32(bytes, seed, start, end)
+    : crc32(bytes.subarray(start, end), seed);
 }
 
 /**

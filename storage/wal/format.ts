@@ -112,7 +112,7 @@
  *
  * @module
  */
-import { crc32 } from "../../src/codec/checksum.ts";
+import { crc32Range } from "../../src/codec/checksum.ts";
 import {
   fromHex,
   getU64,
@@ -168,16 +168,6 @@ export const RECORD = {
   relocate: 9,
 } as const;
 
-/** Computes the CRC-32 of `bytes[from, to)` with the start value `seed`. */
-export function checksum(
-  bytes: Uint8Array,
-  from: number,
-  to: number,
-  seed: number,
-): number {
-  return crc32(bytes.subarray(from, to), seed);
-}
-
 /** Identifies a log. */
 export interface LogIdentity {
   readonly deployment: string;
@@ -218,7 +208,7 @@ export function encodeHeader(
   view.setUint32(LENGTH_AT, deployment.length, true);
   bytes.set(deployment, LENGTH_AT + 4);
   const end = bytes.length - 4;
-  view.setUint32(end, checksum(bytes, 0, end, 0), true);
+  view.setUint32(end, crc32Range(bytes, 0, end), true);
   return bytes;
 }
 
@@ -260,7 +250,7 @@ export function decodeHeader(bytes: Uint8Array): HeaderReading {
     return { type: "damaged" };
   }
   const seed = view.getUint32(end, true);
-  if (seed !== checksum(bytes, 0, end, 0)) return { type: "damaged" };
+  if (seed !== crc32Range(bytes, 0, end)) return { type: "damaged" };
   const deployment = new TextDecoder().decode(bytes.subarray(start, end));
   const storageId = toHex(bytes.subarray(PREAMBLE_BYTES, 32));
   return {
@@ -284,7 +274,7 @@ export function decodePreamble(
   if (bytes.length < PREAMBLE_BYTES) return undefined;
   const view = viewOf(bytes);
   const isIntact = startsWith(bytes, magic) &&
-    view.getUint32(12, true) === checksum(bytes, 0, 12, 0);
+    view.getUint32(12, true) === crc32Range(bytes, 0, 12);
   return isIntact ? view.getUint32(8, true) : undefined;
 }
 
@@ -300,7 +290,7 @@ export function putPreamble(
   const view = viewOf(bytes);
   bytes.set(magic, 0);
   view.setUint32(8, version, true);
-  view.setUint32(12, checksum(bytes, 0, 12, 0), true);
+  view.setUint32(12, crc32Range(bytes, 0, 12), true);
 }
 
 /** Maximum length of a header. */
@@ -354,7 +344,7 @@ export function putFrameHead(
   view.setUint32(12, head.previous, true);
   setU64(view, 16, head.sequence);
   view.setUint32(24, head.type, true);
-  const sum = checksum(bytes, 0, 28, placeSeed(place.seed, place.offset));
+  const sum = crc32Range(bytes, 0, 28, placeSeed(place.seed, place.offset));
   view.setUint32(28, sum, true);
   return sum;
 }
@@ -375,7 +365,7 @@ export function readFrameHead(
   const view = viewOf(bytes);
   const sum = view.getUint32(at + 28, true);
   if (
-    sum !== checksum(bytes, at, at + 28, placeSeed(place.seed, place.offset))
+    sum !== crc32Range(bytes, at, at + 28, placeSeed(place.seed, place.offset))
   ) return undefined;
   return {
     bodyBytes: view.getUint32(at + 4, true),

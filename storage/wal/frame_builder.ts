@@ -10,6 +10,7 @@ import {
   ENTRY_CODE,
   entryPayload,
 } from "../../src/codec/cbor.ts";
+import { crc32Range } from "../../src/codec/checksum.ts";
 import { setU64, viewOf } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
@@ -26,7 +27,6 @@ import type {
 import { appliedToArray, snapshotToArray } from "../common/meta_arrays.ts";
 import type { GroupCheckpoint } from "./checkpoint.ts";
 import {
-  checksum,
   FRAME_HEADER_BYTES,
   type FramePlace,
   type FrameType,
@@ -172,7 +172,7 @@ export class FrameBuilder {
       sequence: link.sequence,
       previous: link.previous,
       bodyBytes,
-      bodyChecksum: checksum(bytes, FRAME_HEADER_BYTES, this.#length, 0),
+      bodyChecksum: crc32Range(bytes, FRAME_HEADER_BYTES, this.#length),
     };
     return { bytes, checksum: putFrameHead(bytes, this.#view, head, place) };
   }
@@ -275,7 +275,7 @@ export class FrameBuilder {
   #end(start: number): void {
     const payloadBytes = this.#length - start - RECORD_HEADER_BYTES;
     this.#view.setUint32(start + 4, payloadBytes, true);
-    const sum = checksum(
+    const sum = crc32Range(
       this.#bytes,
       start + 4,
       this.#length,

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { crc32Range } from "../../src/codec/checksum.ts";
 import type { EntryRun } from "../common/log_bounds.ts";
 import { decodeCbor, entryFromPayload } from "../../src/codec/cbor.ts";
 import { copyBytes, getU64, viewOf } from "../../src/util/bytes.ts";
@@ -17,7 +18,7 @@ import type {
   Term,
 } from "../../src/core/types.ts";
 import { snapshotFromArray } from "../common/meta_arrays.ts";
-import { checksum, RECORD, RECORD_HEADER_BYTES } from "./format.ts";
+import { RECORD, RECORD_HEADER_BYTES } from "./format.ts";
 import { parseConfState } from "../../src/codec/schema.ts";
 
 /** Length of an encoded hard state. */
@@ -80,7 +81,7 @@ export function readRecord(
 /** True if the checksum of the record is correct (H60). */
 export function isIntact(record: RecordView, recordSeed: number): boolean {
   const { bytes, start, end } = record;
-  return record.checksum === checksum(bytes, start + 4, end, recordSeed);
+  return record.checksum === crc32Range(bytes, start + 4, end, recordSeed);
 }
 
 /** Reads a create record. */

@@ -5,6 +5,7 @@
  */
 import { Buffer } from "node:buffer";
 import { dirname } from "node:path";
+import { crc32Range } from "../../src/codec/checksum.ts";
 import { corruption, unsupported } from "../common/errors.ts";
 import {
   type FileHandle,
@@ -13,7 +14,6 @@ import {
 } from "../node/file_system.ts";
 import {
   CHAIN_START,
-  checksum,
   FRAME,
   FRAME_HEADER_BYTES,
   FRAME_MAGIC,
@@ -173,11 +173,10 @@ async function loadFrame(
   const bytes = FRAME_HEADER_BYTES + head.bodyBytes;
   if (!await window.load(offset, bytes)) return undefined;
   const from = offset - window.start;
-  const sum = checksum(
+  const sum = crc32Range(
     window.bytes,
     from + FRAME_HEADER_BYTES,
     from + bytes,
-    0,
   );
   return sum === head.bodyChecksum ? head : undefined;
 }

@@ -28,8 +28,8 @@
  *
  * @module
  */
+import { crc32, crc32Range } from "../../src/codec/checksum.ts";
 import {
-  checksum,
   decodePreamble,
   FRAME_HEADER_BYTES,
   type FrameChain,
@@ -120,7 +120,7 @@ export class SegmentIndexBuilder {
       parts.push(bytes.subarray(0, length));
     }
     const sum = parts.reduce(
-      (seed, part) => checksum(part, 0, part.length, seed),
+      (seed, part) => crc32(part, seed),
       0,
     );
     const end = new Uint8Array(4);
@@ -189,7 +189,7 @@ export function decodeSegmentIndex(bytes: Uint8Array): SegmentIndexReading {
   if (version === undefined || end < HEAD_BYTES) return { type: "damaged" };
   if (version !== VERSION) return { type: "foreign" };
   const view = viewOf(bytes);
-  if (view.getUint32(end, true) !== checksum(bytes, 0, end, 0)) {
+  if (view.getUint32(end, true) !== crc32Range(bytes, 0, end)) {
     return { type: "damaged" };
   }
   return {

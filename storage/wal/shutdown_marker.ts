@@ -20,10 +20,10 @@
  * @module
  */
 import { join } from "node:path";
+import { crc32Range } from "../../src/codec/checksum.ts";
 import { readIfExists, removeDurably, writeDurably } from "./durable_file.ts";
 import { corruption, unsupported } from "../common/errors.ts";
 import {
-  checksum,
   decodePreamble,
   type FrameChain,
   type LogIdentity,
@@ -82,7 +82,7 @@ function encodeShutdownMarker(
   setU64(view, 40, marker.offset);
   setU64(view, 48, marker.sequence);
   view.setUint32(56, marker.checksum, true);
-  view.setUint32(60, checksum(bytes, 0, 60, 0), true);
+  view.setUint32(60, crc32Range(bytes, 0, 60), true);
   return bytes;
 }
 
@@ -121,7 +121,7 @@ export async function readShutdownMarker(
   }
   const view = viewOf(bytes);
   const isIntact = version !== undefined && bytes.length === MARKER_BYTES &&
-    view.getUint32(60, true) === checksum(bytes, 0, 60, 0);
+    view.getUint32(60, true) === crc32Range(bytes, 0, 60);
   if (!isIntact) throw corruption(at, "the clean-shutdown marker is damaged");
   const own = storageIdBytes(place.identity.storageId);
   if (!startsWith(bytes.subarray(16), own)) {

@@ -3,12 +3,12 @@
  *
  * @module
  */
+import { crc32 } from "../../../src/codec/checksum.ts";
 import {
   type FileHandle,
   readFully,
   type WalFileSystem,
 } from "../../node/file_system.ts";
-import { checksum } from "../format.ts";
 import { viewOf } from "../../../src/util/bytes.ts";
 import {
   type BodyItem,
@@ -86,7 +86,7 @@ export class ChunkReader {
     const item = decodeBodyItem(bytes, this.#seed, this.#offset);
     if (item.type === "chunk") {
       const { data } = item;
-      this.#checksum = checksum(data, 0, data.length, this.#checksum);
+      this.#checksum = crc32(data, this.#checksum);
       this.#pass(data.length);
     }
     return item;

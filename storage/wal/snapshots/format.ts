@@ -48,13 +48,13 @@
  * @module
  */
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
+import { crc32Range } from "../../../src/codec/checksum.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
 import {
   snapshotFromArray,
   snapshotToArray,
 } from "../../common/meta_arrays.ts";
 import {
-  checksum,
   decodePreamble,
   placeSeed,
   PREAMBLE_BYTES,
@@ -101,7 +101,7 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   view.setUint32(40, meta.length, true);
   bytes.set(meta, HEADER_FIXED_BYTES);
   const end = bytes.length - 4;
-  view.setUint32(end, checksum(bytes, 0, end, 0), true);
+  view.setUint32(end, crc32Range(bytes, 0, end), true);
   return bytes;
 }
 
@@ -129,7 +129,7 @@ export function decodeSnapshotHeader(
 ): SnapshotHeader {
   const end = bytes.length - 4;
   const view = viewOf(bytes);
-  if (view.getUint32(end, true) !== checksum(bytes, 0, end, 0)) {
+  if (view.getUint32(end, true) !== crc32Range(bytes, 0, end)) {
     throw new Error("Cannot read a snapshot's header: its checksum is wrong");
   }
   const cbor = decodeCbor(bytes.subarray(HEADER_FIXED_BYTES, end));
@@ -153,7 +153,7 @@ export function sealChunk(
   const view = viewOf(bytes);
   const length = bytes.length - CHUNK_HEADER_BYTES;
   view.setUint32(0, length, true);
-  const sum = checksum(
+  const sum = crc32Range(
     bytes,
     CHUNK_HEADER_BYTES,
     bytes.length,
@@ -179,7 +179,7 @@ export function encodeSnapshotFooter(
   const view = viewOf(bytes);
   setU64(view, 4, footer.bytes);
   view.setUint32(12, footer.checksum, true);
-  const sum = checksum(bytes, 0, 16, placeSeed(seed, footer.bytes));
+  const sum = crc32Range(bytes, 0, 16, placeSeed(seed, footer.bytes));
   view.setUint32(16, sum, true);
   return bytes;
 }
@@ -216,7 +216,7 @@ export function decodeBodyItem(
     return { type: "damaged", what: "the file ends within a chunk" };
   }
   const seeded = placeSeed(seed, offset);
-  const sum = checksum(bytes, CHUNK_HEADER_BYTES, end, seeded);
+  const sum = crc32Range(bytes, CHUNK_HEADER_BYTES, end, seeded);
   if (view.getUint32(4, true) !== sum) {
     return { type: "damaged", what: "the checksum of a chunk is wrong" };
   }
@@ -232,7 +232,7 @@ function decodeFooter(
     return { type: "damaged", what: "the file ends within its footer" };
   }
   const view = viewOf(bytes);
-  const sum = checksum(bytes, 0, 16, placeSeed(seed, offset));
+  const sum = crc32Range(bytes, 0, 16, placeSeed(seed, offset));
   if (view.getUint32(16, true) !== sum || getU64(view, 4) !== offset) {
     return { type: "damaged", what: "its footer is damaged" };
   }

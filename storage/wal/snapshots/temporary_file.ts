@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { crc32Range } from "../../../src/codec/checksum.ts";
 import { isSameBytes } from "../../../src/util/bytes.ts";
 import {
   type FileHandle,
@@ -11,7 +12,7 @@ import {
   type WalFileSystem,
   writeFullyLater,
 } from "../../node/file_system.ts";
-import { checksum, headerSeed } from "../format.ts";
+import { headerSeed } from "../format.ts";
 import {
   CHUNK_HEADER_BYTES,
   encodeSnapshotFooter,
@@ -116,7 +117,7 @@ export class TemporaryFile {
     const { length } = chunk;
     at.position += length;
     at.offset += length - CHUNK_HEADER_BYTES;
-    at.checksum = checksum(chunk, CHUNK_HEADER_BYTES, length, at.checksum);
+    at.checksum = crc32Range(chunk, CHUNK_HEADER_BYTES, length, at.checksum);
     this.#unsyncedBytes += length;
     if (this.#unsyncedBytes >= SYNC_STEP_BYTES) await this.sync();
   }
