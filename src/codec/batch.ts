@@ -10,6 +10,7 @@
  *
  * @module
  */
+import { joinBytes } from "../util/bytes.ts";
 import { decodeOwnCbor } from "./cbor.ts";
 import { hasTooManyItems } from "./cbor_scan.ts";
 import {
@@ -79,15 +80,7 @@ export type BatchReply = Reply<CallOutcome[]> & {
 export function encodeBatch(
   { calls, isChained, sender, sequence }: Batch<Uint8Array>,
 ): NamedCall {
-  let at = 2;
-  const bytes = new Uint8Array(
-    calls.reduce((sum, call) => sum + call.length, at),
-  );
-  bytes.set([ARRAY_HEAD, calls.length]);
-  for (const call of calls) {
-    bytes.set(call, at);
-    at += call.length;
-  }
+  const bytes = joinBytes([Uint8Array.of(ARRAY_HEAD, calls.length), ...calls]);
   return { name: BATCH, input: [sender, sequence, isChained, bytes] };
 }
 
