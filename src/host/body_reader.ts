@@ -59,15 +59,14 @@ export class BodyReader {
   async text(request: Request, limits: BodyLimits): Promise<string> {
     const decoder = new TextDecoder("utf-8", { fatal: true });
     let text = "";
-    const decode = (chunk?: Uint8Array) => {
+    await this.read(request, limits, (chunk, { isLast }) => {
       try {
-        text += decoder.decode(chunk, { stream: chunk !== undefined });
+        // Streaming is several times slower, and most bodies are one chunk.
+        text += decoder.decode(chunk, { stream: !isLast });
       } catch {
         throw refusal("invalidCommand", "it is not UTF-8");
       }
-    };
-    await this.read(request, limits, decode);
-    decode();
+    });
     return text;
   }
 
@@ -75,7 +74,7 @@ export class BodyReader {
   async read(
     request: Request,
     limits: BodyLimits,
-    take: (chunk: Uint8Array) => void,
+    take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     const { bodyUsed, headers } = request;
     if (bodyUsed) {
@@ -88,7 +87,8 @@ export class BodyReader {
       if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
         const whole = request.arrayBuffer();
         const ms = limits.timeoutMs + length / MIN_BYTES_PER_MS;
-        take(new Uint8Array(await within(whole, ms, { clock: this.#clock })));
+        const buffer = await within(whole, ms, { clock: this.#clock });
+        take(new Uint8Array(buffer), { isLast: true });
       } else await this.#readChunks(request, limits, take);
     } catch (cause) {
       if (isRaftError(cause)) throw cause;
@@ -99,7 +99,7 @@ export class BodyReader {
   async #readChunks(
     { body, headers }: Request,
     limits: BodyLimits,
-    take: (chunk: Uint8Array) => void,
+    take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     if (body === null) return;
     // Cancelling it would close the connection before the client has its error.
@@ -123,13 +123,13 @@ export class BodyReader {
         if (leftMs <= 0) throw refusal("timeout", "it arrives too slowly");
         const silenceMs = Math.min(leftMs, limits.timeoutMs);
         const { done, value } = await within(next(), silenceMs, wait);
-        if (done) return;
+        if (done) return take(new Uint8Array(0), { isLast: true });
         const isTiny = value.length < BYTES_PER_CHUNK;
         if (!isTiny) deadline += value.length / MIN_BYTES_PER_MS;
         credit += value.length / BYTES_PER_CHUNK;
         checkLength(size += value.length, limits);
         this.#hold(upload, size);
-        take(value);
+        take(value, { isLast: false });
       }
     } finally {
       this.#release(upload);

@@ -40,7 +40,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     ],
     patches: [{
       file: "src/host/body_reader.ts",
-      find: `{ stream: chunk !== undefined }`,
+      find: `{ stream: !isLast }`,
       replace: `{ stream: false }`,
     }],
   },
