@@ -311,8 +311,8 @@ class Walk {
     const { fileSystem, file, size } = this.#target;
     if (offset + length > size) return undefined;
     const bytes = new Uint8Array(length);
-    const count = await readFully(fileSystem, file, bytes, offset);
-    return count === length ? bytes : undefined;
+    const filled = await readFully(fileSystem, file, bytes, offset);
+    return filled.length === length ? bytes : undefined;
   }
 }
 

@@ -260,15 +260,15 @@ function requireProgress(writtenBytes: number): number {
 }
 
 /**
- * Reads until `bytes` is full or the file ends. Returns the number of bytes
- * read.
+ * Reads until `bytes` is full or the file ends. Returns the part that was
+ * filled.
  */
 export async function readFully(
   fileSystem: WalFileSystem,
   file: FileHandle,
   bytes: Uint8Array,
   position: number,
-): Promise<number> {
+): Promise<Uint8Array> {
   let done = 0;
   while (done < bytes.length) {
     const rest = done === 0 ? bytes : bytes.subarray(done);
@@ -276,5 +276,5 @@ export async function readFully(
     if (count === 0) break;
     done += count;
   }
-  return done;
+  return bytes.subarray(0, done);
 }

@@ -67,8 +67,7 @@ export async function readIfExists(
   }
   try {
     const bytes = new Uint8Array(limit ?? fileSystem.size(file));
-    const length = await readFully(fileSystem, file, bytes, 0);
-    return bytes.subarray(0, length);
+    return await readFully(fileSystem, file, bytes, 0);
   } finally {
     fileSystem.close(file);
   }

@@ -109,6 +109,5 @@ export async function readSegmentHeader(
   file: FileHandle,
 ): Promise<HeaderReading> {
   const start = new Uint8Array(MAX_HEADER_BYTES);
-  const length = await readFully(fileSystem, file, start, 0);
-  return decodeHeader(start.subarray(0, length));
+  return decodeHeader(await readFully(fileSystem, file, start, 0));
 }

@@ -77,10 +77,9 @@ async function readIndex(
       bytes = fileSystem.size(file);
       const isPossible = bytes <= MAX_SIZE_RATIO * size + SPARE_BYTES;
       if (!isPossible) return { index: { type: "damaged" }, bytes };
-      const content = new Uint8Array(bytes);
-      const length = await readFully(fileSystem, file, content, 0);
-      const index = decodeSegmentIndex(content.subarray(0, length));
-      return { index, bytes };
+      const buffer = new Uint8Array(bytes);
+      const content = await readFully(fileSystem, file, buffer, 0);
+      return { index: decodeSegmentIndex(content), bytes };
     } finally {
       fileSystem.close(file);
     }

@@ -220,16 +220,14 @@ async function readBytes(
 ): Promise<Uint8Array> {
   const { fileSystem } = source;
   const bytes = new Uint8Array(part.length);
-  let length: number;
   try {
     const file = fileSystem.open(path, "read");
     try {
-      length = await readFully(fileSystem, file, bytes, part.offset);
+      return await readFully(fileSystem, file, bytes, part.offset);
     } finally {
       fileSystem.close(file);
     }
   } catch (error) {
     throw failed(`read "${path}" at offset ${part.offset}`, error);
   }
-  return bytes.subarray(0, length);
 }

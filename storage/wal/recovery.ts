@@ -380,8 +380,8 @@ async function rewrite(place: LogPlace, frame: ByteRange): Promise<void> {
     const chunk = new Uint8Array(Math.min(1 << 20, frame.to - frame.from));
     for (let at = frame.from; at < frame.to; at += chunk.length) {
       const bytes = chunk.subarray(0, frame.to - at);
-      const length = await readFully(fileSystem, file, bytes, at);
-      writeFully(fileSystem, file, bytes.subarray(0, length), at);
+      const filled = await readFully(fileSystem, file, bytes, at);
+      writeFully(fileSystem, file, filled, at);
     }
     await fileSystem.sync(file);
   } finally {

@@ -83,10 +83,9 @@ class Window {
     if (offset >= this.start && offset + count <= loadedEnd) return true;
     if (count > this.#buffer.length) this.#buffer = new Uint8Array(count);
     const { fileSystem, file } = this.#source;
-    const length = await readFully(fileSystem, file, this.#buffer, offset);
+    this.bytes = await readFully(fileSystem, file, this.#buffer, offset);
     this.start = offset;
-    this.bytes = this.#buffer.subarray(0, length);
-    return length >= count;
+    return this.bytes.length >= count;
   }
 }
 
@@ -288,7 +287,7 @@ export async function findRemains(
   let at = from;
   while (at < to) {
     const wanted = buffer.subarray(0, Math.min(buffer.length, to - at));
-    const length = await readFully(
+    const { length } = await readFully(
       target.fileSystem,
       target.file,
       wanted,

@@ -122,12 +122,6 @@ export class ChunkReader {
       bytes = new Uint8Array(wanted);
       if (this.#shared !== undefined) this.#shared = bytes;
     }
-    const length = await readFully(
-      this.#fileSystem,
-      this.#file,
-      bytes,
-      this.#position,
-    );
-    return bytes.subarray(0, length);
+    return await readFully(this.#fileSystem, this.#file, bytes, this.#position);
   }
 }

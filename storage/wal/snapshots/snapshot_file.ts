@@ -160,8 +160,7 @@ export async function readHeader(
   const at = { file: path, offset: 0 };
   const size = fileSystem.size(file);
   const head = new Uint8Array(Math.min(HEADER_FIXED_BYTES, size));
-  const filled = await readFully(fileSystem, file, head, 0);
-  const reading = readSnapshotHead(head.subarray(0, filled));
+  const reading = readSnapshotHead(await readFully(fileSystem, file, head, 0));
   if (reading.type === "unknownVersion") {
     throw unsupported(
       at,
@@ -173,10 +172,10 @@ export async function readHeader(
     throw corruption(at, "its header is damaged");
   }
   const bytes = new Uint8Array(reading.headerBytes);
-  const length = await readFully(fileSystem, file, bytes, 0);
+  const filled = await readFully(fileSystem, file, bytes, 0);
   const start = { seed: headerSeed(bytes), position: bytes.length };
   try {
-    return { header: decodeSnapshotHeader(bytes.subarray(0, length)), start };
+    return { header: decodeSnapshotHeader(filled), start };
   } catch (cause) {
     throw corruption(at, "its header is damaged", cause);
   }
@@ -241,12 +240,8 @@ export async function readFooter(
   const size = fileSystem.size(file);
   const at = Math.max(position, size - FOOTER_BYTES);
   const bytes = new Uint8Array(FOOTER_BYTES);
-  const length = await readFully(fileSystem, file, bytes, at);
-  const item = decodeBodyItem(
-    bytes.subarray(0, length),
-    seed,
-    getU64(viewOf(bytes), 4),
-  );
+  const filled = await readFully(fileSystem, file, bytes, at);
+  const item = decodeBodyItem(filled, seed, getU64(viewOf(bytes), 4));
   if (item.type === "footer") return item.footer;
   throw corruption({ file: path, offset: at }, "its footer is damaged");
 }

@@ -159,8 +159,7 @@ async function hasHeader(
   header: Uint8Array,
 ): Promise<boolean> {
   const start = new Uint8Array(header.length);
-  const length = await readFully(fileSystem, file, start, 0);
-  return isSameBytes(start.subarray(0, length), header);
+  return isSameBytes(await readFully(fileSystem, file, start, 0), header);
 }
 
 /** Finds the end of the last valid chunk. */
