@@ -28,7 +28,8 @@ import type {
   StoredGroup,
 } from "../../src/contracts/storage.ts";
 import { describeIoError, failed } from "../common/errors.ts";
-import type { SnapshotStore, WholeSnapshotFile } from "./snapshots/store.ts";
+import type { WholeSnapshotFile } from "./snapshots/snapshot_file.ts";
+import type { SnapshotStore } from "./snapshots/store.ts";
 
 /** Options of {@linkcode AcceptedGroups}. */
 export interface AcceptedGroupsOptions {

@@ -25,7 +25,8 @@ import type { ReadSource, RecordSource } from "./reader.ts";
 import { type RecoveredLog, recoverLog } from "./recovery.ts";
 import { SegmentIndexer } from "./segment_indexer.ts";
 import { chooseSnapshot, type SnapshotChoice } from "./snapshot_choice.ts";
-import { SnapshotStore, type StoredSnapshotFile } from "./snapshots/store.ts";
+import type { StoredSnapshotFile } from "./snapshots/snapshot_file.ts";
+import { SnapshotStore } from "./snapshots/store.ts";
 import { readTails, type Tails } from "./tail_reader.ts";
 
 /** The parts of an open log. */

@@ -9,7 +9,7 @@ import { holdsEntry } from "../common/log_bounds.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import { corruption } from "../common/errors.ts";
 import type { GroupState } from "./groups.ts";
-import type { StoredSnapshotFile } from "./snapshots/store.ts";
+import type { StoredSnapshotFile } from "./snapshots/snapshot_file.ts";
 
 /** The decision about the snapshots of a group. */
 export interface SnapshotChoice {

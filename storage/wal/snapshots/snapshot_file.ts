@@ -45,7 +45,7 @@ export interface WholeSnapshotFile {
 }
 
 /** A file that is damaged or cannot be read. */
-export interface DamagedSnapshotFile {
+interface DamagedSnapshotFile {
   readonly state: "damaged";
   readonly group: GroupId;
   readonly path: string;

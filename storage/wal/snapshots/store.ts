@@ -49,12 +49,6 @@ import {
 import { SnapshotFileWriter } from "./writer.ts";
 import { noop } from "../../../src/util/tasks.ts";
 
-export type {
-  DamagedSnapshotFile,
-  StoredSnapshotFile,
-  WholeSnapshotFile,
-} from "./snapshot_file.ts";
-
 /** Options of {@linkcode SnapshotStore}. */
 export interface SnapshotStoreOptions {
   readonly fileSystem: WalFileSystem;

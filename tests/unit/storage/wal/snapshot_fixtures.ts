@@ -1,11 +1,11 @@
 /** Helpers for the tests of the snapshot store. */
 import { join } from "node:path";
 import { assertEquals } from "@std/assert";
-import { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import type {
   StoredSnapshotFile,
   WholeSnapshotFile,
-} from "../../../../storage/wal/snapshots/store.ts";
+} from "../../../../storage/wal/snapshots/snapshot_file.ts";
+import { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import type {
   SnapshotReader,
   SnapshotWriter,

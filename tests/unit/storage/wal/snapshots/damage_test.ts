@@ -7,7 +7,7 @@ import { describe, it } from "node:test";
 import { crc32 } from "node:zlib";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../../src/contracts/errors.ts";
-import type { WholeSnapshotFile } from "../../../../../storage/wal/snapshots/store.ts";
+import type { WholeSnapshotFile } from "../../../../../storage/wal/snapshots/snapshot_file.ts";
 import {
   FakeFileSystem,
   SystemError,
