@@ -6,12 +6,13 @@
  * @module
  */
 import type { GroupWrite, StoredGroup } from "../../src/contracts/storage.ts";
-import type {
-  AppliedConf,
-  GroupId,
-  HardState,
-  LogIndex,
-  SnapshotMeta,
+import {
+  type AppliedConf,
+  type GroupId,
+  type HardState,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+  type SnapshotMeta,
 } from "../../src/core/types.ts";
 import {
   checkGroupWrite,
@@ -47,9 +48,6 @@ export interface CheckedWrite<Data> {
   readonly write: GroupWrite;
   readonly contents: GroupContents<Data>;
 }
-
-/** The hard state of a group before the first one is written. */
-export const NO_HARD_STATE: HardState = { term: 0, vote: null, commit: 0 };
 
 /**
  * Checks a whole batch, so that a storage can apply all of it or nothing. The
@@ -94,7 +92,7 @@ function afterWrite<Data>(
     bounds,
     hardState: hardState
       ? { ...hardState }
-      : before?.hardState ?? NO_HARD_STATE,
+      : before?.hardState ?? INITIAL_HARD_STATE,
     conf: conf ? structuredClone(conf) : before?.conf,
     snapshot,
     data: installed ? installed.data : before?.data,

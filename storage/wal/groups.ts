@@ -5,7 +5,6 @@
  *
  * @module
  */
-import { NO_HARD_STATE } from "../common/group_contents.ts";
 import type { RaftError } from "../../src/contracts/errors.ts";
 import {
   appendBounds,
@@ -16,15 +15,16 @@ import {
   type LogBounds,
   termAt,
 } from "../common/log_bounds.ts";
-import type {
-  AppliedConf,
-  GroupId,
-  HardState,
-  LogIndex,
-  MemberId,
-  SnapshotMeta,
-  Term,
-  TermRun,
+import {
+  type AppliedConf,
+  type GroupId,
+  type HardState,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+  type MemberId,
+  type SnapshotMeta,
+  type Term,
+  type TermRun,
 } from "../../src/core/types.ts";
 import {
   type GroupCheckpoint,
@@ -75,7 +75,7 @@ export class GroupState implements GroupCheckpoint {
    * The terms in the log, in ascending order. The first starts at `firstIndex`.
    */
   termRuns: readonly TermRun[] = [];
-  hardState: HardState = NO_HARD_STATE;
+  hardState: HardState = INITIAL_HARD_STATE;
   conf: AppliedConf | undefined;
   encoded: Uint8Array | undefined;
   firstIndex: LogIndex;
