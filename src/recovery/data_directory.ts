@@ -23,6 +23,7 @@ import {
   type HeaderReading,
   headerSeed,
   IDENTITY_PLACE,
+  type LogIdentity,
   MAX_HEADER_BYTES,
 } from "../../storage/wal/format.ts";
 import { identityPath, requireValid } from "../../storage/wal/identity.ts";
@@ -45,11 +46,7 @@ const LIVE_SEGMENTS = 3;
 const SEGMENT_BYTES = 1 << 20;
 
 /** Identity of a data directory. */
-export interface DirectoryOwner {
-  /** Name of the deployment. */
-  readonly deployment: string;
-  /** Storage id of the directory: 32 hexadecimal digits. */
-  readonly storageId: string;
+export interface DirectoryOwner extends LogIdentity {
   /** Seed of the checksums of the log's records. */
   readonly recordSeed: number;
 }

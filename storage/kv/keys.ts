@@ -20,6 +20,7 @@
  */
 import type { GroupId } from "../../src/core/types.ts";
 import { getSafeU64Be, setU64Be, viewOf } from "../../src/util/bytes.ts";
+import type { RowRange } from "./ordered_kv.ts";
 
 const STATES = 1;
 const PARTS = 2;
@@ -56,12 +57,7 @@ export const EPOCH_KEY: Uint8Array = new Uint8Array([0, 0x45]);
 export const MARKER_KEY: Uint8Array = new Uint8Array([0, 0x4a]);
 
 /** A range of keys. */
-export interface KeyRange {
-  /** Inclusive. */
-  readonly start: Uint8Array;
-  /** Exclusive. */
-  readonly end: Uint8Array;
-}
+export type KeyRange = Pick<RowRange, "start" | "end">;
 
 /** Keys of the states of all groups. */
 export const STATE_RANGE: KeyRange = {

@@ -13,11 +13,7 @@ const FIRST_PAGE_ROWS = 4;
 const ZERO = new Uint8Array(1);
 
 /** A page of a range. */
-export interface RowPage {
-  /** Inclusive. */
-  readonly start: Uint8Array;
-  /** Exclusive. */
-  readonly end: Uint8Array;
+export interface RowPage extends RowRange {
   /**
    * Maximum number of rows. In a reverse listing, these are the last rows of
    * the range.

@@ -10,13 +10,11 @@ import type {
   AppliedConf,
   GroupId,
   HardState,
-  LogIndex,
-  MemberId,
   SnapshotMeta,
-  Term,
   TermRun,
 } from "../../src/core/types.ts";
 import { getU64 } from "../../src/util/bytes.ts";
+import type { LogBounds } from "../common/log_bounds.ts";
 import {
   appliedFromArray,
   asArray,
@@ -30,16 +28,11 @@ import {
 } from "./records.ts";
 
 /** The fixed-size fields of a group's checkpoint record. */
-export interface CheckpointHead {
+export interface CheckpointHead extends Omit<LogBounds, "termRuns"> {
   readonly group: GroupId;
-  readonly id: MemberId;
   /** Sequence of the frame that created the group. */
   readonly born: number;
   readonly hardState: HardState;
-  readonly firstIndex: LogIndex;
-  readonly lastIndex: LogIndex;
-  /** Term of the entry before `firstIndex`. */
-  readonly prevTerm: Term;
 }
 
 /** The state of a group, without the positions of its entries. */
