@@ -39,6 +39,7 @@ import type {
   HostStatus,
 } from "../contracts/status.ts";
 import type { Envelope } from "../contracts/transport.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { GroupThread } from "./group_thread.ts";
 import { checkStorages } from "./storage_set.ts";
 import type { WorkerThread } from "./threads.ts";
@@ -411,9 +412,7 @@ export class WorkerHost<M extends Machines = Machines>
     const parts = new Map<GroupThread, Envelope[]>();
     for (const envelope of envelopes) {
       const thread = this.#findThread(envelope.group);
-      const part = parts.get(thread);
-      if (part === undefined) parts.set(thread, [envelope]);
-      else part.push(envelope);
+      getOrAdd(parts, thread, () => []).push(envelope);
     }
     for (const [thread, part] of parts) {
       // The messages are views into a buffer with one or more whole frames.

@@ -20,6 +20,7 @@ import type {
   SnapshotWriter,
   SnapshotWriterOptions,
 } from "../../../src/contracts/storage.ts";
+import { getOrAdd } from "../../../src/util/maps.ts";
 import {
   describeIoError,
   errorCode,
@@ -468,12 +469,9 @@ export class SnapshotStore {
   }
 
   #folder(group: GroupId): GroupFolder {
-    const known = this.#folders.get(group);
-    if (known !== undefined) return known;
-    const path = join(this.#root, String(group));
-    const folder = new GroupFolder(this.#fileSystem, path);
-    this.#folders.set(group, folder);
-    return folder;
+    const create = () =>
+      new GroupFolder(this.#fileSystem, join(this.#root, String(group)));
+    return getOrAdd(this.#folders, group, create);
   }
 }
 
