@@ -41,11 +41,7 @@ const PURGE_MS = 290_000;
 const PARALLEL_PURGES = 32;
 
 /** `members` */
-export async function listMembers(call: Call): Promise<ExitCode> {
-  return await call.send("/members", memberTable);
-}
-
-const memberTable = formatter(
+export const formatMembers: Describe = formatter(
   membersSchema,
   ({ members, version }) => [
     ...formatTable([
@@ -221,11 +217,7 @@ const transferred = formatter(
 );
 
 /** `groups` */
-export async function listGroups(call: Call): Promise<ExitCode> {
-  return await call.send("/groups", groupTable);
-}
-
-const groupTable = formatter(
+export const formatGroups: Describe = formatter(
   groupsSchema,
   ({ groups }) =>
     formatTable([
@@ -256,11 +248,7 @@ export async function deleteGroup(call: Call): Promise<ExitCode> {
 }
 
 /** `status` */
-export async function showStatus(call: Call): Promise<ExitCode> {
-  return await call.send("/status", status);
-}
-
-const status = formatter(
+export const formatStatus: Describe = formatter(
   statusSchema,
   ({ maxStateBytes = 0, stateBytes, versions, ...status }) =>
     formatTable([
@@ -285,11 +273,7 @@ const status = formatter(
 );
 
 /** `explain` */
-export async function explain(call: Call): Promise<ExitCode> {
-  return await call.send("/explain", explanation);
-}
-
-const explanation = formatter(
+export const formatExplanation: Describe = formatter(
   explanationSchema,
   ({ reasons, serving }) => [
     serving ? "this member can serve" : "this member cannot serve",
