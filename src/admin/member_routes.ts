@@ -109,7 +109,6 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     {
       ...route("get", "/status", guard, "read"),
       summary: "Returns the status of this member",
-      request: NO_PARAMETERS,
       responses: returns(statusSchema),
     },
     (c) =>
@@ -118,14 +117,12 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/explain", guard, "inspect"),
     summary: "Explains why reads and writes are failing",
-    request: NO_PARAMETERS,
     responses: returns(explanationSchema),
   }, (c) => c.json(explain(view, resolveGroup(c, view)), 200));
   app.openapi(
     {
       ...route("get", "/members", guard, "inspect"),
       summary: "Lists the members, as the leader sees them",
-      request: NO_PARAMETERS,
       responses: returns(membersSchema),
     },
     async (c) =>

@@ -55,6 +55,7 @@ interface Route<Method, Path> {
   method: Method;
   path: Path;
   middleware: MiddlewareHandler;
+  request: typeof NO_PARAMETERS;
   security: Record<string, string[]>[];
   "x-access": Access;
 }
@@ -74,6 +75,7 @@ export function route<const Method extends string, const Path extends string>(
     path,
     security: access === "open" ? [] : [{ token: [] }],
     "x-access": access,
+    request: NO_PARAMETERS,
     async middleware(context, next) {
       await guard.enter(context.req, access);
       context.header("cache-control", NOT_CACHED);

@@ -107,7 +107,6 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/data", guard, "operate"),
     summary: "Lists the tables, indexes, commands and queries of a group",
-    request: NO_PARAMETERS,
     responses: returns(tablesSchema),
   }, async (c) => {
     const member = view.get(resolveGroup(c, view));
@@ -217,7 +216,6 @@ function addSqlRoute(
     // Parsing a large script as JSON would block the member.
     ...route("post", "/sql", guard, "operate"),
     summary: "Runs the body, which is plain SQL, as one transaction",
-    request: NO_PARAMETERS,
     responses: returns(sqlOutputSchema),
   }, async (c) => {
     const member = view.get(resolveGroup(c, view));
