@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { toHex } from "../util/bytes.ts";
+import { toHex, viewOf } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
 import {
   LONG_BIGINT_TAG,
@@ -37,9 +37,8 @@ function longBigint(bytes: Uint8Array): bigint {
 
 /** Decodes text that was written as UTF-16 code units. */
 function rawText(bytes: Uint8Array): string {
-  const { buffer, byteLength, byteOffset } = bytes;
-  const view = new DataView(buffer, byteOffset, byteLength);
-  const units = new Uint16Array(byteLength >> 1);
+  const view = viewOf(bytes);
+  const units = new Uint16Array(bytes.length >> 1);
   for (let at = 0; at < units.length; at++) units[at] = view.getUint16(2 * at);
   return fromCodeUnits(units);
 }
