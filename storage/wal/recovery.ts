@@ -155,7 +155,7 @@ async function recoverFiles(
 ): Promise<RecoveredLog> {
   const shutdownMarker = await readShutdownMarker(place);
   const end = await findEnd(place, files);
-  const { dirtyEnd, groups, spare } = end;
+  const { groups, spare } = end;
   requireEntries(place, groups);
   const { base, end: activeEnd } = end.scan;
   const active = toSegment(end.at, { base, end: activeEnd });
@@ -167,7 +167,7 @@ async function recoverFiles(
   await accept(groups);
   const repairs: StorageRepair[] = [...end.indexes.repairs];
   // All checks have passed. Recovery changes files only from here on.
-  await repairTail(end.at, { from: end.scan.end, dirtyEnd, repairs });
+  await repairTail(end, repairs);
   // A killed process may have left data that was never flushed (H45, H51).
   await rewrite(place, end.last);
   await place.fileSystem.sync(end.at.file);
@@ -391,14 +391,10 @@ async function rewrite(place: LogPlace, frame: ByteRange): Promise<void> {
 
 /** Zeroes a torn write, so that no part of it can reappear (H47). */
 async function repairTail(
-  target: ScanTarget,
-  tail: {
-    readonly from: number;
-    readonly dirtyEnd: number;
-    readonly repairs: StorageRepair[];
-  },
+  { at: target, dirtyEnd, scan }: LogEnd,
+  repairs: StorageRepair[],
 ): Promise<void> {
-  const { from, dirtyEnd, repairs } = tail;
+  const from = scan.end;
   if (dirtyEnd <= from) return;
   const { fileSystem, file, path } = target;
   await fillWithZeros(fileSystem, file, from, dirtyEnd);
