@@ -20,6 +20,7 @@
 import * as z from "zod/mini";
 import { safeParseWith } from "../../codec/parse.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
+import { id, natural as count } from "../../codec/schema.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import {
   FRAME_TARGET_BYTES,
@@ -59,8 +60,6 @@ const LAST_KIND = Math.max(...Object.values(KIND));
 /** Approximate number of bytes that a row takes besides its key and value. */
 const ROW_OVERHEAD_BYTES = 32;
 
-const count = z.int().check(z.minimum(0));
-const id = z.int().check(z.minimum(1));
 const rows = z.array(z.unknown());
 const key = z.string().check(z.refine(isSortKey));
 const header = z.tuple([
