@@ -82,7 +82,7 @@ import {
   type SessionContext,
 } from "./calls/session.ts";
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
-import type { HostEngine } from "./engine/turns.ts";
+import type { MemberContext } from "./context/context.ts";
 import type { Feed } from "./feed/feed.ts";
 import { type FeedSource, watchFeed } from "./feed/watch.ts";
 import { explain, explainDraining } from "./member/explanation.ts";
@@ -94,7 +94,6 @@ import type {
   BackupOptions,
   Committed,
   FeedItem,
-  GroupSettings,
   ProposeOptions,
   ReadOptions,
   WaitOptions,
@@ -104,11 +103,8 @@ import type { GroupHost, RaftGroup } from "./raft_group.ts";
 import { createBackup, type GroupBackup } from "./snapshots/backup.ts";
 import type { Problem } from "../contracts/problems.ts";
 
-export interface LocalGroupOptions<C, R, Q, A> {
-  readonly member: Member<C, R, Q, A>;
+export interface LocalGroupOptions {
   readonly host: GroupHost;
-  readonly engine: HostEngine;
-  readonly settings: GroupSettings;
   readonly deployment: string;
   /** Called after the member has stopped. */
   readonly afterStop: (() => Promise<void>) | undefined;
@@ -131,8 +127,9 @@ export class LocalGroup<
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly live: LiveMethods<Q, LiveOptions>;
-  readonly #options: LocalGroupOptions<C, R, Q, A>;
+  readonly #options: LocalGroupOptions;
   readonly #member: Member<C, R, Q, A>;
+  readonly #context: MemberContext;
   /** One task for each unreleased backup of a machine that has `close`. */
   readonly #backups = new Tasks(noop);
   #sessions: SessionContext<C, R> | undefined;
@@ -143,12 +140,13 @@ export class LocalGroup<
   /** The version of the last configuration whose removals a quorum has confirmed. */
   #confirmedVersion: number | undefined;
 
-  constructor(options: LocalGroupOptions<C, R, Q, A>) {
+  constructor(member: Member<C, R, Q, A>, options: LocalGroupOptions) {
     this.#options = options;
-    this.#member = options.member;
-    this[LOG] = options.member.problems.log;
-    this[PROBLEMS] = options.member.problems;
-    const { names } = options.member.runner.internals;
+    this.#member = member;
+    this.#context = member.context;
+    this[LOG] = member.problems.log;
+    this[PROBLEMS] = member.problems;
+    const { names } = member.runner.internals;
     this.commands = bindCommands(this, names);
     this.queries = bindQueries(this, names);
     this.live = bindLive((call, signal) => this.follow(call, signal), names);
@@ -252,7 +250,7 @@ export class LocalGroup<
 
   /** For `rpcApp`. Most members never need it. */
   get liveQueries(): LiveQueries {
-    return this.#member.live ??= new LiveQueries(this.#member.context, this);
+    return this.#member.live ??= new LiveQueries(this.#context, this);
   }
 
   /** Runs a call of `live`, also for another thread. */
@@ -307,10 +305,8 @@ export class LocalGroup<
 
   /** Commits a `FenceEntry`, for the catalog. */
   async fence(): Promise<void> {
-    await this.#proposeEntry(
-      encodeControlEntry({ type: "fence" }),
-      this.#toWait({}),
-    );
+    const entry = encodeControlEntry({ type: "fence" });
+    await this.#proposeEntry(entry, this.#toWait({}));
   }
 
   /**
@@ -339,13 +335,13 @@ export class LocalGroup<
 
   drain(): void {
     this.#wasDrained = true;
-    const { afterStop, engine } = this.#options;
     // The host stops together with this member.
-    if (afterStop !== undefined) engine.isDraining = true;
+    const { afterStop } = this.#options;
+    if (afterStop !== undefined) this.#context.engine.isDraining = true;
   }
 
   get #isDraining(): boolean {
-    return this.#wasDrained || this.#options.engine.isDraining;
+    return this.#wasDrained || this.#context.engine.isDraining;
   }
 
   problems(): readonly Problem[] {
@@ -355,31 +351,14 @@ export class LocalGroup<
 
   explain(): Explanation {
     const member = this.#member;
-    const { clock, connections, refusals } = this.#options.engine;
     const status = member.status();
     if (status.quiesced) member.context.idleLinks.probe();
-    const { reasons, serving } = explain(status, {
-      conflicts: member.peers.conflicts.current(clock.now()),
-      connections,
-      isAlive: (id) => member.context.isAlive(id),
-      isHolding: member.context.upgrades.isHolding,
-      isMachineStalled: member.context.machineWatch.isStalled,
-      lastEntries: member.peers.lastEntries(
-        clock.now(),
-        member.context.electionMs,
-      ),
-      machineWait: member.context.machineWatch.describe(),
-      peers: member.peers,
-      problems: this.problems(),
-      refusal: refusals.latest(clock.now()),
-      snapshotProgress: member.context.announcer.snapshotProgress,
-      snapshots: member.snapshots,
-    });
+    const { reasons, serving } = explain(status, member, this.problems());
     // The configuration of a member that is not ready may be outdated.
     const ignored = status.ready
       ? describeIgnoredMembers(status, member.peers, {
         deployment: this.#options.deployment,
-        members: this.#options.settings.members,
+        members: this.#context.settings.members,
       })
       : [];
     const all = { serving, reasons: [...reasons, ...ignored] };
@@ -390,7 +369,7 @@ export class LocalGroup<
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncIterable<GroupEvent> {
     checkOptions("Cannot read events", options, EVENT_OPTIONS);
-    return this.#member.events(options.signal);
+    return this.#context.announcer.events.iterable(options.signal);
   }
 
   async whileLeading(
@@ -399,7 +378,7 @@ export class LocalGroup<
   ): Promise<void> {
     checkOptions("Cannot call whileLeading()", options, EVENT_OPTIONS);
     // Keep connections open, so that even an idle group replaces a dead leader.
-    await this.#member.context.idleLinks.keepOpenDuring(() =>
+    await this.#context.idleLinks.keepOpenDuring(() =>
       whileLeading(this, work, options.signal)
     );
   }
@@ -413,10 +392,10 @@ export class LocalGroup<
     checkTaskFunctions("Cannot run tasks", member.runner.internals, functions);
     await member.runner.internals.work?.({
       group: member.group,
-      maxEntryBytes: this.#options.settings.core.maxEntryBytes,
+      maxEntryBytes: this.#context.settings.core.maxEntryBytes,
       functions: functions as TaskHost["functions"],
       requestCheck: () => member.checkTimeouts(),
-      admit: (start) => this.#options.engine.budget.run(start, functions),
+      admit: (start) => this.#context.engine.budget.run(start, functions),
       // Unlike a leader job, a worker lets idle connections close, since a due task
       // wakes the group.
       whileLeading: (lead) => whileLeading(this, lead, options.signal),
@@ -450,15 +429,15 @@ export class LocalGroup<
   async purge(options: WaitOptions = {}): Promise<void> {
     this.#assertRunning();
     checkOptions("Cannot purge", options, WAIT_OPTIONS);
-    const { core: { conf, id }, group, runner, snapshots } = this.#member;
-    const purgeStorage = requirePurge(this.#options.engine.storage);
+    const { group, runner, snapshots } = this.#member;
+    const purgeStorage = requirePurge(this.#context.engine.storage);
     if (runner.hasOwnDisk) {
       const message = "Cannot purge: the state machine has its own disk";
       throw new RaftError("unsupported", message);
     }
     const wait = { ...this.#toWait(options), isRetryable: true };
     let index = runner.appliedIndex;
-    if (!runner.lacksCommands && !conf.witnesses.includes(id)) {
+    if (!this.#context.isWitness) {
       await untilMigrated(this.#member, wait);
       await runner.internals.purge?.(options);
       // The entry follows all deletions. Once this member has applied it, it
@@ -489,12 +468,12 @@ export class LocalGroup<
     if (options.consistency !== "stale") await this.#member.reads.barrier(wait);
     this.#assertNotStopped();
     const capture = await member.snapshots.taker.capture(wait);
-    const { deployment, engine: { clock } } = this.#options;
+    const { clock, group } = this.#context;
     let onRelease = noop;
     if (member.runner.mustClose) {
       this.#backups.start(new Promise((resolve) => onRelease = resolve));
     }
-    const { group } = member;
+    const { deployment } = this.#options;
     return createBackup(capture, { clock, deployment, group, onRelease });
   }
 
@@ -508,7 +487,7 @@ export class LocalGroup<
     options: MembershipOptions = {},
   ): Promise<MembershipOutcome> {
     this.#assertRunning("notAppended");
-    const { engine, member: { memberships } } = this.#options;
+    const { context: { engine }, memberships } = this.#member;
     checkOptions("Cannot change the membership", options, MEMBERSHIP_OPTIONS);
     checkMembershipChange(change, (address) => engine.checkAddress(address));
     // Copy the arguments, which the caller may mutate during the wait.
@@ -523,7 +502,7 @@ export class LocalGroup<
     newcomer: Newcomer,
     options: Omit<ProposeOptions, "onAppended"> = {},
   ): Promise<Admission> {
-    const { engine, member: { memberships } } = this.#options;
+    const { context: { engine }, memberships } = this.#member;
     checkOptions("Cannot admit a member", options, FORWARD_OPTIONS);
     checkOptions("Cannot admit a member", newcomer, NEWCOMER);
     const { address } = newcomer;
@@ -602,7 +581,7 @@ export class LocalGroup<
 
   async #untilReady(): Promise<void> {
     for await (const { type } of this.events()) if (type === "ready") return;
-    throw this.#member.context.stopError();
+    throw this.#context.stopError();
   }
 
   async #untilClosed(): Promise<StopReason> {
@@ -628,10 +607,10 @@ export class LocalGroup<
   }
 
   #newSessionContext(): SessionContext<C, R> {
-    const { engine, member, settings } = this.#options;
+    const member = this.#member;
     return {
-      clock: engine.clock,
-      timeoutMs: settings.timeoutMs,
+      clock: this.#context.clock,
+      timeoutMs: this.#context.settings.timeoutMs,
       limits: member.sessionLimits,
       runner: member.runner,
       status: () => member.progress(),
@@ -650,7 +629,7 @@ export class LocalGroup<
 
   #encode(command: C): Uint8Array {
     this.#assertServes("propose", "notAppended");
-    const { maxEntryBytes } = this.#options.settings.core;
+    const { maxEntryBytes } = this.#context.settings.core;
     return this.#member.runner.codec.encode(command, undefined, maxEntryBytes);
   }
 
@@ -689,8 +668,8 @@ export class LocalGroup<
    * state.
    */
   #assertKeepsData(what: string, outcome?: "notAppended"): void {
-    const { core: { conf, id, leader }, runner } = this.#member;
-    if (!runner.lacksCommands && !conf.witnesses.includes(id)) return;
+    const { core: { id, leader }, isWitness } = this.#context;
+    if (!isWitness) return;
     throw new RaftError(
       "noState",
       `Cannot ${what}: member ${id} is a witness and keeps no data`,
@@ -701,7 +680,7 @@ export class LocalGroup<
   #toWait(
     { forward, onAppended, signal, timeoutMs }: ProposeOptions,
   ): ProposalWait {
-    const { engine: { clock }, settings } = this.#options;
+    const { clock, settings } = this.#context;
     const deadline = clock.now() + (timeoutMs ?? settings.timeoutMs);
     return { deadline, forward: forward ?? true, signal, onAppended };
   }
@@ -709,13 +688,13 @@ export class LocalGroup<
   /** @throws {RaftError} If the member is stopping, stopped or suspect. */
   #assertRunning(outcome?: "notAppended"): void {
     if (this.#member.phase !== "running") {
-      throw this.#member.context.stopError(outcome);
+      throw this.#context.stopError(outcome);
     }
     this.#member.checks.assertConfirmed(outcome);
   }
 
   /** @throws {RaftError} If the member has stopped. */
   #assertNotStopped(): void {
-    if (this.#member.isStopped) throw this.#member.context.stopError();
+    if (this.#member.isStopped) throw this.#context.stopError();
   }
 }

@@ -32,6 +32,7 @@ import {
 } from "../util/log.ts";
 import { deriveHistoryId } from "../codec/history_id.ts";
 import { uniqueInteger } from "../util/random.ts";
+import { withResolvers } from "../util/tasks.ts";
 import {
   checkMachineIndex,
   checkMove,
@@ -82,7 +83,6 @@ import {
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
-import type { EarlierLease } from "./member/earlier_lease.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
@@ -552,7 +552,7 @@ export class LocalHost implements RaftHost, LogOwner {
         // From now on, calls are refused, even before the member knows its role.
         runner.skipTo(0);
       }
-      const { clock, memory, storage } = this.#engine;
+      const { clock, memory, storage, tickMs } = this.#engine;
       if (found && runner.internals.stateBytes) memory.loading.add(runner);
       const divergence = await this.#tombstones.loadDivergence(
         settings,
@@ -562,7 +562,8 @@ export class LocalHost implements RaftHost, LogOwner {
       await runner.open();
       checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored, clock);
-      const earlierLease = await this.#recordStart(settings);
+      await this.#tombstones.recordRelease();
+      const earlierLease = await this.#tombstones.loadLease(settings, tickMs);
       const parts = { hasMachine, stored, runner, restored, divergence };
       const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
@@ -574,9 +575,7 @@ export class LocalHost implements RaftHost, LogOwner {
         await this.#write({ group, create: { id, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      const local = this.#run<C, R, Q, A, E>(settings, member);
-      const { context: { announcer }, problems } = member;
-      announcer.events.observer = memberEventLog(problems.log, problems);
+      const local = this.#run<C, R, Q, A, E>(member);
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {
@@ -728,8 +727,7 @@ export class LocalHost implements RaftHost, LogOwner {
         );
       }
     }
-    let end = () => {};
-    const ended = new Promise<void>((resolve) => end = resolve);
+    const { promise: ended, resolve: end } = withResolvers();
     const stop = async () => {
       const { clock } = this.#engine;
       await waitForMachine(ended, clock);
@@ -774,32 +772,23 @@ export class LocalHost implements RaftHost, LogOwner {
     return state;
   }
 
-  /** Stores what the next start must know about this one. */
-  async #recordStart(
-    settings: GroupSettings,
-  ): Promise<EarlierLease | undefined> {
-    await this.#tombstones.recordRelease();
-    return await this.#tombstones.loadLease(settings, this.#engine.tickMs);
-  }
-
   #createMember<C, R, Q, A>(
     settings: GroupSettings,
-    { hasMachine, stored, restored, runner, divergence, earlierLease }:
+    { stored, ...parts }:
       & Pick<
         MemberOptions<C, R, Q, A>,
         "hasMachine" | "restored" | "runner" | "divergence" | "earlierLease"
       >
       & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
-    const { moved } = this.#options.recovery;
-    const members = moved ? settings.members : undefined;
+    const members = this.isMoved ? settings.members : undefined;
     const coreOptions = {
       id: settings.id,
       config: settings.core,
       restored: {
         ...stored,
-        appliedIndex: runner.appliedIndex,
-        grantedTicks: earlierLease?.ticks,
+        appliedIndex: parts.runner.appliedIndex,
+        grantedTicks: parts.earlierLease?.ticks,
       },
       random: () => this.#engine.clock.random(),
       historyId: deriveHistoryId(this.#engine.storageId, [
@@ -815,27 +804,20 @@ export class LocalHost implements RaftHost, LogOwner {
     const core = this.#seams?.newNode(settings.group, coreOptions, wake) ??
       new RawNode(coreOptions);
     const member: Member<C, R, Q, A> = new Member({
+      ...parts,
       engine: this.#engine,
       settings,
       core,
-      runner,
-      hasMachine,
-      restored,
       memberLocations: locateMembers(stored, {
         address: this.address,
         members,
       }),
       receivedRequests,
-      divergence,
-      earlierLease,
     });
     return member;
   }
 
-  #run<C, R, Q, A, E>(
-    settings: GroupSettings,
-    member: Member<C, R, Q, A>,
-  ): LocalGroup<C, R, Q, A, E> {
+  #run<C, R, Q, A, E>(member: Member<C, R, Q, A>): LocalGroup<C, R, Q, A, E> {
     if (this.#stopping !== null) {
       throw new RaftError("stopped", "Cannot start a group: the host stopped");
     }
@@ -850,11 +832,8 @@ export class LocalHost implements RaftHost, LogOwner {
       this.#members.delete(group);
       this.#stopped.add(group);
     });
-    const local = new LocalGroup<C, R, Q, A, E>({
-      member,
+    const local = new LocalGroup<C, R, Q, A, E>(member, {
       host: this,
-      engine: this.#engine,
-      settings,
       deployment: this.#options.deployment,
       afterStop: this.#use.onlyGroup !== undefined
         ? () => this.stop()
@@ -862,6 +841,8 @@ export class LocalHost implements RaftHost, LogOwner {
     });
     this.#members.set(group, local);
     this.#engine.metrics?.add(local);
+    const { context: { announcer }, problems } = member;
+    announcer.events.observer = memberEventLog(problems.log, problems);
     return local;
   }
 }

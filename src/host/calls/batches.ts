@@ -25,7 +25,7 @@ import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Committed } from "../options.ts";
 import { BatchSizer } from "./batch_sizer.ts";
-import { PendingCall, PendingCalls, type StopError } from "./pending_call.ts";
+import { PendingCall, PendingCalls } from "./pending_call.ts";
 import {
   type AppendListener,
   AppendNotices,
@@ -214,9 +214,9 @@ export class Batches<R> {
   }
 
   /** Rejects all calls because the member stops. */
-  stop(stopError: StopError): void {
+  stop(): void {
     this.#calls.stop(({ isNotAppended }) =>
-      stopError(isNotAppended ? "notAppended" : "unknown")
+      this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
     );
     this.#queue = [];
   }

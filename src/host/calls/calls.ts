@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { ProposalOutcome } from "../../contracts/errors.ts";
 import {
   type ControlEntry,
   encodeControlEntry,
@@ -38,24 +37,12 @@ export class Calls<R, Q, A> {
     isReady: () => boolean,
   ) {
     this.#context = context;
-    const proposals = this.proposals = new Proposals(context);
-    const reads = this.reads = new Reads(context, proposals);
-    const sessionLimits = this.sessionLimits = new OwnSessionLimits(
-      context.settings.sessions,
-      context.runner,
-      {
-        add: (data, wait) =>
-          context.isStopped
-            ? Promise.reject(context.stopError())
-            : proposals.add(data, wait),
-      },
-    );
-    this.batches = new Batches(context, {
-      isReady,
-      proposals,
-      reads,
-      sessionLimits,
-    });
+    this.proposals = new Proposals(context);
+    this.reads = new Reads(context, this.proposals);
+    this.sessionLimits = new OwnSessionLimits(context, this.proposals);
+    const { proposals, reads, sessionLimits } = this;
+    const parts = { isReady, proposals, reads, sessionLimits };
+    this.batches = new Batches(context, parts);
     this.transfers = new Transfers(context);
     this.memberships = new Memberships(context, this.proposals);
   }
@@ -102,12 +89,10 @@ export class Calls<R, Q, A> {
 
   /** Rejects all calls because the member stops. */
   rejectAll(): void {
-    const error = (outcome?: ProposalOutcome) =>
-      this.#context.stopError(outcome);
-    this.batches.stop(error);
-    this.proposals.stop(error);
-    this.reads.stop(error);
-    this.transfers.stop(error);
-    this.memberships.stop(error);
+    this.batches.stop();
+    this.proposals.stop();
+    this.reads.stop();
+    this.transfers.stop();
+    this.memberships.stop();
   }
 }

@@ -34,7 +34,6 @@ import {
   type ForwardableWait,
   PendingCall,
   PendingCalls,
-  type StopError,
 } from "./pending_call.ts";
 import { isTransient } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
@@ -259,8 +258,8 @@ export class Memberships {
   /** Continues the change. Rejects the call after its deadline. */
   tick(now: number): void {
     this.#calls.expire(now, (running) => this.#timeoutError(running));
-    const proposed = this.#running?.proposed ?? null;
     if (this.#running === null) return;
+    const { proposed } = this.#running;
     if (this.#running.stage === "confirming") {
       const since = this.#running.confirmingSince ??= now;
       // After a forced change, there may be no quorum that could confirm it.
@@ -276,11 +275,11 @@ export class Memberships {
   }
 
   /** Rejects the change in progress because the member stops. */
-  stop(stopError: StopError): void {
+  stop(): void {
     // If this member was notified of its removal, a quorum knows of the change.
     const { removal } = this.#context.core;
     if (removal?.reason === "removed") this.#resolve();
-    this.#calls.stop(({ outcome }) => stopError(outcome));
+    this.#calls.stop(({ outcome }) => this.#context.stopError(outcome));
   }
 
   #run(plan: Plan, wait: ForwardableWait): Promise<MembershipOutcome> {

@@ -5,12 +5,8 @@
  * @module
  */
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
-import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import { EXEMPT, type LoadShedder } from "./load_shedder.ts";
-
-/** Creates the error for one caller when the member stops. */
-export type StopError = (outcome?: ProposalOutcome) => RaftError;
 
 /** The deadline and the abort signal of a call. */
 export interface Wait {

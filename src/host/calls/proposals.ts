@@ -24,8 +24,8 @@ import type {
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
-import type { Committed, GroupSettings } from "../options.ts";
-import { PendingCalls, type StopError, type Wait } from "./pending_call.ts";
+import type { Committed } from "../options.ts";
+import { PendingCalls, type Wait } from "./pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
 import { EXEMPT, LoadShedder } from "./load_shedder.ts";
@@ -64,7 +64,6 @@ const NONE_PENDING = { count: 0, bytes: 0 };
 export class Proposals<R> {
   readonly shedder: LoadShedder;
   readonly #context: MemberContext;
-  readonly #settings: GroupSettings;
   readonly #calls: PendingCalls<Proposal<R>>;
   /** Commands that have passed {@linkcode reserve}. */
   #heldCount = 0;
@@ -92,7 +91,6 @@ export class Proposals<R> {
   constructor(context: MemberContext) {
     this.#context = context;
     const { clock, core, engine, settings } = context;
-    this.#settings = settings;
     this.shedder = new LoadShedder(
       clock,
       settings.timeoutMs,
@@ -161,7 +159,11 @@ export class Proposals<R> {
     batch.isBatch = true;
     batch.callCount = callCount;
     this.#enqueue(batch);
-    const refusal = limitError(batch.bytes, NONE_PENDING, this.#settings);
+    const refusal = limitError(
+      batch.bytes,
+      NONE_PENDING,
+      this.#context.settings,
+    );
     if (refusal !== null) this.#calls.reject(batch, refusal);
   }
 
@@ -280,9 +282,9 @@ export class Proposals<R> {
   }
 
   /** Rejects all proposals because the member stops. */
-  stop(stopError: StopError): void {
+  stop(): void {
     this.#calls.stop(({ isNotAppended }) =>
-      stopError(isNotAppended ? "notAppended" : "unknown")
+      this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
     );
     this.#queue = [];
     this.#forwarded.clear();
@@ -300,7 +302,7 @@ export class Proposals<R> {
     const pending = isUnlimited
       ? NONE_PENDING
       : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
-    return limitError(bytes, pending, this.#settings);
+    return limitError(bytes, pending, this.#context.settings);
   }
 
   #checkLoad(deadline: number): RaftError | null {
@@ -344,7 +346,7 @@ export class Proposals<R> {
       if (!proposal.isSettled) {
         bytes += proposal.bytes;
         if (capacity <= 0) break;
-        if (!fitsChunk(chunk.length + 1, bytes, this.#settings)) break;
+        if (!fitsChunk(chunk.length + 1, bytes, this.#context.settings)) break;
         chunk.push(proposal);
         capacity -= proposal.callCount;
       }

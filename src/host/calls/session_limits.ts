@@ -4,27 +4,22 @@
  * @module
  */
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
-import type { SessionLimits } from "../../rsm/limits.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { ForwardableWait } from "./pending_call.ts";
 import type { Proposals } from "./proposals.ts";
 
-type Runner = { readonly sessionLimits: SessionLimits };
-
 /** Shared by all sessions of one member. */
 export class OwnSessionLimits {
-  readonly #limits: SessionLimits | undefined;
-  readonly #runner: Runner;
+  readonly #context: MemberContext;
   readonly #proposals: Pick<Proposals<unknown>, "add">;
   /** True if the limits are in the log, or are being written to it. */
   #isAnnounced = false;
 
   constructor(
-    limits: SessionLimits | undefined,
-    runner: Runner,
+    context: MemberContext,
     proposals: Pick<Proposals<unknown>, "add">,
   ) {
-    this.#limits = limits;
-    this.#runner = runner;
+    this.#context = context;
     this.#proposals = proposals;
   }
 
@@ -35,8 +30,8 @@ export class OwnSessionLimits {
   get window(): number {
     // The limits of this member may not be in the log yet.
     return Math.min(
-      this.#runner.sessionLimits.maxResultsPerClient,
-      this.#limits?.maxResultsPerClient ?? Infinity,
+      this.#context.runner.sessionLimits.maxResultsPerClient,
+      this.#context.settings.sessions?.maxResultsPerClient ?? Infinity,
     );
   }
 
@@ -45,8 +40,8 @@ export class OwnSessionLimits {
    * the command in the log anyway, and later commands could overtake it.
    */
   announce({ deadline, forward, signal }: ForwardableWait): void {
-    const limits = this.#limits;
-    if (limits === undefined || this.#isAnnounced) return;
+    const { isStopped, settings: { sessions: limits } } = this.#context;
+    if (limits === undefined || this.#isAnnounced || isStopped) return;
     this.#isAnnounced = true;
     const entry = encodeControlEntry({ type: "limits", limits });
     const wait = { deadline, forward, signal, isRetryable: true };

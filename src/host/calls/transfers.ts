@@ -8,12 +8,7 @@ import type { Message } from "../../core/message.ts";
 import type { MemberId } from "../../core/types.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
-import {
-  PendingCall,
-  PendingCalls,
-  type StopError,
-  type Wait,
-} from "./pending_call.ts";
+import { PendingCall, PendingCalls, type Wait } from "./pending_call.ts";
 
 /** A voter that could become the leader. */
 export interface Successor {
@@ -97,10 +92,8 @@ export class Transfers {
 
   /** Address of the leader's host, or `null` if no leader is known. */
   get leaderAddress(): string | null {
-    const { core } = this.#context;
-    return core.leader === null
-      ? null
-      : this.#context.peers.addressOf(core.leader) ?? null;
+    const { core: { leader }, peers } = this.#context;
+    return leader === null ? null : peers.addressOf(leader) ?? null;
   }
 
   /**
@@ -199,8 +192,8 @@ export class Transfers {
   }
 
   /** Rejects all transfers because the member stops. */
-  stop(stopError: StopError): void {
-    this.#calls.stop(() => stopError());
+  stop(): void {
+    this.#calls.stop(() => this.#context.stopError());
   }
 
   /** Starts a transfer, or waits until a leader is known. */
@@ -209,17 +202,14 @@ export class Transfers {
     if (transfer.isSettled || core.leader === null) return;
     const target = transfer.target ?? this.successor();
     if (target === undefined) {
-      // Wake up, or a quiesced follower would keep redirecting to a dead
-      // leader.
-      if (core.role !== "leader") core.wake();
-      const error = core.role === "leader"
-        ? refused("unreachable", "no other voter is reachable", null)
-        : refused(
-          "notLeader",
-          "only the leader can choose the new leader, so name a member",
-          core.leader,
-        );
-      this.#calls.reject(transfer, error);
+      if (core.role === "leader") {
+        const why = "no other voter is reachable";
+        return this.#calls.reject(transfer, refused("unreachable", why, null));
+      }
+      // Wake up, or a quiesced follower would keep redirecting to a dead leader.
+      core.wake();
+      const why = "only the leader can choose the new leader, so name a member";
+      this.#refuse(transfer, "notLeader", why);
     } else if (core.leader === target) {
       this.#calls.resolve(transfer, undefined);
     } else if (!this.#mayLead(target)) {

@@ -19,12 +19,6 @@ const MAX_QUEUED_EVENTS = 1_024;
 /** The result that ends an iteration. Shared to avoid allocations. */
 const DONE: IteratorReturnResult<undefined> = { done: true, value: undefined };
 
-interface Queued<E> {
-  readonly event: E;
-  /** True if the event is never dropped. */
-  readonly isKept: boolean;
-}
-
 /** Delivers events to any number of subscribers, and never waits for them. */
 export class EventStream<E> {
   /** Gets every event at once, without the cost of a subscription. */
@@ -55,11 +49,7 @@ export class EventStream<E> {
   /** Adds an event to the queue of every subscriber. */
   emit(event: E): void {
     this.observer?.(event);
-    if (this.#subscribers.size === 0) return;
-    const isKept = this.#isKept(event);
-    for (const subscriber of this.#subscribers) {
-      subscriber.push(event, { isKept });
-    }
+    for (const subscriber of this.#subscribers) subscriber.push(event);
   }
 
   /** Emits a last event, if there is one, and ends every iteration. */
@@ -86,17 +76,15 @@ export class EventStream<E> {
     signal: AbortSignal | undefined,
     onClose: () => void,
   ): Subscription<E> {
-    const subscription = new Subscription<E>((closed) => {
-      this.#subscribers.delete(closed);
+    const subscription = new Subscription(this.#isKept, signal, () => {
+      this.#subscribers.delete(subscription);
       onClose();
-    }, signal);
+    });
     if (signal?.aborted === true) {
       subscription.close();
       return subscription;
     }
-    for (const event of this.#current()) {
-      subscription.push(event, { isKept: this.#isKept(event) });
-    }
+    for (const event of this.#current()) subscription.push(event);
     if (this.#ended) subscription.end();
     else this.#subscribers.add(subscription);
     return subscription;
@@ -106,7 +94,7 @@ export class EventStream<E> {
 /** One iteration: the queued events and the `next` calls that wait for more. */
 class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
   /** Events that were not delivered yet, oldest first. */
-  #queue: Queued<E>[] = [];
+  #queue: E[] = [];
   /** Number of queued events that can be dropped; at most `MAX_QUEUED_EVENTS`. */
   #droppableCount = 0;
   /** Waiting calls of `next`. Empty while events are queued. */
@@ -115,14 +103,17 @@ class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
   #dropped = 0;
   /** True if no more events follow. Queued events are still delivered. */
   #ended = false;
-  readonly #onClose: (subscription: Subscription<E>) => void;
+  readonly #isKept: (event: E) => boolean;
+  readonly #onClose: () => void;
   readonly #signal: AbortSignal | undefined;
   readonly #onAbort = (): void => this.close();
 
   constructor(
-    onClose: (subscription: Subscription<E>) => void,
+    isKept: (event: E) => boolean,
     signal: AbortSignal | undefined,
+    onClose: () => void,
   ) {
+    this.#isKept = isKept;
     this.#onClose = onClose;
     this.#signal = signal;
     if (signal !== undefined) addOnAbort(signal, this.#onAbort);
@@ -132,19 +123,20 @@ class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
     return this;
   }
 
-  push(event: E, { isKept }: { readonly isKept: boolean }): void {
+  push(event: E): void {
     if (this.#ended) return;
     const waiting = this.#waiting.shift();
     if (waiting !== undefined) {
       waiting({ done: false, value: event });
       return;
     }
+    const isKept = this.#isKept(event);
     if (!isKept && this.#droppableCount === MAX_QUEUED_EVENTS) {
-      const oldest = this.#queue.findIndex((queued) => !queued.isKept);
+      const oldest = this.#queue.findIndex((queued) => !this.#isKept(queued));
       this.#queue.splice(oldest, 1);
       this.#dropped++;
     } else if (!isKept) this.#droppableCount++;
-    this.#queue.push({ event, isKept });
+    this.#queue.push(event);
   }
 
   next(): Promise<IteratorResult<E | Dropped>> {
@@ -158,8 +150,8 @@ class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
     }
     const queued = this.#queue.shift();
     if (queued !== undefined) {
-      if (!queued.isKept) this.#droppableCount--;
-      return Promise.resolve({ done: false, value: queued.event });
+      if (!this.#isKept(queued)) this.#droppableCount--;
+      return Promise.resolve({ done: false, value: queued });
     }
     if (this.#ended) return Promise.resolve(DONE);
     return new Promise((resolve) => this.#waiting.push(resolve));
@@ -182,6 +174,6 @@ class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
     this.#queue = [];
     this.#dropped = 0;
     this.end();
-    this.#onClose(this);
+    this.#onClose();
   }
 }

@@ -12,6 +12,7 @@ import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
+import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import type { Connections } from "./connections.ts";
 
 /** Largest number of requests that a host handles at the same time (H126). */
@@ -38,10 +39,8 @@ export interface RequestTarget {
 }
 
 /** A request that waits for its response. */
-interface Sent {
+interface Sent extends Resolvers<unknown> {
   readonly address: string;
-  readonly resolve: (value: unknown) => void;
-  readonly reject: (error: unknown) => void;
 }
 
 /** Sends the requests of a host, and responds to those of other hosts. */
@@ -86,19 +85,17 @@ export class HostRequests {
     const bytes = encode([name, data]);
     // Random, so that a late response to an earlier process cannot match.
     const requestId = uniqueInteger(() => clock.random());
-    const response = new Promise((resolve, reject) => {
-      this.#sent.set(requestId, { address, resolve, reject });
-    });
-    const fail = (error: unknown) => this.#sent.get(requestId)?.reject(error);
-    const abort = () => fail(signal?.reason);
+    const response = withResolvers<unknown>();
+    this.#sent.set(requestId, { ...response, address });
+    const abort = () => response.reject(signal?.reason);
     const timer = clock.setTimer(
-      () => fail(this.#timeoutError(address)),
+      () => response.reject(this.#timeoutError(address)),
       timeoutMs,
     );
     if (signal !== undefined) addOnAbort(signal, abort);
     try {
       this.#send(address, group, { kind: "request", requestId, data: bytes });
-      return await response;
+      return await response.promise;
     } finally {
       this.#sent.delete(requestId);
       clock.clearTimer(timer);
@@ -139,21 +136,13 @@ export class HostRequests {
     group: GroupId,
     { data, requestId }: HostMessage,
   ): Promise<void> {
+    const reply = (kind: "response" | "error", value: unknown) =>
+      this.#send(address, group, { kind, requestId, data: encode(value) });
     this.#handledCount++;
     try {
-      const response = encode(await this.#responseTo(data, address));
-      this.#send(address, group, {
-        kind: "response",
-        requestId,
-        data: response,
-      });
+      reply("response", await this.#responseTo(data, address));
     } catch (error) {
-      const text = messageOf(error).slice(0, MAX_ERROR_LENGTH);
-      this.#send(address, group, {
-        kind: "error",
-        requestId,
-        data: encode(text),
-      });
+      reply("error", messageOf(error).slice(0, MAX_ERROR_LENGTH));
     } finally {
       this.#handledCount--;
     }

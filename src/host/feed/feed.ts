@@ -300,8 +300,8 @@ export class Feed implements FeedObserver {
   }
 
   #findReadError(): RaftError | undefined {
-    const { core: { conf, leader }, id, runner } = this.#context;
-    if (runner.lacksCommands || conf.witnesses.includes(id)) {
+    const { core: { leader }, id, runner } = this.#context;
+    if (this.#context.isWitness) {
       return new RaftError(
         "noState",
         `Cannot watch: member ${id} is a witness and keeps no data`,

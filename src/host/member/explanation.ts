@@ -9,13 +9,11 @@ import type {
   MemberStatus,
   StopReason,
 } from "../../contracts/status.ts";
-import type { EntryId, MemberId } from "../../core/types.ts";
-import type { Connections } from "../engine/connections.ts";
-import type { RefusedConnection } from "../engine/refusals.ts";
+import { jointVote } from "../../core/tracker.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
-import type { SnapshotProgress } from "../context/announcer.ts";
-import { type Conflict, describeConflict } from "../context/conflicts.ts";
-import type { Peers } from "../context/peers.ts";
+import type { MemberContext } from "../context/context.ts";
+import { describeConflict } from "../context/conflicts.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isLinkStalled, LINK_STALLED } from "../../contracts/link_breaks.ts";
 import { describeOutdated } from "./problems.ts";
@@ -33,34 +31,21 @@ const ELECTING = "no member is leader: an election is in progress";
 const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed", LINK_STALLED];
 
 /** What a member knows in addition to its status. */
-export interface Observations {
-  readonly connections: Pick<Connections, "isConnected" | "states">;
-  readonly conflicts: readonly Conflict[];
+interface Observations {
+  readonly context: MemberContext;
+  readonly snapshots: Snapshots;
   readonly problems: readonly Problem[];
-  /** True if `apply` hangs. The member then does not campaign. */
-  readonly isMachineStalled: boolean;
-  /** True if this leader holds its requests because of an upgrade. */
-  readonly isHolding: boolean;
-  /** See `Peers.lastEntries`. */
-  readonly lastEntries: ReadonlyMap<MemberId, EntryId>;
-  /** Describes a long call of the state machine, or is `null` for none. */
-  readonly machineWait: string | null;
-  /** Returns true if the given member is probably running and reachable. */
-  readonly isAlive: (id: MemberId) => boolean;
-  readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
-  /** The latest connection that this host has refused, or `null` for none. */
-  readonly refusal: RefusedConnection | null;
-  readonly snapshots: Pick<Snapshots, "isReceiving">;
-  readonly snapshotProgress: SnapshotProgress | null;
 }
 
 export function explain(
   status: GroupStatus,
-  observations: Observations,
+  { context, snapshots }: Omit<Observations, "problems">,
+  problems: readonly Problem[],
 ): Explanation {
+  const observations = { context, snapshots, problems };
   const { reasons, serving } = explainProgress(status, observations);
   const all = [...reasons];
-  for (const { code, message } of observations.problems) {
+  for (const { code, message } of problems) {
     if (ROOT_CAUSES.includes(code)) all.unshift(message);
     else all.push(message);
   }
@@ -72,33 +57,31 @@ function explainProgress(
   observations: Observations,
 ): Explanation {
   const { conf, leader, members, id: self, ready, stopped } = status;
+  const { context, problems } = observations;
   if (stopped !== null) return explainStop(self, stopped);
   const snapshots = describeSnapshots(status, observations);
   if (conf.voters.length === 0) {
     const [snapshot] = snapshots;
     return snapshot === undefined
-      ? explainWaiting(self, observations)
+      ? explainWaiting(self, context)
       : failing(snapshot);
   }
-  if (leader === null && observations.peers.isBootstrapping) {
-    return explainBootstrap(status, observations);
+  if (leader === null && context.peers.isBootstrapping) {
+    return explainBootstrap(status, context);
   }
   const leads = leader === self;
   const silent = members.filter(({ id }) =>
-    id !== self && !observations.isAlive(id)
+    id !== self && !context.isAlive(id)
   );
-  const { isMachineStalled, problems } = observations;
   const reasons: string[] = [];
   // A follower hears only from the leader, so it cannot assess the others.
   const knowsOthers = leads || leader === null;
-  const hasQuorum = !knowsOthers ||
-    hasMajority(conf.voters, silent) &&
-      hasMajority(conf.votersOutgoing, silent);
+  const hasQuorum = !knowsOthers || hasQuorumWithout(conf, silent);
   // Followers hear only from the leader, so after losing it, give the others
   // time to respond before reporting a lost quorum.
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
-  const missingEntries = describeMissingEntries(status, observations);
-  if (leader === null && isMachineStalled) {
+  const missingEntries = describeMissingEntries(status, context);
+  if (leader === null && context.machineWatch.isStalled) {
     // This member is not campaigning, so silence from its peers is expected.
     reasons.push(
       `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
@@ -106,22 +89,22 @@ function explainProgress(
   } else if (missingEntries !== null) {
     reasons.push(missingEntries);
   } else if (!hasQuorum && !isElecting) {
-    reasons.push(...describeLostQuorum(status, silent, observations));
+    reasons.push(...describeLostQuorum(status, silent, context));
   } else if (leader === null) {
     reasons.push(ELECTING);
   } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
-  reasons.push(...describeConnections(status, observations));
-  reasons.push(...describeConflicts(status, observations));
+  reasons.push(...describeConnections(status, context));
+  reasons.push(...describeConflicts(status, context));
   reasons.push(...snapshots);
   reasons.push(...describeTransfer(status));
   reasons.push(...describeLostLogs(members));
-  reasons.push(...describeVersions(status, observations));
+  reasons.push(...describeVersions(status, context));
   const waiting = status.lastIndex - status.commitIndex;
   if (leads && hasQuorum && waiting > 0) {
     reasons.push(`${waiting} log entries wait until a quorum has stored them`);
   }
   reasons.push(...describeLagging(status, observations));
-  reasons.push(...describeOwnWork(status, observations));
+  reasons.push(...describeOwnWork(status, context));
   const isWitness = conf.witnesses.includes(self);
   if (isWitness) {
     reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
@@ -147,15 +130,13 @@ function isCutOff(
     );
   }
   const stalled = members.filter((one) => isStalled("to", one, observations));
-  const lost = [...silent, ...stalled];
-  return !hasMajority(conf.voters, lost) ||
-    !hasMajority(conf.votersOutgoing, lost);
+  return !hasQuorumWithout(conf, [...silent, ...stalled]);
 }
 
 function isStalled(
   direction: "to" | "from",
   { address, id }: MemberStatus,
-  { peers, problems }: Observations,
+  { context: { peers }, problems }: Observations,
 ): boolean {
   return isLinkStalled(problems, direction, peers.addressOf(id) ?? address);
 }
@@ -163,7 +144,7 @@ function isStalled(
 function describeLostQuorum(
   { id, leader }: GroupStatus,
   silent: readonly MemberStatus[],
-  { connections }: Observations,
+  { engine: { connections } }: MemberContext,
 ): string[] {
   const reasons = [`${describeSilent(silent)}: no quorum`];
   if (
@@ -183,9 +164,10 @@ function describeLostQuorum(
  */
 function describeMissingEntries(
   { conf, leader, members }: GroupStatus,
-  { lastEntries }: Observations,
+  { clock, electionMs, peers }: MemberContext,
 ): string | null {
   if (leader !== null) return null;
+  const lastEntries = peers.lastEntries(clock.now(), electionMs);
   const isNewer = (one: MemberStatus, other: MemberStatus) => {
     const [own, their] = [lastEntries.get(one.id), lastEntries.get(other.id)];
     return own !== undefined && their !== undefined &&
@@ -201,9 +183,7 @@ function describeMissingEntries(
   const lost = members.filter((one) =>
     ahead.includes(one) || !lastEntries.has(one.id)
   );
-  if (
-    hasMajority(conf.voters, lost) && hasMajority(conf.votersOutgoing, lost)
-  ) return null;
+  if (hasQuorumWithout(conf, lost)) return null;
   const names = down.map(({ address, id }) => `member ${id} at "${address}"`);
   return `the group waits for ${
     names.join(" or ")
@@ -221,13 +201,13 @@ function describeTransfer({ transferTarget }: GroupStatus): string[] {
 /** Describes outdated members, and an upgrade that waits for older voters. */
 function describeVersions(
   { id: self, members, versions }: GroupStatus,
-  { isAlive, isHolding }: Observations,
+  context: MemberContext,
 ): string[] {
   if (versions === null) return [];
   const { stored } = versions;
   const known = members.flatMap(({ version, ...member }) =>
     version !== null &&
-      (member.id === self || isAlive(member.id))
+      (member.id === self || context.isAlive(member.id))
       ? [{ ...member, version }]
       : []
   );
@@ -251,7 +231,7 @@ function describeVersions(
       }, and can still be rolled back`,
     );
   }
-  if (isHolding && versions.checkedPercent === undefined) {
+  if (context.upgrades.isHolding && versions.checkedPercent === undefined) {
     reasons.push(
       `writes wait while member ${self} looks for a leader that keeps version ${stored} of the state`,
     );
@@ -273,11 +253,11 @@ function describeLagging(
   { lastIndex, members }: GroupStatus,
   observations: Observations,
 ): string[] {
-  const { isAlive } = observations;
+  const { context } = observations;
   return members
     .filter((one) => !isStalled("to", one, observations))
     .filter(({ id, lagging, lostLog, state }) =>
-      lagging && !lostLog && state !== "snapshot" && isAlive(id)
+      lagging && !lostLog && state !== "snapshot" && context.isAlive(id)
     )
     .map(({ id, matchIndex }) =>
       `member ${id} responds, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
@@ -287,11 +267,12 @@ function describeLagging(
 /** Describes unfinished work of this member. */
 function describeOwnWork(
   { appliedIndex, commitIndex, id }: GroupStatus,
-  { isMachineStalled, machineWait }: Observations,
+  { machineWatch }: MemberContext,
 ): string[] {
+  const wait = machineWatch.describe();
   const reasons: string[] = [];
   // A hung machine is among the problems.
-  if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
+  if (wait !== null && !machineWatch.isStalled) reasons.push(wait);
   if (appliedIndex < commitIndex) {
     reasons.push(
       `member ${id} still has to apply ${
@@ -327,8 +308,9 @@ function failing(reason: string): Explanation {
 /** Explains why a new member has no configuration yet. */
 function explainWaiting(
   self: MemberId,
-  { refusal }: Observations,
+  { clock, engine }: MemberContext,
 ): Explanation {
+  const refusal = engine.refusals.latest(clock.now());
   const reasons = [
     `member ${self} waits until the leader of its group contacts it`,
   ];
@@ -344,13 +326,13 @@ function explainWaiting(
 /** Names the initial members that have not confirmed the bootstrap. */
 function explainBootstrap(
   status: GroupStatus,
-  observations: Observations,
+  context: MemberContext,
 ): Explanation {
-  const { conflicts, isAlive } = observations;
+  const conflicts = context.peers.conflicts.current(context.clock.now());
   const disagrees = ({ address }: MemberStatus) =>
     conflicts.some((conflict) => conflict.address === address);
   const isSilent = ({ id, lastContactMs }: MemberStatus) =>
-    !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
+    !context.isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
   const missing = status.members.filter((one) =>
     disagrees(one) || isSilent(one)
   );
@@ -361,20 +343,19 @@ function explainBootstrap(
       : `the group cannot bootstrap without ${
         nameAll(missing)
       }: every initial member must confirm that it has no data and the same \`members\``,
-    ...describeConflicts(status, observations),
-    ...describeConnections({ ...status, members }, observations),
-    ...describeOwnWork(status, observations),
+    ...describeConflicts(status, context),
+    ...describeConnections({ ...status, members }, context),
+    ...describeOwnWork(status, context),
   ];
   return { serving: false, reasons };
 }
 
-function hasMajority(
-  voters: readonly MemberId[],
-  silent: readonly MemberStatus[],
+function hasQuorumWithout(
+  { voters, votersOutgoing }: GroupStatus["conf"],
+  lost: readonly MemberStatus[],
 ): boolean {
-  const isSilent = (id: MemberId) => silent.some((member) => member.id === id);
-  return voters.filter((id) => !isSilent(id)).length * 2 > voters.length ||
-    voters.length === 0;
+  const isPresent = (id: MemberId) => !lost.some((member) => member.id === id);
+  return jointVote(voters, votersOutgoing, isPresent) === "won";
 }
 
 /**
@@ -384,8 +365,9 @@ function hasMajority(
  */
 function describeConnections(
   { conf, group, leader, members, id: self }: GroupStatus,
-  { connections, isAlive, isMachineStalled, peers }: Observations,
+  context: MemberContext,
 ): string[] {
+  const { engine: { connections }, machineWatch, peers } = context;
   const follows = leader !== null && leader !== self;
   return members.flatMap(({ id, address: configured, lastContactMs }) => {
     if (id === self || follows && id !== leader) return [];
@@ -409,8 +391,9 @@ function describeConnections(
     if (follows) return [];
     // Without a leader, only voters are contacted, so learners may be silent.
     const mustRespond = leader === self ||
-      conf.voters.includes(id) && !isMachineStalled;
-    const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
+      conf.voters.includes(id) && !machineWatch.isStalled;
+    const isSilent = !context.isAlive(id) &&
+      (lastContactMs ?? Infinity) >= SILENT_MS;
     if (!mustRespond || !isSilent || !connections.isConnected(address)) {
       return [];
     }
@@ -427,12 +410,12 @@ function describeFailure({ reason }: { readonly reason: string }): string {
 /** Describes each member that is receiving a snapshot. */
 function describeSnapshots(
   { members, id: self }: GroupStatus,
-  { isAlive, snapshotProgress: progress, snapshots: { isReceiving } }:
-    Observations,
+  { context, snapshots: { isReceiving } }: Observations,
 ): string[] {
   const others = members.filter(({ id, state }) =>
-    id !== self && state === "snapshot" && isAlive(id)
+    id !== self && state === "snapshot" && context.isAlive(id)
   );
+  const progress = context.announcer.snapshotProgress;
   const { bytes = 0, kind, id: other, total } = progress ?? {};
   const receivers = others.map(({ id }) => id);
   if (isReceiving) receivers.push(self);
@@ -452,8 +435,9 @@ function describeSnapshots(
 
 function describeConflicts(
   { group, lastIndex }: GroupStatus,
-  { conflicts }: Observations,
+  { clock, peers }: MemberContext,
 ): string[] {
+  const conflicts = peers.conflicts.current(clock.now());
   const own = { group, hasData: lastIndex > 0 };
   return conflicts.map((conflict) => describeConflict(conflict, own));
 }

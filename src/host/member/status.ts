@@ -4,7 +4,7 @@
  * @module
  */
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
-import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
+import type { CoreStatus } from "../../core/status.ts";
 import type { ConfState, MemberId } from "../../core/types.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -96,7 +96,7 @@ export function describeMember(
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,
     appliedIndex,
-    logBytes: snapshots.logBytes,
+    logBytes: snapshots.logSize.bytes,
     conf: core.conf,
     transferTarget: core.transferTarget,
     quiesced: core.quiesced,
@@ -115,11 +115,8 @@ function describeMembers(
   gate: MessageGate,
   now: number,
 ): MemberStatus[] {
-  const progress = new Map<MemberId, ProgressStatus>(
-    core.progress.map((one) => [one.id, one]),
-  );
   return core.conf.addresses.map(({ id, address }) => {
-    const known = progress.get(id);
+    const known = core.progress.find((peer) => peer.id === id);
     const lastContactMs = id === core.id ? 0 : peers.lastContactMs(id, now);
     const replacedMs = now - gate.replacedAt(id);
     return {
@@ -127,7 +124,7 @@ function describeMembers(
       address,
       // The address in the configuration is outdated if the member moved.
       clientAddress: engine.clientAddressAt(peers.addressOf(id) ?? address),
-      role: roleIn(core, id),
+      role: roleIn(core.conf, id),
       matchIndex: known?.matchIndex ?? null,
       state: known?.state ?? null,
       lastContactMs,
@@ -140,8 +137,7 @@ function describeMembers(
   });
 }
 
-function roleIn(core: CoreStatus, id: MemberId): MemberStatus["role"] {
-  const { conf } = core;
+function roleIn(conf: ConfState, id: MemberId): MemberStatus["role"] {
   if (conf.witnesses.includes(id)) return "witness";
   if (conf.staging.includes(id)) return "staging";
   return conf.voters.includes(id) || conf.votersOutgoing.includes(id)

@@ -10,8 +10,8 @@ import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import { isValidSnapshot } from "../../core/validate_message.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import { isFromSecondLeader } from "../../core/step.ts";
-import type { SnapshotMeta } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
+import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
@@ -33,11 +33,9 @@ interface Incoming {
   /** True if the partial data may be useful for a later transfer (H66). */
   isUseful: boolean;
   /** Resolves when the next snapshot can be stored. */
-  readonly ended: Promise<void>;
-  readonly end: () => void;
+  readonly ended: Resolvers<void>;
   /** Resolves when the machine and the log have the state of the snapshot. */
-  readonly installed: Promise<void>;
-  readonly install: () => void;
+  readonly installed: Resolvers<void>;
 }
 
 /** Receives the snapshots that leaders send to one member, one at a time. */
@@ -107,7 +105,7 @@ export class SnapshotReceiver {
    * restored.
    */
   installed(): void {
-    this.#current?.install();
+    this.#current?.installed.resolve();
   }
 
   /**
@@ -149,7 +147,7 @@ export class SnapshotReceiver {
     if (before.state !== "installing") before.controller.abort(error);
     if (current.state !== "installing") current.controller.abort(error);
     this.#next = incoming;
-    await unlessAborted(current.ended, incoming.controller.signal);
+    await unlessAborted(current.ended.promise, incoming.controller.signal);
   }
 
   /** Ends a transfer. If it was the current one, the next transfer starts. */
@@ -159,7 +157,7 @@ export class SnapshotReceiver {
     if (this.#current !== incoming) return;
     this.#current = this.#next;
     this.#next = null;
-    incoming.end();
+    incoming.ended.resolve();
     this.#taker.resume();
   }
 
@@ -209,7 +207,7 @@ export class SnapshotReceiver {
       return core.appliedIndex > before;
     });
     if (!isTaken) throw refused(incoming, "it is no longer needed");
-    await unlessAborted(incoming.installed, incoming.controller.signal);
+    await unlessAborted(incoming.installed.promise, incoming.controller.signal);
   }
 
   /** @throws {RaftError} If the snapshot is not acceptable or not needed. */
@@ -284,8 +282,6 @@ function newIncoming(
   admit: AdmitSnapshot,
 ): Incoming {
   const { from, meta: snapshot, term, to } = transfer;
-  let end = () => {};
-  let install = () => {};
   return {
     admit,
     message: { type: "installSnapshot", from, to, term, snapshot },
@@ -293,14 +289,8 @@ function newIncoming(
     controller: new AbortController(),
     state: "waiting",
     isUseful: true,
-    ended: new Promise((resolve) => {
-      end = resolve;
-    }),
-    end: () => end(),
-    installed: new Promise((resolve) => {
-      install = resolve;
-    }),
-    install: () => install(),
+    ended: withResolvers(),
+    installed: withResolvers(),
   };
 }
 
@@ -313,9 +303,9 @@ function isNewer(a: InstallSnapshot, b: InstallSnapshot): boolean {
 }
 
 function refused(incoming: Incoming, why: string): RaftError {
-  const { index }: SnapshotMeta = incoming.message.snapshot;
+  const { from, snapshot: { index } } = incoming.message;
   return new RaftError(
     "unsupported",
-    `Cannot receive the snapshot at ${index} from member ${incoming.message.from}: ${why}`,
+    `Cannot receive the snapshot at ${index} from member ${from}: ${why}`,
   );
 }

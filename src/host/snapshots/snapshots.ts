@@ -8,12 +8,7 @@ import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
-import type {
-  Entry,
-  GroupId,
-  LogIndex,
-  SnapshotMeta,
-} from "../../core/types.ts";
+import type { GroupId, LogIndex, SnapshotMeta } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { PendingCall, PendingCalls, type Wait } from "../calls/pending_call.ts";
@@ -49,7 +44,7 @@ export class Snapshots {
   #newest: SnapshotMeta;
   /** Size of the data of `#newest` in bytes. */
   #newestBytes: number;
-  readonly #logSize: LogSize;
+  readonly logSize: LogSize;
   readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
@@ -70,7 +65,7 @@ export class Snapshots {
     this.#context = context;
     this.#newest = snapshot;
     this.#newestBytes = snapshotBytes;
-    this.#logSize = logSize;
+    this.logSize = logSize;
     // After a start, the sizes of the old entries are not known.
     this.#compactable = snapshot.index - context.settings.snapshots.trailing;
     this.taker = new SnapshotTaker(
@@ -102,15 +97,6 @@ export class Snapshots {
 
   problems(): Problem[] {
     return this.#sender?.problems() ?? [];
-  }
-
-  /** Size of the log in bytes. See `GroupStatus`. */
-  get logBytes(): number {
-    return this.#logSize.bytes;
-  }
-
-  written(entries: readonly Entry[]): void {
-    this.#logSize.written(entries);
   }
 
   /** Number of calls that wait for a snapshot, a captured state or a purge. */
@@ -170,7 +156,7 @@ export class Snapshots {
    */
   install({ index }: SnapshotMeta): Promise<void> {
     this.#isInstalling = true;
-    this.#logSize.reset(index);
+    this.logSize.reset(index);
     return this.#context.applier.hold();
   }
 
@@ -216,10 +202,9 @@ export class Snapshots {
 
   /** Rejects all calls and cancels all transfers because the member stops. */
   stop(): void {
-    const stopError = () => this.#context.stopError();
-    const error = stopError();
+    const error = this.#context.stopError();
     this.#stopping.abort(error);
-    this.taker.stop(stopError);
+    this.taker.stop();
     this.#purges.stop(() => error);
     this.#sender?.stop(error.message);
     this.#receiver?.stop(error);
@@ -250,7 +235,7 @@ export class Snapshots {
     const maxBytes = Math.max(bytes, this.#newestBytes);
     return Math.max(
       index - trailing,
-      this.#logSize.indexBefore(index, maxBytes),
+      this.logSize.indexBefore(index, maxBytes),
     );
   }
 
@@ -269,7 +254,7 @@ export class Snapshots {
     if (!isNew || through <= this.#compacted) return;
     this.#compacted = through;
     core.compact(this.#newest, through);
-    this.#logSize.compacted(through);
+    this.logSize.compacted(through);
     tasks.start(
       storage.compact(group, through),
       (error) => {

@@ -12,12 +12,8 @@ import {
   type LogIndex,
   type SnapshotMeta,
 } from "../../core/types.ts";
-import {
-  PendingCall,
-  PendingCalls,
-  type StopError,
-  type Wait,
-} from "../calls/pending_call.ts";
+import { type Resolvers, withResolvers } from "../../util/tasks.ts";
+import { PendingCall, PendingCalls, type Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import { ResultExpiry } from "./result_expiry.ts";
@@ -84,8 +80,7 @@ interface Run {
   /** Total size in bytes of the entries that `entries` counts. */
   readonly bytes: number;
   /** Resolves when the storage can write another snapshot of this group. */
-  readonly ended: Promise<void>;
-  readonly end: () => void;
+  readonly ended: Resolvers<void>;
   /** Time of the last progress, or of the last report of a stall. */
   progressAt: number;
   /** True while the snapshot waits for the machine instead of the disk. */
@@ -203,17 +198,12 @@ export class SnapshotTaker {
     const capture = this.#tryCapture();
     if (capture === null) return;
     slots.begin(this.#wake);
-    let end = () => {};
-    const ended = new Promise<void>((resolve) => {
-      end = resolve;
-    });
     const run: Run = {
       capture,
       controller: new AbortController(),
       entries: this.#entries,
       bytes: this.#bytes,
-      ended,
-      end,
+      ended: withResolvers(),
       progressAt: this.#context.clock.now(),
       isReading: false,
       timer: 0,
@@ -273,7 +263,7 @@ export class SnapshotTaker {
     const run = this.#run;
     if (run === null) return;
     run.controller.abort(new Error("A newer snapshot is arriving"));
-    await run.ended;
+    await run.ended.promise;
   }
 
   /** Continues after {@linkcode hold}, because the writer is free again. */
@@ -308,8 +298,8 @@ export class SnapshotTaker {
   }
 
   /** Rejects all calls because the member stops. */
-  stop(stopError: StopError): void {
-    const error = stopError();
+  stop(): void {
+    const error = this.#context.stopError();
     this.#clearRetry();
     this.#context.engine.bulk.slots.end(this.#wake);
     if (this.#run !== null) {
@@ -317,7 +307,7 @@ export class SnapshotTaker {
       this.#run.controller.abort(error);
     }
     this.#requests.stop(() => error);
-    this.#captures.stop(() => stopError());
+    this.#captures.stop(() => this.#context.stopError());
   }
 
   get #isDue(): boolean {
@@ -353,12 +343,9 @@ export class SnapshotTaker {
     // Keep the log, so that a fixed machine can rebuild a diverged state.
     if (runner.checks?.isSuspect === true) return null;
     this.#expiry.advance();
-    const { conf } = core;
-    const isWitness = runner.lacksCommands ||
-      conf.witnesses.includes(core.id);
     return {
-      meta: { index, term, conf },
-      source: isWitness ? NO_STATE : runner.snapshot(),
+      meta: { index, term, conf: core.conf },
+      source: this.#context.isWitness ? NO_STATE : runner.snapshot(),
     };
   }
 
@@ -405,7 +392,7 @@ export class SnapshotTaker {
     } finally {
       this.#context.clock.clearTimer(run.timer);
       this.#context.engine.bulk.slots.end(this.#wake);
-      run.end();
+      run.ended.resolve();
     }
   }
 

@@ -332,7 +332,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: RECEIVER,
       find:
-        `await unlessAborted(incoming.installed, incoming.controller.signal);`,
+        `await unlessAborted(incoming.installed.promise, incoming.controller.signal);`,
       replace: ``,
     }],
   },

@@ -531,9 +531,7 @@ describe("Proposals.stop()", () => {
     core.follow(1);
     const state = add(proposals);
     proposals.flush();
-    proposals.stop((outcome) =>
-      new RaftError("stopped", "The member stopped", { outcome })
-    );
+    proposals.stop();
     core.answers.push({
       requestId: core.lastRequestId,
       outcome: { type: "appended", term: 1, index: 1 },
