@@ -202,7 +202,8 @@ class Autopilot {
     const { clock, goneMs } = this.#settings;
     const intervalMs = Math.min(goneMs / MIN_CHECKS, MAX_CHECK_INTERVAL_MS);
     while (!lost.aborted) {
-      const [now, wall] = [clock.now(), clock.wallNow()];
+      const now = clock.now();
+      const wall = clock.wallNow();
       await sleep(intervalMs, { clock, signal: lost });
       // If the process was delayed, let it read the network first (H116).
       await sleep(1, { clock, signal: lost });

@@ -221,7 +221,8 @@ export function parseJson(text: string): unknown {
 /** Works on the text, because even `JSON.parse` would take too long. */
 export function checkValueCount(json: string): void {
   if (json.length <= MAX_INPUT_VALUES) return;
-  let [count, isInString] = [0, false];
+  let count = 0;
+  let isInString = false;
   for (let at = 0; at < json.length && count <= MAX_INPUT_VALUES; at++) {
     const char = json[at];
     if (char === "\\") at++;

@@ -133,7 +133,7 @@ export class LeaderBalance implements HostObserver {
     // Count only shared groups, so that both hosts agree on who leads more.
     const own = groups.flatMap((group) => {
       if (host.led.has(group)) return [];
-      const successor = group.successors().find((one) => one.address === to);
+      const successor = group.successors().find((peer) => peer.address === to);
       return successor === undefined ? [] : [{ group, successor }];
     });
     const surplus = Math.floor((own.length - host.led.size) / 2);
@@ -146,7 +146,7 @@ export class LeaderBalance implements HostObserver {
     const ready = own.filter(({ successor }) => successor.isReady);
     const failures = ({ group }: typeof own[number]) =>
       host.failures.get(group) ?? 0;
-    ready.sort((one, other) => failures(one) - failures(other));
+    ready.sort((a, b) => failures(a) - failures(b));
     for (
       const { group, successor } of ready.slice(0, Math.min(surplus, most))
     ) {

@@ -491,10 +491,11 @@ export class LocalGroup<
     checkOptions("Cannot change the membership", options, MEMBERSHIP_OPTIONS);
     checkMembershipChange(change, (address) => engine.checkAddress(address));
     // Copy the arguments, which the caller may mutate during the wait.
-    const [copy, own] = [structuredClone(change), { ...options }];
+    const changeCopy = structuredClone(change);
+    const optionsCopy = { ...options };
     return await this.#changeWith(
       this.#toWait(options),
-      (wait) => memberships.request(copy, own, wait),
+      (wait) => memberships.request(changeCopy, optionsCopy, wait),
     );
   }
 

@@ -655,7 +655,7 @@ export class LocalHost implements RaftHost, LogOwner {
 
   async #stop(): Promise<void> {
     this.#discovery.close();
-    const stops = [...this.#groups.values()].map((one) => one.stop());
+    const stops = [...this.#groups.values()].map((group) => group.stop());
     await Promise.allSettled(stops);
     this.#engine.close();
     try {

@@ -206,8 +206,8 @@ export class Tombstones {
           MAX_VOID_COUNT;
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
-    const entries = [...kept, record].map((one, position) =>
-      hostRecordEntry(from + position, one)
+    const entries = [...kept, record].map((item, position) =>
+      hostRecordEntry(from + position, item)
     );
     this.#lastIndex = from + kept.length;
     this.#writing++;

@@ -29,10 +29,9 @@ export class FifoMap<K, V> extends Map<K, V> {
    * @throws {RangeError} If the map is empty.
    */
   shift(): [K, V] {
+    this.#oldest ??= this.entries();
     // An exhausted iterator would miss entries added later.
-    const next = this.size > 0
-      ? (this.#oldest ??= this.entries()).next()
-      : undefined;
+    const next = this.size > 0 ? this.#oldest.next() : undefined;
     if (next?.value === undefined) throw new RangeError("The map is empty");
     this.delete(next.value[0]);
     return next.value;

@@ -115,7 +115,8 @@ export class MachineBatch<C, R> {
    */
   after(work: () => void | Promise<void>): void {
     const commandsBefore = this.commands.length;
-    (this.#breaks ??= []).push({ work, commandsBefore });
+    this.#breaks ??= [];
+    this.#breaks.push({ work, commandsBefore });
   }
 
   /**

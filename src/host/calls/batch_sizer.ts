@@ -1,9 +1,9 @@
 /**
- * Chooses the number of calls per batch, so that the leader rarely cuts one.
+ * Chooses the number of calls per batch, so that batches fit the leader's limits.
  *
- * A cut voids all batches in flight, which costs every caller a round trip or
- * more. So the size is not found by growing until a cut, but follows from the
- * load that the leader reports for each batch.
+ * The leader cuts an oversized batch short, which invalidates all batches in
+ * flight and costs every caller a round trip or more. So instead of probing for
+ * the limit, the size follows from the load that the leader reports.
  *
  * @module
  */

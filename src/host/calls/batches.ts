@@ -365,7 +365,7 @@ export class Batches<R> {
     }
     while (this.#inFlight[0]?.proposal.isSettled) this.#inFlight.shift();
     if (this.#inFlight.length === 0 && this.#returned.length > 0) {
-      this.#returned.sort((one, other) => one.number - other.number);
+      this.#returned.sort((a, b) => a.number - b.number);
       this.#queue = this.#returned.concat(this.#queue);
       this.#returned = [];
     }

@@ -153,7 +153,8 @@ export class LoadShedder {
       count,
     );
     const { hasExpired, served, startedAt } = interval;
-    const ms = interval.ms = now - startedAt;
+    const ms = now - startedAt;
+    interval.ms = ms;
     // Any caller can set the last deadline, so its influence is bounded.
     const askedMs = Math.max(this.#lastDeadline - startedAt, MIN_TIMEOUT_MS);
     if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.#timeoutMs)) {

@@ -538,11 +538,11 @@ function replacesRunning(
     newVoters.every((id) => added.includes(id) || named.includes(id));
 }
 
-function isSameChange(one: ConfChange, other: ConfChange): boolean {
-  return one.transition === other.transition &&
-    one.steps.length === other.steps.length &&
-    one.steps.every(({ address, storageId, id, type }, at) => {
-      const step = other.steps[at];
+function isSameChange(a: ConfChange, b: ConfChange): boolean {
+  return a.transition === b.transition &&
+    a.steps.length === b.steps.length &&
+    a.steps.every(({ address, storageId, id, type }, at) => {
+      const step = b.steps[at];
       return type === step?.type && id === step.id &&
         address === step.address && storageId === step.storageId;
     });

@@ -39,7 +39,7 @@ export class PendingCall<T> {
   isSettled = false;
   /** Limits and metrics count the calls in a batch, and not the batch itself. */
   isBatch = false;
-  /** See {@linkcode LoadShedder.admit}. */
+  /** From {@linkcode LoadShedder.admit}, and passed back once the call is served. */
   ticket: number = EXEMPT;
   /** The listener on `signal`. Removed when the call is settled. */
   onAbort: (() => void) | null = null;
@@ -129,7 +129,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
     call.onError(error);
   }
 
-  /** Rejects a call that has got through the queue, and whose result is an error. */
+  /** Like `reject`, but the call ran, so the load shedder counts it as served. */
   fail(call: Call, error: unknown): void {
     if (!call.isSettled && !call.isBatch) this.#shedder?.served(call.ticket);
     this.reject(call, error);

@@ -66,9 +66,9 @@ export class Proposals<R> {
   readonly #context: MemberContext;
   readonly #calls: PendingCalls<Proposal<R>>;
   /** Commands that have passed {@linkcode reserve}. */
-  #heldCount = 0;
+  #reservedCount = 0;
   #batchCount = 0;
-  /** Total bytes of held commands and unsettled proposals. */
+  /** Total bytes of reserved commands and unsettled proposals. */
   #bytes = 0;
   #totalCount = 0;
   /** Proposals of stage `queued`, oldest first. Some may be settled already. */
@@ -76,8 +76,8 @@ export class Proposals<R> {
   /** True if the queue has to wait for the next tick or the next leader. */
   #blocked = false;
   /** The latest storage write that contains proposals of this member. */
-  #write = 0;
-  /** Cost of this member's commands in `#write`. */
+  #writeNumber = 0;
+  /** Cost of this member's commands in `#writeNumber`. */
   #writeBytes = 0;
   /** Proposals of stage `forwarded`. */
   readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
@@ -94,7 +94,7 @@ export class Proposals<R> {
     this.shedder = new LoadShedder(
       clock,
       settings.timeoutMs,
-      () => this.pendingCount + this.#heldCount,
+      () => this.pendingCount + this.#reservedCount,
     );
     this.#calls = new PendingCalls({
       shedder: this.shedder,
@@ -144,13 +144,13 @@ export class Proposals<R> {
   reserve(bytes: number, deadline: number): RaftError | null {
     const refusal = this.#checkLimits(bytes) ?? this.#checkLoad(deadline);
     if (refusal !== null) return refusal;
-    this.#heldCount++;
+    this.#reservedCount++;
     this.#bytes += bytes;
     return null;
   }
 
   unreserve(bytes: number): void {
-    this.#heldCount--;
+    this.#reservedCount--;
     this.#bytes -= bytes;
   }
 
@@ -301,7 +301,7 @@ export class Proposals<R> {
   #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
     const pending = isUnlimited
       ? NONE_PENDING
-      : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
+      : { count: this.pendingCount + this.#reservedCount, bytes: this.#bytes };
     return limitError(bytes, pending, this.#context.settings);
   }
 
@@ -313,7 +313,7 @@ export class Proposals<R> {
   get #isWriteFull(): boolean {
     const { core, engine: { pipeline } } = this.#context;
     return core.role === "leader" && this.#writeBytes >= MAX_WRITE_BYTES &&
-      this.#write === pipeline.writeCount;
+      this.#writeNumber === pipeline.writeCount;
   }
 
   /**
@@ -336,7 +336,7 @@ export class Proposals<R> {
     let bytes = 0;
     let takenCount = 0;
     for (const proposal of this.#queue) {
-      if (!proposal.isSettled && this.#isSuspect(proposal)) {
+      if (!proposal.isSettled && this.#mayCrashLeaders(proposal)) {
         this.#refuse(proposal, leadersLost(proposal.lostCount));
       }
       if (!proposal.isSettled && !this.#canSubmit(proposal)) {
@@ -356,7 +356,7 @@ export class Proposals<R> {
     return chunk;
   }
 
-  #isSuspect({ lostCount, lostIn }: Proposal<R>): boolean {
+  #mayCrashLeaders({ lostCount, lostIn }: Proposal<R>): boolean {
     const { core, runner } = this.#context;
     return lostCount >= MAX_LEADERS && core.term > lostIn &&
       runner.internals.names !== undefined;
@@ -379,7 +379,7 @@ export class Proposals<R> {
   #submit(chunk: readonly Proposal<R>[]): void {
     const { core, engine: { pipeline }, executor } = this.#context;
     if (executor.isWaiting || executor.isPaused) {
-      return this.#requeue(takeBack(chunk, "queued"));
+      return this.#requeue(markQueued(chunk, "queued"));
     }
     for (const proposal of chunk) proposal.sentIn = core.term;
     const requestId = this.newRequestId();
@@ -397,8 +397,8 @@ export class Proposals<R> {
     switch (outcome.type) {
       case "appended": {
         const write = pipeline.writeCount;
-        if (write !== this.#write) this.#writeBytes = 0;
-        this.#write = write;
+        if (write !== this.#writeNumber) this.#writeBytes = 0;
+        this.#writeNumber = write;
         this.#writeBytes += writeCost(entries);
         this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
         if (entries.length < chunk.length) {
@@ -471,7 +471,7 @@ export class Proposals<R> {
     stage: "queued" | "forwarded",
     reason: DropReason,
   ): void {
-    const waiting = takeBack(chunk, stage);
+    const waiting = markQueued(chunk, stage);
     if (isTransient(reason)) {
       this.#blocked = true;
       return this.#requeue(waiting);
@@ -492,8 +492,8 @@ export class Proposals<R> {
    * Restores the order of the calls, since chunks can come back in any order.
    */
   #requeue(proposals: readonly Proposal<R>[]): void {
-    this.#queue = [...proposals, ...this.#queue].sort((one, other) =>
-      one.number - other.number
+    this.#queue = [...proposals, ...this.#queue].sort((a, b) =>
+      a.number - b.number
     );
   }
 
@@ -555,7 +555,7 @@ export class Proposals<R> {
     }
     const superseded = this.#forwarded.takeSuperseded(term);
     if (superseded.length === 0) return;
-    const lost = takeBack(superseded, "forwarded");
+    const lost = markQueued(superseded, "forwarded");
     for (const proposal of lost) proposal.countLoss();
     this.#requeue(lost);
   }
@@ -609,7 +609,7 @@ export class Proposals<R> {
  * Returns the unsettled proposals that are still in `stage`, and sets their stage
  * to `queued`.
  */
-function takeBack<R>(
+function markQueued<R>(
   proposals: readonly Proposal<R>[],
   stage: "queued" | "forwarded",
 ): Proposal<R>[] {

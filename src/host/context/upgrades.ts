@@ -176,8 +176,8 @@ export class Upgrades {
         successors.includes(id) && matchIndex === core.lastIndex
       )
       .map(({ id }) => id)
-      .sort((one, other) =>
-        lastTry(one) - lastTry(other) || this.rankOf(one) - this.rankOf(other)
+      .sort((a, b) =>
+        lastTry(a) - lastTry(b) || this.rankOf(a) - this.rankOf(b)
       );
     if (target === undefined) return;
     triedAt.set(target, ticks);
@@ -192,8 +192,8 @@ export class Upgrades {
     return this.#eligible.filter((id) =>
       id !== this.#options.core.id && this.#responds(id) &&
       this.rankOf(id) < rank &&
-      !this.#options.core.status().progress.some((one) =>
-        one.id === id && one.lostLog
+      !this.#options.core.status().progress.some((peer) =>
+        peer.id === id && peer.lostLog
       )
     );
   }

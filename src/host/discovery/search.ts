@@ -91,11 +91,12 @@ export class Search {
   async survey(): Promise<Survey & { readonly obstacle: string | undefined }> {
     const { addresses, obstacle } = await this.#lookUp();
     const mayBootstrap = obstacle === undefined && this.#known === undefined;
-    const members = this.members = mayBootstrap
+    const members = mayBootstrap
       ? numberedByAddress(
         addresses.map((address) => ({ address, role: this.#roleAt(address) })),
       )
       : [];
+    this.members = members;
     const others = new Set([...addresses, ...this.#known ?? []]);
     others.delete(this.#options.address);
     const findings = await Promise.all(

@@ -39,8 +39,8 @@ function checkSpace(storage: Storage): Problem[] {
   const { freeBytes = 0, totalBytes = 0 } = storage.space?.() ?? {};
   const wantedBytes = Math.min(MIN_FREE_SHARE * totalBytes, AMPLE_BYTES);
   if (freeBytes >= wantedBytes) return [];
-  const [free, total] = [freeBytes, totalBytes]
-    .map((bytes) => Math.floor(bytes / 2 ** 20));
+  const free = Math.floor(freeBytes / 2 ** 20);
+  const total = Math.floor(totalBytes / 2 ** 20);
   return [{
     code: "diskNearlyFull",
     message:

@@ -289,7 +289,8 @@ function warn(
   parts?: () => StatePart[],
 ): Problem[] {
   if (bytes < maxBytes * WARNING_RATIO) return [];
-  const [size, quota] = [describeSize(bytes, parts?.()), formatBytes(maxBytes)];
+  const size = describeSize(bytes, parts?.());
+  const quota = formatBytes(maxBytes);
   return [{
     code: "stateNearQuota",
     message:

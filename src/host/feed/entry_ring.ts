@@ -98,7 +98,8 @@ export class EntryRing {
   /** Returns the first entry after `index`, if there is one. */
   after(index: LogIndex): RingEntry | undefined {
     const low = bisect(this.#indexes, (stored) => stored <= index, this.#head);
-    const [found, end] = [this.#indexes[low], this.#ends[low]];
+    const found = this.#indexes[low];
+    const end = this.#ends[low];
     if (found === undefined || end === undefined) return undefined;
     const start = this.#ends[low - 1] ?? this.#start;
     const size = end - start;

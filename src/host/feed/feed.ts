@@ -224,9 +224,10 @@ export class Feed implements FeedObserver {
   /** Removes the events up to `index`, even if a reader still needs them. */
   drop(index: LogIndex): void {
     this.#decoded = undefined;
-    for (let oldest; (oldest = this.#history.oldest ?? Infinity) <= index;) {
-      this.#history.shift();
-      this.#droppedIndex = oldest;
+    const history = this.#history;
+    while (history.oldest !== undefined && history.oldest <= index) {
+      this.#droppedIndex = history.oldest;
+      history.shift();
     }
     this.#trim(this.#readIndex);
   }
@@ -375,9 +376,10 @@ export class Feed implements FeedObserver {
       this.#isApplying = true;
       Promise.resolve().then(() => this.#isApplying = false);
     }
-    const [burst, excess] = [this.#burst, this.#excess];
-    excess.count = Math.max(excess.count, burst.count += count);
-    excess.bytes = Math.max(excess.bytes, burst.bytes += bytes);
+    this.#burst.count += count;
+    this.#burst.bytes += bytes;
+    this.#excess.count = Math.max(this.#excess.count, this.#burst.count);
+    this.#excess.bytes = Math.max(this.#excess.bytes, this.#burst.bytes);
   }
 
   /**

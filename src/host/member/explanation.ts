@@ -125,11 +125,13 @@ function isCutOff(
   observations: Observations,
 ): boolean {
   if (leader !== self) {
-    return members.some((one) =>
-      one.id === leader && isStalled("from", one, observations)
+    return members.some((member) =>
+      member.id === leader && isStalled("from", member, observations)
     );
   }
-  const stalled = members.filter((one) => isStalled("to", one, observations));
+  const stalled = members.filter((member) =>
+    isStalled("to", member, observations)
+  );
   return !hasQuorumWithout(conf, [...silent, ...stalled]);
 }
 
@@ -168,20 +170,22 @@ function describeMissingEntries(
 ): string | null {
   if (leader !== null) return null;
   const lastEntries = peers.lastEntries(clock.now(), electionMs);
-  const isNewer = (one: MemberStatus, other: MemberStatus) => {
-    const [own, their] = [lastEntries.get(one.id), lastEntries.get(other.id)];
+  const isNewer = (witness: MemberStatus, voter: MemberStatus) => {
+    const own = lastEntries.get(witness.id);
+    const their = lastEntries.get(voter.id);
     return own !== undefined && their !== undefined &&
       (own.term - their.term || own.index - their.index) > 0;
   };
   const voters = members.filter(({ role }) => role === "voter");
   const candidates = voters.filter(({ id }) => lastEntries.has(id));
   const down = voters.filter(({ id }) => !lastEntries.has(id));
-  const ahead = members.filter((one) =>
-    one.role === "witness" && candidates.every((other) => isNewer(one, other))
+  const ahead = members.filter((member) =>
+    member.role === "witness" &&
+    candidates.every((other) => isNewer(member, other))
   );
-  if ([candidates, down, ahead].some(({ length }) => length === 0)) return null;
-  const lost = members.filter((one) =>
-    ahead.includes(one) || !lastEntries.has(one.id)
+  if (!candidates.length || !down.length || !ahead.length) return null;
+  const lost = members.filter((member) =>
+    ahead.includes(member) || !lastEntries.has(member.id)
   );
   if (hasQuorumWithout(conf, lost)) return null;
   const names = down.map(({ address, id }) => `member ${id} at "${address}"`);
@@ -255,7 +259,7 @@ function describeLagging(
 ): string[] {
   const { context } = observations;
   return members
-    .filter((one) => !isStalled("to", one, observations))
+    .filter((member) => !isStalled("to", member, observations))
     .filter(({ id, lagging, lostLog, state }) =>
       lagging && !lostLog && state !== "snapshot" && context.isAlive(id)
     )
@@ -333,10 +337,10 @@ function explainBootstrap(
     conflicts.some((conflict) => conflict.address === address);
   const isSilent = ({ id, lastContactMs }: MemberStatus) =>
     !context.isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
-  const missing = status.members.filter((one) =>
-    disagrees(one) || isSilent(one)
+  const missing = status.members.filter((member) =>
+    disagrees(member) || isSilent(member)
   );
-  const members = status.members.filter((one) => !disagrees(one));
+  const members = status.members.filter((member) => !disagrees(member));
   const reasons = [
     missing.length === 0
       ? ELECTING
@@ -423,9 +427,9 @@ function describeSnapshots(
     const isOfTransfer = id === self
       ? kind === "receiving"
       : kind === "sending" && other === id;
-    const percent = isOfTransfer
-      ? Math.floor(100 * bytes / (total ?? NaN))
-      : NaN;
+    const percent = isOfTransfer && total
+      ? Math.floor(100 * bytes / total)
+      : 100;
     // `progress` may still be the last event of an earlier transfer, which
     // shows 100 %.
     const done = percent < 100 ? `, ${percent} % so far` : "";

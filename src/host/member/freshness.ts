@@ -41,7 +41,7 @@ export class Freshness {
    */
   #earlierCommit: LogIndex = 0;
   /** Pending values of `#currentAt`, each valid once its index is applied. */
-  #proofs = new Milestones();
+  #pendingTimes = new Milestones();
   /**
    * The sender and the term of the last heartbeat with a timestamp. `null` if this
    * member has led since then.
@@ -100,15 +100,17 @@ export class Freshness {
     const respondedAt = this.#startedAt + message.echoedTimestamp -
       this.#firstTimestamp;
     // For a timestamp of an earlier run, `respondedAt` is in the future or long
-    // before the start of this run. `#prove` ignores times before the start.
-    if (respondedAt <= now) this.#prove(respondedAt, committed, appliedIndex);
+    // before the start of this run. `#recordCurrentAt` ignores times before the start.
+    if (respondedAt <= now) {
+      this.#recordCurrentAt(respondedAt, committed, appliedIndex);
+    }
   }
 
   /**
    * Called on every tick. Updates the latest time at which this member was
    * certainly the leader.
    */
-  led(
+  recordLeadership(
     core: Pick<RawNode, "ledAt" | "commitIndex">,
     appliedIndex: LogIndex,
     now: number,
@@ -116,13 +118,13 @@ export class Freshness {
     const { ledAt } = core;
     if (ledAt === -Infinity) return;
     this.#follow(null);
-    this.#prove(Math.min(ledAt, now), core.commitIndex, appliedIndex);
+    this.#recordCurrentAt(Math.min(ledAt, now), core.commitIndex, appliedIndex);
   }
 
   /** Records that the machine has applied all entries up to this index. */
   applied(appliedIndex: LogIndex): void {
-    this.#proofs.reach(appliedIndex);
-    const { value } = this.#proofs;
+    this.#pendingTimes.reach(appliedIndex);
+    const { value } = this.#pendingTimes;
     // Keep the latest time, because heartbeats may arrive out of order.
     if (value > (this.#currentAt ?? this.#lowWaterMark)) {
       this.#currentAt = value;
@@ -135,7 +137,7 @@ export class Freshness {
    */
   clockJumped(now: number): void {
     this.#lowWaterMark = now;
-    this.#proofs = new Milestones();
+    this.#pendingTimes = new Milestones();
     this.#currentAt = null;
   }
 
@@ -161,18 +163,22 @@ export class Freshness {
     const known = this.#leader;
     if (known?.from === leader?.from && known?.term === leader?.term) return;
     this.#leader = leader;
-    this.#proofs = new Milestones();
+    this.#pendingTimes = new Milestones();
   }
 
   /**
    * Records that all writes acknowledged before `at` are in the log at or below
    * the index `committed`.
    */
-  #prove(at: number, committed: LogIndex, appliedIndex: LogIndex): void {
+  #recordCurrentAt(
+    at: number,
+    committed: LogIndex,
+    appliedIndex: LogIndex,
+  ): void {
     if (at <= this.#lowWaterMark) return;
     // Promote pending values first, because the new one may replace one.
     this.applied(appliedIndex);
-    this.#proofs.add(committed, at);
+    this.#pendingTimes.add(committed, at);
     this.applied(appliedIndex);
   }
 }

@@ -31,14 +31,14 @@ export class MessageGate {
   }
 
   /**
-   * Turns away a member that has lost entries it had acknowledged (H80).
+   * Refuses a member that has lost entries it had acknowledged (H80).
    *
    * Such a member runs on an old copy of its data directory. The copy has the
    * same id as the newer directory, so only the missing entries reveal it.
    */
   appendRejected(id: MemberId): void {
     const { progress, term } = this.#context.core.status();
-    if (progress.find((one) => one.id === id)?.lostLog === true) {
+    if (progress.find((peer) => peer.id === id)?.lostLog === true) {
       this.#refuse(id, this.#context.peers.addressOf(id), { term });
     }
   }
@@ -115,8 +115,8 @@ export class MessageGate {
         (reason === "otherMembers" || reason === "wrongReceiver");
     if (isMismatch && notice === undefined) {
       const hasData = this.#context.core.lastIndex > 0;
-      const own = hasData ? "otherGroup" : "otherMembers";
-      this.#refuse(from, sender.address, { reason: own, clusterId });
+      const mismatch = hasData ? "otherGroup" : "otherMembers";
+      this.#refuse(from, sender.address, { reason: mismatch, clusterId });
     }
     const isListedElsewhere = reason === "otherCluster" ||
       reason === "otherGroup" && notice === "replacedDisk";
@@ -146,8 +146,8 @@ export class MessageGate {
     const { core: { conf: { version }, id }, engine, group } = this.#context;
     const head = { type: "removed", from: id, to, term } as const;
     const message = { ...head, reason, version, storageId };
-    const own = versionField(this.#context.runner.versions);
-    engine.outbox.add(address, { group, clusterId, message, ...own });
+    const release = versionField(this.#context.runner.versions);
+    engine.outbox.add(address, { group, clusterId, message, ...release });
     this.#context.wake();
   }
 }

@@ -19,7 +19,7 @@ export class StalledLinks {
   }
 
   /** Must be called before the member is marked as unreachable. */
-  broke(id: MemberId, address: string, isDown: boolean): void {
+  connectionLost(id: MemberId, address: string, isDown: boolean): void {
     const index = isDown ? undefined : this.#awaitedIndex(address);
     if (index !== this.#breaks?.stuckAt(address)) this.#breaks?.clear(address);
     if (index === undefined || !this.#context.isAlive(id)) return;

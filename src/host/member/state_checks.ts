@@ -187,7 +187,7 @@ export class StateChecks {
 
   /** Called when this member has applied an entry with a voter's checksum. */
   applyReport(control: ChecksumEntry): void {
-    const check = this.#checks.find((one) => one.index === control.index);
+    const check = this.#checks.find((check) => check.index === control.index);
     if (check === undefined || this.hasDiverged) return;
     const { index, own } = check;
     check.reports.set(control.member, control);
@@ -303,7 +303,7 @@ export class StateChecks {
     const { core, runner } = this.#context;
     this.#agreedAt = index;
     this.#checkedAt = Math.max(this.#checkedAt, index);
-    this.#checks = this.#checks.filter((one) => one.index >= index);
+    this.#checks = this.#checks.filter((check) => check.index >= index);
     this.#wantsCheck = false;
     this.#isFromDisk = false;
     runner.computedBy = [core.id];

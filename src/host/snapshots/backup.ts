@@ -159,7 +159,8 @@ async function* coalesced(
     bytes += chunk.length;
     if (bytes < MIN_CHUNK_BYTES) continue;
     yield parts.length === 1 ? chunk : joinBytes(parts);
-    parts.length = bytes = 0;
+    parts.length = 0;
+    bytes = 0;
   }
   if (bytes > 0) yield joinBytes(parts);
 }

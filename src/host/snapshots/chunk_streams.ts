@@ -81,7 +81,7 @@ export async function* paced(
 async function yieldTurn(
   { clock, inBackground, signal }: PaceOptions,
 ): Promise<void> {
-  if (inBackground !== true) return new Promise((go) => clock.schedule(go));
+  if (inBackground !== true) return new Promise((wake) => clock.schedule(wake));
   await sleep(PAUSE_MS, { clock, signal });
   signal.throwIfAborted();
 }

@@ -28,7 +28,8 @@ export class ResultExpiry {
   /** Notes the time of newly applied entries, and drops the expired results. */
   advance(): void {
     const { clock, runner } = this.#context;
-    const [at, index] = [clock.now(), runner.appliedIndex];
+    const at = clock.now();
+    const index = runner.appliedIndex;
     const last = this.#steps.at(-1);
     if (last !== undefined && at - last.at < STEP_MS) last.index = index;
     else if (last?.index !== index) this.#steps.push({ at, index });

@@ -184,7 +184,7 @@ export class SnapshotSender {
   }
 
   /** Called when this member has taken a snapshot. */
-  took(): void {
+  snapshotTaken(): void {
     for (const transfer of this.#transfers.values()) transfer.age++;
     for (const [peer, partial] of this.#partial) {
       partial.age++;

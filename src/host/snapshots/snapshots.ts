@@ -212,7 +212,7 @@ export class Snapshots {
 
   #taken(meta: SnapshotMeta, bytes: number): void {
     this.#stored(meta, bytes);
-    this.#sender?.took();
+    this.#sender?.snapshotTaken();
     this.#context.core.compact(meta, 0);
     this.#compact();
     this.#context.announcer.snapshotStored(meta, "taken");

@@ -94,7 +94,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: BATCHES,
-      find: `one.number - other.number`,
+      find: `a.number - b.number`,
       replace: `0`,
     }],
   },

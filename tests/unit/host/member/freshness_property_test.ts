@@ -77,7 +77,7 @@ class Observed {
     const freshness = this.#freshnessOf(id);
     const now = this.run.read(id);
     freshness.applied(node.appliedIndex);
-    freshness.led(node, node.appliedIndex, now);
+    freshness.recordLeadership(node, node.appliedIndex, now);
     const staleMs = freshness.staleMs(now);
     if (staleMs === null) return;
     this.known++;

@@ -280,9 +280,9 @@ describe("SnapshotSender", () => {
 
     bench.core.progress = [{ id: 2, state: "snapshot", matchIndex: 0 }];
     await bench.send(2);
-    for (let count = 0; count < 4; count++) bench.sender.took();
+    for (let count = 0; count < 4; count++) bench.sender.snapshotTaken();
     assertEquals(bench.sender.pinnedIndex, 10);
-    bench.sender.took();
+    bench.sender.snapshotTaken();
     assertEquals(bench.sender.pinnedIndex, Infinity);
     assertEquals(bench.sender.activeCount, 1);
   });
