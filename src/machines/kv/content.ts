@@ -14,6 +14,8 @@ import { Leases } from "./leases.ts";
 import { Store } from "./store.ts";
 import {
   KV_LIMITS,
+  type KvGetAnswer,
+  type KvGetQuery,
   type KvItem,
   type KvLeaseId,
   type KvQuery,
@@ -115,6 +117,15 @@ export class Content {
     if (isCurrent || revision >= oldest && revision < newest) return undefined;
     const reason = revision < oldest ? "compacted" : "future";
     return { type: reason, oldest, revision: newest };
+  }
+
+  get({ key, revision }: KvGetQuery, isShared: boolean): KvGetAnswer {
+    const sortKey = toSortKey(key);
+    const stored = revision === undefined
+      ? this.store.get(sortKey)
+      : this.store.getAt(sortKey, revision);
+    const item = stored === undefined ? null : toItem(key, stored, isShared);
+    return { type: "get", item };
   }
 
   /** Reads a range at a revision that is available. */

@@ -179,33 +179,25 @@ function* rowFrames<Row>(
   const fields = new CborWriter();
   let bytes = 0;
   let count = 0;
+  const takeFrame = () => {
+    const head = new CborWriter();
+    head.array(2);
+    head.uint(kind);
+    head.array(count);
+    const frame = writer.encodedFrame(
+      head.writtenSince(0),
+      fields.writtenSince(0),
+    );
+    fields.truncate(0);
+    bytes = count = 0;
+    return frame;
+  };
   for (const row of rows) {
     bytes += ROW_OVERHEAD_BYTES + write(fields, row);
     count += width;
-    if (bytes < FRAME_TARGET_BYTES) continue;
-    yield takeFrame(writer, kind, fields, count);
-    bytes = count = 0;
+    if (bytes >= FRAME_TARGET_BYTES) yield takeFrame();
   }
-  if (count > 0) yield takeFrame(writer, kind, fields, count);
-}
-
-/** Returns the frame `[kind, [field, field…]]`, and empties `fields`. */
-function takeFrame(
-  writer: SnapshotFrameWriter,
-  kind: number,
-  fields: CborWriter,
-  count: number,
-): Uint8Array {
-  const head = new CborWriter();
-  head.array(2);
-  head.uint(kind);
-  head.array(count);
-  const frame = writer.encodedFrame(
-    head.writtenSince(0),
-    fields.writtenSince(0),
-  );
-  fields.truncate(0);
-  return frame;
+  if (count > 0) yield takeFrame();
 }
 
 /**

@@ -296,8 +296,7 @@ export class Store {
   delete(sortKey: string): StoredValue | undefined {
     const before = this.#records.delete(sortKey);
     if (before === undefined) return undefined;
-    this.#digest = (this.#digest - before.hash) | 0;
-    this.#bytes -= entryBytes(sortKey, before);
+    this.#count(sortKey, before, undefined);
     const revision = this.#revision + 1;
     this.#record(new Change(revision, sortKey, before));
     return before;
@@ -406,12 +405,9 @@ export class Store {
     this.#changeBytes += sign * (CHANGE_BYTES + change.sortKey.length);
   }
 
-  #count(
-    sortKey: string,
-    before: StoredValue | undefined,
-    after: StoredValue,
-  ): void {
-    this.#digest = (this.#digest + after.hash - (before?.hash ?? 0)) | 0;
+  #count(sortKey: string, before?: StoredValue, after?: StoredValue): void {
+    this.#digest = (this.#digest + (after?.hash ?? 0) - (before?.hash ?? 0)) |
+      0;
     this.#bytes += entryBytes(sortKey, after) - entryBytes(sortKey, before);
   }
 }

@@ -126,14 +126,8 @@ function operate(
       );
       return { type: "deleteRange", revision: store.latest, removed };
     }
-    case "get": {
-      const { key } = step;
-      const stored = store.get(sortKey);
-      const item = stored === undefined
-        ? null
-        : toItem(key, stored, shareValues);
-      return { type: "get", item };
-    }
+    case "get":
+      return content.get(step, shareValues);
     case "range":
       return content.range(step, shareValues);
     default:
