@@ -221,16 +221,7 @@ class LocalCatalog<C, R, Q, A, E, M>
       }),
       this.#host.respond(
         OVERVIEW,
-        () =>
-          toOverview(
-            this.member.status(),
-            this.#entries().filter((entry) => "group" in entry).map((
-              { group, name },
-            ) => ({
-              name,
-              group,
-            })),
-          ),
+        () => toOverview(this.member.status(), this.#entries()),
       ),
     ];
     groups.ended.addEventListener(
@@ -278,7 +269,9 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   get(name: string): RaftGroup<C, R, Q, A, E> | undefined {
     if (this.#groups.followed === null) return undefined;
-    return this.#groups.findActiveMember(this.#findEntry(name));
+    const entry = this.#findEntry(name);
+    if (entry?.stage !== "active") return undefined;
+    return this.#groups.activeMemberAt(entry.group);
   }
 
   async open(

@@ -164,14 +164,6 @@ export class LocalGroups<C, R, Q, A, E, M> {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
-  /** Like {@linkcode findMember}, but only for an active group. */
-  findActiveMember(
-    entry: Entry | undefined,
-  ): RaftGroup<C, R, Q, A, E> | undefined {
-    if (entry?.stage !== "active") return undefined;
-    return this.activeMemberAt(entry.group);
-  }
-
   /** Returns the member of an active group by its number. */
   activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
     const running = this.#running.get(group);

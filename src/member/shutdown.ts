@@ -24,6 +24,7 @@ import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
+import { withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
 import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
@@ -200,8 +201,7 @@ class Shutdown {
   /** Aborts at the end, to cancel the timers and the subscription. */
   readonly #done = new AbortController();
   /** Resolves with the reason, or with `null` if the program has called `stop`. */
-  readonly #begun: Promise<string | null>;
-  #begin: (reason: string | null) => void = () => {};
+  readonly #begun = withResolvers<string | null>();
   readonly #ignoreSignals: () => void;
   #code: ExitCode = 0;
 
@@ -210,8 +210,7 @@ class Shutdown {
     this.#settings = settings;
     this.#log = logOf(target);
     this.#drain = settings.server && new ServerDrain(settings.server);
-    this.#begun = new Promise((resolve) => this.#begin = resolve);
-    this.#ignoreSignals = onStopRequest((signal) => this.#begin(signal));
+    this.#ignoreSignals = onStopRequest(this.#begun.resolve);
   }
 
   async run(): Promise<ExitCode> {
@@ -221,7 +220,7 @@ class Shutdown {
     else if (signal !== undefined) addOnAbort(signal, aborted);
     void this.#watch();
     void this.#watchCatalog();
-    const reason = await this.#begun;
+    const reason = await this.#begun.promise;
     if (reason !== null) {
       const line = `${this.#log.subject} is stopping: ${reason}`;
       this.#log.write("info", "shutdown", line);
@@ -260,7 +259,7 @@ class Shutdown {
     const isFailure = typeof message === "string" && name !== "AbortError" &&
       code !== "stopped";
     if (isFailure) this.#failed({ code, message });
-    else this.#begin(messageOf(message ?? reason));
+    else this.#begun.resolve(messageOf(message ?? reason));
   }
 
   /** Continues during the shutdown, because a failure changes the exit code. */
@@ -274,7 +273,7 @@ class Shutdown {
         (event.reason.code === "removed" || listMembers(target).length > 0);
       if (!continues) this.#failed(event.reason);
     }
-    this.#begin(null);
+    this.#begun.resolve(null);
   }
 
   /** Without its catalog, a host would neither start nor delete groups. */
@@ -314,7 +313,9 @@ class Shutdown {
     const isFinal = exitCodeOf(reason) === 3;
     if (this.#code !== 3) this.#code = isFinal ? 3 : 1;
     const what = typeof reason.code === "string" ? reason.code : reason.message;
-    this.#begin(`${what}; a restart ${isFinal ? "does not" : "can"} help`);
+    this.#begun.resolve(
+      `${what}; a restart ${isFinal ? "does not" : "can"} help`,
+    );
   }
 
   async #closeServer(): Promise<void> {

@@ -23,6 +23,7 @@ import type {
   MemberStatus,
 } from "../contracts/status.ts";
 import type { GroupId, Role } from "../core/types.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
 import {
   type WriteStages,
@@ -399,8 +400,7 @@ export class RaftMetrics implements HostMetrics {
   }
 
   #count(name: keyof typeof COUNTERS, labels: Labels, count = 1): void {
-    const values = this.#counts.get(name) ?? new Map<string, number>();
-    this.#counts.set(name, values);
+    const values = getOrAdd(this.#counts, name, () => new Map());
     const key = formatLabels(labels);
     values.set(key, (values.get(key) ?? 0) + count);
   }

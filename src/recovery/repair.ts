@@ -28,7 +28,11 @@ import {
   type ProgressListener,
 } from "./copy_group.ts";
 import { findLockHolder } from "./data_directory.ts";
-import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
+import {
+  replaceDirectory,
+  type Replacement,
+  undoReplacement,
+} from "./replace_directory.ts";
 import {
   type DroppedData,
   findMemberId,
@@ -85,11 +89,7 @@ export interface RepairPlan {
 }
 
 /** The result of {@linkcode repair}. */
-export interface RepairOutcome extends RepairPlan {
-  /** Path where the damaged directory is kept unchanged. */
-  readonly kept: string;
-  /** Storage id of the repaired directory. It differs from the old one. */
-  readonly storageId: string;
+export interface RepairOutcome extends RepairPlan, Replacement {
   /** Path of the report, which contains this result as JSON. */
   readonly report: string;
 }
@@ -155,16 +155,14 @@ async function examine(path: string): Promise<Examination> {
   const lostGroups = verification.groups.filter((group) =>
     isNeeded && !groups.some((saved) => saved.group === group)
   );
-  const members = lostGroups.filter((group) => group !== TOMBSTONE_GROUP)
-    .map((group) => ({
-      group,
-      id: findMemberId(traces.get(group), log.owner),
-    }));
-  const lost = members.flatMap(({ group, id }) =>
-    id === undefined ? [] : [{ group, id }]
-  );
-  const unprotectedGroups = members.filter(({ id }) => id === undefined)
-    .map(({ group }) => group);
+  const lost = [];
+  const unprotectedGroups = [];
+  for (const group of lostGroups) {
+    if (group === TOMBSTONE_GROUP) continue;
+    const id = findMemberId(traces.get(group), log.owner);
+    if (id === undefined) unprotectedGroups.push(group);
+    else lost.push({ group, id });
+  }
   const what = { dropped, groups, lostGroups, unprotectedGroups };
   const plan = { directory: path, verification, isNeeded, ...what };
   return { plan, log, kept, lost };

@@ -6,25 +6,16 @@
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { newestConf, type StoredGroup } from "../contracts/storage.ts";
 import { isVoter, jointVote } from "../core/tracker.ts";
-import type {
-  ConfState,
-  GroupId,
-  LogIndex,
-  MemberId,
-  Term,
-} from "../core/types.ts";
+import type { ConfState, GroupId, Term } from "../core/types.ts";
 import { openReadOnly, type ReadOnlyLog } from "./data_directory.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** The data of one group in one directory. */
-interface Survivor {
+interface Survivor extends Pick<StoredGroup, "group" | "id" | "lastIndex"> {
   readonly directory: string;
-  readonly group: GroupId;
-  readonly id: MemberId;
   /** Storage id of the directory. */
   readonly storageId: string;
   readonly lastTerm: Term;
-  readonly lastIndex: LogIndex;
   readonly conf: ConfState;
   /** True for a witness, which votes but has no data. */
   readonly isWitness: boolean;

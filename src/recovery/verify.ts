@@ -153,8 +153,7 @@ export interface VerifyOnceOptions {
 /** Like {@linkcode verify}, but without retries. */
 export async function verifyOnce(
   directory: string,
-  { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions =
-    {},
+  { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions,
 ): Promise<Verification> {
   const fileSystem = await freeze(directory, heldBy);
   const unreadable = new Map<string, UnreadableBlock>();
@@ -239,7 +238,7 @@ async function* verifySegments(
   place: Place,
   identity: DirectoryOwner,
 ): AsyncGenerator<SegmentReport & { readonly size: number }> {
-  const { fileSystem, directory, problems, replay, traces } = place;
+  const { fileSystem, directory, problems, traces } = place;
   const { recordSeed } = identity;
   const sequences = listSegments(fileSystem, directory);
   const ends = new Map<string, FrameHead | undefined>();
@@ -255,8 +254,7 @@ async function* verifySegments(
     }
     expected = sequence + 1;
     const path = segmentPath(directory, sequence);
-    const log = { fileSystem, identity, recordSeed, traces, replay };
-    const own = { ...log, path, sequence, before };
+    const own = { ...place, identity, recordSeed, path, sequence, before };
     try {
       const report = await checkSegment(own);
       problems.push(...report.problems);

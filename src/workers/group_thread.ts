@@ -168,8 +168,6 @@ export class GroupThread {
     purgeDestroyed: () => Promise<unknown>,
   ): Promise<RemoteGroup<C, R, Q, A, E>> {
     const number = ++this.#lastGroup;
-    const { maxPendingBytes, maxPendingCount, maxPendingReads } =
-      options.limits;
     const { electionTicks } = options.tuning;
     let group: RemoteGroup<C, R, Q, A, E> | undefined;
     return new Promise((resolve, reject) => {
@@ -180,10 +178,7 @@ export class GroupThread {
           number,
           clock: this.#viewClock,
           log: this.#log.ofMember(view.status.group, view.status.id),
-          maxPendingCount: maxPendingCount + maxPendingReads,
-          maxPendingBytes,
-          maxEntryBytes: options.limits.maxEntryBytes ??
-            DEFAULT_CONFIG.maxEntryBytes,
+          limits: options.limits,
           host: this,
           purgeDestroyed,
         }, view);

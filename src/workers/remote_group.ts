@@ -5,6 +5,7 @@
  */
 import { checkOptions } from "../codec/options.ts";
 import { LAST_BACKUP, type LastBackup } from "../contracts/host_metrics.ts";
+import { DEFAULT_CONFIG } from "../core/config.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import type {
   EntryId,
@@ -73,6 +74,7 @@ import type {
   StopReason,
 } from "../contracts/status.ts";
 import { LOG, type Log, type LogOwner } from "../util/log.ts";
+import { withResolvers } from "../util/tasks.ts";
 import { deepCopy, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
@@ -81,6 +83,7 @@ import {
   type GroupView,
   type SentBackup,
 } from "./served_group.ts";
+import type { WorkerGroupSettings } from "./worker.ts";
 import {
   checkSize,
   classifyRefusal,
@@ -100,11 +103,7 @@ export interface RemoteGroupOptions {
   readonly number: number;
   readonly clock: ViewClock;
   readonly log: Log;
-  /** Maximum number of calls in flight. */
-  readonly maxPendingCount: number;
-  /** Maximum total size of the commands in flight. */
-  readonly maxPendingBytes: number;
-  readonly maxEntryBytes: number;
+  readonly limits: WorkerGroupSettings["limits"];
   readonly host: { readonly isDraining: boolean };
   /** Erases the destroyed groups of all workers, even of those without a group. */
   readonly purgeDestroyed: () => Promise<unknown>;
@@ -122,7 +121,8 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 
 export class RemoteGroup<C, R, Q, A, E>
   implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
-  readonly closed: Promise<StopReason>;
+  readonly #closing = withResolvers<StopReason>();
+  readonly closed: Promise<StopReason> = this.#closing.promise;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly live: LiveMethods<Q, LiveOptions>;
@@ -145,7 +145,6 @@ export class RemoteGroup<C, R, Q, A, E>
   #ready: Promise<void> | undefined;
   #stopping: Promise<void> | undefined;
   #wasDrained = false;
-  #onClosed: (reason: StopReason) => void = () => {};
 
   constructor(options: RemoteGroupOptions, view: GroupView) {
     this.#options = options;
@@ -158,7 +157,6 @@ export class RemoteGroup<C, R, Q, A, E>
       (call, signal) => this.#stream("readLive", call, signal),
       view.names,
     );
-    this.closed = new Promise((resolve) => this.#onClosed = resolve);
   }
 
   get group(): GroupId {
@@ -194,7 +192,9 @@ export class RemoteGroup<C, R, Q, A, E>
     this.#view = view;
     const { lastEvents, status: { stopped } } = view;
     // `lastEvents` arrives only after the worker has closed the machine.
-    if (stopped !== null && lastEvents.length > 0) this.#onClosed(stopped);
+    if (stopped !== null && lastEvents.length > 0) {
+      this.#closing.resolve(stopped);
+    }
   }
 
   /** Marks a running member as stopped because its thread has died. */
@@ -403,7 +403,7 @@ export class RemoteGroup<C, R, Q, A, E>
       throw stopError(status, status.stopped, outcome("notAppended"));
     }
     const maxBytes = method === "command" || method === "propose"
-      ? this.#options.maxEntryBytes
+      ? this.#options.limits.maxEntryBytes ?? DEFAULT_CONFIG.maxEntryBytes
       : MAX_VALUE_BYTES;
     const size = checkArguments(args, maxBytes, outcome("notAppended"));
     const bytes = PROPOSALS.has(method) ? size : 0;
@@ -459,9 +459,10 @@ export class RemoteGroup<C, R, Q, A, E>
 
   /** Returns true if another call of this size would exceed a limit. */
   #isFull(bytes: number): boolean {
-    const { maxPendingBytes, maxPendingCount } = this.#options;
+    const { maxPendingBytes, maxPendingCount, maxPendingReads } =
+      this.#options.limits;
     const waiting = this.#pendingBytes;
-    return this.#pendingCount >= maxPendingCount ||
+    return this.#pendingCount >= maxPendingCount + maxPendingReads ||
       // The byte limit exempts reads, and a command that is alone in the queue.
       bytes > 0 && waiting > 0 && waiting + bytes > maxPendingBytes;
   }

@@ -8,7 +8,7 @@ import * as z from "zod/mini";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
-import { type Clock, systemClock } from "../util/clock.ts";
+import { systemClock } from "../util/clock.ts";
 import type { GroupOptions } from "../host/options.ts";
 import { type DestroyOptions, LocalHost } from "../host/raft_host.ts";
 import {
@@ -128,13 +128,13 @@ export function runWorker<D = unknown>(options: WorkerOptions<D>): void {
 
 /** Runs groups for the thread at the other end of the port. */
 export function serveGroups<D>(options: WorkerOptions<D>, port: Port): void {
-  new GroupRunner(options, port, systemClock());
+  new GroupRunner(options, port);
 }
 
 /** Serves the calls of a {@linkcode WorkerHost}. */
 class GroupRunner<D> {
   readonly #options: WorkerOptions<D>;
-  readonly #clock: Clock;
+  readonly #clock = systemClock();
   readonly #rpc: RpcChannel;
   /** The running groups, by the numbers that the other thread chose. */
   readonly #groups = new Map<number, ServedGroup>();
@@ -150,10 +150,9 @@ class GroupRunner<D> {
   /** Handles the messages from other hosts. */
   #handler: TransportHandler | undefined;
 
-  constructor(options: WorkerOptions<D>, port: Port, clock: Clock) {
+  constructor(options: WorkerOptions<D>, port: Port) {
     this.#options = options;
-    this.#clock = clock;
-    this.#rpc = new RpcChannel(port, clock, this, { isOpen: true });
+    this.#rpc = new RpcChannel(port, this.#clock, this, { isOpen: true });
     this.#report().catch(() => {});
   }
 
