@@ -35,3 +35,8 @@ export function safeParseWith<T>(
     ? result
     : z.safeParse(schema, input, { error: inEnglish });
 }
+
+/** Like `z.compile`, which ignores an application's ban on generated code. */
+export function compile<Schema extends z.ZodMiniType>(schema: Schema): Schema {
+  return z.config().jitless ? schema : z.compile(schema);
+}

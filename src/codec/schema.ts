@@ -7,7 +7,7 @@ import * as z from "zod/mini";
 import { $ZodError } from "zod/v4/core";
 import type { ConfChange, ConfState } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { parseWith } from "./parse.ts";
+import { compile, parseWith } from "./parse.ts";
 
 const MAX_MEMBERS = 1_000;
 /** The highest `clusterId` of a configuration. */
@@ -31,7 +31,7 @@ export function list<T>(
   item: z.ZodMiniType<T, T>,
   maxLength: number,
 ): z.ZodMiniType<readonly T[], readonly T[]> {
-  const compiled = z.compile(item);
+  const compiled = compile(item);
   return z.custom<readonly T[]>(
     (value) =>
       Array.isArray(value) && value.length <= maxLength &&

@@ -30,7 +30,7 @@ import {
   type ProtocolRange,
   protocolVersions,
 } from "./minor_release.ts";
-import { parseWith } from "./parse.ts";
+import { compile, parseWith } from "./parse.ts";
 import {
   describeSchemaError,
   list,
@@ -282,7 +282,7 @@ export function decodeFrame(
   return decodeEnvelopes(body);
 }
 
-const ENVELOPES = z.compile(list(z.unknown(), MAX_FRAME_ENVELOPES));
+const ENVELOPES = compile(list(z.unknown(), MAX_FRAME_ENVELOPES));
 
 /**
  * Decodes the CBOR item of a frame of messages.

@@ -18,7 +18,7 @@ import {
   entryFromPayload,
   entryPayload,
 } from "./cbor.ts";
-import { parseWith } from "./parse.ts";
+import { compile, parseWith } from "./parse.ts";
 import {
   clusterId,
   id,
@@ -215,7 +215,7 @@ interface MessageCodec {
 /** Indexed by tag. */
 const CODECS = TYPES.map((type): MessageCodec => ({
   type,
-  schema: z.compile(MESSAGES[type]),
+  schema: compile(MESSAGES[type]),
   encode: createEncoder<MessageHeader>(MESSAGES[type]),
 }));
 
@@ -251,7 +251,7 @@ function continuesLog(append: AppendEntries): boolean {
 }
 
 /** A message with its group, and what the sender reports about itself. */
-export const ENVELOPE: z.ZodMiniType<Envelope> = z.compile(struct({
+export const ENVELOPE: z.ZodMiniType<Envelope> = compile(struct({
   group: id,
   clusterId: z.optional(clusterId),
   machineVersion: z.optional(id),
