@@ -35,6 +35,7 @@ import {
 } from "./initial_members.ts";
 import type { FirstOptions, InitialMember, StartSettings } from "./options.ts";
 import type { HostSettings } from "./settings.ts";
+import { ignoreDamage } from "./snapshots/log_size.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
 const READ_BYTES = 1 << 20;
@@ -288,11 +289,7 @@ export async function withUncommitted(
   let from = Math.max(hardState.commit + 1, firstIndex);
   while (from <= through) {
     const range = { group, from, through, maxBytes: READ_BYTES };
-    const entries = await storage.read(range).catch((error) => {
-      // The member reports a damaged entry when it needs the entry.
-      if (isRaftError(error)) return [];
-      throw error;
-    });
+    const entries = await storage.read(range).catch(ignoreDamage);
     if (entries.length === 0) return stored;
     missing.push(...entries);
     from += entries.length;
@@ -353,21 +350,15 @@ export function firstState(
 }
 
 function firstConf(
-  { id, members = [], join }: FirstOptions,
+  { id: member, members = [], join }: FirstOptions,
   name: GroupName,
 ): ConfState {
-  if (!join) return initialConf(name, id, members);
-  if (members.length === 0) return EMPTY_CONF;
-  throw new RangeError(
-    "Cannot start a group: `members` cannot be combined with `join`. A member that joins needs only its own address",
-  );
-}
-
-function initialConf(
-  name: GroupName,
-  member: MemberId,
-  members: readonly InitialMember[],
-): ConfState {
+  if (join) {
+    if (members.length === 0) return EMPTY_CONF;
+    throw new RangeError(
+      "Cannot start a group: `members` cannot be combined with `join`. A member that joins needs only its own address",
+    );
+  }
   if (!members.some(({ id }) => id === member)) {
     const ids = members.map(({ id }) => id).join(", ") || "none";
     throw new RangeError(

@@ -545,7 +545,7 @@ export class LocalHost implements RaftHost, LogOwner {
       checkOwner(settings, initial, {
         address: this.address,
         storageId: this.#engine.storageId,
-        moved: this.#options.recovery.moved,
+        moved: this.isMoved,
       });
       if (!hasMachine) {
         assertNeedsNoMachine({ ...newestConf(initial), id: settings.id });
@@ -842,7 +842,7 @@ export class LocalHost implements RaftHost, LogOwner {
     this.#members.set(group, local);
     this.#engine.metrics?.add(local);
     const { context: { announcer }, problems } = member;
-    announcer.events.observer = memberEventLog(problems.log, problems);
+    announcer.events.observer = memberEventLog(problems);
     return local;
   }
 }

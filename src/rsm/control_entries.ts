@@ -180,11 +180,7 @@ const version = z.int().check(z.minimum(2));
 const nothing = z.null();
 const refusal = z.tuple([z.enum(REFUSAL_CODES), z.string()]);
 
-const TYPES = new Map(
-  Object.entries(CODES).map((
-    [type, code],
-  ) => [code as number, type as ControlEntry["type"]]),
-);
+const TYPES = Object.keys(CODES) as ControlEntry["type"][];
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
   return encodeCbor([CODES[entry.type], toContent(entry)]);
@@ -200,7 +196,8 @@ export function parseControlEntry(
   [code, content]: readonly unknown[],
 ): ControlEntry {
   try {
-    const type = TYPES.get(parseWith(typeCode, code));
+    const number = parseWith(typeCode, code);
+    const type = TYPES.find((type) => CODES[type] === number);
     if (type !== undefined) return fromContent(type, content);
   } catch (cause) {
     throw new Error("Cannot decode a log entry: it is malformed", { cause });

@@ -289,7 +289,7 @@ export class MachineRunner<C, R, Q, A> {
    * because replay skips its commands and so cannot reproduce their results.
    */
   resultEntry(session: SessionRef): SessionControlEntry | undefined {
-    if (this.#machine.appliedIndex === undefined) return undefined;
+    if (!this.hasOwnDisk) return undefined;
     const index = this.#sessions.firstIndexOf(session);
     const result = index === undefined ? undefined : this.#results.get(index);
     return result && { type: "result", session, result };
@@ -518,9 +518,9 @@ export class MachineRunner<C, R, Q, A> {
     meta: SnapshotMeta,
     chunks: AsyncIterable<Uint8Array>,
   ): Promise<void> {
-    this.#assertNewer(meta);
-    const work = this.#restore(meta, chunks);
-    await this.#track(work);
+    this.#assertIdle("restore");
+    this.#assertNotBehind("restore a snapshot at index", meta.index);
+    await this.#track(this.#restore(meta, chunks));
   }
 
   /**
@@ -532,12 +532,7 @@ export class MachineRunner<C, R, Q, A> {
    */
   skipTo(index: LogIndex): void {
     this.#assertIdle("skip entries");
-    if (index < this.#appliedIndex) {
-      throw new RaftError(
-        "invariantBroken",
-        `Cannot skip to ${index}: entry ${this.#appliedIndex} is already applied`,
-      );
-    }
+    this.#assertNotBehind("skip to", index);
     this.#lacksCommands = true;
     this.#appliedIndex = index;
   }
@@ -566,7 +561,7 @@ export class MachineRunner<C, R, Q, A> {
       if (entry.type === "omitted") this.#lacksCommands = true;
       return NONE_STEP;
     }
-    const held = entry.index <= (this.#machine.appliedIndex ?? 0);
+    const isOnDisk = entry.index <= (this.#machine.appliedIndex ?? 0);
     try {
       const decoded = this.codec.decode(entry.data);
       const { control, session } = decoded;
@@ -575,7 +570,7 @@ export class MachineRunner<C, R, Q, A> {
         return { type: "refused", error: fenced("propose", "unknown") };
       }
       if (control !== undefined) {
-        return this.#planControl(control, entry, held ? undefined : batch);
+        return this.#planControl(control, entry, isOnDisk ? undefined : batch);
       }
       const step = session === undefined
         ? APPLY_STEP
@@ -583,7 +578,7 @@ export class MachineRunner<C, R, Q, A> {
       this.#assertForm(decoded, step);
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
-      if (!held) this.#assertAccepted(decoded.command);
+      if (!isOnDisk) this.#assertAccepted(decoded.command);
       // The cast is safe: the command was validated when it was proposed.
       const command = decoded.command as C;
       // Look for events before `apply`, which may mutate the command.
@@ -592,7 +587,7 @@ export class MachineRunner<C, R, Q, A> {
         const { data, index, term } = entry;
         batch.withEvents.push({ data, eventCount, index, term });
       }
-      if (held) {
+      if (isOnDisk) {
         const dropped = step.admitted?.dropped ?? [];
         return { type: "none", update: (results) => results.drop(dropped) };
       }
@@ -622,10 +617,25 @@ export class MachineRunner<C, R, Q, A> {
   ): Step {
     const machine = this.#machine;
     switch (control.type) {
-      case "limits":
-      case "result":
-      case "clear":
-        return { type: "control", update: this.#changeSessions(control) };
+      case "limits": {
+        const dropped = this.#sessions.setLimits(control.limits);
+        const update = (results: StoredResults) => {
+          results.drop(dropped);
+          results.setLimit(control.limits.maxResultBytes);
+        };
+        return { type: "control", update };
+      }
+      case "clear": {
+        const dropped = this.#sessions.clear(control.client);
+        return { type: "control", update: (results) => results.drop(dropped) };
+      }
+      case "result": {
+        const index = this.#sessions.firstIndexOf(control.session);
+        const update = (results: StoredResults) => {
+          if (index !== undefined) results.add(index, control.result);
+        };
+        return { type: "control", update };
+      }
       case "skip":
         this.#historyId = null;
         if (machine.skipRevisions !== undefined) {
@@ -656,33 +666,6 @@ export class MachineRunner<C, R, Q, A> {
           );
         }
         return CONTROL_STEP;
-    }
-  }
-
-  /**
-   * Updates the session table, and returns the matching update of the results.
-   */
-  #changeSessions(
-    control: SessionControlEntry,
-  ): (results: StoredResults) => void {
-    switch (control.type) {
-      case "limits": {
-        const dropped = this.#sessions.setLimits(control.limits);
-        return (results) => {
-          results.drop(dropped);
-          results.setLimit(control.limits.maxResultBytes);
-        };
-      }
-      case "clear": {
-        const dropped = this.#sessions.clear(control.client);
-        return (results) => results.drop(dropped);
-      }
-      case "result": {
-        const index = this.#sessions.firstIndexOf(control.session);
-        return (results) => {
-          if (index !== undefined) results.add(index, control.result);
-        };
-      }
     }
   }
 
@@ -728,7 +711,7 @@ export class MachineRunner<C, R, Q, A> {
         );
       }
       try {
-        if (!this.#holds(restored.changedIndex)) {
+        if (!this.#hasOnDisk(restored.changedIndex)) {
           await this.#machine.restore(reader.rest());
         }
         this.#commandVersion = restored.commandVersion;
@@ -760,7 +743,7 @@ export class MachineRunner<C, R, Q, A> {
    * An unconfirmed copy is not kept, because the snapshot was computed by other
    * members.
    */
-  #holds(index: LogIndex): boolean {
+  #hasOnDisk(index: LogIndex): boolean {
     const { appliedIndex } = this.#machine;
     return this.#failure === undefined && appliedIndex !== undefined &&
       appliedIndex >= index && this.computedBy.length <= 1;
@@ -857,13 +840,11 @@ export class MachineRunner<C, R, Q, A> {
     }
   }
 
-  #assertNewer({ index }: SnapshotMeta): void {
-    this.#assertIdle("restore");
+  #assertNotBehind(action: string, index: LogIndex): void {
     if (index < this.#appliedIndex) {
       throw new RaftError(
         "invariantBroken",
-        `Cannot restore a snapshot at index ${index}: ` +
-          `entry ${this.#appliedIndex} is already applied`,
+        `Cannot ${action} ${index}: entry ${this.#appliedIndex} is already applied`,
       );
     }
   }

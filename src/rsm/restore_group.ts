@@ -68,11 +68,7 @@ export async function restoreGroup(
 /** Creates a group with an empty log. */
 export async function createGroup(
   storage: Pick<Storage, "write">,
-  { group, id, conf }: {
-    readonly group: number;
-    readonly id: MemberId;
-    readonly conf: ConfState;
-  },
+  { group, id, conf }: Pick<RestoreTarget, "group" | "id" | "conf">,
 ): Promise<void> {
   const snapshot = { index: 0, term: 0, conf };
   await storage.write([{

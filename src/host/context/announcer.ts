@@ -159,13 +159,12 @@ export class Announcer {
 
   #current(): readonly GroupEvent[] {
     const term = this.#term;
-    const hasStopped = this.#stopped !== null;
     const events: GroupEvent[] = [
       { type: "role", role: this.#role, term },
       { type: "leader", leader: this.#leader, term },
     ];
     const isLeading = this.#role === "leader" && this.#leadingTerm === term;
-    if (isLeading && !hasStopped) {
+    if (isLeading && this.#stopped === null) {
       events.push({ type: "leading", term });
     }
     events.push({

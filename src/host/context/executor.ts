@@ -18,46 +18,28 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Chunk, Speculation } from "../../rsm/speculation.ts";
 import { incompatibleError } from "../../rsm/versions.ts";
-import type { Lane, TurnBudget } from "../engine/turn_budget.ts";
+import type { Lane } from "../engine/turn_budget.ts";
+import type { MemberParts } from "./parts.ts";
 import type { Upgrades } from "./upgrades.ts";
-
-type Runner = Pick<
-  MachineRunner<unknown, unknown, unknown, unknown>,
-  "appliedIndex" | "canFork" | "checks" | "fork" | "pending" | "versions"
->;
 
 /** Turns the requests that reach a leader into the entries that it appends. */
 export class Executor {
-  readonly #core: RawNode;
-  readonly #runner: Runner;
-  readonly #upgrades: Pick<Upgrades, "isHolding">;
-  readonly #maxEntryBytes: number;
-  readonly #budget: TurnBudget;
+  readonly #parts: MemberParts;
+  readonly #upgrades: Upgrades;
   #speculation: Speculation<unknown> | undefined;
   /** The chunk of {@linkcode submitAll} that the next turn continues. */
   #paused: Chunk | undefined;
 
-  constructor(
-    core: RawNode,
-    runner: Runner,
-    upgrades: Pick<Upgrades, "isHolding">,
-    maxEntryBytes: number,
-    budget: TurnBudget,
-  ) {
-    this.#budget = budget;
+  constructor(parts: MemberParts, upgrades: Upgrades) {
+    this.#parts = parts;
     this.#upgrades = upgrades;
-    this.#core = core;
-    this.#runner = runner;
-    this.#maxEntryBytes = maxEntryBytes;
   }
 
   /** True if requests must be executed before the core gets them. */
   get isActive(): boolean {
-    return this.#runner.canFork && this.#core.role === "leader";
+    return this.#parts.runner.canFork && this.#parts.core.role === "leader";
   }
 
   /**
@@ -66,9 +48,9 @@ export class Executor {
    */
   get isWaiting(): boolean {
     if (!this.isActive) return false;
-    const { appliedIndex, pending } = this.#runner;
+    const { appliedIndex, pending } = this.#parts.runner;
     if (pending !== undefined || this.#upgrades.isHolding) return true;
-    return !this.#hasFork && appliedIndex < this.#core.lastIndex;
+    return !this.#hasFork && appliedIndex < this.#parts.core.lastIndex;
   }
 
   /** True while a chunk is partly executed. No other chunk may begin then. */
@@ -78,7 +60,7 @@ export class Executor {
 
   /** Must precede each submission. False if it has to wait for another turn. */
   admit(lane: Lane): boolean {
-    return !this.isActive || this.#budget.admit(lane);
+    return !this.isActive || this.#parts.engine.budget.admit(lane);
   }
 
   /**
@@ -124,24 +106,21 @@ export class Executor {
 
   /** Executes requests until the turn's budget is spent. */
   #execute(requests: readonly Uint8Array[]): Chunk {
-    const { lastIndex, term } = this.#core;
+    const { core: { lastIndex, term }, engine, runner, settings } = this.#parts;
     this.dropOutdated();
-    const speculation = this.#speculation ??= this.#runner.fork(term);
+    const speculation = this.#speculation ??= runner.fork(term);
     const chunk = this.#paused ?? {
       first: { index: lastIndex + 1, term },
-      maxEntryBytes: this.#maxEntryBytes,
+      maxEntryBytes: settings.core.maxEntryBytes,
       entries: [],
       bytes: 0,
     };
-    const refusal = this.#runner.checks?.isSuspect
+    const refusal = runner.checks?.isSuspect
       ? suspectLeader()
-      : incompatibleError(
-        "execute the command on the leader",
-        this.#runner.versions,
-      );
+      : incompatibleError("execute the command on the leader", runner.versions);
     for (const request of requests.slice(chunk.entries.length)) {
       speculation.execute(request, chunk, refusal);
-      if (!this.#budget.hasTime) break;
+      if (!engine.budget.hasTime) break;
     }
     return chunk;
   }
@@ -151,16 +130,16 @@ export class Executor {
     append: (entries: readonly Uint8Array[]) => T,
   ): T {
     const result = append(entries);
-    const isRefused = this.#core.lastIndex < first.index;
+    const isRefused = this.#parts.core.lastIndex < first.index;
     if (isRefused || !this.#speculation?.isInSync) this.drop();
     return result;
   }
 
   get #hasFork(): boolean {
-    const { lastIndex, role, term } = this.#core;
+    const { lastIndex, role, term } = this.#parts.core;
     if (this.#paused !== undefined) {
       const isDisplaced = this.#paused.first.index <= lastIndex;
-      if (isDisplaced || this.#runner.checks?.isSuspect) return false;
+      if (isDisplaced || this.#parts.runner.checks?.isSuspect) return false;
     }
     return role === "leader" && this.#speculation?.term === term;
   }

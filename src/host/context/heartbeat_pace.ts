@@ -8,9 +8,9 @@
  * @module
  */
 import type { Problem } from "../../contracts/problems.ts";
-import type { CoreConfig } from "../../core/config.ts";
 import type { Heartbeat } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
+import type { MemberParts } from "./parts.ts";
 
 /** Keeps a follower's election timeout above its leader's heartbeat interval. */
 export class HeartbeatPace {
@@ -22,11 +22,8 @@ export class HeartbeatPace {
   /** The latest heartbeat that asked for more than `#electionMs`. */
   #slow: Heartbeat | undefined;
 
-  constructor(
-    core: RawNode,
-    { electionTicks, heartbeatTicks }: CoreConfig,
-    tickMs: number,
-  ) {
+  constructor({ core, engine: { tickMs }, settings }: MemberParts) {
+    const { electionTicks, heartbeatTicks } = settings.core;
     this.#core = core;
     this.#tickMs = tickMs;
     this.#electionMs = electionTicks * tickMs;

@@ -26,7 +26,7 @@ export class IdleLinks {
   #wakingTicks: number | undefined;
   /** The members that have answered a heartbeat since then. */
   readonly #responders = new Set<MemberId>();
-  #keeperCount = 0;
+  #keepOpenCount = 0;
   #timer: number | undefined;
 
   constructor(core: RawNode, engine: HostEngine, peers: Peers) {
@@ -122,11 +122,11 @@ export class IdleLinks {
 
   /** Keeps the connections of {@linkcode probe} open while `work` runs. */
   async keepOpenDuring(work: () => Promise<void>): Promise<void> {
-    if (this.#keeperCount++ === 0) this.#probeRegularly();
+    if (this.#keepOpenCount++ === 0) this.#probeRegularly();
     try {
       await work();
     } finally {
-      if (--this.#keeperCount === 0 && this.#timer !== undefined) {
+      if (--this.#keepOpenCount === 0 && this.#timer !== undefined) {
         this.#engine.clock.clearTimer(this.#timer);
       }
     }

@@ -4,9 +4,8 @@
  * @module
  */
 import type { LogIndex } from "../../core/types.ts";
-import type { MachineRunner } from "../../rsm/machine_runner.ts";
-import type { GroupSettings } from "../options.ts";
 import type { Applier } from "./applier.ts";
+import type { MemberParts } from "./parts.ts";
 
 /**
  * Minimum stall limit of `apply`, in multiples of `stallTicks`. It exceeds the
@@ -22,20 +21,13 @@ const DECAY = 0.9;
 /** `explain()` names a call that has been running for this many milliseconds. */
 const SLOW_CALL_MS = 1_000;
 
-type Runner = Pick<
-  MachineRunner<unknown, unknown, unknown, unknown>,
-  "appliedIndex" | "pending"
->;
-
 /**
  * Measures the asynchronous calls of `apply` and `restore`. It counts ticks
  * instead of milliseconds, so that a pause of the process does not count.
  */
 export class MachineWatch {
-  readonly #runner: Runner;
-  readonly #applier: Pick<Applier<never>, "runningCount">;
-  readonly #settings: GroupSettings;
-  readonly #tickMs: number;
+  readonly #parts: MemberParts;
+  readonly #applier: Applier<unknown>;
   /** The machine's applied index at the last tick. */
   #appliedIndex: LogIndex = -1;
   /** Whole ticks for which the current call has been running. */
@@ -47,21 +39,14 @@ export class MachineWatch {
   /** Highest recent duration per entry. */
   #entryTicks = 0;
 
-  constructor(
-    runner: Runner,
-    applier: Pick<Applier<never>, "runningCount">,
-    settings: GroupSettings,
-    tickMs: number,
-  ) {
-    this.#runner = runner;
+  constructor(parts: MemberParts, applier: Applier<unknown>) {
+    this.#parts = parts;
     this.#applier = applier;
-    this.#settings = settings;
-    this.#tickMs = tickMs;
   }
 
   /** True while the watch needs ticks, even if the group is quiesced. */
   get isWatching(): boolean {
-    return this.#ticks > 0 || this.#runner.pending !== undefined;
+    return this.#ticks > 0 || this.#parts.runner.pending !== undefined;
   }
 
   /**
@@ -69,7 +54,7 @@ export class MachineWatch {
    * may take any time, and the member does not campaign meanwhile anyway.
    */
   get isStalled(): boolean {
-    const { stallTicks } = this.#settings.core;
+    const { stallTicks } = this.#parts.settings.core;
     if (stallTicks === 0 || this.#count === 0) return false;
     const usual = Math.max(this.#callTicks, this.#entryTicks * this.#count);
     const limit = Math.max(MIN_STALL_FACTOR * stallTicks, MARGIN * usual);
@@ -77,7 +62,7 @@ export class MachineWatch {
   }
 
   tick(): void {
-    const { appliedIndex, pending } = this.#runner;
+    const { appliedIndex, pending } = this.#parts.runner;
     if (appliedIndex !== this.#appliedIndex) this.#recordDuration(appliedIndex);
     else if (pending !== undefined) {
       this.#ticks++;
@@ -87,9 +72,9 @@ export class MachineWatch {
 
   /** Describes a call that takes long. Returns `null` if there is none. */
   describe(): string | null {
-    const { id } = this.#settings;
-    const ms = this.#ticks * this.#tickMs;
-    if (this.#runner.pending === undefined) return null;
+    const { id } = this.#parts.settings;
+    const ms = this.#ticks * this.#parts.engine.tickMs;
+    if (this.#parts.runner.pending === undefined) return null;
     if (ms < SLOW_CALL_MS && !this.isStalled) return null;
     const method = this.#count === 0 ? "restore" : "apply";
     const wait =

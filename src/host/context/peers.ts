@@ -77,12 +77,10 @@ interface Move {
 /** The part of the core that {@linkcode Peers} uses. */
 type PeersCore = Pick<
   RawNode,
-  | "absent"
   | "conf"
   | "id"
   | "isAlone"
   | "lastIndex"
-  | "quiesced"
   | "leader"
   | "term"
   | "termAt"
@@ -326,18 +324,6 @@ export class Peers {
   }
 
   /**
-   * Returns true if a message of the member arrived within the last election
-   * timeout.
-   */
-  isAlive(id: MemberId, now: number, electionMs: number): boolean {
-    const core = this.#core;
-    // The members of a quiesced group send nothing, so silence proves nothing.
-    if (core.quiesced) return !core.absent.includes(id);
-    const silentMs = this.lastContactMs(id, now);
-    return silentMs !== null && silentMs < electionMs;
-  }
-
-  /**
    * Checks that a message really comes from its stated sender (H80, H131), and
    * records the contact. Returns `null` if the message is accepted, or else the
    * reason to ignore it.
@@ -363,9 +349,10 @@ export class Peers {
     if (peer === undefined) return this.#admitUnknownPeer(sender, message);
     if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";
     if (peer.address !== address) {
+      const isSameStorage = matchesStorage(peer, storageId);
       if (
-        this.#isMovedCandidate(peer, sender, message) ||
-        this.#isOutdatedLeader(peer, sender, message)
+        isSameStorage &&
+        (this.#isMovedCandidate(message) || this.#isOutdatedLeader(message))
       ) {
         peer.candidateAddress = address;
         recordVoteRequest(peer, sender, message);
@@ -376,12 +363,9 @@ export class Peers {
       // The sender has moved from an observed address to its configured one.
       const hasArrived = address === configured &&
         move?.isFromOperator === false;
-      if (
-        !hasArrived && !this.#isMovedMember(peer, sender, message) &&
-        !this.#isMovedLeader(peer, sender, message)
-      ) {
-        return "wrongAddress";
-      }
+      const hasMoved = isSameStorage &&
+        (this.#isMovedMember(sender, message) || this.#isMovedLeader(message));
+      if (!hasArrived && !hasMoved) return "wrongAddress";
       const isConfirmed = move?.isUnsure === true && move.address === address;
       this.#moves.set(
         message.from,
@@ -446,13 +430,8 @@ export class Peers {
    * need the moved sender's vote. The old address remains valid until the entry
    * is known to be committed.
    */
-  #isMovedMember(
-    peer: Peer,
-    { address, storageId }: Sender,
-    { from }: Message,
-  ): boolean {
-    return matchesStorage(peer, storageId) &&
-      this.#unconfirmedAddresses(from).includes(address);
+  #isMovedMember({ address }: Sender, { from }: Message): boolean {
+    return this.#unconfirmedAddresses(from).includes(address);
   }
 
   /**
@@ -481,13 +460,8 @@ export class Peers {
    * configuration does not have yet. The entry with the new address may be
    * among those that the leader sends.
    */
-  #isMovedLeader(
-    peer: Peer,
-    { storageId }: Sender,
-    { term, type }: Message,
-  ): boolean {
-    return isLeaderMessage(type) && term >= this.#core.term &&
-      matchesStorage(peer, storageId);
+  #isMovedLeader({ term, type }: Message): boolean {
+    return isLeaderMessage(type) && term >= this.#core.term;
   }
 
   /**
@@ -495,14 +469,8 @@ export class Peers {
    * log. This member may then lack the entry with that address, and the
    * candidate may need its vote.
    */
-  #isMovedCandidate(
-    peer: Peer,
-    { storageId }: Sender,
-    message: Message,
-  ): boolean {
-    if (!isVoteRequest(message) || !matchesStorage(peer, storageId)) {
-      return false;
-    }
+  #isMovedCandidate(message: Message): boolean {
+    if (!isVoteRequest(message)) return false;
     const { lastIndex } = this.#core;
     const lastTerm = this.#core.termAt(lastIndex) ?? 0;
     const { lastLogIndex, lastLogTerm } = message;
@@ -517,14 +485,9 @@ export class Peers {
    * This member must respond with its term (H04), or it would stay cut off: a
    * leader that ignores candidates has no other way to learn of the new term.
    */
-  #isOutdatedLeader(
-    peer: Peer,
-    { storageId }: Sender,
-    { term, type }: Message,
-  ): boolean {
+  #isOutdatedLeader({ term, type }: Message): boolean {
     const { leader, term: ownTerm } = this.#core;
-    return isLeaderMessage(type) && term < ownTerm && leader === null &&
-      matchesStorage(peer, storageId);
+    return isLeaderMessage(type) && term < ownTerm && leader === null;
   }
 
   /**
@@ -543,11 +506,11 @@ export class Peers {
   #resolveAddress(id: MemberId, configured: string, index: LogIndex): string {
     const move = this.#moves.get(id);
     if (move === undefined) return configured;
-    const place = move.isUnsure === true ? move.configured : move.address;
-    if (index < this.#movesIndex) return place;
+    const location = move.isUnsure === true ? move.configured : move.address;
+    if (index < this.#movesIndex) return location;
     const isOutdated = move.configured === configured &&
       move.address !== configured;
-    if (isOutdated) return place;
+    if (isOutdated) return location;
     this.#moves.delete(id);
     return configured;
   }

@@ -15,11 +15,7 @@ import { joinSignals, unlessAborted } from "../../util/aborts.ts";
 import { sleep } from "../../util/timers.ts";
 import { whyStranded } from "./decision.ts";
 import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
-import {
-  handleJoin,
-  probeResponse,
-  type RespondingMember,
-} from "./responses.ts";
+import { handleJoin, probeResponse } from "./responses.ts";
 import { Search, type SearchOptions } from "./search.ts";
 
 /** Milliseconds between the probes of a member that has no entries yet. */
@@ -29,7 +25,7 @@ export interface DiscoveryOptions
   extends Pick<SearchOptions, "address" | "transport"> {
   readonly engine: HostEngine;
   /** Returns this host's member of a group, unless it has stopped. */
-  readonly memberOf: (group: GroupId) => RespondingMember | undefined;
+  readonly memberOf: (group: GroupId) => Member | undefined;
 }
 
 /** Discovers groups for this host, and answers other hosts' probes. */

@@ -16,11 +16,8 @@ import type { JoinRequest, JoinResponse, Probed } from "./protocol.ts";
 /** A request to join, and the address that it came from. */
 type Applicant = JoinRequest & { readonly address: string };
 
-/** A member with any machine. */
-export type RespondingMember = Member<unknown, unknown, unknown, unknown>;
-
 /** Describes a member for a host that has no data. */
-export function probeResponse(member: RespondingMember): Probed {
+export function probeResponse(member: Member): Probed {
   const { commitIndex, conf, lastIndex, role, term } = member.status();
   const { addresses: members, clusterId, removed, version } = conf;
   if (lastIndex === 0) {
@@ -41,7 +38,7 @@ export function probeResponse(member: RespondingMember): Probed {
 
 /** Adds a host without data to the group. */
 export async function handleJoin(
-  member: RespondingMember,
+  member: Member,
   applicant: Applicant,
 ): Promise<JoinResponse> {
   const { storageId, version } = applicant;
@@ -57,9 +54,9 @@ export async function handleJoin(
     if (status.role !== "leader" || status.conf.version !== version) {
       return { reason: "the group is changing its leader or its members" };
     }
-    const place = planJoin(status, applicant, electionMs);
-    if ("reason" in place) return place;
-    const { change, id } = place;
+    const plan = planJoin(status, applicant, electionMs);
+    if ("reason" in plan) return plan;
+    const { change, id } = plan;
     if (change !== undefined) {
       // Register the storage id, so that no other storage gets this member id.
       await member.memberships.request(change, { expect: version }, wait, [

@@ -46,7 +46,7 @@ export class BulkLane {
   /** The transfers that have a slot. */
   readonly #running = new Set<Claim>();
   /** Transfers that cannot start yet. */
-  #waiting: Claim[] = [];
+  readonly #waiting = new Set<Claim>();
 
   constructor(
     transport: Pick<Transport, "sendSnapshot">,
@@ -103,7 +103,7 @@ export class BulkLane {
   #acquire(address: string, signal: AbortSignal): Promise<() => void> {
     return new Promise((resolve, reject) => {
       const leave = () => {
-        this.#waiting = this.#waiting.filter((other) => other !== waiting);
+        this.#waiting.delete(waiting);
         reject(signal.reason);
       };
       const enter = () => {
@@ -111,7 +111,7 @@ export class BulkLane {
         resolve(() => this.#running.delete(waiting) && this.#admit());
       };
       const waiting = { address, enter };
-      this.#waiting.push(waiting);
+      this.#waiting.add(waiting);
       signal.addEventListener("abort", leave, { once: true });
       if (signal.aborted) leave();
       else this.#admit();
@@ -122,12 +122,10 @@ export class BulkLane {
   #admit(): void {
     const countRunning = (address: string) =>
       [...this.#running].filter((other) => other.address === address).length;
-    while (this.#running.size < MAX_SENDING) {
-      const next = this.#waiting.find(({ address }) =>
-        countRunning(address) < MAX_PER_HOST
-      );
-      if (next === undefined) return;
-      this.#waiting = this.#waiting.filter((other) => other !== next);
+    for (const next of this.#waiting) {
+      if (this.#running.size >= MAX_SENDING) return;
+      if (countRunning(next.address) >= MAX_PER_HOST) continue;
+      this.#waiting.delete(next);
       this.#running.add(next);
       next.enter();
     }

@@ -156,9 +156,9 @@ export class HostEventLog {
 
 /** Returns a function that logs role changes, and even brief snapshot failures. */
 export function memberEventLog(
-  log: Log,
   problems: ProblemList,
 ): (event: GroupEvent) => void {
+  const { log } = problems;
   let role = "follower";
   return (event) => {
     if (event.type === "role" && event.role !== role) {

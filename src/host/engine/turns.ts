@@ -209,7 +209,7 @@ export class HostEngine implements TransportHandler {
    */
   readonly #awake = new Set<Participant>();
   /** Quiesced leaders with absent members, probed round-robin. */
-  readonly #incomplete = new Set<Participant>();
+  readonly #withAbsentMembers = new Set<Participant>();
   readonly #absenceTicker: Ticker;
   /** The problems that affect all members. */
   readonly problems: ProblemList;
@@ -272,7 +272,7 @@ export class HostEngine implements TransportHandler {
     );
     this.bulk = new BulkLane(options.transport, clock);
     this.#ticker = new Ticker({
-      clock: options.clock,
+      clock,
       tickMs: options.tickMs,
       phase: clock.random(),
       onTick: (lateMs) => {
@@ -283,7 +283,7 @@ export class HostEngine implements TransportHandler {
       },
     });
     this.#absenceTicker = new Ticker({
-      clock: options.clock,
+      clock,
       tickMs: ABSENCE_CHECK_MS,
       phase: clock.random(),
       onTick: () => this.#probeAbsentMembers(),
@@ -405,7 +405,8 @@ export class HostEngine implements TransportHandler {
   /** Returns the client address of a host, or `null` if unknown. */
   clientAddressAt(address: string): string | null {
     if (address === this.#options.address) return this.#options.clientAddress;
-    return this.connections.clientAddressAt(address);
+    const state = this.connections.states.get(address);
+    return state?.type === "connected" ? state.clientAddress : null;
   }
 
   /** Counts and reports a message that a member ignored. */
@@ -432,7 +433,7 @@ export class HostEngine implements TransportHandler {
     if (this.#members.get(member.group) !== member) return;
     this.#members.delete(member.group);
     if (this.#members.size === 0) this.#inspectionTicker.stop();
-    this.#incomplete.delete(member);
+    this.#withAbsentMembers.delete(member);
     this.#stopTicking(member);
     const { group, id } = member;
     this.events.emit({ type: "stopped", group, id, reason });
@@ -624,9 +625,9 @@ export class HostEngine implements TransportHandler {
 
   #trackAbsentMembers(member: Participant): void {
     if (member.absent.length > 0) {
-      this.#incomplete.add(member);
+      this.#withAbsentMembers.add(member);
       this.#absenceTicker.start();
-    } else this.#incomplete.delete(member);
+    } else this.#withAbsentMembers.delete(member);
   }
 
   /**
@@ -639,7 +640,7 @@ export class HostEngine implements TransportHandler {
    * wait for the leader to contact it.
    */
   #probeAbsentMembers(): void {
-    const groups = [...this.#incomplete].filter((group) =>
+    const groups = [...this.#withAbsentMembers].filter((group) =>
       group.absent.length > 0
     );
     if (groups.length === 0) this.#absenceTicker.stop();
@@ -648,7 +649,7 @@ export class HostEngine implements TransportHandler {
     ).slice(0, MAX_WOKEN);
     for (const member of new Set([...groups.slice(0, 1), ...reachable])) {
       // `#trackAbsentMembers` may add the group again, at the end.
-      this.#incomplete.delete(member);
+      this.#withAbsentMembers.delete(member);
       member.checkAbsentMembers();
     }
   }

@@ -9,10 +9,7 @@ import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
 import type { Member } from "./member.ts";
 
-type Parts = Pick<
-  Member<unknown, unknown, unknown, unknown>,
-  "context" | "feed" | "phase" | "runner"
->;
+type Parts = Pick<Member, "context" | "feed" | "phase" | "runner">;
 
 const POLL_MS = 20;
 /** Even a reader that keeps up needs a moment for the latest events. */

@@ -63,13 +63,13 @@ function storageSteps(
 function addressSteps({ core, peers }: MemberContext): ConfChangeStep[] {
   let moved = peers.movedMembers();
   while (moved.length > 0) {
-    const places = new Map(
+    const addresses = new Map(
       [...core.conf.addresses, ...moved].map((
         member,
       ) => [member.id, member.address]),
     );
     const free = moved.filter(({ id, address }) =>
-      [...places].every(([other, at]) => other === id || at !== address)
+      [...addresses].every(([other, at]) => other === id || at !== address)
     );
     if (free.length === moved.length) break;
     moved = free;

@@ -92,8 +92,9 @@ export class ReleaseChecks {
   }
 
   /**
-   * A pass is final, so the check waits for the current state and quota. That cannot
-   * deadlock, because elections, replication and loading never wait for a check.
+   * A passed check is not repeated, so it waits for the current state and quota.
+   * That cannot deadlock, because elections, replication and loading never wait
+   * for a check.
    */
   #mayRun(): boolean {
     const { quota, runner } = this.#context;

@@ -33,7 +33,6 @@ export class GracefulShutdown {
   /** Ends the wait for pending proposals. `null` before this wait begins. */
   #endWait: (() => void) | null = null;
   #deadline = 0;
-  #isOver = false;
 
   constructor(context: MemberContext, calls: StoppingCalls) {
     this.#context = context;
@@ -48,7 +47,7 @@ export class GracefulShutdown {
   async prepare(): Promise<void> {
     const { clock, electionMs } = this.#context;
     const { transfers } = this.#calls;
-    if (!this.#isOver && this.#hasWrites) {
+    if (this.#hasWrites) {
       this.#deadline = clock.now() + electionMs;
       await new Promise<void>((resolve) => this.#endWait = resolve);
     }
@@ -56,7 +55,7 @@ export class GracefulShutdown {
     let failed: MemberId | undefined;
     for (let attempt = 0; attempt < 2; attempt++) {
       const to = transfers.successor(failed);
-      if (this.#isOver || to === undefined) return;
+      if (this.#context.isStopped || to === undefined) return;
       try {
         return await transfers.request(to, { deadline, signal: undefined });
       } catch {
@@ -80,7 +79,6 @@ export class GracefulShutdown {
 
   /** Ends {@linkcode prepare} early because the member has stopped. */
   end(): void {
-    this.#isOver = true;
     this.#endWait?.();
   }
 }

@@ -127,9 +127,8 @@ export class LogSize {
   }
 
   #mark(): void {
-    const index = this.#lastIndex;
-    if (this.#marks.at(-1)?.index === index) return;
-    this.#marks.push({ index, bytes: this.#lastBytes });
+    if (this.#marks.at(-1)?.index === this.#lastIndex) return;
+    this.#marks.push(this.#end);
   }
 
   /**
@@ -164,10 +163,10 @@ export async function measureLog(
 }
 
 /**
- * Ignores a damaged entry, because an estimate of the size is sufficient. The
- * member reports the damage if it needs the entry.
+ * Treats a failed read at startup as empty. The member reports a damaged entry
+ * when it needs the entry.
  */
-function ignoreDamage(error: unknown): Entry[] {
+export function ignoreDamage(error: unknown): Entry[] {
   if (isRaftError(error)) return [];
   throw error;
 }

@@ -24,7 +24,8 @@ export const EFFECTS: readonly Mutant[] = [
     tests: bankTests,
     patches: [{
       file: EXECUTOR,
-      find: `return !this.#hasFork && appliedIndex < this.#core.lastIndex;`,
+      find:
+        `return !this.#hasFork && appliedIndex < this.#parts.core.lastIndex;`,
       replace: `return appliedIndex < 0;`,
     }],
   },
@@ -68,7 +69,7 @@ export const EFFECTS: readonly Mutant[] = [
     tests: slowTests,
     patches: [{
       file: EXECUTOR,
-      find: `if (!this.#budget.hasTime) break;`,
+      find: `if (!engine.budget.hasTime) break;`,
       replace: ``,
     }],
   },
@@ -238,7 +239,7 @@ export class Proposals`,
     tests: ["tests/unit/host/member/unknown_commands_test.ts"],
     patches: [{
       file: "src/rsm/machine_runner.ts",
-      find: `if (!held) this.#assertAccepted(decoded.command);`,
+      find: `if (!isOnDisk) this.#assertAccepted(decoded.command);`,
       replace: ``,
     }],
   },

@@ -219,12 +219,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: PEERS,
-      find: `return "wrongAddress";
-      }
-      const isConfirmed`,
-      replace: `return null;
-      }
-      const isConfirmed`,
+      find: `if (!hasArrived && !hasMoved) return "wrongAddress";`,
+      replace: `if (!hasArrived && !hasMoved) return null;`,
     }],
   },
   {

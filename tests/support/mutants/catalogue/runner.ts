@@ -30,10 +30,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `this.#assertIdle("restore");
-    if (index < this.#appliedIndex) {`,
-      replace: `this.#assertIdle("restore");
-    if (index < 0) {`,
+      find: `this.#assertNotBehind("restore a snapshot at index", meta.index);`,
+      replace: "",
     }],
   },
   {
@@ -113,7 +111,7 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `this.#planControl(control, entry, held ? undefined : batch);`,
+      find: `this.#planControl(control, entry, isOnDisk ? undefined : batch);`,
       replace: `this.#planControl(control, entry, batch);`,
     }],
   },

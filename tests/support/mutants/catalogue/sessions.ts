@@ -232,7 +232,7 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
       file: RUNNER,
       find: `const step = session === undefined
         ? APPLY_STEP`,
-      replace: `const step = session === undefined || held
+      replace: `const step = session === undefined || isOnDisk
         ? APPLY_STEP`,
     }],
   },
@@ -242,8 +242,9 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what: "a machine with its own disk gets old entries again after a restart",
     patches: [{
       file: RUNNER,
-      find: `const held = entry.index <= (this.#machine.appliedIndex ?? 0);`,
-      replace: `const held = entry.index <= 0;`,
+      find:
+        `const isOnDisk = entry.index <= (this.#machine.appliedIndex ?? 0);`,
+      replace: `const isOnDisk = entry.index <= 0;`,
     }],
   },
 ];

@@ -306,7 +306,7 @@ const QUIESCING: readonly Mutant[] = [
     what: "late pings do not wake a quiesced member",
     tests: ["tests/unit/host/member/quiesce_test.ts"],
     patches: [{
-      file: "src/host/engine/peer_states.ts",
+      file: "src/host/engine/connections.ts",
       find: `return "late";`,
       replace: `return "unchanged";`,
     }],

@@ -31,7 +31,7 @@ function view(): Peers {
   return new Peers(
     {
       ...{ id: 1, conf, term: 5, leader: null, lastIndex: 24 },
-      ...{ vote: null, quiesced: false, absent: [], isAlone: false },
+      ...{ vote: null, isAlone: false },
       termAt: () => 5,
       uncommittedChanges: [{
         transition: "simple",
