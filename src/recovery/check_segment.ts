@@ -9,7 +9,6 @@ import {
 } from "../../storage/node/file_system.ts";
 import { readCheckpoint } from "../../storage/wal/checkpoint.ts";
 import {
-  checksum,
   decodeHeader,
   encodeHeader,
   FRAME,
@@ -30,6 +29,7 @@ import {
   type RecordView,
 } from "../../storage/wal/records.ts";
 import { findRemains, type ScanTarget } from "../../storage/wal/scan.ts";
+import { crc32 } from "../codec/checksum.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { newestConf } from "../contracts/storage.ts";
 import type { AppliedConf, GroupId, MemberId } from "../core/types.ts";
@@ -208,7 +208,7 @@ class Walk {
   async #frame(head: FrameHead, offset: number): Promise<number | undefined> {
     const next = offset + FRAME_HEADER_BYTES + head.bodyBytes;
     const body = await this.#read(offset + FRAME_HEADER_BYTES, head.bodyBytes);
-    const sum = body && checksum(body, 0, body.length, 0);
+    const sum = body && crc32(body);
     if (body === undefined || sum !== head.bodyChecksum) {
       const { frameAt } = await findRemains(this.#target, offset);
       const type = frameAt === undefined ? "leftover" : "damage";
