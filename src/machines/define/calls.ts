@@ -23,7 +23,6 @@ import {
 } from "../../contracts/state_machine.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
-import type { MachineProblems } from "./problems.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
 import { copyValue } from "./store/values.ts";
 import { decodeWrite, encodeWrite, type Write } from "./store/writes.ts";
@@ -123,7 +122,7 @@ export function checkInput({ input, name }: NamedCall, maxBytes: number): void {
 export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
-  problems?: MachineProblems,
+  problems?: { handlerThrew(name: string, error: unknown): void },
 ): unknown {
   try {
     return handler.parse(input);

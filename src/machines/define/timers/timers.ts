@@ -18,7 +18,6 @@ import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
-import type { Release } from "../releases/release.ts";
 import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
@@ -41,6 +40,12 @@ const HOUR_MS = 3_600_000;
  * its name. Otherwise, a broken command would cost several failovers per timer.
  */
 const BREAKER_THRESHOLD = 3;
+
+/** What a release can run. */
+interface Handlers {
+  readonly commands: ReadonlyMap<string, unknown>;
+  readonly tasks: ReadonlyMap<string, { readonly report?: string | undefined }>;
+}
 
 type FailedTimer = Timer & { readonly error: string };
 type Backoff = (retries: number) => number;
@@ -95,7 +100,7 @@ export function truncateReason(reason: string): string {
 /** Returns the command or task that a timer needs, but the release lacks. */
 export function findMissingName(
   { name, origin: { report } = {} }: Pick<Timer, "name" | "origin">,
-  { commands, tasks }: Release,
+  { commands, tasks }: Handlers,
 ): string | undefined {
   if (!commands.has(name) && !tasks.has(name)) return name;
   const isServed = !report || tasks.get(name)?.report || commands.has(report);
@@ -111,10 +116,10 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
 /** The decisions of one request. Each ignores a timer that no longer exists. */
 export class Timers {
   readonly #table: TimerTable;
-  readonly #release: Release;
+  readonly #release: Handlers;
   readonly #now: number;
 
-  constructor(table: TimerTable, release: Release, now: number) {
+  constructor(table: TimerTable, release: Handlers, now: number) {
     this.#table = table;
     this.#release = release;
     this.#now = now;
