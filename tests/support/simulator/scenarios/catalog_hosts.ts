@@ -114,6 +114,8 @@ export class CatalogHosts {
     const tuning = {
       electionTicks,
       heartbeatTicks,
+      // The size of the links' frames was drawn to match.
+      maxAppendBytes: core.maxAppendBytes,
       maxCommittedBytes,
       quiesceTicks,
     };

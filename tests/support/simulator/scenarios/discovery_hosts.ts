@@ -90,7 +90,8 @@ export class DiscoveryHosts implements Fleet {
   /** See `Program`. */
   async run(server: Server, host: LocalHost): Promise<void> {
     const { marks, options: { core, protocol }, servers } = this.#deployment;
-    const { electionTicks, heartbeatTicks, quiesceTicks } = core;
+    const { electionTicks, heartbeatTicks, maxAppendBytes, quiesceTicks } =
+      core;
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const { process } = server;
     const expect = this.sizes.get(server) ?? 0;
@@ -109,7 +110,7 @@ export class DiscoveryHosts implements Fleet {
         ? undefined
         : new RegisterMachine(),
       snapshots: { entries: everyCount || undefined, trailing },
-      tuning: { electionTicks, heartbeatTicks, quiesceTicks },
+      tuning: { electionTicks, heartbeatTicks, maxAppendBytes, quiesceTicks },
     });
     const started = LocalGroup.memberOf(member);
     if (process.isOver || started === undefined) return;
