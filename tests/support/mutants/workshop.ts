@@ -22,6 +22,7 @@ const NEEDED: readonly string[] = [
   "contrib",
   "deno.json",
   "deno.lock",
+  "docs/guides",
   "examples",
   "mod.ts",
   "src",
