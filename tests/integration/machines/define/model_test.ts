@@ -286,6 +286,26 @@ async function compare(
   await leader.restart(newMachine);
 }
 
+describe("a leader whose store lags", () => {
+  it("keeps the oldest unapplied effect when its fork is rebased", () => {
+    const leader = new Leader(defineMachine({
+      state: { rows: new Table<number, boolean>() },
+      commands: {
+        append: {
+          run({ rows }) {
+            rows.set(rows.size, true);
+            return rows.size;
+          },
+        },
+      },
+    }));
+    for (let count = 1; count <= 2_000; count++) {
+      leader.execute({ name: "append" });
+    }
+    assertEquals(leader.call("append"), 2_001);
+  });
+});
+
 describe("random handlers", () => {
   const program = fc.array(step, { maxLength: 12, size: "medium" });
   const lags = fc.array(small, { minLength: 1 });

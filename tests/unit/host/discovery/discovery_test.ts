@@ -344,6 +344,22 @@ describe("A host without an id", () => {
       assertEquals((await world.value(start(world, 4))).id, 5);
     }));
 
+  it("does not inherit the id of a voter whose disk is not registered", () =>
+    withWorld(3, async (world) => {
+      // Without storage ids, the leader registers no disk.
+      const starts = [1, 2, 3].map((id) => start(world, id, { id }));
+      world.network.sendsStorageIds = false;
+      // Member 3 votes, but neither campaigns nor acknowledges an entry.
+      lose(
+        world,
+        ({ from, type }) => from === 3 && !type.endsWith("VoteResponse"),
+      );
+      const members = await started(world, ...starts);
+      await write(world, await world.leader(members.slice(0, 2)), ["a"]);
+      await wipe(world, 3);
+      assertEquals((await world.value(start(world, 3))).id, 4);
+    }));
+
   it("does not replace a member that responds", () =>
     withWorld(3, async (world) => {
       const { leader } = await cluster(world);
