@@ -1,27 +1,36 @@
 /** The first lives of `deno task verify lives`, which replace their event loop. */
-import { spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { denoRun } from "../../../support/runner/jobs.ts";
 
-function runLives(...options: string[]): string {
+async function runLives(...options: string[]): Promise<string> {
   const [command = "", ...args] = denoRun(
     "tests/support/machines/life/main.ts",
     ...options,
   );
-  const { status, stderr, stdout } = spawnSync(command, args, {
-    encoding: "utf8",
+  const child = spawn(command, args, { stdio: ["ignore", "pipe", "inherit"] });
+  let output = "";
+  child.stdout.setEncoding("utf8").on("data", (text: string) => {
+    output += text;
+    // `deno task mutants` takes a long silence for a hang.
+    if (text.includes("lives to go")) console.log(text.trimEnd());
   });
-  assertEquals(status, 0, stdout + stderr);
-  return stdout;
+  const [status] = await once(child, "close");
+  assertEquals(status, 0, output);
+  return output;
 }
 
 describe("the life of a service", () => {
-  it("keeps all rules, and reaches every action and state", () => {
-    assertStringIncludes(runLives("--seeds", "1..28"), "28 lives are clean");
+  it("keeps all rules, and reaches every action and state", async () => {
+    assertStringIncludes(
+      await runLives("--seeds", "1..28"),
+      "28 lives are clean",
+    );
   });
 
-  it("depends only on its seed", () => {
-    assertEquals(runLives("--seed", "2"), runLives("--seed", "2"));
+  it("depends only on its seed", async () => {
+    assertEquals(await runLives("--seed", "2"), await runLives("--seed", "2"));
   });
 });

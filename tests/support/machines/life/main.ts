@@ -34,6 +34,7 @@ async function campaign(first: number, last: number): Promise<boolean> {
       broken.set(rule, [...seeds, seed]);
       if (seeds.length === 0) console.log(`seed ${seed}: ${rule}: ${details}`);
     }
+    if (seed % 4 === 0) console.log(`${last - seed} lives to go`);
   }
   console.log(`Reached: ${[...counts].map((it) => it.join(" ")).join(", ")}`);
   const missed = [...GOALS].filter((goal) => counts.get(goal) === 0);
