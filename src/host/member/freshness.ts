@@ -37,7 +37,7 @@ export class Freshness {
   #latest: { from: MemberId; term: Term; commitIndex: LogIndex } | null = null;
   /**
    * Highest commit index that earlier leaders have sent. It becomes 0 when the
-   * latest leader returns a timestamp.
+   * latest leader echoes a timestamp.
    */
   #earlierCommit: LogIndex = 0;
   /** Pending values of `#currentAt`, each valid once its index is applied. */

@@ -22,7 +22,7 @@ describe("no-built-in-instanceof", () => {
   });
 });
 
-describe("terse idioms", () => {
+describe("the readability rules", () => {
   const cases = [
     ["no-inline-void", "() => void (a = 1);", "() => { a = 1; };"],
     ["no-inline-void", "() => { return void run(); };", "void run();"],

@@ -23,7 +23,7 @@ export class Forecast {
   /** What the rewrite will add. The store has the new indexes already. */
   rewriteBytes = 0;
   /**
-   * What rows and indexes need beyond what they do under the current release. A
+   * Additional bytes of rows and indexes, compared with the current release. A
    * migration which that release has begun does not count, or it would block a fix.
    */
   growth = 0;

@@ -1,8 +1,8 @@
 /**
  * The records in `META` about releases: which one writes the state, which
  * migrations have run, and which releases an operator has accepted. Every leader
- * updates the release record with its first effect, so a release that finds
- * itself there has nothing to check.
+ * updates the release record with its first effect, so the recorded release
+ * can skip the release check.
  *
  * @module
  */
