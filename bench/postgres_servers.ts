@@ -1,11 +1,11 @@
 /**
- * Runs three of Debian's Postgres servers. As in a Raft group of three, a commit
+ * Runs three Postgres servers. As in a Raft group of three, a commit
  * is flushed on two of them.
  *
  * @module
  */
 import { execFile } from "node:child_process";
-import { globSync } from "node:fs";
+import { existsSync, globSync } from "node:fs";
 import {
   appendFile,
   chmod,
@@ -86,7 +86,11 @@ export async function startPostgres(parent: string): Promise<PostgresServers> {
 }
 
 /** Returns the folder of the newest version. */
+/** Prefers the Postgres in `PATH`, where Debian does not put its own. */
 function findPrograms(): string {
+  const inPath = process.env["PATH"]?.split(":")
+    .find((folder) => existsSync(join(folder, "initdb")));
+  if (inPath !== undefined) return inPath;
   const newest = globSync("/usr/lib/postgresql/*/bin/initdb").sort().at(-1);
   if (newest !== undefined) return dirname(newest);
   throw new Error(
