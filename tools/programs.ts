@@ -52,28 +52,39 @@ export function findBun(): string {
   ]).trim();
 }
 
-/**
- * Returns the path of Node 24.10 or later, whose `node:sqlite` has an
- * authorizer. Installs Node 24 if the system's Node is older.
- */
+/** What to do if {@linkcode searchNode24} finds nothing. */
+export const NODE_24_REMEDY =
+  "install Node 24.10 or later, set TEST_NODE_24 to its path, or install micromamba";
+
+/** Like {@linkcode searchNode24}, but throws if there is no such Node. */
 export function findNode24(): string {
-  // The variable saves this process and its children further starts of Node.
-  return process.env["TEST_NODE_24"] ||= installNode24();
+  const path = searchNode24();
+  if (path !== undefined) return path;
+  throw new Error(`Cannot find Node 24: ${NODE_24_REMEDY}`);
 }
 
-function installNode24(): string {
-  const printPath = ["-p", "process.execPath"];
+/**
+ * Returns the path of Node 24.10 or later, whose `node:sqlite` has an
+ * authorizer: `TEST_NODE_24`, the system's Node, or conda-forge's if micromamba
+ * can install it.
+ */
+export function searchNode24(): string | undefined {
+  const path = process.env["TEST_NODE_24"] || installNode24();
+  // The variable saves this process and its children further starts of Node.
+  if (path !== undefined) process.env["TEST_NODE_24"] = path;
+  return path;
+}
+
+function installNode24(): string | undefined {
   const [major = 0, minor = 0] = run("node", ["-p", "process.versions.node"])
     .split(".").map(Number);
   if (major > 24 || (major === 24 && minor >= 10)) {
-    return run("node", printPath).trim();
+    return run("node", ["-p", "process.execPath"]).trim();
   }
   const prefix = cachePath("node-24");
   const executable = join(prefix, "bin", "node");
   if (existsSync(executable)) return executable;
-  if (spawnSync("micromamba", ["--version"]).status !== 0) {
-    return run("npx", ["-y", "node@24", ...printPath]).trim();
-  }
+  if (spawnSync("micromamba", ["--version"]).status !== 0) return undefined;
   // Other processes must not start an installation that is only partly written.
   const temporary = `${prefix}-${randomUUID()}`;
   try {

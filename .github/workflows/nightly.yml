@@ -33,7 +33,7 @@ jobs:
       fail-fast: false
       matrix:
         step: ${{ fromJSON(needs.list.outputs.names) }}
-        exclude: [{ step: windows }]
+        exclude: [{ step: "windows:main" }, { step: "windows:node" }]
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
@@ -60,7 +60,7 @@ jobs:
           "$CONDA/bin/conda" create -yp /tmp/kubernetes --override-channels -c conda-forge kubernetes-server=1.34
           echo /tmp/kubernetes/bin >> "$GITHUB_PATH"
       # A few tests mount disks and change the owners of files.
-      - run: sudo env "PATH=$PATH" deno task verify ${{ matrix.step }}
+      - run: sudo env "PATH=$PATH" "TEST_NODE_24=$TEST_NODE_24" deno task verify ${{ matrix.step }}
       - if: failure()
         run: sudo chown -R "$USER" dist
       - if: failure()
@@ -81,12 +81,20 @@ jobs:
     steps:
       - run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git unzip wine wine64
+          apt-get install -y --no-install-recommends ca-certificates curl git unzip wine wine64
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+      - name: Download Node for Windows
+        working-directory: /tmp
+        run: |
+          release=https://nodejs.org/dist/$(node --version)
+          curl -fsSL --create-dirs -o win-x64/node.exe "$release/win-x64/node.exe"
+          curl -fsSL "$release/SHASUMS256.txt" | sha256sum --check --ignore-missing
       - run: deno task verify windows
+        env:
+          TEST_NODE_WINDOWS: /tmp/win-x64/node.exe
       - if: failure()
         uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:

@@ -13,4 +13,11 @@ runs:
         deno-version: ${{ inputs.deno || '2.9.6' }}
     - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
       with:
-        node-version: ${{ inputs.node || '24' }}
+        node-version: "24"
+    # The tests of SQLite need Node 24, whichever version is on the PATH.
+    - shell: bash
+      run: echo "TEST_NODE_24=$(node -p process.execPath)" >> "$GITHUB_ENV"
+    - if: inputs.node
+      uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
+      with:
+        node-version: ${{ inputs.node }}

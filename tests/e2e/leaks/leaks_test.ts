@@ -106,7 +106,8 @@ class Program {
 }
 
 for (const runtime of SQLITE_RUNTIMES) {
-  describe(`A process on ${runtime}`, () => {
+  const options = runtime === "node24" ? requires("Node 24") : {};
+  describe(`A process on ${runtime}`, options, () => {
     // The scenarios share a process, because loading costs more than they do.
     let shared: Program | undefined;
     const program = () => shared ??= new Program(runtime);

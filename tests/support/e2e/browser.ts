@@ -7,7 +7,6 @@ import {
   type Locator,
   type Page,
 } from "playwright-core";
-import { cachePath } from "../../../tools/programs.ts";
 import { present } from "../present.ts";
 import { findBrowser, requires } from "../requires.ts";
 import { sleep } from "../waiting.ts";
@@ -16,53 +15,6 @@ import { sleep } from "../waiting.ts";
 export const NEEDS_BROWSER = requires("browser");
 
 const WAIT_TIMEOUT_MS = 60_000;
-const VERSION = "153.0.0";
-/** By default, the package would reuse another user's copy in `/tmp`. */
-const FOLDER = cachePath(`chromium-${VERSION}`);
-/** Installs Chromium from the npm registry, and prints its path. */
-const INSTALL = `
-import chromium from "npm:@sparticuz/chromium@${VERSION}";
-console.log(await chromium.executablePath());`;
-
-/**
- * Starts the browser in `TEST_BROWSER`, or an installed one. If there is none,
- * installs Chromium, which works on Linux for x64.
- *
- * @throws {Error} If this is impossible, so that the tests fail.
- */
-async function startBrowser(): Promise<Browser> {
-  const found = findBrowser();
-  const args = ["--no-sandbox"];
-  if (found !== undefined) {
-    return await chromium.launch({ executablePath: found, args });
-  }
-  const executablePath = await installBrowser();
-  const env = {
-    ...Deno.env.toObject(),
-    LD_LIBRARY_PATH: `${FOLDER}/al2023/lib`,
-  };
-  return await chromium.launch({ executablePath, args, env });
-}
-
-/** Returns the path of the executable. */
-async function installBrowser(): Promise<string> {
-  // Test files run in parallel, and the package mistakes a half-written
-  // executable for a finished one. This source file serves as the lock.
-  using lock = await Deno.open(new URL(import.meta.url));
-  await lock.lock(true);
-  await Deno.mkdir(FOLDER, { recursive: true });
-  const { stdout, stderr, success } = await new Deno.Command(Deno.execPath(), {
-    args: ["eval", "--no-lock", INSTALL],
-    // On Lambda, the package also installs the libraries.
-    env: { AWS_EXECUTION_ENV: "AWS_Lambda_nodejs22.x", TMPDIR: FOLDER },
-  }).output();
-  if (success) return new TextDecoder().decode(stdout).trim();
-  throw new Error(
-    `Cannot find a browser: install Chromium, or set TEST_BROWSER to its path. ${
-      new TextDecoder().decode(stderr)
-    }`,
-  );
-}
 
 /** A browser that runs during the tests of one file. */
 export interface TestBrowser {
@@ -76,7 +28,8 @@ export function useBrowser(): TestBrowser {
   let browser: Browser | undefined;
   const errors: string[] = [];
   before(async () => {
-    if (!NEEDS_BROWSER.skip) browser = await startBrowser();
+    const executablePath = findBrowser();
+    if (executablePath) browser = await chromium.launch({ executablePath });
   });
   after(async () => {
     await browser?.close();

@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import process from "node:process";
-import { findBun, findNode24 } from "../../../tools/programs.ts";
+import { findBun, searchNode24 } from "../../../tools/programs.ts";
 import { finish, refuse } from "./jobs.ts";
 import { runTests } from "./runtimes.ts";
 import { dependsOnRuntime, findTests, findTier } from "./tiers.ts";
@@ -33,6 +33,6 @@ const files = paths.length > 0
 if (suite === "e2e" && paths.length === 0) {
   // The tests inherit the paths, instead of each searching for them.
   findBun();
-  findNode24();
+  searchNode24();
 }
 finish(await runTests(runtime, files, { flags }));

@@ -13,9 +13,10 @@ import { pathToFileURL } from "node:url";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { bundle, findBun, findNode24, run } from "../../../tools/programs.ts";
 import { setUpBun } from "../../../tools/set_up_bun.ts";
+import { requires } from "../requires.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
-import type { Counts } from "./report.ts";
+import { addCounts, type Counts, NO_COUNTS } from "./report.ts";
 import { findBatch, needsNode24, type Runtime } from "./tiers.ts";
 
 /** Options of {@linkcode runTests}. */
@@ -101,13 +102,18 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
 };
 
 /** Runs the files, prints a line per batch, and returns the totals. */
-export function runTests(
+export async function runTests(
   runtime: Runtime,
   files: readonly string[],
   { flags = [], env = {} }: TestOptions = {},
 ): Promise<Counts> {
+  const lacksNode24 = runtime === "node" && files.some(needsNode24) &&
+    requires("Node 24").skip;
+  const runnable = files.filter((file) => !(lacksNode24 && needsNode24(file)));
+  const skipped = { ...NO_COUNTS, skipped: files.length - runnable.length };
+  if (runnable.length === 0) return skipped;
   const scratch = temporaryDirectory();
-  const batches = writeBatches(runtime, files, scratch);
+  const batches = writeBatches(runtime, runnable, scratch);
   const buildCommand = RUNNERS[runtime](batches, scratch, flags);
   const jobs = batches.map((batch): Job => {
     const runner = buildCommand(batch);
@@ -119,7 +125,7 @@ export function runTests(
       isFiltered: flags.some((flag) => FILTER_FLAG.test(flag)),
     };
   });
-  return runJobs(jobs, CONCURRENCY);
+  return addCounts(await runJobs(jobs, CONCURRENCY), skipped);
 }
 
 /**

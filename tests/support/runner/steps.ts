@@ -33,6 +33,7 @@ const MUTANT_SHARDS = 4;
 const SIMULATOR = "tests/verify/simulator/main.ts";
 const CHAOS = "tests/verify/chaos/main.ts";
 const SOAK = "tests/verify/soak/main.ts";
+const WINDOWS = "tests/verify/windows/main.ts";
 
 const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
 
@@ -223,11 +224,18 @@ export const STEPS: readonly Step[] = [
     runs: () => ["--kills 20"],
   }),
   campaign({
-    name: "windows",
+    name: "windows:main",
     description: "Run the README's commands and the log under Wine",
     requires: ["linux", "wine"],
-    program: "tests/verify/windows/main.ts",
-    runs: () => ["kv deno bun node", "test"],
+    program: WINDOWS,
+    runs: () => ["kv deno bun", "test"],
+  }),
+  campaign({
+    name: "windows:node",
+    description: "Run the log on Node, and stop npx's children, under Wine",
+    requires: ["linux", "wine", "Node for Windows"],
+    program: WINDOWS,
+    runs: () => ["npx node"],
   }),
   campaign({
     name: "bench",

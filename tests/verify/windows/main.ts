@@ -16,6 +16,7 @@ import { freeRange } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import {
+  findNode,
   installRuntime,
   startWine,
   toWindowsPath,
@@ -26,12 +27,19 @@ import {
 const GENERATED = /^(?:\.git|coverage|data|dist|node_modules|deno\.\w+\.\w+)$/;
 const TESTS_LIMIT_MS = 15 * 60_000;
 const IDS = [1, 2, 3];
+/**
+ * Ctrl-C ends the Node process through which npx starts Deno, and Windows then
+ * kills its children, including the launcher.
+ */
+const LIKE_NPX = `const [deno, ...args] = process.argv.slice(1);
+  child_process.spawnSync(deno, args, { stdio: "inherit" })`;
 
 const CHECKS: Readonly<Record<string, () => Promise<void>>> = {
-  kv: checkKv,
+  kv: () => checkKv(),
+  npx: () => checkKv(findNode(), "-e", LIKE_NPX),
   deno: () => checkStorage(installRuntime("deno"), "run", "-A"),
   bun: () => checkStorage(installRuntime("bun")),
-  node: () => checkStorage(installRuntime("node")),
+  node: () => checkStorage(findNode()),
   test: checkTests,
 };
 
@@ -52,7 +60,8 @@ async function checkTests(): Promise<void> {
   assertEquals([failed, skipped, await tests.end()], ["0", "0", 0]);
 }
 
-async function checkKv(): Promise<void> {
+/** @param parent The program that restarts the cluster, if any. */
+async function checkKv(...parent: string[]): Promise<void> {
   const root = copyRepository();
   const port = await freeRange(6);
   const command = [
@@ -87,12 +96,7 @@ async function checkKv(): Promise<void> {
   assertEquals(IDS.filter(hasClosed), survivors);
   await first.line(/is stopping/);
 
-  // Ctrl-C ends the Node process through which npx starts Deno, and Windows then
-  // kills its children, including the launcher.
-  const script = `const [deno, ...args] = process.argv.slice(1);
-    child_process.spawnSync(deno, args, { stdio: "inherit" })`;
-  const npx = [installRuntime("node"), "-e", script];
-  using second = new WineProcess([...npx, ...command], root);
+  using second = new WineProcess([...parent, ...command], root);
   await second.line(/Ctrl-C/);
   assertEquals(await request(leader, "/kv/late"), "yes");
   assert(!IDS.some(hasClosed));
