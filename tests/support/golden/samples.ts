@@ -5,9 +5,18 @@
  */
 import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
-import { defineMachine, Table } from "@balsa/raft";
+import { defineMachine, HandlerError, Table } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
+import { rpcApp } from "@balsa/raft/rpc";
+import { unwrapReply } from "../../../src/contracts/named_calls.ts";
+import {
+  SCAN_TABLE,
+  type StoredPage,
+} from "../../../src/machines/define/browse.ts";
+import { toBounds } from "../../../src/machines/define/store/keys.ts";
+import { TIMERS } from "../../../src/machines/define/timers/timer_table.ts";
+import type { ResponseBody } from "../../../src/rpc/protocol.ts";
 import { present } from "../present.ts";
 import { until } from "../waiting.ts";
 import { MEMBER, type Sample } from "./sample.ts";
@@ -138,6 +147,84 @@ const ACCOUNTS: Sample = {
         await working;
       },
       read: () => group.queries.all(),
+      checksum: () => machine.checksum?.(),
+    };
+  },
+};
+
+const newFailures = defineMachine({
+  state: { runs: 0, list: [] as number[] },
+  commands: {
+    start: {
+      input: z.null(),
+      run(state, _, ctx) {
+        ctx.after(0, "overflow", null);
+        return ++state.runs;
+      },
+    },
+    overflow: {
+      input: z.null(),
+      run(state) {
+        state.list = Array(1_000_000).fill(0);
+      },
+    },
+    fail: {
+      input: z.null(),
+      run() {
+        throw new HandlerError("taken", "No", 7n);
+      },
+    },
+  },
+  queries: {},
+});
+
+/** Quarantined timers, and the stored outcomes of failed and refused calls. */
+const FAILURES: Sample = {
+  name: "failures",
+  async start(host) {
+    const machine = newFailures();
+    // The quarantine has ended by the time that a later release reads the sample.
+    let firesTimers = false;
+    const dueCommands = present(machine.dueCommands).bind(machine);
+    machine.dueCommands = (...args) =>
+      firesTimers ? dueCommands(...args) : undefined;
+    const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    const expose = ["start", "fail", "overflow"] as const;
+    const app = rpcApp(group, { expose, authorize: () => "ada" });
+    const sendOnce = async (round: number) => {
+      const response = await app.request("/v1", {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({
+          type: "command",
+          calls: expose.map((name) => ({ name, input: null })),
+          once: { nonce: `${round}`.repeat(32), afterIndex: 0 },
+        }),
+      });
+      const body: ResponseBody = await response.json();
+      assert(body.results, body.error?.message);
+      return body.results.map((result) => result?.error?.code ?? result?.value);
+    };
+    await group.ready;
+    const listStates = async () => {
+      const input = { ...toBounds({}), table: TIMERS, limit: 9 };
+      const query = { name: SCAN_TABLE, input } as never;
+      const page = unwrapReply(await group.read(query));
+      return (page as StoredPage).rows.map(({ status }) => status?.state);
+    };
+    return {
+      async write(round) {
+        firesTimers = true;
+        await sendOnce(round);
+        await until(async () =>
+          (await listStates()).every((state) => state === "quarantined")
+        );
+        firesTimers = false;
+      },
+      read: async () => ({
+        retries: [await sendOnce(1), await sendOnce(2)],
+        timers: await listStates(),
+      }),
       checksum: () => machine.checksum?.(),
     };
   },
@@ -293,6 +380,7 @@ const CATALOG: Sample = {
 export const SAMPLES: readonly Sample[] = [
   TABLES,
   ACCOUNTS,
+  FAILURES,
   MIGRATION,
   KV,
   CATALOG,
