@@ -321,7 +321,7 @@ function findRefusal(
   if (hello.address === identity.address) {
     return {
       code: "wrongTarget",
-      message: `Another host uses the address ${identity.address}`,
+      message: `Both ends have the address ${identity.address}`,
     };
   }
   return null;

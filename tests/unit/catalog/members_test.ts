@@ -48,6 +48,42 @@ describe("the groups of a catalog", () => {
       assertEquals(await has(await returned.catalog.open("a"), "kept"), true);
     }));
 
+  it("do not dial the former member of a host with a new disk", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, , third] = await hosts.startAll();
+      const group = await catalog.create("a");
+      for (const key of "abcdefgh") {
+        await group.propose({
+          type: "put",
+          key,
+          value: new Uint8Array(500_000),
+        });
+      }
+      await third?.host.stop();
+      hosts.disks.delete(3);
+      const transport = Object.assign(hosts.network.transport(), {
+        idleMs: 5_000,
+      });
+      const { host } = await hosts.start(3, {
+        id: undefined,
+        host: { transport },
+      });
+      // Stall the catch-up while member 3 is still a voter at this address.
+      const isStalled = () =>
+        host.member(group.group)?.status().conf.voters.includes(3) === true;
+      const send = transport.send.bind(transport);
+      const targets = new Set<string>();
+      transport.send = (address, envelopes) => {
+        targets.add(address);
+        return isStalled() || send(address, envelopes);
+      };
+      await until(isStalled);
+      // A leader job keeps connections to all voters open.
+      host.member(group.group)?.whileLeading(() => sleep(1)).catch(() => {});
+      await sleep(100);
+      assertEquals([...targets].sort(), [1, 2].map(addressOf));
+    }));
+
   it("add witnesses that join later", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
