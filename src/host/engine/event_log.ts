@@ -69,10 +69,11 @@ export class HostEventLog {
         // The other members need a moment to notice that a member has stopped,
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
-        return this.#warn(
-          event.type,
-          `ignored a message of member ${from} of group ${group} at ${address}: ${reason}`,
-        );
+        const text =
+          `ignored a message of member ${from} of group ${group} at ${address}: ${reason}`;
+        // A host with a new disk still gets the messages for its former members.
+        if (reason === "wrongReceiver") return this.#info(event.type, text);
+        return this.#warn(event.type, text);
       }
       case "repaired":
         return this.#warn(event.type, describeRepair(event.repair));
@@ -117,8 +118,9 @@ export class HostEventLog {
       if (known !== undefined) this.#clock.clearTimer(known.timer);
       return this.#info("peer", `${address} is connected`);
     }
-    const status = state.type === "unreachable" ? state.type : "refused";
-    const reason = `${address} is ${status}: ${state.reason}`;
+    const reason = state.type === "unreachable"
+      ? `${address} is unreachable: ${state.reason}`
+      : `the handshake with ${address} failed: ${state.reason}`;
     const outage: Outage = known ?? {
       reason,
       timer: this.#clock.setTimer(() => {

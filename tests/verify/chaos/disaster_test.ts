@@ -105,7 +105,7 @@ describe("Disaster recovery", () => {
     site.copy("saved", "saved-2");
     const stale = site.launch({ ...old, data: "saved-2", deployment: "kv" });
     await stale.line(
-      /is refused: .*wrongDeployment: .* belongs to "kv", .* to "kv-2"/,
+      /handshake with .* failed: .*wrongDeployment: .* belongs to "kv", .* to "kv-2"/,
       "err",
     );
     await stale.signal("SIGKILL");

@@ -45,6 +45,36 @@ describe("The log of a host", () => {
       ]);
     }));
 
+  it("does not blame the other host for a failed handshake", () =>
+    withLoggedWorld(2, async (world, logger) => {
+      const [own, other] = [addressOf(1), addressOf(2)];
+      const state = {
+        type: "handshakeRefused",
+        reason: "wrongSecret",
+      } as const;
+      world.network.peerState(own, other, state);
+      await world.settle();
+      assertEquals(logger.problems, [
+        `warn host ${own}: the handshake with ${other} failed: wrongSecret`,
+      ]);
+    }));
+
+  it("does not warn about messages for the member on a host's old disk", () =>
+    withLoggedWorld(3, async (world, logger) => {
+      const { follower } = await world.ledGroup();
+      const { host } = world.place(follower.id);
+      await world.value(follower.stop());
+      await world.value(host.destroyGroup(1));
+      await world.member(follower.id, undefined, {
+        id: 4,
+        join: true,
+        members: undefined,
+      });
+      await world.advance(500);
+      assert(logger.lines.some((line) => line.endsWith("wrongReceiver")));
+      assertEquals(logger.problems, []);
+    }));
+
   it("says why a member failed, with the stack of the machine's error", () =>
     withLoggedWorld(3, async (world, logger) => {
       const members = [{ id: 1, address: addressOf(1) }];
