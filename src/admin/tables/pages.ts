@@ -81,7 +81,11 @@ export async function readPage(
   admit: Admit = (work) => Promise.resolve(work()),
 ): Promise<PageBody> {
   const { after = "", index, limit = MAX_PAGE_ROWS, table } = query;
-  // Idempotency keys are listed only for their size. They are stored as digests.
+  if (table === KEYS) {
+    const message =
+      `Cannot browse ${KEYS}: the keys are stored only as digests`;
+    throw new HttpError(400, "badRequest", message);
+  }
   const tables = (await source.list()).filter(({ name }) => name !== KEYS);
   requireTable(tables.map(({ name }) => name), table);
   const { from, to } = index === undefined

@@ -54,9 +54,9 @@ export interface PageRange extends Bounds {
 /** What an operator sees of a timer besides its row. */
 export interface TimerStatus {
   /** Absent in a backup, and if the release lacks the name. */
-  readonly kind: "command" | "task" | undefined;
+  readonly kind: "timer" | "task" | undefined;
   readonly state: "waiting" | "running" | "quarantined";
-  /** For a task, this includes the attempts that a leader did not finish. */
+  /** Includes the attempts that a leader did not finish. */
   readonly failures: number;
 }
 
@@ -144,16 +144,16 @@ function inspectTimer(
   const state = isQuarantined(store, [name, dueAt, id])
     ? "quarantined"
     : "waiting";
-  if (!release?.tasks.has(name)) {
-    const kind = release?.commands.has(name) ? "command" : undefined;
-    return { kind, state, failures };
+  const isTask = release?.tasks.has(name);
+  if (!isTask && !release?.commands.has(name)) {
+    return { kind: undefined, state, failures };
   }
   const attempts = readAttempts(store, id);
   const { count, term: lastTerm, suspension } = attempts;
   const isRunning = count > 0 && lastTerm >= term && suspension !== "storeFull";
   return {
-    kind: "task",
-    state: isRunning ? "running" : state,
+    kind: isTask ? "task" : "timer",
+    state: isTask && isRunning ? "running" : state,
     failures: failures + countCrashes(attempts, term),
   };
 }

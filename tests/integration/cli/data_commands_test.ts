@@ -122,7 +122,7 @@ describe("balsa data", () => {
         call(app, `GET /groups/shop/data/rows?table=${query}`);
       assertEquals((await get("misc&limit=9999")).json.rows.length, 500);
       assertEquals((await get("links")).json.rows.length, 1);
-      assertRefused(await get("$keys"), 404, "noSuchTable");
+      assertRefused(await get("$keys"), 400, "badRequest");
       assertRefused(await get("$meta"), 404, "noSuchTable");
       assertRefused(await get("misc&key={}"), 400, "badRequest");
       assertRefused(await call(app, "GET /data"), 404, "noTables");
@@ -170,7 +170,7 @@ describe("balsa data", () => {
       await until(() => member.problems().length > 0);
       assertMatch(
         await run("timers"),
-        /command +notify +waiting +\d+ +The mail server is offline/,
+        /timer +notify +waiting +\d+ +The mail server is offline/,
       );
       assertMatch(await run("timers", "retry", id), /^committed/);
       assertMatch(await run("timers", "cancel", id), /^committed/);

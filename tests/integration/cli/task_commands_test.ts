@@ -79,11 +79,11 @@ async function quarantine(
 }
 
 describe("balsa timers with a task", () => {
-  it("tells it from a command, and retries it after a failure", () =>
+  it("tells it from a timer, and retries it after a failure", () =>
     withService(async ({ attempt, cluster, id, list, run, untilListed }) => {
       const { commands, queries } = cluster.member(1);
       await commands.remind();
-      const reminder = "command mailed, waiting, 0";
+      const reminder = "timer mailed, waiting, 0";
       const first = await attempt(1);
       assertEquals(await list(), `task sendMail, running, 0; ${reminder}`);
       first.reject(new Error("Mailbox full"));

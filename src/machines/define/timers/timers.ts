@@ -158,10 +158,9 @@ export class Timers {
       return this.#table.setAttempts(id, { count: crashes + 1, term });
     }
     const reason = "it has blocked or crashed several leaders in a row";
-    // A task's attempt number is its failures plus its attempts, and must not repeat.
-    const failed = fail(timer, isTask ? 1 : 0, reason);
     const backoff = isTask ? afterTaskCrash : afterCrash;
-    this.#recordCrash(failed, backoff, attempts.term);
+    // Failures plus attempts number the runs, so count the attempt dropped below.
+    this.#recordCrash(fail(timer, 1, reason), backoff, attempts.term);
     // The retry gets a single attempt.
     this.#table.setAttempts(id, { count: MAX_ATTEMPTS - 1, term: 0 });
   }

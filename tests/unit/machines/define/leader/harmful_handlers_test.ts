@@ -8,6 +8,11 @@ import {
   type ReadonlyState,
   Table,
 } from "../../../../../mod.ts";
+import {
+  SCAN_TABLE,
+  type StoredPage,
+} from "../../../../../src/machines/define/browse.ts";
+import { ALL } from "../../../../../src/machines/define/store/keys.ts";
 import { addressOf } from "../../../../support/host/world.ts";
 import {
   assertCode,
@@ -110,6 +115,23 @@ describe("a timer that takes its leader down", () => {
         ["a", "b", "bad"],
         [],
       ]);
+    }));
+
+  it("is listed with its crashes as failures", () =>
+    withWallClock((clock) => {
+      const group = new Group();
+      group.leader.call("start", ["bad"]);
+      for (const failures of [3, 4]) {
+        group.drain();
+        const range = { table: "$timers", ...ALL, limit: 1 };
+        const { rows } = group.leader.ask(SCAN_TABLE, range) as StoredPage;
+        assertEquals(rows[0]?.status, {
+          kind: "timer",
+          state: "quarantined",
+          failures,
+        });
+        clock.now += HOUR_MS;
+      }
     }));
 
   it("gets one attempt when an operator retries it, even if its command is paused", () =>
