@@ -143,7 +143,7 @@ function* describeForce(plan: ForcePlan, { program }: Call): Generator<string> {
   }
   for (const group of plan.leftOut) {
     yield plan.asGroup === null
-      ? `group ${group} is dropped: it has no data yet. If the cluster lists it without a leader, delete it with: ${program.name} groups delete N --force`
+      ? `group ${group} is dropped: it has no data yet. If the cluster lists it without a leader, delete it with: ${program.name} groups delete NAME --force`
       : `group ${group} is not in the new cluster; the old directory keeps it`;
   }
 }

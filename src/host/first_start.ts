@@ -192,7 +192,9 @@ export function checkOwner(
   if (own === undefined || own === host.address || host.moved) return;
   throw new RaftError(
     "identityMismatch",
-    `${what}: the configuration has the address "${own}" for this member, but this host is at "${host.address}". If the member moved, start the host with the option \`recovery.moved\``,
+    isBlank(stored)
+      ? `${what}: \`members\` lists it at "${own}", but \`address\` is "${host.address}". Correct one of them`
+      : `${what}: the configuration has the address "${own}" for this member, but this host is at "${host.address}". If the member moved, start the host with the option \`recovery.moved\``,
   );
 }
 
@@ -356,7 +358,7 @@ function firstConf(
   if (join) {
     if (members.length === 0) return EMPTY_CONF;
     throw new RangeError(
-      "Cannot start a group: `members` cannot be combined with `join`. A member that joins needs only its own address",
+      "Cannot start a group: `members` cannot be combined with `join` and `id`. Leave out `members`, and set `address`",
     );
   }
   if (!members.some(({ id }) => id === member)) {

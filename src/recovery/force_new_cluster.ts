@@ -305,7 +305,7 @@ async function planFor(
       continue;
     }
     throw new ToolError(
-      `Cannot force a new cluster: "${directory}" also contains group ${group}, expected --group for each group in the directory`,
+      `Cannot force a new cluster: "${directory}" also contains group ${group}. Run balsa force-new-cluster with --group for each group in the directory`,
     );
   }
   const others = (options.others ?? []).map((other) => resolve(other));

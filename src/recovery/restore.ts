@@ -226,7 +226,7 @@ function confFor(
   const isSame = deployment === manifest.deployment;
   if (isSame && options.sameDeployment !== true) {
     throw new ToolError(
-      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment`,
+      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment or the option \`sameDeployment\``,
     );
   }
   const removed = isSame ? usedMemberIds(manifest.conf) : [];

@@ -21,10 +21,6 @@ export interface ExposureOptions {
   readonly insecure?: boolean | undefined;
 }
 
-/** Says how to protect a transport, at the end of an error message. */
-const PROTECTION_ADVICE =
-  "Protect it with the option `secret` or `tls` of the transport (for startMember, `secret` or `tcp.tls`). In a network that you trust, use `insecure: true`";
-
 /** Returns true if a transport must be restricted to loopback connections. */
 export function isLocalOnly(
   { insecure, secret, tls }:
@@ -45,6 +41,6 @@ export function isLocalOnly(
 export async function refuseExposed(address: string): Promise<void> {
   if (!await isExposed(address, lookup)) return;
   throw new RangeError(
-    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${PROTECTION_ADVICE}`,
+    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. Protect it with \`secret\` or \`tls\`, or set \`insecure\` in a network that you trust (startMember takes the last two in \`tcp\`)`,
   );
 }

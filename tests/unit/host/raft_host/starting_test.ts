@@ -26,6 +26,7 @@ import {
   withWorld,
   type World,
 } from "../../../support/host/world.ts";
+import { assertMentions } from "../../../support/messages.ts";
 import { freePorts } from "../../../support/ports.ts";
 
 const PLACES = [1, 2].map(memberAt);
@@ -137,13 +138,22 @@ describe("RaftHost.startGroup() refuses", () => {
       assertEquals(error.code, "identityMismatch");
     }));
 
-  it("a host whose address differs from the configuration, with the error code identityMismatch", () =>
+  it("a new member that `members` lists elsewhere, until the list is corrected", () =>
     withWorld(1, async (world) => {
       const error = await refusal(world, {
         members: [{ id: 1, address: "elsewhere:1" }],
       });
       assertInstanceOf(error, RaftError);
       assertEquals(error.code, "identityMismatch");
+      assertMentions(
+        error.message,
+        "`members`",
+        "elsewhere:1",
+        "`address`",
+        addressOf(1),
+      );
+      await world.restartHost(1);
+      await world.leader([await world.member(1)]);
     }));
 
   it("a host that is stopping, with the error code stopped", () =>

@@ -112,7 +112,7 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
     );
     assertMatch(
       out,
-      /^group \d+ is dropped: .*balsa groups delete N --force/m,
+      /^group \d+ is dropped: .*balsa groups delete NAME --force/m,
       err,
     );
     await start(4, "new").line(/^ready/);
