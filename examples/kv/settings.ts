@@ -115,6 +115,12 @@ export function parseAddress(address: string): { host: string; port: number } {
   return { host, port: Number(url.port || 80) };
 }
 
+/** Replaces the library's options in a message with the flags that set them. */
+export function withFlagNames(message: string): string {
+  return message.replace(/`(id|insecure|join|members)(: true)?`/g, "--$1")
+    .replaceAll("`address`", "--raft").replaceAll("`secret`", "--secret-file");
+}
+
 function toFlagName(setting: PropertyKey): string {
   return String(setting).replace(/[A-Z]/g, "-$&").toLowerCase();
 }

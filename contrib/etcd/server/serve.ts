@@ -8,7 +8,6 @@ import { setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   isRaftError,
-  RaftError,
   type RaftErrorCode,
   RaftHost,
   runAutopilot,
@@ -357,15 +356,8 @@ async function startMember(
       recovery: { recheck: config.recheck },
     });
   } catch (error) {
-    const isDiverged = isRaftError(error, "diverged");
-    throw startError(isDiverged ? withAdvice(error) : error, config);
+    throw startError(error, config);
   }
-}
-
-/** Tells the operator how to restart a member that has diverged. */
-function withAdvice({ code, index, message }: RaftError): RaftError {
-  const advice = `use --recheck ${index}`;
-  return new RaftError(code, `${message}: ${advice}`, { index });
 }
 
 /**

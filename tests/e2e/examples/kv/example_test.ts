@@ -99,6 +99,21 @@ describe("deno task kv", () => {
     assert(await isPortFree(port));
   });
 
+  it("names the flags that disagree, and then starts in the same directory", async () => {
+    const port = await freeRange(3);
+    const data = join(temporaryDirectory(), "my data");
+    const serve = (raft: number) =>
+      new TestProcess([
+        ...buildProgram(),
+        ...["serve", "--id=1", `--members=1=127.0.0.1:${port + 1}`],
+        ...[`--http=127.0.0.1:${port}`, `--raft=127.0.0.1:${raft}`],
+        `--data=${data}`,
+      ]);
+    assertMatch((await serve(port + 2).end()).err, /--members .* but --raft/);
+    const corrected = serve(port + 1);
+    await corrected.line(/^ready/).finally(() => corrected.signal("SIGKILL"));
+  });
+
   it("explains a wrong command line, and exits with 2", async () => {
     const empty = join(temporaryDirectory(), "empty");
     writeFileSync(empty, "\n");
