@@ -1,7 +1,7 @@
 /** One member of a shop on replicated SQLite. README.md says how to run it. */
 import process from "node:process";
 import { escapeControls, isRaftError } from "@balsa/raft";
-import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
+import { adminApp, limitBodies, refuseForeignPages } from "@balsa/raft/admin";
 import { exitWithError, shutDownOnSignal } from "@balsa/raft/member";
 import { connectDrizzle, openDatabase, SqlError } from "@balsa/raft/sqlite";
 import { serve } from "@hono/node-server";
@@ -9,7 +9,6 @@ import { DrizzleQueryError, eq, sql } from "drizzle-orm";
 import { readMigrationFiles } from "drizzle-orm/migrator";
 import { drizzle } from "drizzle-orm/sqlite-proxy";
 import { Hono } from "hono";
-import { bodyLimit } from "hono/body-limit";
 import { HTTPException } from "hono/http-exception";
 import * as z from "zod";
 import { items, orders, products } from "./schema.ts";
@@ -49,13 +48,13 @@ const newOrder = z.object({ product: z.int(), quantity: z.int().min(1) })
   .array().max(100);
 
 const { hostname, port } = new URL(env.HTTP_URL);
+const bodies = limitBodies(db.group, 16_384);
 const app = new Hono();
 app.route(
   "/admin",
   adminApp(db.group, { token: env.ADMIN_TOKEN, title: "Shop" }),
 );
 app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
-app.use(bodyLimit({ maxSize: 16_384 }));
 app.use((c, next) => {
   c.header("cache-control", "no-store"); // A cache would serve old stock levels.
   return next();
@@ -63,7 +62,7 @@ app.use((c, next) => {
 
 app.get("/products", async (c) => c.json(await orm.select().from(products)));
 app.post("/products", async (c) => {
-  const product = newProduct.parse(await c.req.json());
+  const product = await bodies.json(c.req.raw, newProduct.parse);
   return c.json(
     await orm.insert(products).values(product).returning().get(),
     201,
@@ -72,7 +71,7 @@ app.post("/products", async (c) => {
 
 // Orders those of the items that are in stock.
 app.post("/orders", async (c) => {
-  const wanted = newOrder.parse(await c.req.json());
+  const wanted = await bodies.json(c.req.raw, newOrder.parse);
   // The callback may run more than once, so it changes nothing but the database.
   const placed = await orm.transaction(async (tx) => {
     const order = await tx.insert(orders).values({}).returning().get();
@@ -99,9 +98,7 @@ app.onError((thrown, c) => {
   const { message } = error;
   if (isViolation(error)) return c.json({ message }, 409);
   if (error instanceof HTTPException) return c.json({ message }, error.status);
-  if (error instanceof SyntaxError || error instanceof z.ZodError) {
-    return c.json({ message }, 400);
-  }
+  if (error instanceof z.ZodError) return c.json({ message }, 400);
   if (isRaftError(error)) {
     // If the outcome is "unknown", the write may still take effect.
     return c.json({ message, outcome: error.outcome }, error.httpStatus);

@@ -6,6 +6,7 @@
  * @module
  */
 import * as z from "zod";
+import { IF_VALID } from "../codec/options.ts";
 import { isWebSocketUrl } from "../util/websocket_url.ts";
 
 /** A group cannot have more members than this. */
@@ -13,7 +14,7 @@ const MAX_MEMBERS = 100;
 const HOST_PORT = /^(?:\[[\da-f:.]+\]|[\w.-]+):[1-9]\d{0,4}$/i;
 
 const id = z.int().min(1);
-const ids = z.array(id).max(MAX_MEMBERS);
+const ids = z.array(id).max(MAX_MEMBERS, IF_VALID);
 const role = z.enum(["voter", "learner", "staging", "witness"]);
 const location = z.object({ id, address: z.string() });
 /** What the responses say about each member of a group. */
@@ -25,7 +26,7 @@ const member = location.extend({
 });
 export type MemberBody = z.infer<typeof member>;
 
-const reachable = z.string().max(255).refine(
+const reachable = z.string().max(255, IF_VALID).refine(
   (text) => isWebSocketUrl(HOST_PORT.test(text) ? `ws://${text}` : text),
   "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]; with WebSockets, a ws:// or wss:// URL",
 );
@@ -74,11 +75,14 @@ export const changeSchema = z.strictObject({
   add: z.array(
     z.strictObject({ id, address: reachable, role: role.optional() }),
   )
-    .max(MAX_MEMBERS).optional(),
+    .max(MAX_MEMBERS, IF_VALID).optional(),
   remove: ids.optional(),
   promote: ids.optional(),
   demote: ids.optional(),
-  update: z.array(z.strictObject({ id, address: reachable })).max(MAX_MEMBERS)
+  update: z.array(z.strictObject({ id, address: reachable })).max(
+    MAX_MEMBERS,
+    IF_VALID,
+  )
     .optional(),
   /** The change fails unless the configuration has this version. */
   expect: z.int().min(0).optional(),

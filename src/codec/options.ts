@@ -50,6 +50,14 @@ interface AcceptsOmission {
   readonly _zod: { readonly optin: string };
 }
 
+/**
+ * Parameters for a length check on untrusted data. By default, zod also compares the
+ * `length` of a value of the wrong type, which throws for `{ length: { toString: 1 } }`.
+ */
+export const IF_VALID: object = {
+  when: ({ issues }: z.core.ParsePayload) => issues.length === 0,
+};
+
 /** A safe integer from `least` to `most`. */
 export function wholeNumber(
   least = 1,
@@ -78,8 +86,8 @@ export function numberWhere(
 export function text(most: number = Infinity): z.ZodMiniString<string> {
   const error = most === Infinity ? "at least 1" : `1 to ${most}`;
   return z.string().check(
-    z.minLength(1, { error }),
-    z.maxLength(most, { error }),
+    z.minLength(1, { ...IF_VALID, error }),
+    z.maxLength(most, { ...IF_VALID, error }),
   );
 }
 

@@ -374,10 +374,17 @@ function refusePromise<T>(result: T | Promise<T>): T {
   throw new TypeError("Cannot check a value: its schema returned a promise");
 }
 
-/** A Standard Schema refuses with issues. Other errors come from its callbacks. */
+/** What V8 and JavaScriptCore throw when they convert `{ toString: 1 }`. */
+const UNCONVERTIBLE = /^(?:Cannot convert object to prim|No default value$)/;
+
+/**
+ * A Standard Schema refuses with issues. Other errors come from its callbacks,
+ * except that zod converts the `length` of any input to a number.
+ */
 export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
   const hasIssues = isObject(thrown) && "issues" in thrown;
-  return isObject(schema) && "~standard" in schema && !hasIssues;
+  return isObject(schema) && "~standard" in schema && !hasIssues &&
+    !UNCONVERTIBLE.test(messageOf(thrown));
 }
 
 /**

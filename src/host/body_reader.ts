@@ -12,6 +12,7 @@ import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { TimerClock } from "../util/clock.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { isInstance } from "../util/realm.ts";
 import { sleep, within } from "../util/timers.ts";
 
 const ACTION = "Cannot read the request";
@@ -209,11 +210,17 @@ export function limitChunks(request: NodeRequest): void {
  *
  * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed.
  */
-export function parseJson(text: string): unknown {
+export function parseJson<T>(
+  text: string,
+  parse = (json: unknown) => json as T,
+): T {
   checkValueCount(text);
   try {
-    return JSON.parse(text || "{}");
+    return parse(JSON.parse(text || "{}"));
   } catch (error) {
+    // A hostile value can make a schema throw these instead of its own error.
+    const types = [SyntaxError, TypeError, RangeError];
+    if (!types.some((type) => isInstance(error, type))) throw error;
     throw refusal("invalidCommand", messageOf(error));
   }
 }

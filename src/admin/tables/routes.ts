@@ -8,6 +8,7 @@ import type { OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import * as z from "zod";
 import { fromJson, toExactJson } from "../../codec/json.ts";
+import { IF_VALID } from "../../codec/options.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import {
   HandlerBugError,
@@ -71,7 +72,8 @@ const callSchema = z.strictObject({
   name: z.string(),
   kind: z.enum(["command", "query"]).optional(),
   input: z.unknown().optional(),
-  caller: z.string().min(1).max(MAX_CALLER_LENGTH).optional(),
+  caller: z.string().min(1, IF_VALID).max(MAX_CALLER_LENGTH, IF_VALID)
+    .optional(),
 });
 
 export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {

@@ -5,8 +5,13 @@
  * @module
  */
 import process from "node:process";
-import { startTargets, type Target } from "./growth_targets.ts";
-import { placesIn, type Shape, SHAPES, SIZES } from "./growth_values.ts";
+import { startTargets, type Target } from "../../support/hostile/targets.ts";
+import {
+  placesIn,
+  type Shape,
+  SHAPES,
+  SIZES,
+} from "../../support/hostile/values.ts";
 
 /** From one size to the next, linear work grows by 4 and quadratic work by 16. */
 const MAX_RATIO = 9;

@@ -1,5 +1,5 @@
 /**
- * A valid call of everything that takes a caller's values, for `growth.ts`. The
+ * A valid call of everything that takes a caller's values, for tests to vary. The
  * members run in this process, with a log and an open dashboard, so that the
  * measured time includes both.
  *
@@ -20,7 +20,7 @@ import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { redactUrls } from "../../../src/util/redact.ts";
 import { noop } from "../../../src/util/tasks.ts";
-import { type Shape, TEXTS, times } from "./growth_values.ts";
+import { type Shape, TEXTS, times } from "./values.ts";
 
 export interface Target {
   readonly name: string;
@@ -51,6 +51,10 @@ const hostOptions = () => ({
 });
 
 const scores = z.record(z.string(), z.record(z.string(), z.int()));
+const sized = z.object({
+  text: z.string().max(9),
+  list: z.array(z.int()).min(1),
+});
 
 const newMachine = defineMachine({
   state: {
@@ -77,6 +81,7 @@ const newMachine = defineMachine({
     },
     store: { input: z.unknown(), run: (state, it) => state.field = it },
     zod: { input: scores, run: noop },
+    sized: { input: sized, run: noop },
     standard: { input: { "~standard": scores["~standard"] }, run: noop },
     fail: {
       input: z.any(),
@@ -133,6 +138,7 @@ const BROWSER = {
 };
 const CALL = { name: "store", input: 1 };
 const ECHO = { name: "echo", input: 1 };
+const SIZED = { name: "sized", input: { text: "a", list: [1] } };
 const PEER = { id: 1, address: ADDRESS };
 const ROW = { table: "rows", key: ["z"], etag: "a", value: { name: "a" } };
 
@@ -140,6 +146,7 @@ const rpcRoutes = (cursor: string): Route[] => [
   ["POST /v1", { headers: BROWSER, body: { ...CALL, timeoutMs: 9_000 } }],
   ["POST /v1", { headers: { "idempotency-key": "b" }, body: CALL }],
   ["POST /v1", { body: { ...ECHO, consistency: "stale", hints: {} } }],
+  ["POST /v1", { body: SIZED }],
   ["POST /v1", { body: { type: "query", calls: [ECHO] } }],
   ["POST /v1", { body: { type: "live", calls: [{ ...ECHO, seen: "a" }] } }],
   ["POST /v1", {
@@ -160,6 +167,7 @@ const ADMIN_ROUTES: Route[] = [
   ["GET /backup", { query: { consistency: "stale" } }],
   ["POST /snapshot", { query: { member: "1" } }],
   ["POST /leader", { body: { to: 1 } }],
+  ["POST /members", { body: { admit: "no address" } }, 400],
   ["POST /members", {
     body: { add: [{ ...PEER, id: 2 }], update: [PEER], remove: [3], expect: 9 },
   }, 409],
@@ -172,6 +180,7 @@ const ADMIN_ROUTES: Route[] = [
   ["POST /data/repair", { body: { action: "set", ...ROW } }, 409],
   ["POST /data/repair", { body: { action: "cancel", id: "a" } }, 404],
   ["POST /data/call", { body: { ...CALL, kind: "command", caller: "a" } }],
+  ["POST /data/call", { body: SIZED }],
 ];
 
 const KV_ROUTES: Route[] = [
@@ -193,6 +202,13 @@ const KV_ROUTES: Route[] = [
   ["DELETE /groups/*", { param: "a" }],
 ];
 
+/** Bytes are sent as they are. */
+function encode(body: unknown): BodyInit {
+  return body instanceof Uint8Array
+    ? body.slice()
+    : JSON.stringify(toJson(body));
+}
+
 function routeTargets(name: string, app: Hono, routes: Route[]): Target[] {
   return routes.flatMap(([line, parts = {}, status = 200]) => {
     const [method = "", path = ""] = line.split(" ");
@@ -204,7 +220,7 @@ function routeTargets(name: string, app: Hono, routes: Route[]): Target[] {
         {
           method,
           headers: { ...HEADERS, ...headers },
-          body: body === undefined ? null : JSON.stringify(toJson(body)),
+          body: body === undefined ? null : encode(body),
         },
       );
       const isStream = response.headers.get("content-type")?.includes("event");
@@ -234,7 +250,7 @@ async function machineTargets(stack: AsyncDisposableStack): Promise<Target[]> {
   const { commands, queries } = member;
   const admin = adminApp(member, { token: TOKEN });
   const rpc = rpcApp(member, {
-    expose: ["store", "echo", "$watch"],
+    expose: ["store", "sized", "echo", "$watch"],
     authorize: ({ request }) => request.headers.get("authorization"),
   });
   const { body } = await admin.request("/dashboard/stream", {

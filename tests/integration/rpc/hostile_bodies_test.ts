@@ -1,0 +1,55 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { withVirtualTime } from "../../support/host/virtual_time.ts";
+import { startTargets } from "../../support/hostile/targets.ts";
+import { placesIn } from "../../support/hostile/values.ts";
+
+/** Converting one of these to a string or a number throws. */
+const UNCONVERTIBLE = [
+  '{"toString":1,"valueOf":1}',
+  '[{"toString":null}]',
+  "[".repeat(9_000) + "]".repeat(9_000),
+];
+const VALUES = [
+  ...["null", "true", "-1", "1e999", '""', '"\\ud800"', "[]", "[null]", "{}"],
+  ...['"__proto__"', '{"__proto__":null}', '{"constructor":1}', '{"length":1}'],
+  ...UNCONVERTIBLE,
+  ...["length", "$date", "$bigint", "$bytes", "$map"].flatMap((key) =>
+    UNCONVERTIBLE.map((value) => `{"${key}":${value}}`)
+  ),
+];
+
+function* varyBody(sample: unknown): Generator<[string, Uint8Array]> {
+  yield ["CBOR", encodeCbor(sample)];
+  for (const [path, fill] of placesIn(sample)) {
+    const json = JSON.stringify((fill("HOLE") as { body: unknown }).body);
+    for (const value of VALUES) {
+      const body = new TextEncoder().encode(json.replace('"HOLE"', value));
+      yield [`${value.slice(0, 24)} at ${path}`, body];
+    }
+  }
+}
+
+describe("The routes of rpcApp, adminApp and the KV example", () => {
+  it("answer no body with status 500", () =>
+    withVirtualTime(async () => {
+      await using stack = new AsyncDisposableStack();
+      const failures: string[] = [];
+      let refusedCount = 0;
+      for (const { name, run, sample } of await startTargets(stack)) {
+        if (!name.endsWith("(body)")) continue;
+        await run(sample);
+        for (const [what, body] of varyBody(sample)) {
+          try {
+            await run({ body });
+          } catch (error) {
+            if (/ got (?!500)/.test(`${error}`)) refusedCount++;
+            else failures.push(`${what}: ${error}`);
+          }
+        }
+      }
+      assertEquals(failures, []);
+      assert(refusedCount > 1_000);
+    }));
+});
