@@ -24,7 +24,8 @@ export interface ConnectOptions {
   /**
    * Headers for `authorize`. A function runs once for each call, when you make
    * it, and for each connection of a feed or live query. So it can refresh a token, or act for
-   * the current user. Only calls with equal headers share a request.
+   * the current user. Only calls with equal headers share a request. Hop-by-hop
+   * and framing headers, such as `Content-Length`, are dropped.
    */
   readonly headers?:
     | RequestInit["headers"]
@@ -58,6 +59,9 @@ export interface HttpContext {
 
 /** Even a slow link delivers this much before it counts as silent. */
 const SMALL_BYTES = 16 << 10;
+/** These describe one transfer, so they are wrong if copied from another request. */
+const TRANSFER_HEADER =
+  /^(?:(?:content|proxy)-.*|(?:accept|transfer)-encoding|connection|expect|host|http2-settings|keep-alive|last-event-id|te|trailer|upgrade)$/;
 const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
   401: "forbidden",
   403: "forbidden",
@@ -72,7 +76,10 @@ export async function readHeaders(
 }
 
 export function toRecord(headers: RequestInit["headers"]): HeaderRecord {
-  return headers ? Object.fromEntries(new Headers(headers)) : {};
+  const all = headers ? [...new Headers(headers)] : [];
+  return Object.fromEntries(
+    all.filter(([name]) => !TRANSFER_HEADER.test(name)),
+  );
 }
 
 export async function request(
