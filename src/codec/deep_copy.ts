@@ -28,7 +28,9 @@ export function withBorrowedCopy(
 /** Copies plain data, with `mapBytes` for its byte arrays. Shares other objects. */
 export function deepCopy(
   value: unknown,
-  mapBytes: (bytes: Uint8Array) => Uint8Array,
+  // Unlike `copyBytes`, this leaves a `Buffer` a `Buffer`.
+  mapBytes = (it: Uint8Array): Uint8Array =>
+    Uint8Array.prototype.slice.call(it),
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (isInstance(value, Uint8Array)) return mapBytes(value);

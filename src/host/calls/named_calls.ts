@@ -6,6 +6,7 @@
  */
 import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
+import { deepCopy } from "../../codec/deep_copy.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
 import {
   checkSize,
@@ -128,6 +129,7 @@ export function bindQueries<Q>(
   return bindMethods(
     names?.queries,
     async (call, given?: NamedQueryOptions) => {
+      if (typeof call.input === "object") call = captureInput(call, deepCopy);
       if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
@@ -164,16 +166,19 @@ export function bindLive<Q>(
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     refuseUndefined(call, options, "caller");
-    const own = { ...call, input: copyInput(call), caller: options.caller };
+    const own = { ...captureInput(call), caller: options.caller };
     return reiterable((signal) => results(own, signal), options.signal);
   }) as never;
 }
 
-/** Keeps a live query independent of what its caller does with the input later. */
-function copyInput({ input, name }: NamedCall): unknown {
+/** Keeps a query independent of what its caller does with the input later. */
+function captureInput(
+  { input, name }: NamedCall,
+  copy = (it: unknown) => decodeOwnCbor(encodeCbor(it)),
+): NamedCall {
   try {
     checkSize(input, MAX_VALUE_BYTES, MAX_INPUT_VALUES);
-    return decodeOwnCbor(encodeCbor(input));
+    return { name, input: copy(input) };
   } catch (cause) {
     const message = `Cannot call ${name}: ${messageOf(cause)}`;
     throw new RaftError(classifyRefusal(cause), message, { cause });
