@@ -10,7 +10,7 @@
  *
  * @module
  */
-import { formatBytes } from "../util/format_bytes.ts";
+import { formatExcess } from "../util/format_bytes.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 
@@ -41,8 +41,8 @@ export class TooLargeError extends RangeError {
 
   constructor(found: number, most: number, unit: "bytes" | "values" = "bytes") {
     const excess = unit === "bytes"
-      ? `at least ${formatBytes(found)}, over the limit of ${formatBytes(most)}`
-      : `more than ${most} values. Split the work into smaller calls`;
+      ? `at least ${formatExcess(found, most)}`
+      : `more than ${most} values. Split it, or encode a large document as a string`;
     super(`The value has ${excess}`);
     this.excess = excess;
     this.entryExcess = unit === "bytes" ? `${excess} (maxEntryBytes)` : excess;

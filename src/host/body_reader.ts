@@ -240,7 +240,7 @@ export function checkValueCount(json: string): void {
   if (count <= MAX_INPUT_VALUES) return;
   throw refusal(
     "tooLarge",
-    `it has more than ${MAX_INPUT_VALUES} values. Split the work into smaller calls`,
+    `it has more than ${MAX_INPUT_VALUES} values. Split it, or encode a large document as a string`,
   );
 }
 

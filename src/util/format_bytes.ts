@@ -12,3 +12,10 @@ export function formatBytes(bytes: number): string {
     : Math.min(units.length - 1, Math.floor(Math.log2(bytes) / 10));
   return `${(bytes / 1024 ** unit).toFixed(unit === 0 ? 0 : 1)} ${units[unit]}`;
 }
+
+/** Compares a size with its limit, exactly if rounding would hide the difference. */
+export function formatExcess(bytes: number, limit: number): string {
+  return formatBytes(bytes) === formatBytes(limit)
+    ? `${bytes} bytes, over the limit of ${limit} bytes`
+    : `${formatBytes(bytes)}, over the limit of ${formatBytes(limit)}`;
+}

@@ -5,7 +5,7 @@
  * @module
  */
 import type { RaftError } from "../../contracts/errors.ts";
-import { formatBytes } from "../../util/format_bytes.ts";
+import { formatBytes, formatExcess } from "../../util/format_bytes.ts";
 import type { GroupSettings } from "../options.ts";
 import { notAppended } from "./proposal_errors.ts";
 
@@ -64,9 +64,7 @@ export function limitError(
   if (bytes > maxEntryBytes) {
     return notAppended(
       "tooLarge",
-      `the command has ${formatBytes(bytes)}, over the limit of ${
-        formatBytes(maxEntryBytes)
-      } (maxEntryBytes)`,
+      `the command has ${formatExcess(bytes, maxEntryBytes)} (maxEntryBytes)`,
     );
   }
   if (pending.count >= maxPendingCount) {

@@ -10,7 +10,7 @@ import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { Envelope, HostMessage } from "../../contracts/transport.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
-import { formatBytes } from "../../util/format_bytes.ts";
+import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import type { Connections } from "./connections.ts";
@@ -183,10 +183,8 @@ function encode(value: unknown): Uint8Array {
   if (bytes.length <= MAX_HOST_MESSAGE_BYTES) return bytes;
   throw new RaftError(
     "tooLarge",
-    `Cannot send ${
-      formatBytes(bytes.length)
-    } to another host, over the limit of ${
-      formatBytes(MAX_HOST_MESSAGE_BYTES)
+    `Cannot send another host ${
+      formatExcess(bytes.length, MAX_HOST_MESSAGE_BYTES)
     }`,
   );
 }

@@ -400,9 +400,10 @@ describe("A client", () => {
       [502, "<html>", "unreachable unknown"],
       [400, refusal("invalidCommand"), "invalidCommand notAppended"],
       [400, refusal("invalidCommand", "unknown"), "invalidCommand unknown"],
+      [413, refusal("tooLarge"), "tooLarge notAppended"],
       // A duplicate from the proxy may still succeed.
       [404, refusal("unknownCommand"), "unknownCommand unknown"],
-      [413, refusal("tooLarge"), "tooLarge unknown"],
+      [413, `{"results":[${refusal("tooLarge")}]}`, "tooLarge unknown"],
       [500, refusal("machineFailed"), "machineFailed unknown"],
       [503, refusal("noLeader"), "noLeader unknown"],
       [507, refusal("tooManyKeys"), "tooManyKeys unknown"],

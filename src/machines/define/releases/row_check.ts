@@ -6,7 +6,7 @@
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { describeRefusal } from "../../../contracts/state_machine.ts";
-import { formatBytes } from "../../../util/format_bytes.ts";
+import { formatExcess } from "../../../util/format_bytes.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
 import { describeRecord, Rows } from "../state/transaction.ts";
@@ -66,8 +66,8 @@ export function createRowCheck(
     if (length <= maxBytes) return newBytes;
     throw new RangeError(
       `The new ${describeRecord(table, key)} needs up to ${
-        formatBytes(length)
-      }, over the limit of ${formatBytes(maxBytes)} (maxEntryBytes)`,
+        formatExcess(length, maxBytes)
+      } (maxEntryBytes)`,
     );
   };
 }

@@ -80,7 +80,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
       file: "src/rpc/shared_request.ts",
-      find: `(code === "forbidden" || code === "invalidCommand")`,
+      find:
+        `(code === "forbidden" || code === "invalidCommand" || isOversized)`,
       replace: `error.outcome === "notAppended"`,
     }],
   },
