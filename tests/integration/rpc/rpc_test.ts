@@ -217,7 +217,9 @@ describe("rpcApp", () => {
     });
     assertEquals([status, error.message], [
       503,
-      `Cannot serve the call: ${error.code}`,
+      error.code === "noLeader"
+        ? "Cannot serve the call: the member is starting, is checking its release or has no leader"
+        : `Cannot serve the call: ${error.code}`,
     ]);
   });
 

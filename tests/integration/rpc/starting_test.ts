@@ -42,6 +42,7 @@ describe("A member that has not been ready yet", () => {
         "noLeader",
         outcome,
       ]);
+      assert(/starting.*release/.test(error.message), error.message);
     }
     assertEquals((await world.fetch(`${URLS[0]}/v1`)).status, 503);
     assertEquals((await world.post(ADD, { user: "" })).status, 403);
