@@ -1,12 +1,13 @@
 /** Rules that hold for every kind of call. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError, Table } from "../../../mod.ts";
 import { connect, type ConnectOptions } from "../../../src/rpc/client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { assertMentions } from "../../support/messages.ts";
+import { tutorialFile } from "../../support/e2e/docs/tutorial.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 
 const SECRET = "secret";
@@ -190,5 +191,23 @@ describe("A call", () => {
       );
       assertEquals(sent, Array(4).fill(kept));
     }
+  });
+});
+
+describe("The guide's rate limiter", () => {
+  it("bounds equal live queries, and renews streams after calls run out", () => {
+    const code = tutorialFile("limit.ts", "docs/guides/clients.md")
+      .replace(/^import .*$/gm, "").replace(
+        /: string|: RpcCall|<.*>|export/g,
+        "",
+      );
+    const limit = new Function("RaftError", `${code}; return limit`)(RaftError);
+    const call = (user: string, count: number, streamId?: string) => {
+      while (count-- > 0) limit(user, { streamId });
+    };
+    assertThrows(() => call("eve", 2_800, "a"), RaftError);
+    call("ada", 1, "a");
+    assertThrows(() => call("ada", 600), RaftError);
+    call("ada", 100, "a");
   });
 });
