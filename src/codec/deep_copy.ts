@@ -29,8 +29,8 @@ export function withBorrowedCopy(
 export function deepCopy(
   value: unknown,
   // Unlike `copyBytes`, this leaves a `Buffer` a `Buffer`.
-  mapBytes = (it: Uint8Array): Uint8Array =>
-    Uint8Array.prototype.slice.call(it),
+  mapBytes = (bytes: Uint8Array): Uint8Array =>
+    Uint8Array.prototype.slice.call(bytes),
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (isInstance(value, Uint8Array)) return mapBytes(value);

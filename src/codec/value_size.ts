@@ -10,6 +10,8 @@
  *
  * @module
  */
+import { messageOf, RaftError } from "../contracts/errors.ts";
+import type { NamedCall } from "../contracts/named_calls.ts";
 import { formatExcess } from "../util/format_bytes.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
@@ -133,4 +135,24 @@ export function checkSize(
 /** Returns the code of the `RaftError` for an input that was refused. */
 export function classifyRefusal(cause: unknown): "tooLarge" | "invalidCommand" {
   return cause instanceof TooLargeError ? "tooLarge" : "invalidCommand";
+}
+
+/**
+ * Bounds the cost of an input before anything walks it, and returns its `copy`.
+ *
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is nested too deeply or
+ * cannot be copied.
+ */
+export function checkInput(
+  { input, name }: NamedCall,
+  maxBytes: number,
+  copy?: (input: unknown) => unknown,
+): unknown {
+  try {
+    checkSize(input, maxBytes, MAX_INPUT_VALUES);
+    return copy?.(input);
+  } catch (cause) {
+    const message = `Cannot call ${name}: ${messageOf(cause)}`;
+    throw new RaftError(classifyRefusal(cause), message, { cause });
+  }
 }

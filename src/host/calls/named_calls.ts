@@ -8,13 +8,8 @@ import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
 import { deepCopy } from "../../codec/deep_copy.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
-import {
-  checkSize,
-  classifyRefusal,
-  MAX_INPUT_VALUES,
-  MAX_VALUE_BYTES,
-} from "../../codec/value_size.ts";
-import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
@@ -129,7 +124,10 @@ export function bindQueries<Q>(
   return bindMethods(
     names?.queries,
     async (call, given?: NamedQueryOptions) => {
-      if (typeof call.input === "object") call = captureInput(call, deepCopy);
+      // The query runs later, when its caller may have reused the input.
+      if (typeof call.input === "object") {
+        call = { ...call, input: checkInput(call, MAX_VALUE_BYTES, deepCopy) };
+      }
       if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
@@ -166,23 +164,11 @@ export function bindLive<Q>(
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     refuseUndefined(call, options, "caller");
-    const own = { ...captureInput(call), caller: options.caller };
+    const copy = (input: unknown) => decodeOwnCbor(encodeCbor(input));
+    const input = checkInput(call, MAX_VALUE_BYTES, copy);
+    const own = { ...call, input, caller: options.caller };
     return reiterable((signal) => results(own, signal), options.signal);
   }) as never;
-}
-
-/** Keeps a query independent of what its caller does with the input later. */
-function captureInput(
-  { input, name }: NamedCall,
-  copy = (it: unknown) => decodeOwnCbor(encodeCbor(it)),
-): NamedCall {
-  try {
-    checkSize(input, MAX_VALUE_BYTES, MAX_INPUT_VALUES);
-    return { name, input: copy(input) };
-  } catch (cause) {
-    const message = `Cannot call ${name}: ${messageOf(cause)}`;
-    throw new RaftError(classifyRefusal(cause), message, { cause });
-  }
 }
 
 /** Creates one method per name, each delegating to `send`. */

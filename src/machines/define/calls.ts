@@ -4,11 +4,7 @@
  * @module
  */
 import { BATCH } from "../../codec/batch.ts";
-import {
-  checkSize,
-  classifyRefusal,
-  MAX_INPUT_VALUES,
-} from "../../codec/value_size.ts";
+import { checkSize, MAX_INPUT_VALUES } from "../../codec/value_size.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import {
   HandlerError,
@@ -99,20 +95,6 @@ export function parseProposedCall(proposed: unknown): NamedCall {
   throw new TypeError(
     `The name ${BATCH} is reserved, expected a command's name`,
   );
-}
-
-/**
- * Bounds the cost of an input before a digest or a schema walks it.
- *
- * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is nested too deeply.
- */
-export function checkInput({ input, name }: NamedCall, maxBytes: number): void {
-  try {
-    checkSize(input, maxBytes, MAX_INPUT_VALUES);
-  } catch (cause) {
-    const message = `Cannot call ${name}: ${messageOf(cause)}`;
-    throw new RaftError(classifyRefusal(cause), message, { cause });
-  }
 }
 
 /**
