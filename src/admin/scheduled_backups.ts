@@ -28,7 +28,6 @@ import { messageOf } from "../contracts/errors.ts";
 import { findLastBackup } from "../contracts/host_metrics.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import type { Problem } from "../contracts/problems.ts";
-import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { CLOCK } from "../host/settings.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
@@ -37,7 +36,6 @@ import { type Clock, systemClock } from "../util/clock.ts";
 import { logOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { BackupHandover } from "./backup_handover.ts";
 import { backUpGroups } from "./group_backup.ts";
 import { HostView } from "./host_view.ts";
 
@@ -137,7 +135,7 @@ type Settings = z.output<typeof OPTIONS>;
  * member with the same options. The leader takes a backup as soon as the
  * destination has none for the current period, so neither restarts nor elections
  * skip a period. A failed backup is retried, and is the problem `backupOverdue`
- * until it succeeds. The leader also asks another member to take it.
+ * until it succeeds.
  *
  * For a host, each backup contains all its groups, and the leader of the group
  * with the lowest number takes it. Passing a catalog or its member is the same
@@ -226,32 +224,23 @@ async function run(
 
 class Schedule {
   readonly #find: () => BackupSource | undefined;
-  /** A group in a worker thread cannot send requests to other hosts. */
-  readonly #handover: BackupHandover | undefined;
   readonly #settings: Settings;
   /** The latest period that is known to have a backup. */
   #donePeriod: number | undefined;
   #withdrawFindings: (() => void) | undefined;
 
   constructor(target: AnyGroup | GroupHost, settings: Settings) {
-    const [host, scope] = "groups" in target
-      ? [target, "host"]
-      : [target instanceof LocalGroup ? target.host : undefined, target.group];
-    this.#handover = host &&
-      new BackupHandover(host, `${scope} ${settings.everyMs}`);
     this.#find = createSourceFinder(target);
     this.#settings = settings;
   }
 
   async run(signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
-    this.#handover?.listen(signal);
     while (!signal.aborted) {
       // A quiesced group stays asleep, because this only reads its status.
       await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
       const source = this.#find();
-      const isAsked = this.#handover?.takeRequest();
-      if (source !== undefined && this.#isDue(source, isAsked)) {
+      if (source !== undefined && this.#isDue(source)) {
         await this.#catchUp(source, signal);
       }
     }
@@ -277,7 +266,6 @@ class Schedule {
         if (signal.aborted) break;
         failure = messageOf(error);
         problems?.review();
-        await this.#handover?.passOn(source.member, signal);
         retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
         await sleep(retryMs, { clock, signal });
         if (!this.#isDue(source)) break;
@@ -286,10 +274,10 @@ class Schedule {
     withdraw?.();
   }
 
-  #isDue({ member }: BackupSource, isAsked = false): boolean {
+  #isDue({ member }: BackupSource): boolean {
     const { draining, role, stopped } = member.status();
     const period = this.#periodAt(this.#settings.clock.wallNow());
-    return (role === "leader" || isAsked) && stopped === null && !draining &&
+    return role === "leader" && stopped === null && !draining &&
       period !== this.#donePeriod;
   }
 

@@ -261,25 +261,26 @@ describe("scheduleBackups()", () => {
       }
     }, { realIo: true }));
 
-  it("finds a host that runs all groups if a member has stopped on the leader", () =>
-    withHosts(5, async (hosts) => {
+  it("reports a group whose member has stopped on the leader, until another host leads", () =>
+    withHosts(3, async (hosts) => {
       const all = await hosts.startAll(() => ({
         host: { tuning: { tickMs: 100 } },
       }));
-      await all[0].catalog.create("orders");
-      await all[0].catalog.member.transferLeadership(1);
-      for (const { catalog } of all.slice(0, 2)) {
-        await (await catalog.open("orders"))?.stop();
+      const [{ catalog }] = all;
+      const orders = await catalog.create("orders");
+      await catalog.member.transferLeadership(1);
+      await orders.stop();
+      const to = new Bucket();
+      for (const host of all) {
+        void scheduleBackups(host.catalog, { to, everyMs });
       }
-      const buckets = all.map(({ catalog }) => {
-        const to = new Bucket();
-        void scheduleBackups(catalog, { to, everyMs });
-        return to;
-      });
-      await until(() => buckets.some((it) => it.writeCount > 0), {
-        everyMs: 500,
-      });
-      assertEquals(buckets.map((it) => it.writeCount), [0, 0, 1, 0, 0]);
+      const overdue = () =>
+        catalog.member.problems().find(({ code }) => code === "backupOverdue");
+      await until(() => overdue() !== undefined, { everyMs: 500 });
+      assertMentions(overdue()?.message, "orders");
+      assertEquals(to.writeCount, 0);
+      await catalog.member.transferLeadership(2);
+      await until(() => to.writeCount === 1 && !overdue(), { everyMs: 500 });
     }));
 
   it("refuses a missing destination, a URL, and `keep` if the destination is a function", () =>

@@ -254,7 +254,6 @@ const defineOrder: readonly string[] = [
 
 /** Caches and guards whose entries only their own module creates and uses. */
 const privateRegistries: readonly string[] = [
-  "src/admin/backup_handover.ts LISTENING",
   "src/admin/listener/listen.ts servedInTurn",
   "src/core/check_conf.ts VERIFIED",
   "src/host/settings.ts usedMachines",

@@ -346,17 +346,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-backup-needs-the-leader",
-    hazard: "§4.1",
-    what: "no other host takes a backup that fails on the leader",
-    tests: ["tests/integration/admin/scheduled_backups_test.ts"],
-    patches: [{
-      file: "src/admin/backup_handover.ts",
-      find: `this.#isAsked = !this.#hasFailed;`,
-      replace: ``,
-    }],
-  },
-  {
     id: "catalog-follows-old-members",
     hazard: "§4.1",
     what: "a host that lags gives its groups old members",
