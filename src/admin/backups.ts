@@ -8,17 +8,6 @@ import type { BackupOptions } from "../host/options.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { NOT_CACHED, unavailable } from "./http_error.ts";
 
-export interface BackupLimits {
-  /** Maximum number of concurrent backups. @default {4} */
-  readonly maxBackups?: number | undefined;
-  /**
-   * A backup fails if its client reads nothing for this many milliseconds.
-   *
-   * @default {30_000}
-   */
-  readonly backupStallMs?: number | undefined;
-}
-
 export const BACKUP_HEADERS: Readonly<Record<string, string>> = {
   "content-type": "application/octet-stream",
   "cache-control": NOT_CACHED,
@@ -29,15 +18,14 @@ const DEFAULT_STALL_MS = 30_000;
 
 /** Serves the backups of one member. */
 export class Backups {
-  readonly #maxCount: number;
   readonly #stallMs: number;
   #count = 0;
   /** Callbacks that abort the running backups. */
   readonly #running = new Set<(reason: string) => void>();
 
-  constructor(limits: BackupLimits = {}) {
-    this.#maxCount = limits.maxBackups ?? DEFAULT_MAX_COUNT;
-    this.#stallMs = limits.backupStallMs ?? DEFAULT_STALL_MS;
+  /** @param stallMs A backup fails if its client reads nothing for this long. */
+  constructor(stallMs: number = DEFAULT_STALL_MS) {
+    this.#stallMs = stallMs;
   }
 
   /** Number of running backups. */
@@ -57,10 +45,10 @@ export class Backups {
     options: BackupOptions,
     isAllowed: () => boolean,
   ): Promise<Response> {
-    if (this.#count >= this.#maxCount) {
+    if (this.#count >= DEFAULT_MAX_COUNT) {
       throw unavailable(
         "overloaded",
-        `Cannot back up: ${this.#maxCount} backups are already running, which is the limit`,
+        `Cannot back up: ${DEFAULT_MAX_COUNT} backups are already running, which is the limit`,
       );
     }
     this.#count++;

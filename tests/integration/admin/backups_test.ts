@@ -9,7 +9,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { type BackupLimits, Backups } from "../../../src/admin/backups.ts";
+import { Backups, DEFAULT_MAX_COUNT } from "../../../src/admin/backups.ts";
 import { listen } from "../../support/admin/listener/servers.ts";
 import { HttpError } from "../../../src/admin/http_error.ts";
 
@@ -57,12 +57,12 @@ class Group {
 
 async function begin(
   group: Group,
-  limits: BackupLimits = {},
+  stallMs?: number,
 ): Promise<{
   readonly backups: Backups;
   readonly body: ReadableStream<Uint8Array>;
 }> {
-  const backups = new Backups(limits);
+  const backups = new Backups(stallMs);
   const { body } = await backups.respond(group, {}, () => true);
   if (body === null) throw new Error("There is no body");
   return { backups, body };
@@ -87,7 +87,7 @@ describe("Backups", () => {
   it("releases the captured state if the client stops reading", async () => {
     for (const taken of [0, 3]) {
       const group = new Group();
-      const { backups, body } = await begin(group, { backupStallMs: 20 });
+      const { backups, body } = await begin(group, 20);
       const reader = body.getReader();
       for (let i = 0; i < taken; i++) await reader.read();
       await group.released;
@@ -112,12 +112,14 @@ describe("Backups", () => {
   });
 
   it("refuses a backup while too many are running", async () => {
-    const backups = new Backups({ maxBackups: 2 });
+    const backups = new Backups();
     const group = new Group();
-    const responses = [
-      await backups.respond(group, {}, () => true),
-      await backups.respond(group, {}, () => true),
-    ];
+    const responses = await Promise.all(
+      Array.from(
+        { length: DEFAULT_MAX_COUNT },
+        () => backups.respond(group, {}, () => true),
+      ),
+    );
     const error = await assertRejects(() =>
       backups.respond(group, {}, () => true)
     );
@@ -136,7 +138,7 @@ describe("Backups", () => {
     const released = new Promise<void>((resolve) => {
       tell = resolve;
     });
-    const backups = new Backups({ backupStallMs: 50 });
+    const backups = new Backups(50);
     const endless = {
       manifest: MANIFEST,
       async *chunks() {
