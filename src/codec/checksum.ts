@@ -5,16 +5,10 @@
  *
  * @module
  */
+import { builtinModule } from "../util/runtime.ts";
 export { sha256 } from "@noble/hashes/sha2.js";
 
 type Crc32 = (bytes: Uint8Array, seed: number) => number;
-
-/** The globals that give access to zlib. Browsers do not have them. */
-interface Runtime {
-  readonly process?: {
-    getBuiltinModule?(id: "node:zlib"): { readonly crc32?: Crc32 } | undefined;
-  };
-}
 
 const TABLE: Int32Array = Int32Array.from({ length: 256 }, (_, byte) => {
   let value = byte;
@@ -36,7 +30,9 @@ let fastest: Crc32 | undefined;
 export function crc32(bytes: Uint8Array, seed = 0): number {
   // zlib ignores the seed if an empty array has no backing memory.
   if (bytes.length === 0) return seed;
-  fastest ??= nativeCrc32() ?? portableCrc32;
+  // zlib is many times faster.
+  fastest ??= builtinModule<{ crc32?: Crc32 }>("node:zlib")?.crc32 ??
+    portableCrc32;
   return fastest(bytes, seed);
 }
 
@@ -53,15 +49,6 @@ export function crc32Range(
   return end - start <= 32
     ? portableCrc32(bytes, seed, start, end)
     : crc32(bytes.subarray(start, end), seed);
-}
-
-/**
- * Returns zlib's implementation, which is many times faster. An import of
- * `node:zlib` would keep this module from loading in browsers.
- */
-function nativeCrc32(): Crc32 | undefined {
-  const runtime: Runtime & object = globalThis;
-  return runtime.process?.getBuiltinModule?.("node:zlib")?.crc32;
 }
 
 /** Computes the same result as {@linkcode crc32} on runtimes without zlib. */

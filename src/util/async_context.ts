@@ -7,24 +7,19 @@
  * @module
  */
 import type { Clock } from "./clock.ts";
+import { builtinModule, isWorkerd } from "./runtime.ts";
 
 /** Calls `work` synchronously, in a certain asynchronous context. */
 export type RunInContext = <T>(work: () => T) => T;
 
-interface Runtime {
-  readonly navigator?: { readonly userAgent?: string };
-  readonly process?: {
-    getBuiltinModule?(id: "node:async_hooks"): {
-      AsyncResource: new (type: string) => { runInAsyncScope: RunInContext };
-    } | undefined;
-  };
+interface AsyncHooks {
+  AsyncResource: new (type: string) => { runInAsyncScope: RunInContext };
 }
 
-const runtime = globalThis as Runtime;
 // workerd refuses to enter a context outside the request that captured it.
-const Resource = runtime.navigator?.userAgent === "Cloudflare-Workers"
+const Resource = isWorkerd()
   ? undefined
-  : runtime.process?.getBuiltinModule?.("node:async_hooks")?.AsyncResource;
+  : builtinModule<AsyncHooks>("node:async_hooks")?.AsyncResource;
 
 /** Captures the current context, without enabling Node 20's promise hooks. */
 export function captureContext(): RunInContext {

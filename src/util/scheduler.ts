@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isWorkerd } from "./runtime.ts";
 
 /** The global timer functions, or saved references to them. */
 export interface Timers {
@@ -20,10 +21,9 @@ export interface Timers {
 export function scheduler(
   timers: Timers = globalThis,
 ): (callback: () => void) => void {
-  const runtime = Reflect.get(globalThis, "navigator")?.userAgent;
   // workerd delivers port messages as microtasks, and garbage-collects a port that
   // is only listening. Unlike browsers, it does not delay nested timers.
-  if (runtime === "Cloudflare-Workers") {
+  if (isWorkerd()) {
     return (callback) => timers.setTimeout(callback, 0);
   }
   const { setImmediate } = timers;

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { builtinModule, isWorkerd } from "../../src/util/runtime.ts";
 
 /** Length of the authentication tag, which follows the ciphertext. */
 export const TAG_BYTES = 16;
@@ -21,19 +22,11 @@ type NodeCrypto = Record<
   (algorithm: "aes-256-gcm", key: Uint8Array, iv: Uint8Array) => NodeCipher
 >;
 
-const runtime = globalThis as {
-  readonly process?: { getBuiltinModule?(id: string): unknown };
-  readonly navigator?: { readonly userAgent?: string };
-};
 /**
  * Has less overhead than Web Crypto. An import would break web bundles. The
  * version that Workers have with `nodejs_compat` fails during the handshake.
  */
-const node = runtime.navigator?.userAgent === "Cloudflare-Workers"
-  ? undefined
-  : runtime.process?.getBuiltinModule?.("node:crypto") as
-    | NodeCrypto
-    | undefined;
+const node = isWorkerd() ? undefined : builtinModule<NodeCrypto>("node:crypto");
 /** Deno's `node:crypto` takes five times as long per byte as its Web Crypto. */
 const MAX_NODE_BYTES = "Deno" in globalThis ? 4 << 10 : Infinity;
 

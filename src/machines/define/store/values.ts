@@ -11,6 +11,7 @@ import {
   TooLargeError,
 } from "../../../codec/value_size.ts";
 import { isInstance, prototypeOf } from "../../../util/realm.ts";
+import { builtinModule } from "../../../util/runtime.ts";
 
 /** The depth is below the encoder's own, because effects and entries wrap values. */
 export const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
@@ -29,12 +30,6 @@ const BRANDS = new Map<unknown, string>([
 /** Listing the properties of more bytes than this is slower than `node:util`. */
 const MAX_LISTED_BYTES = 64;
 
-/** Browsers and workerd may lack these globals. */
-interface Runtime {
-  readonly process?: {
-    getBuiltinModule?(id: "node:util"): { isDeepStrictEqual?: IsEqual };
-  };
-}
 type IsEqual = (a: unknown, b: unknown) => boolean;
 let isEqual: IsEqual | undefined;
 
@@ -63,8 +58,8 @@ function hasExtraProperties(value: object): boolean {
   if (Object.getOwnPropertySymbols(value).length > 0) return true;
   const isBytes = isInstance(value, Uint8Array);
   if (isBytes && value.length > MAX_LISTED_BYTES) {
-    const { process }: Runtime & object = globalThis;
-    isEqual ??= process?.getBuiltinModule?.("node:util")?.isDeepStrictEqual;
+    isEqual ??= builtinModule<{ isDeepStrictEqual?: IsEqual }>("node:util")
+      ?.isDeepStrictEqual;
     if (isEqual !== undefined) return !isEqual(value, value.subarray());
   }
   const itemCount = isBytes || Array.isArray(value) ? value.length : 0;

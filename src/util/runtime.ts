@@ -1,0 +1,18 @@
+/**
+ * Finds the features that only some runtimes have.
+ *
+ * @module
+ */
+
+/** Returns true in Cloudflare's runtime for Workers and Durable Objects. */
+export function isWorkerd(): boolean {
+  return globalThis.navigator?.userAgent === "Cloudflare-Workers";
+}
+
+/**
+ * Returns a module such as `node:zlib`, if the runtime has it. An import would
+ * break web bundles.
+ */
+export function builtinModule<Module>(id: string): Module | undefined {
+  return Reflect.get(globalThis, "process")?.getBuiltinModule?.(id) as Module;
+}
