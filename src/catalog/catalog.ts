@@ -45,7 +45,7 @@ import {
   removal,
   request,
 } from "./entries.ts";
-import { HostCatalog } from "./host_catalog.ts";
+import type { HostCatalog } from "./host_catalog.ts";
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
 import { OVERVIEW, toOverview } from "./removed_host.ts";
@@ -228,7 +228,8 @@ class LocalCatalog<C, R, Q, A, E, M>
       "abort",
       () => stops.forEach((stop) => stop()),
     );
-    this.#host.catalog = new HostCatalog(this, groups);
+    const started: HostCatalog = { catalog: this, groups };
+    this.#host.catalog = started;
     for (const wake of this.#host.catalogWaiters.splice(0)) wake();
     this.ready = new Promise((resolve, reject) => {
       void groups.run(resolve);

@@ -11,25 +11,13 @@ import { type GroupManager, LocalHost } from "../host/raft_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Catalog } from "./types.ts";
 
-/** The groups of a catalog on one host. */
-interface Groups extends GroupManager {
-  /** Finds a member even before the catalog is ready, for the operator. */
-  activeMemberAt(group: GroupId): AnyGroup | undefined;
-}
-
 /** The value of `LocalHost.catalog`. */
-export class HostCatalog implements GroupManager {
+export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
-  readonly groups: Groups;
-
-  constructor(catalog: Catalog<AnyGroup>, groups: Groups) {
-    this.catalog = catalog;
-    this.groups = groups;
-  }
-
-  isReserved(group: GroupId): boolean {
-    return this.groups.isReserved(group);
-  }
+  readonly groups: GroupManager & {
+    /** Finds a member even before the catalog is ready, for the operator. */
+    activeMemberAt(group: GroupId): AnyGroup | undefined;
+  };
 }
 
 export function isCatalog(value: unknown): value is Catalog<unknown> {
@@ -38,8 +26,8 @@ export function isCatalog(value: unknown): value is Catalog<unknown> {
 
 /** Returns `undefined` unless `host` is a host that has started a catalog. */
 export function findCatalog(host: unknown): HostCatalog | undefined {
-  const found = host instanceof LocalHost ? host.catalog : undefined;
-  return found instanceof HostCatalog ? found : undefined;
+  // The host is a lower layer, and cannot name this type.
+  return host instanceof LocalHost ? host.catalog as HostCatalog : undefined;
 }
 
 /** Maps a catalog or its member to the host. Returns other values unchanged. */

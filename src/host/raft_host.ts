@@ -286,7 +286,7 @@ export class LocalHost implements RaftHost, LogOwner {
   /** The problems that affect all members. */
   readonly problems: ProblemList;
   /** A catalog sets this when it starts, and then wakes the `catalogWaiters`. */
-  catalog: GroupManager | undefined;
+  catalog: { readonly groups: GroupManager } | undefined;
   readonly catalogWaiters: (() => void)[] = [];
   readonly #options: HostSettings;
   readonly #use: HostUse;
@@ -481,7 +481,7 @@ export class LocalHost implements RaftHost, LogOwner {
     options: GroupOptions<C, R, Q, A, E>,
   ): Promise<RaftGroup<C, R, Q, A, E>> {
     const settings = this.resolveSettings(parseGroupOptions(options));
-    if (this.catalog?.isReserved(settings.group)) {
+    if (this.catalog?.groups.isReserved(settings.group)) {
       throw new RangeError(
         `Cannot start group ${settings.group}: the catalog issues this number, expected a lower one`,
       );
