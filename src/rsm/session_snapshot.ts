@@ -21,6 +21,7 @@
 import * as z from "zod/mini";
 import { HISTORY_ID } from "../codec/history_id.ts";
 import { parseWith } from "../codec/parse.ts";
+import { createEncoder, struct } from "../codec/struct.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isInstance } from "../util/realm.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
@@ -31,7 +32,11 @@ import {
 } from "../codec/snapshot_frames.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
-import { limitsFromArray, limitsToArray } from "./limits.ts";
+import {
+  limitsFromArray,
+  limitsToArray,
+  type SessionLimits,
+} from "./limits.ts";
 import {
   type AppliedCommand,
   type ClientRecord,
@@ -47,21 +52,24 @@ const ROW_OVERHEAD_BYTES = 32;
 
 const count = z.int().check(z.minimum(0));
 const mark = z.int().check(z.minimum(-1));
-const header = z.tuple([
-  z.literal(NAME),
-  z.literal(VERSION),
-  count,
-  count,
-  count,
-  z.boolean(),
-  z.array(count),
-  count,
-  z.pipe(z.array(count), z.transform((list) => limitsFromArray(list))),
-  count,
-  mark,
-  z.nullable(z.string().check(z.regex(HISTORY_ID))),
-]).check(
-  z.refine(([, , index, changedIndex, eventIndex]) =>
+const header = struct({
+  name: z.literal(NAME),
+  version: z.literal(VERSION),
+  index: count,
+  changedIndex: count,
+  eventIndex: count,
+  hasEffects: z.boolean(),
+  computedBy: z.readonly(z.array(count)),
+  commandVersion: count,
+  limits: z.codec(z.array(count), z.custom<SessionLimits>(), {
+    decode: limitsFromArray,
+    encode: limitsToArray,
+  }),
+  forgottenIndex: count,
+  forgottenSequence: mark,
+  historyId: z.nullable(z.string().check(z.regex(HISTORY_ID))),
+}).check(
+  z.refine(({ changedIndex, eventIndex, index }) =>
     changedIndex <= index && eventIndex <= index
   ),
 );
@@ -101,20 +109,16 @@ export function* sessionFrames(
 ): Generator<Uint8Array, void, undefined> {
   const { sessions, results } = section;
   const writer = new SnapshotFrameWriter();
-  yield writer.frame([
-    NAME,
-    VERSION,
-    section.index,
-    section.changedIndex,
-    section.eventIndex,
-    section.hasEffects,
-    section.computedBy,
-    section.commandVersion,
-    limitsToArray(sessions.limits),
-    sessions.forgotten.index,
-    sessions.forgotten.sequence,
-    section.historyId,
-  ]);
+  yield writer.frame(
+    createEncoder(header)({
+      ...section,
+      name: NAME,
+      version: VERSION,
+      limits: sessions.limits,
+      forgottenIndex: sessions.forgotten.index,
+      forgottenSequence: sessions.forgotten.sequence,
+    }) as unknown[],
+  );
   yield* rowFrames(writer, KIND.clients, clientRows(sessions));
   yield* rowFrames(writer, KIND.commands, commandRows(sessions));
   yield* rowFrames(writer, KIND.results, results);
@@ -170,12 +174,7 @@ function* rowFrames(
 export async function readSessions(
   reader: SnapshotFrameReader,
 ): Promise<SessionSection> {
-  const [, , index, changedIndex, eventIndex, ...rest] = parseHeader(
-    await reader.next(),
-  );
-  const [hasEffects, computedBy, commandVersion, limits, ...tail] = rest;
-  const [forgottenIndex, sequence, historyId] = tail;
-  const forgotten = { index: forgottenIndex, sequence };
+  const head = parseHeader(await reader.next());
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
   const results: [LogIndex, Uint8Array][] = [];
@@ -198,8 +197,8 @@ export async function readSessions(
         break;
       case KIND.end: {
         const sessions = new Sessions(
-          limits,
-          forgotten,
+          head.limits,
+          { index: head.forgottenIndex, sequence: head.forgottenSequence },
           assembleRecords(clients, commands),
         );
         if (frame[1] !== sessions.checksum() || frame[2] !== results.length) {
@@ -207,17 +206,7 @@ export async function readSessions(
             "the end of its session section does not match the content",
           );
         }
-        return {
-          index,
-          changedIndex,
-          eventIndex,
-          historyId,
-          hasEffects,
-          computedBy,
-          commandVersion,
-          sessions,
-          results,
-        };
+        return { ...head, sessions, results };
       }
     }
   }
