@@ -33,6 +33,7 @@ import {
   SnapshotFrameReader,
   SnapshotFrameWriter,
 } from "./snapshot_frames.ts";
+import { createEncoder, struct } from "./struct.ts";
 
 /** The only format version that this library writes and reads. */
 const BACKUP_VERSION = 1;
@@ -62,16 +63,16 @@ export interface BackupManifest {
 /** The latest time that a `Date` can represent. */
 const MAX_TIME_MS = 8_640_000_000_000_000;
 
-const manifestFrame = z.tuple([
-  z.literal("manifest"),
-  z.string().check(z.minLength(1), z.maxLength(1_024)),
-  z.int().check(z.minimum(1)),
-  natural,
-  natural,
-  z.unknown(),
-  natural.check(z.maximum(MAX_TIME_MS)),
-  z.literal(DIGEST_NAME),
-]);
+const manifestFrame = struct({
+  type: z.literal("manifest"),
+  deployment: z.string().check(z.minLength(1), z.maxLength(1_024)),
+  group: z.int().check(z.minimum(1)),
+  index: natural,
+  term: natural,
+  conf: z.unknown(),
+  takenAtMs: natural.check(z.maximum(MAX_TIME_MS)),
+  digest: z.literal(DIGEST_NAME),
+});
 const bodyFrame = z.union([
   z.tuple([z.literal("data"), natural, BYTE_ARRAY]),
   z.tuple([z.literal("end"), natural]),
@@ -113,18 +114,12 @@ function head(): Uint8Array {
 }
 
 function manifestToArray(manifest: BackupManifest): unknown[] {
-  const { deployment, group, index, term, conf, takenAtMs } = manifest;
-  const array = confStateToArray(conf);
-  return [
-    "manifest",
-    deployment,
-    group,
-    index,
-    term,
-    array,
-    takenAtMs,
-    DIGEST_NAME,
-  ];
+  return createEncoder(manifestFrame)({
+    ...manifest,
+    type: "manifest",
+    conf: confStateToArray(manifest.conf),
+    digest: DIGEST_NAME,
+  }) as unknown[];
 }
 
 /**
@@ -163,15 +158,8 @@ export class BackupReader {
       const frames = new SnapshotFrameReader(await afterHead(bytes));
       const frame = manifestFrame.safeParse(await checked(frames.next()));
       if (!frame.success) throw corrupt("its manifest has an invalid shape");
-      const [, deployment, group, index, term, conf, takenAtMs] = frame.data;
-      const manifest = {
-        deployment,
-        group,
-        index,
-        term,
-        conf: parseConf(conf),
-        takenAtMs,
-      };
+      const { type: _type, digest: _digest, ...fields } = frame.data;
+      const manifest = { ...fields, conf: parseConf(fields.conf) };
       return new BackupReader(manifest, frames, hashing);
     } catch (error) {
       await bytes.return();
@@ -215,11 +203,6 @@ export class BackupReader {
     } finally {
       await this.#frames.close();
     }
-  }
-
-  /** Closes the source. Call this if you do not read to the end. */
-  close(): Promise<void> {
-    return this.#frames.close();
   }
 
   async #checkDigest(): Promise<void> {
