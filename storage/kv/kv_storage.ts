@@ -51,9 +51,9 @@ import { readEntries, readTail, type RowSource } from "./reader.ts";
 import { type RecoveredGroup, recoverGroups } from "./recovery.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import {
-  chunkReader,
   ChunkWriter,
   NOTHING_STORED,
+  readChunks,
   readSoFar,
   type SnapshotTarget,
 } from "./snapshots.ts";
@@ -281,17 +281,17 @@ export class KvStorage implements Storage {
     const { id } = stored.data;
     let isHeld = true;
     groups.pin(id);
-    return chunkReader(source, group, {
-      ...stored,
-      pins: {
-        token: `${ownership.storageId}-${group}-${id}`,
-        isKept: () => groups.isKept(group, id, owner),
-        release: () => {
-          if (isHeld) groups.unpin(group, id);
-          isHeld = false;
-        },
+    const isKept = () => groups.isKept(group, id, owner);
+    return {
+      meta: structuredClone(stored.meta),
+      bytes: stored.data.bytes,
+      token: `${ownership.storageId}-${group}-${id}`,
+      chunks: (from = 0) => readChunks(source, group, stored, from, isKept),
+      release: () => {
+        if (isHeld) groups.unpin(group, id);
+        isHeld = false;
       },
-    });
+    };
   }
 
   /**
@@ -401,7 +401,7 @@ export class KvStorage implements Storage {
       drop,
       end: () => this.#writing.delete(group),
     };
-    return new ChunkWriter(source, series, { target, soFar });
+    return new ChunkWriter(source, series, target, soFar);
   }
 
   #startPartial(

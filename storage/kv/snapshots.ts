@@ -8,10 +8,7 @@ import { writerEnded } from "../common/errors.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import type {
-  SnapshotReader,
-  SnapshotWriter,
-} from "../../src/contracts/storage.ts";
+import type { SnapshotWriter } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { EventLoopYielder } from "./event_loop_yielder.ts";
 import { copyBytes } from "../../src/util/bytes.ts";
@@ -79,12 +76,12 @@ export class ChunkWriter implements SnapshotWriter {
   constructor(
     source: RowSource,
     series: ChunkSeries,
-    options: { readonly target: SnapshotTarget; readonly soFar: StoredChunks },
+    target: SnapshotTarget,
+    { count, checksum, rest }: StoredChunks,
   ) {
-    const { count, checksum, rest } = options.soFar;
     this.#source = source;
     this.#series = series;
-    this.#target = options.target;
+    this.#target = target;
     this.#chunk = new Uint8Array(series.chunkBytes);
     this.#chunk.set(rest);
     this.#filled = rest.length;
@@ -115,32 +112,22 @@ export class ChunkWriter implements SnapshotWriter {
   /** Makes the snapshot durable and visible. */
   commit(): Promise<void> {
     if (this.#hasEnded) return Promise.reject(writerEnded());
-    this.#hasEnded = true;
-    return this.#enqueue(async () => {
-      try {
-        const bytes = this.#offset;
-        if (this.#filled > 0) await this.#store();
-        const { id, chunkBytes } = this.#series;
-        await this.#target.add({
-          id,
-          chunkBytes,
-          bytes,
-          checksum: this.#checksum,
-        });
-      } finally {
-        this.#target.end();
-      }
+    return this.#end(async () => {
+      const bytes = this.#offset;
+      if (this.#filled > 0) await this.#store();
+      const { id, chunkBytes } = this.#series;
+      await this.#target.add({
+        id,
+        chunkBytes,
+        bytes,
+        checksum: this.#checksum,
+      });
     });
   }
 
   /** Discards the snapshot. Does nothing after the writer has finished. */
   abort(): Promise<void> {
-    if (this.#hasEnded) return Promise.resolve();
-    this.#hasEnded = true;
-    return this.#enqueue(async () => {
-      await this.#target.drop();
-      this.#target.end();
-    });
+    return this.#end(this.#target.drop);
   }
 
   /**
@@ -148,16 +135,16 @@ export class ChunkWriter implements SnapshotWriter {
    * finished.
    */
   suspend(): Promise<void> {
+    return this.#end(async () => {
+      if (this.#filled > 0) await this.#store();
+      await this.#target.keep();
+    });
+  }
+
+  #end(lastStep: () => Promise<void>): Promise<void> {
     if (this.#hasEnded) return Promise.resolve();
     this.#hasEnded = true;
-    return this.#enqueue(async () => {
-      try {
-        if (this.#filled > 0) await this.#store();
-        await this.#target.keep();
-      } finally {
-        this.#target.end();
-      }
-    });
+    return this.#enqueue(() => lastStep().finally(this.#target.end));
   }
 
   #enqueue<T>(action: () => Promise<T>): Promise<T> {
@@ -217,35 +204,12 @@ export async function readSoFar(
   return { ...NOTHING_STORED, count, checksum };
 }
 
-/** Protects a snapshot from removal while it is read. */
-export interface ReaderPins {
-  readonly token: string;
-  /** True if the chunks of the snapshot still exist. */
-  readonly isKept: () => boolean;
-  readonly release: () => void;
-}
-
-/** Creates a reader for a stored snapshot. */
-export function chunkReader(
-  source: RowSource,
-  group: GroupId,
-  stored: StoredSnapshot<SnapshotData> & { readonly pins: ReaderPins },
-): SnapshotReader {
-  const { meta, data, pins } = stored;
-  return {
-    meta: structuredClone(meta),
-    bytes: data.bytes,
-    token: pins.token,
-    chunks: (fromOffset = 0) => readChunks(source, group, stored, fromOffset),
-    release: pins.release,
-  };
-}
-
-async function* readChunks(
+export async function* readChunks(
   { kv, codec }: RowSource,
   group: GroupId,
-  stored: StoredSnapshot<SnapshotData> & { readonly pins: ReaderPins },
+  stored: StoredSnapshot<SnapshotData>,
   fromOffset: number,
+  isKept: () => boolean,
 ): AsyncGenerator<Uint8Array> {
   const { id, bytes, chunkBytes, checksum: wanted } = stored.data;
   const first = Math.floor(fromOffset / chunkBytes);
@@ -255,7 +219,7 @@ async function* readChunks(
     await yielder.yieldIfDue();
     const key = numberedKey(group, PART.snapshots, id, at);
     const value = await kv.get(key);
-    if (value === undefined && !stored.pins.isKept()) {
+    if (value === undefined && !isKept()) {
       throw new RaftError(
         "compacted",
         `Cannot read the snapshot of group ${group} at index ${stored.meta.index}: a newer one has replaced it`,
