@@ -10,24 +10,13 @@ import {
   entryFromPayload,
   entryPayload,
 } from "../../src/codec/cbor.ts";
-import {
-  type Entry,
-  entryBytes,
-  type GroupId,
-  type LogIndex,
-} from "../../src/core/types.ts";
+import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import { getSafeU64, joinBytes, setU64, viewOf } from "../../src/util/bytes.ts";
 import { numberedKey, parseNumberedKey, PART } from "./keys.ts";
 import type { KvRow, RowSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
 
 const HEAD_BYTES = 17;
-
-/** An entry, and the size that counts towards limits such as `maxBytes`. */
-export interface StoredEntry {
-  readonly entry: Entry;
-  readonly bytes: number;
-}
 
 /** How a storage splits entries into rows. */
 export interface EntryRows {
@@ -64,7 +53,7 @@ export function encodeEntry(
 
 /** Joins the rows of entries. The rows may come in forward or reverse order. */
 export class EntryAssembler {
-  readonly #rows: EntryRows;
+  readonly #codec: RowCodec;
   /** Index of the entry that `#chunks` belongs to. */
   #index: LogIndex = 0;
   /**
@@ -73,8 +62,8 @@ export class EntryAssembler {
    */
   #chunks: (Uint8Array | undefined)[] = [];
 
-  constructor(rows: EntryRows) {
-    this.#rows = rows;
+  constructor(codec: RowCodec) {
+    this.#codec = codec;
   }
 
   /**
@@ -83,8 +72,8 @@ export class EntryAssembler {
    *
    * @throws {RaftError} `corrupt` if the row is damaged.
    */
-  take([key, value]: KvRow): StoredEntry | undefined {
-    const { codec } = this.#rows;
+  take([key, value]: KvRow): Entry | undefined {
+    const codec = this.#codec;
     const { number, chunk } = codec.parse(key, () => parseNumberedKey(key));
     if (number !== this.#index) {
       this.#index = number;
@@ -98,7 +87,7 @@ export class EntryAssembler {
     return codec.parse(key, () => this.#assemble(head));
   }
 
-  #assemble(head: Uint8Array): StoredEntry | undefined {
+  #assemble(head: Uint8Array): Entry | undefined {
     if (head.length < HEAD_BYTES) {
       throw new Error(
         `Cannot read an entry: its row has only ${head.length} bytes`,
@@ -125,7 +114,6 @@ export class EntryAssembler {
     }
     this.#chunks = [new Uint8Array(0)];
     const term = getSafeU64(view, 1);
-    const entry = entryFromPayload(head[0] ?? 0, term, this.#index, payload);
-    return { entry, bytes: entryBytes(entry) };
+    return entryFromPayload(head[0] ?? 0, term, this.#index, payload);
   }
 }

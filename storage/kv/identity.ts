@@ -82,18 +82,15 @@ export async function takeOwnership(
   const number = codec.parse(EPOCH_KEY, () => getSafeU64(viewOf(before), 0));
   const raised = codec.set(EPOCH_KEY, encodeEpoch(number + 1));
   await kv.commit([raised], { key: EPOCH_KEY, value: epoch });
-  const ownership = toOwnership(codec, raised, {
-    storageId,
-    epoch: number + 1,
-  });
+  const guard = { key: EPOCH_KEY, value: raised.value };
   if (isForeign) {
     // Check again: the previous owner may have created a group before it was
     // fenced off.
     await requireUnused(kv, deployment, claim);
     const identity = identityRow(kv, storageId, claim);
-    await kv.commit([identity], ownership.guard);
+    await kv.commit([identity], guard);
   }
-  return ownership;
+  return { storageId: toHex(storageId), epoch: number + 1, codec, guard };
 }
 
 /**
@@ -145,22 +142,9 @@ async function initialize(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
   const identity = identityRow(kv, storageId, claim);
   const codec = new RowCodec(kv.name, crc32(storageId));
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
-  const guard = { key: IDENTITY_KEY, value: undefined };
-  await kv.commit([identity, epoch], guard);
-  return toOwnership(codec, epoch, { storageId, epoch: 1 });
-}
-
-function toOwnership(
-  codec: RowCodec,
-  row: RowSet,
-  of: { readonly storageId: Uint8Array; readonly epoch: number },
-): DataOwnership {
-  return {
-    storageId: toHex(of.storageId),
-    epoch: of.epoch,
-    codec,
-    guard: { key: EPOCH_KEY, value: row.value },
-  };
+  await kv.commit([identity, epoch], { key: IDENTITY_KEY, value: undefined });
+  const guard = { key: EPOCH_KEY, value: epoch.value };
+  return { storageId: toHex(storageId), epoch: 1, codec, guard };
 }
 
 function encodeEpoch(number: number): Uint8Array {

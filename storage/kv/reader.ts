@@ -5,13 +5,14 @@
  */
 import { type LogBounds, termAt } from "../common/log_bounds.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
-import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
-import { joinBytes } from "../../src/util/bytes.ts";
 import {
-  EntryAssembler,
-  type EntryRows,
-  type StoredEntry,
-} from "./entry_rows.ts";
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type LogIndex,
+} from "../../src/core/types.ts";
+import { joinBytes } from "../../src/util/bytes.ts";
+import { EntryAssembler, type EntryRows } from "./entry_rows.ts";
 import { chunkKey, numberedKey, numberedRange, PART } from "./keys.ts";
 import type { OrderedKv } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
@@ -33,14 +34,14 @@ export async function readEntries(
   const entries: Entry[] = [];
   let bytes = 0;
   const keys = numberedRange(group, PART.entries, from, through + 1);
-  const assembler = new EntryAssembler(source);
+  const assembler = new EntryAssembler(source.codec);
   for await (const row of source.kv.list(keys)) {
-    const stored = assembler.take(row);
-    if (stored === undefined) continue;
-    checkEntry(source, bounds, { group, index: from + entries.length, stored });
-    bytes += stored.bytes;
+    const entry = assembler.take(row);
+    if (entry === undefined) continue;
+    checkEntry(source, bounds, { group, index: from + entries.length, entry });
+    bytes += entryBytes(entry);
     if (entries.length > 0 && bytes > maxBytes) return entries;
-    entries.push(stored.entry);
+    entries.push(entry);
   }
   const next = from + entries.length;
   if (next <= through) throw missing(source, group, next);
@@ -62,14 +63,14 @@ export async function readTail(
   let bytes = 0;
   let index = lastIndex;
   const keys = numberedRange(group, PART.entries, firstIndex, lastIndex + 1);
-  const assembler = new EntryAssembler(source);
+  const assembler = new EntryAssembler(source.codec);
   for await (const row of source.kv.list({ ...keys, reverse: true })) {
-    const stored = assembler.take(row);
-    if (stored === undefined) continue;
-    checkEntry(source, bounds, { group, index, stored });
-    bytes += stored.bytes;
+    const entry = assembler.take(row);
+    if (entry === undefined) continue;
+    checkEntry(source, bounds, { group, index, entry });
+    bytes += entryBytes(entry);
     if (bytes > maxBytes) return tail.reverse();
-    tail.push(stored.entry);
+    tail.push(entry);
     index--;
   }
   if (index >= firstIndex) throw missing(source, group, index);
@@ -107,9 +108,9 @@ export async function readPart(
 function checkEntry(
   source: RowSource,
   bounds: LogBounds,
-  found: { group: GroupId; index: LogIndex; stored: StoredEntry },
+  found: { group: GroupId; index: LogIndex; entry: Entry },
 ): void {
-  const { group, index, stored: { entry } } = found;
+  const { group, index, entry } = found;
   if (entry.index !== index) throw missing(source, group, index);
   const term = termAt(bounds, index);
   if (entry.term === term) return;
