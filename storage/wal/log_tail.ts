@@ -18,7 +18,7 @@ import {
   type FrameType,
 } from "./format.ts";
 import { FrameBuilder } from "./frame_builder.ts";
-import type { GroupTable } from "./groups.ts";
+import type { FrameSource, GroupTable } from "./groups.ts";
 import { readRecords, type RecordView } from "./records.ts";
 import type { RecoveredLog } from "./recovery.ts";
 import { fits, type LogPlace, type Segment } from "./segment.ts";
@@ -42,17 +42,10 @@ export interface LogTailOptions {
 
 /** A frame that is in its file, but perhaps not durable yet. */
 export interface WrittenFrame {
-  readonly segment: Segment;
-  /** Offset in the file. */
-  readonly offset: number;
-  readonly type: FrameType;
-  readonly sequence: number;
-  /** Checksum of the previous frame. */
+  readonly source: FrameSource;
+  /** The checksum of the frame before it. */
   readonly previous: number;
-  readonly checksum: number;
-  /** The whole frame. Valid only until the observer returns. */
-  readonly bytes: Uint8Array;
-  /** The records in `bytes`, in order. */
+  /** Valid only during the call, because the buffer is reused. */
   readonly records: readonly RecordView[];
 }
 
@@ -61,7 +54,7 @@ export interface LogObserver {
   /** Called after a frame was written and its records were applied. */
   written?(frame: WrittenFrame): void;
   /** Called when a segment is full and durable. It never changes again. */
-  sealed?(segment: Segment): void;
+  sealed?(segment: Segment, seal: FrameChain): void;
 }
 
 /** Writes frames. Calls must not overlap. */
@@ -178,35 +171,21 @@ export class LogTail {
       { seed: segment.seed, offset },
     );
     const { fileSystem } = this.#options.place;
-    const frame = {
-      segment,
-      offset,
-      bytes,
-      type,
-      sequence,
-      previous,
-      checksum,
-      records: readRecords(bytes, FRAME_HEADER_BYTES, bytes.length),
-    };
+    const records = readRecords(bytes, FRAME_HEADER_BYTES, bytes.length);
     writeFully(fileSystem, segment.file, bytes, offset);
-    this.#take(frame);
-  }
-
-  /** Updates the state of the log after a frame was written to its segment. */
-  #take(frame: WrittenFrame): void {
-    const { segment, bytes, offset, sequence, checksum, type, records } = frame;
     segment.end += bytes.length;
     this.writtenBytes += bytes.length;
     this.#supply.wrote(bytes.length);
     this.#chain = { sequence, checksum, type };
+    const source = {
+      segment: segment.sequence,
+      shift: offset,
+      frame: sequence,
+    };
     if (type === FRAME.data) {
-      const source = {
-        segment: segment.sequence,
-        shift: offset,
-        frame: sequence,
-      };
       for (const record of records) this.#groups.apply(record, source);
     }
+    const frame = { source, previous, records };
     for (const observer of this.#observers) observer.written?.(frame);
   }
 
@@ -242,11 +221,12 @@ export class LogTail {
       throw error;
     }
     const full = this.#active;
+    const seal = this.#chain;
     this.#active = next;
     this.#options.place.fileSystem.close(full.file);
     // Older segments may be deleted only when the checkpoint is durable.
     await this.#writeCheckpoint();
-    for (const observer of this.#observers) observer.sealed?.(full);
+    for (const observer of this.#observers) observer.sealed?.(full, seal);
   }
 
   /** Writes the state of all groups. All earlier frames must be applied. */

@@ -4,9 +4,10 @@
  *
  * @module
  */
+import { getOrAdd } from "../../src/util/maps.ts";
 import { removeIfExists, writeDurably } from "./durable_file.ts";
 import { isShortage } from "../common/errors.ts";
-import { FRAME } from "./format.ts";
+import type { FrameChain } from "./format.ts";
 import type { PendingIndex } from "./index_collection.ts";
 import type { LogObserver, WrittenFrame } from "./log_tail.ts";
 import { SegmentIndexBuilder } from "./segment_index.ts";
@@ -27,19 +28,11 @@ export interface SegmentIndexerOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-/** The fields of a frame that the header of the next frame depends on. */
-type IndexedFrame = Pick<WrittenFrame, "sequence" | "checksum">;
-
 /** Writes index files for full segments. */
 export class SegmentIndexer implements LogObserver {
   readonly #options: SegmentIndexerOptions;
   /** Indexes of unfinished segments, by segment number. */
   readonly #builders = new Map<number, SegmentIndexBuilder>();
-  /**
-   * The last frame of each full segment for which `sealed` has not been called
-   * yet.
-   */
-  readonly #seals = new Map<number, IndexedFrame>();
   /** Resolves when all scheduled files are written. Never rejects. */
   #work: Promise<void> = Promise.resolve();
 
@@ -56,33 +49,19 @@ export class SegmentIndexer implements LogObserver {
   }
 
   /** Adds the records of a frame. */
-  written(frame: WrittenFrame): void {
-    const { offset, previous, records, segment } = frame;
-    let builder = this.#builders.get(segment.sequence);
-    if (builder === undefined) {
-      const sequence = frame.sequence - 1;
-      builder = new SegmentIndexBuilder({ sequence, checksum: previous });
-      this.#builders.set(segment.sequence, builder);
-    }
-    const source = {
-      segment: segment.sequence,
-      shift: offset,
-      frame: frame.sequence,
-    };
+  written({ previous, records, source }: WrittenFrame): void {
+    const before = { sequence: source.frame - 1, checksum: previous };
+    const create = () => new SegmentIndexBuilder(before);
+    const builder = getOrAdd(this.#builders, source.segment, create);
     for (const record of records) builder.add(record, source);
-    if (frame.type !== FRAME.sealed) return;
-    const { sequence, checksum } = frame;
-    this.#seals.set(segment.sequence, { sequence, checksum });
   }
 
   /** Schedules the writing of the index file for a full segment. */
-  sealed(full: Segment): void {
+  sealed(full: Segment, after: FrameChain): void {
     const { sequence, seed, base, end } = full;
     const builder = this.#builders.get(sequence);
-    const after = this.#seals.get(sequence);
     this.#builders.delete(sequence);
-    this.#seals.delete(sequence);
-    if (builder === undefined || after === undefined) return;
+    if (builder === undefined) return;
     const segment = { seed, base, end, after };
     this.#schedule(sequence, () => builder.finish(segment));
   }
