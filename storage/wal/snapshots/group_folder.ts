@@ -5,6 +5,7 @@
  */
 import { join } from "node:path";
 import { sha256 } from "../../../src/codec/checksum.ts";
+import type { EntryId } from "../../../src/core/types.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { addCount } from "../../../src/util/maps.ts";
 import { errorCode } from "../../common/errors.ts";
@@ -12,7 +13,6 @@ import type { WalFileSystem } from "../../node/file_system.ts";
 import { removeIfExists } from "../durable_file.ts";
 import {
   parseSnapshotName,
-  type SnapshotName,
   snapshotStem,
   type StoredSnapshotFile,
   type WholeSnapshotFile,
@@ -30,7 +30,7 @@ export function snapshotIndex(file: StoredSnapshotFile): number {
 
 /** Returns the file name of a snapshot's temporary file. */
 export function temporaryName(
-  name: SnapshotName,
+  name: EntryId,
   token: string | undefined,
 ): string {
   if (token === undefined) return `${snapshotStem(name)}.part`;
@@ -68,7 +68,7 @@ export class GroupFolder {
    * Lists the snapshots in the directory by their file names, newest first.
    * Returns an empty list if the directory does not exist.
    */
-  names(): SnapshotName[] {
+  names(): EntryId[] {
     return this.#list().map(parseSnapshotName)
       .filter((name) => name !== undefined)
       .sort((a, b) => b.index - a.index || b.term - a.term);

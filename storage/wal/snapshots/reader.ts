@@ -13,7 +13,7 @@ import {
   type OpenSnapshotFile,
   readFooter,
   readHeader,
-  requireEnd,
+  requireFooter,
   wholeFile,
   type WholeSnapshotFile,
 } from "./snapshot_file.ts";
@@ -110,12 +110,7 @@ export class SnapshotFileReader implements SnapshotReader {
         if (known < item.data.length) yield item.data.subarray(known);
         continue;
       }
-      const at = { file: path, offset: reader.position };
-      if (item.type === "damaged") throw corruption(at, item.what);
-      if (isFromStart && item.footer.checksum !== reader.checksum) {
-        throw corruption(at, "the checksum of its data is wrong");
-      }
-      requireEnd(open, reader.position);
+      requireFooter(open, reader, item, isFromStart);
       return;
     }
   }

@@ -4,8 +4,13 @@
  * @module
  */
 import { join } from "node:path";
-import type { GroupId, LogIndex, Term } from "../../../src/core/types.ts";
-import type { SnapshotMeta } from "../../../src/core/types.ts";
+import type {
+  EntryId,
+  GroupId,
+  LogIndex,
+  SnapshotMeta,
+  Term,
+} from "../../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../../src/contracts/errors.ts";
 import {
   corruption,
@@ -21,6 +26,7 @@ import {
 import { getU64, viewOf } from "../../../src/util/bytes.ts";
 import { headerSeed } from "../format.ts";
 import {
+  type BodyItem,
   decodeBodyItem,
   decodeSnapshotHeader,
   FOOTER_BYTES,
@@ -65,14 +71,8 @@ export type StoredSnapshotFile = WholeSnapshotFile | DamagedSnapshotFile;
 
 const NAME = /^(\d{16})-(\d+)\.snap$/;
 
-/** The fields encoded in a file name. */
-export interface SnapshotName {
-  readonly index: LogIndex;
-  readonly term: Term;
-}
-
 /** Returns the file name of a snapshot without its extension. */
-export function snapshotStem({ index, term }: SnapshotName): string {
+export function snapshotStem({ index, term }: EntryId): string {
   return `${String(index).padStart(16, "0")}-${term}`;
 }
 
@@ -80,7 +80,7 @@ export function snapshotStem({ index, term }: SnapshotName): string {
  * Parses the file name of a complete snapshot. Returns `undefined` for any
  * other file.
  */
-export function parseSnapshotName(name: string): SnapshotName | undefined {
+export function parseSnapshotName(name: string): EntryId | undefined {
   const match = NAME.exec(name);
   if (match === null) return undefined;
   const parsed = { index: Number(match[1]), term: Number(match[2]) };
@@ -117,7 +117,7 @@ export interface SnapshotOwner {
 export async function inspectSnapshot(
   fileSystem: WalFileSystem,
   owner: SnapshotOwner,
-  name: SnapshotName,
+  name: EntryId,
 ): Promise<StoredSnapshotFile> {
   const { group } = owner;
   const path = join(owner.directory, `${snapshotStem(name)}.snap`);
@@ -184,7 +184,7 @@ export async function readHeader(
 function requireOwner(
   { group, storageId, meta }: SnapshotHeader,
   owner: SnapshotOwner,
-  { path, name }: { readonly path: string; readonly name: SnapshotName },
+  { path, name }: { readonly path: string; readonly name: EntryId },
 ): void {
   const at = { file: path, offset: 0 };
   if (storageId !== owner.storageId) {
@@ -218,13 +218,7 @@ async function checkChunks(
   for (;;) {
     const item = await reader.next();
     if (item.type === "chunk") continue;
-    const at = { file: path, offset: reader.position };
-    if (item.type === "damaged") throw corruption(at, item.what);
-    if (item.footer.checksum !== reader.checksum) {
-      throw corruption(at, "the checksum of its data is wrong");
-    }
-    requireEnd({ fileSystem, file, path }, reader.position);
-    return item.footer;
+    return requireFooter({ fileSystem, file, path }, reader, item);
   }
 }
 
@@ -246,14 +240,24 @@ export async function readFooter(
   throw corruption({ file: path, offset: at }, "its footer is damaged");
 }
 
-/** @throws {RaftError} `corrupt` if anything follows the footer. */
-export function requireEnd(
+/**
+ * @throws {RaftError} `corrupt` if `item` is damaged, the checksum of the data
+ *   is wrong, or anything follows the footer.
+ */
+export function requireFooter(
   { fileSystem, file, path }: OpenSnapshotFile,
-  footerPosition: number,
-): void {
-  const end = footerPosition + FOOTER_BYTES;
+  { checksum, position }: ChunkReader,
+  item: Exclude<BodyItem, { type: "chunk" }>,
+  isFromStart = true,
+): SnapshotFooter {
+  const at = { file: path, offset: position };
+  if (item.type === "damaged") throw corruption(at, item.what);
+  if (isFromStart && item.footer.checksum !== checksum) {
+    throw corruption(at, "the checksum of its data is wrong");
+  }
+  const end = position + FOOTER_BYTES;
   const size = fileSystem.size(file);
-  if (size === end) return;
+  if (size === end) return item.footer;
   throw corruption(
     { file: path, offset: end },
     `${size - end} bytes follow its footer`,

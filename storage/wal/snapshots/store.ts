@@ -29,7 +29,7 @@ import {
   snapshotFailed,
 } from "../../common/errors.ts";
 import { retryWhileHeld, type WalFileSystem } from "../../node/file_system.ts";
-import type { LogIdentity } from "../format.ts";
+import type { LogPlace } from "../segment.ts";
 import { TemporaryFile } from "./temporary_file.ts";
 import { encodeSnapshotHeader } from "./format.ts";
 import {
@@ -51,12 +51,7 @@ import { SnapshotFileWriter } from "./writer.ts";
 import { noop } from "../../../src/util/tasks.ts";
 
 /** Options of {@linkcode SnapshotStore}. */
-export interface SnapshotStoreOptions {
-  readonly fileSystem: WalFileSystem;
-  /** The data directory. */
-  readonly directory: string;
-  /** Identity of the log. */
-  readonly identity: LogIdentity;
+export interface SnapshotStoreOptions extends LogPlace {
   /**
    * Number of newest snapshots that `prune` keeps per group, at least 1.
    *
