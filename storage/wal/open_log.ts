@@ -7,7 +7,6 @@ import { isFlushDurable } from "../common/durability.ts";
 import type { OpenResult } from "../common/lifecycle.ts";
 import { tailBytesPerGroup } from "../common/options.ts";
 import type {
-  OpenedStorage,
   StorageObserver,
   StorageRepair,
 } from "../../src/contracts/storage.ts";
@@ -57,10 +56,7 @@ export async function openLog(
 ): Promise<OpenResult<OpenLog>> {
   const { lock, ...owner } = await openDirectory({ ...settings, deployment });
   try {
-    const log = await openLocked(settings, { ...owner, lock, observer });
-    const { directory, fileSystem } = settings;
-    const problems = () => fileSystem.checkPermissions?.(directory) ?? [];
-    return { ...log, opened: { ...log.opened, problems } };
+    return await openLocked(settings, { ...owner, lock, observer });
   } catch (error) {
     await lock.release();
     throw error;
@@ -125,13 +121,21 @@ async function openLocked(
       ...recovered.repairs,
       ...await choices.apply(log),
     ];
-    const described = describe(log, { choices, repairs, tails });
+    const groups = log.groups.list().map((state) => {
+      const tail = tails.get(state.group) ?? [];
+      return { ...log.accepted.add(state, choices.of(state)), tail };
+    });
     const remaining = choices.orphans.filter((group) =>
       log.accepted.isRemaining(group)
     );
-    const opened = remaining.length === 0
-      ? described
-      : { ...described, remaining };
+    const opened = {
+      storageId: owner.identity.storageId,
+      groups,
+      repairs,
+      problems: () => fileSystem.checkPermissions?.(directory) ?? [],
+      ...!isFlushDurable() && { isDurable: false },
+      ...remaining.length > 0 && { remaining },
+    };
     // A killed process may have left segments to delete.
     log.compactor.nudge();
     return { parts: log, opened };
@@ -210,26 +214,6 @@ async function readNewest(
   );
   for (const state of states) state.damage ??= damages.get(state.group);
   return entries;
-}
-
-function describe(
-  { accepted, groups, source }: OpenLog,
-  found: {
-    readonly choices: SnapshotChoices;
-    readonly repairs: readonly StorageRepair[];
-    readonly tails: Tails["entries"];
-  },
-): OpenedStorage {
-  const stored = groups.list().map((state) => {
-    const tail = found.tails.get(state.group) ?? [];
-    return { ...accepted.add(state, found.choices.of(state)), tail };
-  });
-  return {
-    storageId: source.identity.storageId,
-    groups: stored,
-    repairs: found.repairs,
-    ...!isFlushDurable() && { isDurable: false },
-  };
 }
 
 /** Decides which of the stored snapshots to use, keep and remove. */

@@ -141,7 +141,7 @@ async function findEnd(
     files.push(target);
     return target;
   };
-  const end = await scanAll(place, sequences, { groups, open });
+  const end = await scanAll(place, sequences, groups, open);
   const next = end.behind[0];
   const spare = next === undefined ? undefined : await open(next);
   const dirtyEnd = await checkBytesAfterEnd(end, spare);
@@ -157,8 +157,7 @@ async function recoverFiles(
   const end = await findEnd(place, files);
   const { groups, spare } = end;
   requireEntries(place, groups);
-  const { base, end: activeEnd } = end.scan;
-  const active = toSegment(end.at, { base, end: activeEnd });
+  const active = toSegment(end.at, end.scan);
   requireEnd(
     shutdownMarker,
     toShutdownMarker(active, end.scan.chain),
@@ -181,7 +180,7 @@ async function recoverFiles(
     groups,
     sealed: end.sealed,
     active,
-    spare: spare && toSegment(spare, emptyBounds(spare)),
+    spare: spare && toSegment(spare),
     chain: end.scan.chain,
     repairs,
     shutdownMarker,
@@ -195,10 +194,8 @@ type Scanned = Omit<LogEnd, "groups" | "spare" | "dirtyEnd">;
 async function scanAll(
   place: LogPlace,
   sequences: readonly number[],
-  into: {
-    readonly groups: GroupTable;
-    readonly open: (sequence: number) => Promise<ScanTarget>;
-  },
+  groups: GroupTable,
+  open: (sequence: number) => Promise<ScanTarget>,
 ): Promise<Scanned> {
   const oldest = sequences[0] ?? 1;
   // If segment 1 is gone, the oldest segment's checkpoint stands in for the
@@ -210,8 +207,8 @@ async function scanAll(
   for (let i = 0;; i++) {
     const sequence = sequences[i];
     if (sequence !== oldest + i) throw missing(place, oldest + i);
-    const at = await into.open(sequence);
-    const scan = await scanWithOrWithoutIndex(at, chain, into.groups, indexes);
+    const at = await open(sequence);
+    const scan = await scanWithOrWithoutIndex(at, chain, groups, indexes);
     const { base, end } = scan;
     if (scan.last < end) last = { path: at.path, from: scan.last, to: end };
     if (!scan.isSealed) {
@@ -407,15 +404,10 @@ async function repairTail(
   });
 }
 
-function toSegment(
-  target: ScanTarget,
-  bounds: Pick<Segment, "base" | "end">,
-): Segment {
+/** Without a scan, the segment is empty. */
+function toSegment(target: ScanTarget, scan?: SegmentScan): Segment {
   const { sequence, path, file, seed, headerBytes, size } = target;
+  const { base = headerBytes, end = headerBytes } = scan ?? {};
   const capacity = Math.max(size, headerBytes);
-  return { sequence, path, file, seed, headerBytes, capacity, ...bounds };
-}
-
-function emptyBounds(target: ScanTarget): Pick<Segment, "base" | "end"> {
-  return { base: target.headerBytes, end: target.headerBytes };
+  return { sequence, path, file, seed, headerBytes, capacity, base, end };
 }

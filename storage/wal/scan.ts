@@ -108,7 +108,7 @@ export async function scanSegment(
   let [base, last, end] = [headerBytes, headerBytes, headerBytes];
   let index: SegmentIndexBuilder | undefined;
   for (;;) {
-    const head = await loadFrame(target, window, { chain, offset: end });
+    const head = await loadFrame(target, window, chain, end);
     const isFirst = end === headerBytes;
     if (chain === undefined) requireCheckpoint(target, head);
     if (head === undefined) {
@@ -161,14 +161,21 @@ function requireCheckpoint(
 async function loadFrame(
   target: ScanTarget,
   window: Window,
-  at: { readonly chain: FrameChain | undefined; readonly offset: number },
+  chain: FrameChain | undefined,
+  offset: number,
 ): Promise<FrameHead | undefined> {
-  const { offset, chain } = at;
   if (!await window.load(offset, FRAME_HEADER_BYTES)) return undefined;
   const place = { seed: target.seed, offset };
   const head = readFrameHead(window.bytes, offset - window.start, place);
   if (head === undefined) return undefined;
-  if (chain !== undefined) requireNext(target, { chain, offset, head });
+  const isNext = chain === undefined ||
+    head.sequence === chain.sequence + 1 && head.previous === chain.checksum;
+  if (!isNext) {
+    throw corruption(
+      { file: target.path, offset },
+      `frame ${head.sequence} does not follow frame ${chain.sequence}, or contains a wrong checksum of that frame`,
+    );
+  }
   const bytes = FRAME_HEADER_BYTES + head.bodyBytes;
   if (!await window.load(offset, bytes)) return undefined;
   const from = offset - window.start;
@@ -178,23 +185,6 @@ async function loadFrame(
     from + bytes,
   );
   return sum === head.bodyChecksum ? head : undefined;
-}
-
-function requireNext(
-  target: ScanTarget,
-  frame: {
-    readonly chain: FrameChain;
-    readonly offset: number;
-    readonly head: FrameHead;
-  },
-): void {
-  const { chain, offset, head } = frame;
-  const wanted = chain.sequence + 1;
-  if (head.sequence === wanted && head.previous === chain.checksum) return;
-  throw corruption(
-    { file: target.path, offset },
-    `frame ${head.sequence} does not follow frame ${chain.sequence}, or contains a wrong checksum of that frame`,
-  );
 }
 
 /** A frame and its position in the log. */
