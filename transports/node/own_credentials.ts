@@ -5,6 +5,7 @@
  */
 import { messageOf } from "../../src/contracts/errors.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
+import { parseAddress } from "../link/channel.ts";
 import { firstExpiry, parseCertificates } from "./certificates.ts";
 import {
   checkTlsCredentials,
@@ -23,7 +24,7 @@ const HAS_NONE = "the host has no TLS credentials that its peers accept";
 /** Holds the latest credentials that passed validation. */
 export class OwnCredentials {
   readonly #read: () => TlsCredentials;
-  readonly #memberNames: readonly string[] | undefined;
+  protected readonly memberNames: readonly string[] | undefined;
   #inUse: TlsCredentials;
   /** The last result of `#read`. `undefined` if it must be checked again. */
   #seen: TlsCredentials | undefined;
@@ -45,7 +46,7 @@ export class OwnCredentials {
     tls: TlsCredentials | (() => TlsCredentials),
     memberNames?: readonly string[],
   ) {
-    this.#memberNames = memberNames;
+    this.memberNames = memberNames;
     this.#read = typeof tls === "function" ? tls : () => tls;
     this.#seen = { ...this.#read() };
     refuseOtherOptions(this.#seen);
@@ -64,8 +65,11 @@ export class OwnCredentials {
    * @param report Called after each later check that fails.
    * @throws {TlsCredentialsError} If peers would refuse the credentials.
    */
-  async start(host: string, report: (problem: string) => void): Promise<void> {
-    this.#host = host;
+  async start(
+    address: string,
+    report: (problem: string) => void,
+  ): Promise<void> {
+    this.#host = parseAddress(address).host;
     this.#report = report;
     const reason = await this.#adopt(this.#inUse);
     if (reason !== null) throw new TlsCredentialsError(reason);
@@ -99,7 +103,7 @@ export class OwnCredentials {
    * Like {@linkcode current}, but also notices that a refused certificate has
    * become valid.
    */
-  review(): Promise<TlsCredentials> {
+  protected recheck(): Promise<TlsCredentials> {
     const isOld = Math.abs(Date.now() - this.#checkedAt) >= RECHECK_MS;
     if (this.#status.problem !== null || isOld) this.#seen = undefined;
     return this.current();
@@ -144,7 +148,7 @@ export class OwnCredentials {
       );
     if (problem !== undefined) return problem.message;
     const all = parseCertificates(credentials.cert + credentials.ca);
-    const unlisted = checkMember(this.#memberNames, this.#host, all[0]);
+    const unlisted = checkMember(this.memberNames, this.#host, all[0]);
     if (unlisted !== null) return unlisted;
     this.#inUse = credentials;
     this.#staleAt = firstExpiry(all);

@@ -18,7 +18,6 @@ import {
   TLSSocket,
 } from "node:tls";
 import { messageOf } from "../../src/contracts/errors.ts";
-import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import {
   type ByteChannel,
   type DialTarget,
@@ -89,12 +88,10 @@ export interface TlsOptions {
 type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 
 /** The credentials of a host, and the connections that depend on them. */
-export class TlsSource implements SocketCredentials {
-  readonly #own: OwnCredentials;
+export class TlsSource extends OwnCredentials implements SocketCredentials {
   readonly inbound: PeerTrust = new PeerTrust();
   /** Separate, so that no dialled certificate vouches for a resumed session. */
   readonly outbound: PeerTrust = new PeerTrust();
-  readonly #memberNames: TlsOptions["memberNames"];
 
   /** Returns `undefined` if the options do not ask for TLS. */
   static from(
@@ -119,34 +116,8 @@ export class TlsSource implements SocketCredentials {
     );
   }
 
-  /** @throws {TlsCredentialsError} If the first credentials are damaged. */
-  private constructor(
-    tls: TlsCredentials | (() => TlsCredentials),
-    memberNames?: readonly string[],
-  ) {
-    this.#own = new OwnCredentials(tls, memberNames);
-    this.#memberNames = memberNames;
-  }
-
-  get status(): CredentialStatus {
-    return this.#own.status;
-  }
-
-  start(address: string, report: (problem: string) => void): Promise<void> {
-    return this.#own.start(parseAddress(address).host, report);
-  }
-
-  settled(): Promise<void> {
-    return this.#own.settled();
-  }
-
-  /** Returns the credentials for a new connection. Never rejects. */
-  current(): Promise<TlsCredentials> {
-    return this.#own.current();
-  }
-
   async review(): Promise<void> {
-    const { ca } = await this.#own.review();
+    const { ca } = await this.recheck();
     this.inbound.review(ca);
     this.outbound.review(ca);
   }
@@ -169,7 +140,7 @@ export class TlsSource implements SocketCredentials {
       const { host } = parseAddress(address);
       const parsed = parseDer(certificate.raw);
       if (isValidFor(parsed, host)) {
-        return checkMember(this.#memberNames, host, parsed);
+        return checkMember(this.memberNames, host, parsed);
       }
       const names = namesOf(certificate);
       return `the certificate of ${address} is for ${names}, expected ${host}`;
