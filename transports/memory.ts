@@ -439,7 +439,7 @@ class MemoryTransport implements Transport {
       );
     }
     const closing = this.#closing.signal;
-    const progress = { isWhole: false };
+    let isWhole = false;
     const check = () => {
       signal.throwIfAborted();
       closing.throwIfAborted();
@@ -449,8 +449,14 @@ class MemoryTransport implements Transport {
         `Cannot send a snapshot to ${address}: the connection was lost`,
       );
     };
-    const chunks = (fromOffset = 0) =>
-      copyChunks(transfer.chunks(fromOffset), check, progress);
+    async function* chunks(fromOffset = 0) {
+      for await (const chunk of transfer.chunks(fromOffset)) {
+        check();
+        // The receiver may keep the chunk (H121).
+        yield new Uint8Array(chunk);
+      }
+      isWhole = true;
+    }
     const { address: from, storageId } = endpoint.identity;
     const whole = { ...transfer, chunks };
     const taken = snapshot(from, whole, storageId ?? null);
@@ -459,7 +465,7 @@ class MemoryTransport implements Transport {
     try {
       await unlessAborted(unlessAborted(taken, signal), closing);
       check();
-      if (progress.isWhole) return;
+      if (isWhole) return;
       throw new RaftError(
         "unreachable",
         `Cannot send a snapshot to ${address}: the host did not read all of it`,
@@ -503,22 +509,6 @@ class MemoryTransport implements Transport {
       if (!this.#isClosed) endpoint.handler.peerState(address, state);
     });
   }
-}
-
-/**
- * Copies each chunk, because the receiver may keep it (H121). Before each chunk,
- * calls `check`, which throws an error if the transfer must end.
- */
-async function* copyChunks(
-  chunks: AsyncIterable<Uint8Array>,
-  check: () => void,
-  progress: { isWhole: boolean },
-): AsyncGenerator<Uint8Array> {
-  for await (const chunk of chunks) {
-    check();
-    yield new Uint8Array(chunk);
-  }
-  progress.isWhole = true;
 }
 
 /** The sender of a frame. */

@@ -100,11 +100,7 @@ export async function sendSnapshot(
       MAX_CHUNK_BYTES,
       dialler.config.maxFrameBytes - CHUNK_OVERHEAD_BYTES,
     );
-    const written = writeSnapshot(channel, transfer, {
-      maxBytes,
-      signal,
-      wanted,
-    });
+    const written = writeSnapshot(channel, transfer, wanted, maxBytes, signal);
     const problem = await Promise.race([
       outcome,
       written.then(() => outcome, (error) => {
@@ -187,41 +183,26 @@ async function write(channel: ByteChannel, frame: Uint8Array): Promise<void> {
   }
 }
 
-/** How to write a snapshot. */
-interface Writing {
-  /** Resolves with the offset to start from. */
-  readonly wanted: Promise<number>;
-  /** Maximum size of a chunk in bytes. */
-  readonly maxBytes: number;
-  readonly signal: AbortSignal;
-}
-
 async function writeSnapshot(
   channel: ByteChannel,
   transfer: SnapshotTransfer,
-  { wanted, ...cut }: Writing,
+  wanted: Promise<number>,
+  maxBytes: number,
+  signal: AbortSignal,
 ): Promise<void> {
   await write(channel, encodeControlFrame("snapshotStart", transfer));
   let offset = await wanted;
-  for await (const bytes of splitChunks(transfer.chunks(offset), cut)) {
-    const chunk = { offset, bytes };
-    await write(channel, encodeControlFrame("snapshotChunk", chunk));
-    offset += bytes.length;
+  for await (const data of transfer.chunks(offset)) {
+    for (let at = 0; at < data.length; at += maxBytes) {
+      if (signal.aborted) throw signal.reason;
+      const bytes = data.subarray(at, at + maxBytes);
+      const chunk = { offset, bytes };
+      await write(channel, encodeControlFrame("snapshotChunk", chunk));
+      offset += bytes.length;
+    }
   }
   const end = { length: offset };
   await write(channel, encodeControlFrame("snapshotEnd", end));
-}
-
-async function* splitChunks(
-  chunks: AsyncIterable<Uint8Array>,
-  { maxBytes, signal }: Pick<Writing, "maxBytes" | "signal">,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  for await (const chunk of chunks) {
-    for (let at = 0; at < chunk.length; at += maxBytes) {
-      if (signal.aborted) throw signal.reason;
-      yield chunk.subarray(at, at + maxBytes);
-    }
-  }
 }
 
 /** Dependencies of {@linkcode receiveSnapshot}. */
@@ -327,40 +308,28 @@ async function take(
   if (handler.snapshot === undefined) {
     return "the host does not accept snapshots";
   }
-  const progress: Progress = { isWhole: false, violation: undefined };
-  const chunks = (fromOffset = 0) => readChunks(intake, fromOffset, progress);
+  let isWhole = false;
+  // The host may replace the error with which its read has failed.
+  let violation: RaftError | undefined;
+  async function* chunks(fromOffset = 0) {
+    try {
+      yield* readChunks(intake, fromOffset);
+      isWhole = true;
+    } catch (error) {
+      if (error instanceof RaftError) violation = error;
+      throw error;
+    }
+  }
   try {
     await handler.snapshot(address, { ...start, chunks }, storageId);
   } catch (error) {
-    if (progress.violation !== undefined) throw progress.violation;
+    if (violation !== undefined) throw violation;
     return messageOf(error);
   }
-  return progress.isWhole ? "" : "the host did not read the whole snapshot";
-}
-
-/** State of a transfer. */
-interface Progress {
-  /** True if the end frame arrived with the right length. */
-  isWhole: boolean;
-  /** The protocol violation of the sender, if there was one. */
-  violation: RaftError | undefined;
+  return isWhole ? "" : "the host did not read the whole snapshot";
 }
 
 async function* readChunks(
-  intake: Intake,
-  fromOffset: number,
-  progress: Progress,
-): AsyncGenerator<Uint8Array> {
-  try {
-    yield* readCheckedChunks(intake, fromOffset);
-    progress.isWhole = true;
-  } catch (error) {
-    if (error instanceof RaftError) progress.violation = error;
-    throw error;
-  }
-}
-
-async function* readCheckedChunks(
   { reader, watchdog, ask }: Intake,
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {

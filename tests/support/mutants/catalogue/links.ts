@@ -345,8 +345,8 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: CONTRACT_TESTS,
     patches: [{
       file: BULK,
-      find: `splitChunks(transfer.chunks(offset), cut)`,
-      replace: `splitChunks(transfer.chunks(), cut)`,
+      find: `transfer.chunks(offset)`,
+      replace: `transfer.chunks()`,
     }],
   },
   {
@@ -356,8 +356,7 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: CONTRACT_TESTS,
     patches: [{
       file: BULK,
-      find:
-        `return progress.isWhole ? "" : "the host did not read the whole snapshot";`,
+      find: `return isWhole ? "" : "the host did not read the whole snapshot";`,
       replace: `return "";`,
     }],
   },
