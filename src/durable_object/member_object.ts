@@ -16,7 +16,7 @@ import { asRetryable, type Call, isWrite } from "../rpc/calls.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { Log, toLogSink } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
-import { sleep } from "../util/timers.ts";
+import { sleep, within } from "../util/timers.ts";
 import { Alarm } from "./alarm.ts";
 import { encodeFailure, serveCall } from "./encoding.ts";
 import {
@@ -119,19 +119,12 @@ export class MemberObject<Group> extends DurableObject
 
   #startedWithin(timeoutMs: number): Promise<AnyGroup> {
     const { member } = this.#ensureRunning();
-    return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(
-        () =>
-          reject(
-            new RaftError(
-              "noLeader",
-              "Cannot serve the call: the member has not yet bootstrapped or joined its group. Its log says what it waits for",
-            ),
-          ),
-        timeoutMs,
+    const notStarted = () =>
+      new RaftError(
+        "noLeader",
+        "Cannot serve the call: the member has not yet bootstrapped or joined its group. Its log says what it waits for",
       );
-      member.then(resolve, reject).finally(() => this.#clock.clearTimer(timer));
-    });
+    return within(member, timeoutMs, { clock: this.#clock }, notStarted);
   }
 
   #ensureRunning(): Run {

@@ -33,10 +33,11 @@ export function within<T>(
   work: Promise<T>,
   ms: number,
   { clock = systemClock(), signal }: TimerOptions = {},
+  timeoutError = (): Error =>
+    new Error(`No response for ${Math.round(ms) / 1000} s`),
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    const expire = () =>
-      fail(new Error(`No response for ${Math.round(ms) / 1000} s`));
+    const expire = () => fail(timeoutError());
     const timer = ms < Infinity ? clock.setTimer(expire, ms) : undefined;
     const abort = () => fail(signal?.reason);
     const end = () => {

@@ -8,11 +8,11 @@ import type { GroupId } from "../../core/types.ts";
 import { MAX_HOST_MESSAGE_BYTES } from "../../codec/schema.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { Envelope, HostMessage } from "../../contracts/transport.ts";
-import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import { type Resolvers, withResolvers } from "../../util/tasks.ts";
+import { within } from "../../util/timers.ts";
 import type { Connections } from "./connections.ts";
 
 /** Largest number of requests that a host handles at the same time (H126). */
@@ -87,19 +87,17 @@ export class HostRequests {
     const requestId = uniqueInteger(() => clock.random());
     const response = withResolvers<unknown>();
     this.#sent.set(requestId, { ...response, address });
-    const abort = () => response.reject(signal?.reason);
-    const timer = clock.setTimer(
-      () => response.reject(this.#timeoutError(address)),
-      timeoutMs,
-    );
-    if (signal !== undefined) addOnAbort(signal, abort);
+    const expired = () => this.#timeoutError(address);
     try {
       this.#send(address, group, { kind: "request", requestId, data: bytes });
-      return await response.promise;
+      return await within(
+        response.promise,
+        timeoutMs,
+        { clock, signal },
+        expired,
+      );
     } finally {
       this.#sent.delete(requestId);
-      clock.clearTimer(timer);
-      if (signal !== undefined) removeOnAbort(signal, abort);
     }
   }
 
