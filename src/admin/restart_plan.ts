@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod";
+import { hasVote } from "../catalog/members.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { PROBE, PROBED } from "../host/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
@@ -169,7 +170,7 @@ export function planRestart(
   members: readonly MemberState[],
   groups: readonly GroupState[] = [],
 ): readonly PlannedMember[] {
-  const voters = filterVoters(members);
+  const voters = members.filter(hasVote);
   const dataVoters = voters.filter(({ role }) => role !== "witness");
   const hasLeader = members.some(({ leader }) => leader);
   const hasOthers = new Set(groups.map(({ group }) => group)).size > 1;
@@ -225,10 +226,4 @@ function describeChange(
     if (found !== expected) return `group ${group} still has voters ${found}`;
   }
   return null;
-}
-
-function filterVoters<T extends MemberState>(
-  members: readonly T[],
-): readonly T[] {
-  return members.filter(({ role }) => role === "voter" || role === "witness");
 }

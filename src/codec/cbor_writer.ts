@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { fromHex } from "../util/bytes.ts";
 import { isUtf8Text } from "../util/utf8_text.ts";
 import { isInstance, prototypeOf } from "../util/realm.ts";
 
@@ -293,12 +294,7 @@ export class CborWriter {
     } else {
       this.#head(TAG, isNegative ? TAG_OF.negativeBigint : TAG_OF.bigint);
     }
-    this.#head(BYTES, padded.length / 2);
-    this.#ensure(padded.length / 2);
-    for (let at = 0; at < padded.length; at += 2) {
-      const byte = Number.parseInt(padded.slice(at, at + 2), 16);
-      this.#buffer[this.#length++] = byte;
-    }
+    this.bytes(fromHex(padded));
   }
 
   #date(value: Date, depth: number): void {

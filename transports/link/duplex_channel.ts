@@ -4,7 +4,7 @@
  * @module
  */
 import { systemClock, type TimerClock } from "../../src/util/clock.ts";
-import { withResolvers } from "../../src/util/tasks.ts";
+import { type Resolvers, withResolvers } from "../../src/util/tasks.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /**
@@ -42,10 +42,7 @@ const MAX_READ_AHEAD_BYTES = 256 << 10;
 /** How long `end` waits for the stream to close before destroying it. */
 const END_TIMEOUT_MS = 1_000;
 
-interface Waiter<T> {
-  readonly resolve: (value: T) => void;
-  readonly reject: (error: Error) => void;
-}
+type Waiter<T> = Omit<Resolvers<T>, "promise">;
 
 /**
  * Returns a channel that takes over a connected duplex stream of Node, such as a

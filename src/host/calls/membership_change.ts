@@ -208,13 +208,6 @@ export function planChange(
   };
 }
 
-export function isMember(conf: ConfState, id: MemberId): boolean {
-  const { voters, votersOutgoing, learners, learnersNext } = conf;
-  return [voters, votersOutgoing, learners, learnersNext].some((part) =>
-    part.includes(id)
-  );
-}
-
 export function addressOf(
   conf: ConfState,
   memberId: MemberId,

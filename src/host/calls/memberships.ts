@@ -6,6 +6,7 @@
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { DropReason } from "../../core/message.ts";
 import type { ForwardResponse } from "../../core/ready.ts";
+import { allMembers } from "../../core/tracker.ts";
 import type {
   ConfChange,
   ConfChangeEntry,
@@ -20,7 +21,6 @@ import type { MemberContext } from "../context/context.ts";
 import {
   addressOf,
   hasSteps,
-  isMember,
   type MembershipChange,
   type MembershipOptions,
   type Plan,
@@ -358,7 +358,8 @@ export class Memberships {
     const { learners, newVoters, options } = plan;
     if (options.expect !== undefined) return this.#fail("conflict");
     if (hasSteps(conf, plan.steps)) return this.#complete(conf, index);
-    const isCorrected = newVoters.some((id) => !isMember(conf, id)) ||
+    const isCorrected =
+      newVoters.some((id) => !allMembers(conf).includes(id)) ||
       learners.some(({ address, id }) => addressOf(conf, id) !== address);
     if (stage === "catchingUp" && isCorrected) {
       this.#fail("corrected", `members ${newVoters.join(", ")}`);
@@ -372,7 +373,7 @@ export class Memberships {
   #refuseIfInvalid({ forward, plan }: PendingChange): boolean {
     const { conf, role } = this.#context.core;
     const { added, named, newVoters, options: { expect } } = plan;
-    const missing = named.filter((id) => !isMember(conf, id));
+    const missing = named.filter((id) => !allMembers(conf).includes(id));
     // Adding an existing voter would first turn it into a learner and remove
     // its vote. The leader refuses to promote one.
     const voting = [...new Set([...added, ...newVoters])]

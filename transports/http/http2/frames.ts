@@ -5,7 +5,7 @@
  */
 import type { Duplex } from "node:stream";
 import { Slab } from "../../../src/codec/slab.ts";
-import { viewOf } from "../../../src/util/bytes.ts";
+import { joinBytes, viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
 
@@ -235,13 +235,8 @@ export class FrameSocket {
   #receive(chunk: Uint8Array): void {
     if (!this.#socket.writable) return;
     // Views of a plain array are much cheaper than those of a `Buffer`.
-    let bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
-    if (this.#rest.length > 0) {
-      bytes = new Uint8Array(this.#rest.length + chunk.length);
-      bytes.set(this.#rest);
-      bytes.set(chunk, this.#rest.length);
-    }
-    this.#rest = bytes;
+    const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
+    this.#rest = this.#rest.length > 0 ? joinBytes([this.#rest, bytes]) : bytes;
     this.#handle();
   }
 
