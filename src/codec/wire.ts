@@ -96,12 +96,6 @@ const MAX_FRAME_ENVELOPES = 16_384;
  */
 const LIMITS: CborLimits = { maxDepth: 8, maxItems: 1 << 20 };
 
-/** Options of the functions that encode and decode frames of messages. */
-export interface FrameLimits {
-  /** Maximum length of a frame. Default {@linkcode DEFAULT_MAX_FRAME_BYTES}. */
-  readonly maxFrameBytes?: number | undefined;
-}
-
 /** cbor-x documents `useBuffer`, but omits it from its types. */
 const encoder = new Encoder({
   useRecords: false,
@@ -176,14 +170,14 @@ export function encodeControlFrame<Kind extends ControlKind>(
  */
 export function encodeFrames(
   envelopes: readonly Envelope[],
-  limits: FrameLimits = {},
+  maxFrameBytes: number = DEFAULT_MAX_FRAME_BYTES,
 ): Uint8Array[] | null {
-  const frame = encodeIfFits(envelopes, limits);
+  const frame = encodeIfFits(envelopes, maxFrameBytes);
   if (frame !== null) return [frame];
   if (envelopes.length < 2) return null;
   const half = envelopes.length >> 1;
-  const first = encodeFrames(envelopes.slice(0, half), limits);
-  const second = first && encodeFrames(envelopes.slice(half), limits);
+  const first = encodeFrames(envelopes.slice(0, half), maxFrameBytes);
+  const second = first && encodeFrames(envelopes.slice(half), maxFrameBytes);
   return second && [...first, ...second];
 }
 
@@ -192,11 +186,8 @@ export function encodeFrames(
  *
  * @throws {RaftError} `frameTooLarge` if they do not fit into one frame.
  */
-export function encodeFrame(
-  envelopes: readonly Envelope[],
-  limits: FrameLimits = {},
-): Uint8Array {
-  const frame = encodeIfFits(envelopes, limits);
+export function encodeFrame(envelopes: readonly Envelope[]): Uint8Array {
+  const frame = encodeIfFits(envelopes, DEFAULT_MAX_FRAME_BYTES);
   if (frame !== null) return frame;
   throw new RaftError(
     "frameTooLarge",
@@ -208,7 +199,7 @@ const encodeEnvelope = createEncoder(ENVELOPE);
 
 function encodeIfFits(
   envelopes: readonly Envelope[],
-  { maxFrameBytes = DEFAULT_MAX_FRAME_BYTES }: FrameLimits,
+  maxFrameBytes: number,
 ): Uint8Array | null {
   if (envelopes.length > MAX_FRAME_ENVELOPES) return null;
   if (envelopes.some(hasTooManyParts)) return null;
@@ -255,16 +246,12 @@ export function readLength(bytes: Uint8Array, at: number): number {
  *
  * @throws {RaftError} Only `frameTooLarge` or `malformedFrame`.
  */
-export function decodeFrame(
-  frame: Uint8Array,
-  limits: FrameLimits = {},
-): Envelope[] {
-  const maxBytes = limits.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES;
+export function decodeFrame(frame: Uint8Array): Envelope[] {
   const declared = readLength(frame, 0);
-  if (declared > maxBytes) {
+  if (declared > DEFAULT_MAX_FRAME_BYTES) {
     throw new RaftError(
       "frameTooLarge",
-      `Cannot decode a frame: it declares ${declared} bytes, expected at most ${maxBytes}`,
+      `Cannot decode a frame: it declares ${declared} bytes, expected at most ${DEFAULT_MAX_FRAME_BYTES}`,
     );
   }
   if (frame.length < FRAME_HEADER_BYTES) {

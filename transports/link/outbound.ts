@@ -421,7 +421,7 @@ export class OutboundConnection {
       ? this.#queue.takeUrgent()
       : this.#queue.takeShares();
     for (const envelopes of taken) {
-      frames.push(...encodeFrames(envelopes, config) ?? []);
+      frames.push(...encodeFrames(envelopes, config.maxFrameBytes) ?? []);
     }
     const bytes = frames.length > 1 ? joinBytes(frames) : frames[0];
     if (bytes !== undefined) tasks.start(this.#write(channel, bytes));

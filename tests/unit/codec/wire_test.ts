@@ -292,13 +292,6 @@ describe("decodeFrame()", () => {
       RaftError,
     );
     assertEquals(error.code, "frameTooLarge");
-    const frame = encodeFrame([{ group: 1, message: SAMPLES.heartbeat }]);
-    const limits = { maxFrameBytes: frame.length - 5 };
-    assertThrows(
-      () => decodeFrame(frame, limits),
-      RaftError,
-      "expected at most",
-    );
   });
 
   it("rejects frames that are truncated at any byte or have an additional byte", () => {
@@ -322,7 +315,7 @@ describe("encodeFrames()", () => {
       { length: 10 },
       (_, i) => append([entry], i + 1),
     );
-    const frames = encodeFrames(envelopes, { maxFrameBytes: 1_000 }) ?? [];
+    const frames = encodeFrames(envelopes, 1_000) ?? [];
     assert(frames.length > 1);
     for (const frame of frames) assert(frame.length <= 1_004);
     const decoded = frames.flatMap((it) => decodeFrame(it));
@@ -345,8 +338,7 @@ describe("encodeFrames()", () => {
 
   it("returns null if a single envelope is too large", () => {
     const large = append([command(1, new Uint8Array(2_000))]);
-    const limits = { maxFrameBytes: 1_000 };
-    assertEquals(encodeFrames([append([entry]), large], limits), null);
+    assertEquals(encodeFrames([append([entry]), large], 1_000), null);
   });
 
   it("returns null if a message has more commands than a receiver accepts", () => {

@@ -390,6 +390,7 @@ describe("the options of a network transport", () => {
         entries: [{ type: "command", term: index, index, data }],
       },
     } as const;
-    assert(encodeFrame([envelope], options).length > maxCommandBytes);
+    const { length } = encodeFrame([envelope]);
+    assert(length > maxCommandBytes && length - 4 <= options.maxFrameBytes);
   });
 });
