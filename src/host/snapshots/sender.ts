@@ -106,15 +106,6 @@ export class SnapshotSender {
     this.#taker = taker;
   }
 
-  /** Number of transfers that are waiting or running. */
-  get activeCount(): number {
-    let count = 0;
-    for (const { state } of this.#transfers.values()) {
-      if (state !== "sent") count++;
-    }
-    return count;
-  }
-
   /**
    * True if another voter should lead: the group commits nothing, and this
    * member keeps failing to send a snapshot that the quorum may need. For

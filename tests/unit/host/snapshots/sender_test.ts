@@ -192,10 +192,9 @@ describe("SnapshotSender", () => {
     for (const end of ends) {
       const bench = new Bench();
       await bench.send(2);
-      assertEquals(bench.sender.activeCount, 1);
+      assertEquals(bench.sender.pinnedIndex, 10);
       end(bench);
       await bench.tick();
-      assertEquals(bench.sender.activeCount, 0);
       assertEquals(bench.sender.pinnedIndex, Infinity);
       bench.line.open[0]?.pass();
       await microtasks();
@@ -284,7 +283,11 @@ describe("SnapshotSender", () => {
     assertEquals(bench.sender.pinnedIndex, 10);
     bench.sender.snapshotTaken();
     assertEquals(bench.sender.pinnedIndex, Infinity);
-    assertEquals(bench.sender.activeCount, 1);
+    const reportCount = bench.reports.length;
+    bench.line.open.at(-1)?.pass();
+    await microtasks();
+    await bench.tick();
+    assertEquals(bench.reports.length, reportCount + 1);
   });
 });
 
