@@ -683,11 +683,11 @@ export class MachineRunner<C, R, Q, A> {
   #finish(
     entries: readonly Entry[],
     steps: readonly Step[],
-    { withEvents }: MachineBatch<C, R>,
+    { commands: { length }, withEvents }: MachineBatch<C, R>,
     results: readonly R[],
   ): ApplyOutcome<R>[] {
     this.#readVersions();
-    const outcomes = collectOutcomes(steps, results, this.#results);
+    const outcomes = collectOutcomes(steps, results, length, this.#results);
     this.#appliedIndex = entries.at(-1)?.index ?? this.#appliedIndex;
     this.#eventIndex = withEvents.at(-1)?.index ?? this.#eventIndex;
     this.feed?.applied(withEvents);

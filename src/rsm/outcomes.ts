@@ -164,6 +164,7 @@ export class MachineBatch<C, R> {
 export function collectOutcomes<R>(
   steps: readonly Step[],
   results: readonly R[],
+  commandCount: number,
   stored: StoredResults,
 ): ApplyOutcome<R>[] {
   // A machine in plain JavaScript may return anything.
@@ -174,13 +175,15 @@ export function collectOutcomes<R>(
       }, expected an array with one result for each command`,
     );
   }
+  if (results.length !== commandCount) {
+    throw new Error(
+      `The machine returned ${results.length} results, expected ${commandCount}: one for each command`,
+    );
+  }
   const outcomes: ApplyOutcome<R>[] = [];
   let used = 0;
   for (const step of steps) {
     if (step.type === "apply") {
-      if (used === results.length) {
-        throw wrongCount(used, commandCount(steps));
-      }
       const result = results[used] as R; // A result may be `undefined`.
       used += 1;
       if (step.admitted !== undefined) store(stored, step.admitted, result);
@@ -188,9 +191,6 @@ export function collectOutcomes<R>(
     } else {
       outcomes.push(outcomeWithoutMachine(step, stored));
     }
-  }
-  if (used !== results.length) {
-    throw wrongCount(results.length, used);
   }
   return outcomes;
 }
@@ -281,16 +281,6 @@ function encodeResult(result: unknown): Uint8Array | null {
   } catch {
     return null;
   }
-}
-
-function commandCount(steps: readonly Step[]): number {
-  return steps.filter(({ type }) => type === "apply").length;
-}
-
-function wrongCount(results: number, commands: number): Error {
-  return new Error(
-    `The machine returned ${results} results, expected ${commands}: one for each command`,
-  );
 }
 
 export function queryFailed(cause: unknown): RaftError {

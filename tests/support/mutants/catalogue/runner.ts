@@ -122,8 +122,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
       file: OUTCOMES,
-      find: `if (used !== results.length) {`,
-      replace: `if (used > results.length) {`,
+      find: `if (results.length !== commandCount) {`,
+      replace: `if (results.length < commandCount) {`,
     }],
   },
   {
