@@ -5,22 +5,20 @@
  */
 import { basename, dirname, join } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
-import { removeDurably } from "./durable_file.ts";
+import { readIfExists, removeDurably } from "./durable_file.ts";
 import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
 import { corruption } from "../common/errors.ts";
 import {
   isDenied,
-  readFully,
   resolveLinks,
   syncAncestors,
   type WalFileSystem,
 } from "../node/file_system.ts";
-import type { LogIdentity } from "./format.ts";
+import { decodeHeader, type LogIdentity } from "./format.ts";
 import { randomId } from "../common/options.ts";
 import {
   identityPath,
   readIdentity,
-  readSegmentHeader,
   type StoredIdentity,
   writeIdentity,
 } from "./identity.ts";
@@ -282,14 +280,9 @@ async function readUnused(
 ): Promise<LogIdentity | undefined> {
   const sequences = listSegments(fileSystem, directory);
   if (sequences.length !== 1 || sequences[0] !== 1) return undefined;
-  const file = fileSystem.open(segmentPath(directory, 1), "read");
-  try {
-    const reading = await readSegmentHeader(fileSystem, file);
-    if (reading.type !== "valid" || reading.sequence !== 1) return undefined;
-    const rest = new Uint8Array(fileSystem.size(file) - reading.bytes);
-    await readFully(fileSystem, file, rest, reading.bytes);
-    return isZero(rest) ? reading.identity : undefined;
-  } finally {
-    fileSystem.close(file);
-  }
+  const bytes = await readIfExists(fileSystem, segmentPath(directory, 1));
+  if (bytes === undefined) return undefined;
+  const reading = decodeHeader(bytes);
+  if (reading.type !== "valid" || reading.sequence !== 1) return undefined;
+  return isZero(bytes.subarray(reading.bytes)) ? reading.identity : undefined;
 }

@@ -52,14 +52,12 @@ export class LogWriter {
   constructor(log: RecoveredLog, options: LogWriterOptions) {
     const { lock, onFailure, recordSeed } = options;
     this.#lock = lock;
-    this.#pending = {
+    const createFrame = (): UnwrittenFrame => ({
       builder: new FrameBuilder(recordSeed),
       groups: new Set(),
-    };
-    this.#writing = {
-      builder: new FrameBuilder(recordSeed),
-      groups: new Set(),
-    };
+    });
+    this.#pending = createFrame();
+    this.#writing = createFrame();
     this.#queue = new IoQueue({
       toFailure: (error) =>
         failed(`write to "${this.#tail.active.path}"`, error),

@@ -88,7 +88,11 @@ async function readRuns(
   for (let at = 0; at < runs.length;) {
     const span = takeSpan(runs, at);
     at += span.length;
-    for (const entry of await readSpanEntries(source, span)) {
+    const found = (await readSpan(source, span)).flatMap((record, i) => {
+      const run = span[i];
+      return run === undefined ? [] : readRun(record, run.from, run.through);
+    });
+    for (const entry of found) {
       bytes += entryBytes(entry);
       if (entries.length > 0 && bytes > maxBytes) return entries;
       entries.push(entry);
@@ -148,17 +152,6 @@ export function takeSpan<R extends WantedRecord>(
   return span;
 }
 
-async function readSpanEntries(
-  source: ReadSource,
-  span: readonly WantedRun[],
-): Promise<Entry[]> {
-  const records = await readSpan(source, span);
-  return records.flatMap((record, i) => {
-    const run = span[i];
-    return run === undefined ? [] : readRun(record, run.from, run.through);
-  });
-}
-
 /**
  * Reads nearby records of one segment. Returns them in the order of `span`.
  *
@@ -190,11 +183,7 @@ export async function examineSpan(
   const path = segmentPath(source.directory, first.segment);
   let end = first.offset;
   for (const { place } of span) end = Math.max(end, place.offset + place.bytes);
-  const length = end - first.offset;
-  const bytes = await readBytes(source, path, {
-    offset: first.offset,
-    length,
-  });
+  const bytes = await readBytes(source, path, first.offset, end);
   const view = viewOf(bytes);
   return span.map(({ group, place }) => {
     const at = { file: path, offset: place.offset };
@@ -214,20 +203,20 @@ export async function examineSpan(
 }
 
 async function readBytes(
-  source: RecordSource,
+  { fileSystem }: RecordSource,
   path: string,
-  part: { readonly offset: number; readonly length: number },
+  from: number,
+  to: number,
 ): Promise<Uint8Array> {
-  const { fileSystem } = source;
-  const bytes = new Uint8Array(part.length);
+  const bytes = new Uint8Array(to - from);
   try {
     const file = fileSystem.open(path, "read");
     try {
-      return await readFully(fileSystem, file, bytes, part.offset);
+      return await readFully(fileSystem, file, bytes, from);
     } finally {
       fileSystem.close(file);
     }
   } catch (error) {
-    throw failed(`read "${path}" at offset ${part.offset}`, error);
+    throw failed(`read "${path}" at offset ${from}`, error);
   }
 }

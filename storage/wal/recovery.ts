@@ -206,7 +206,10 @@ async function scanAll(
   const indexes = new IndexCollection();
   for (let i = 0;; i++) {
     const sequence = sequences[i];
-    if (sequence !== oldest + i) throw missing(place, oldest + i);
+    if (sequence !== oldest + i) {
+      const file = segmentPath(place.directory, oldest + i);
+      throw corruption({ file, offset: 0 }, "the segment is missing");
+    }
     const at = await open(sequence);
     const scan = await scanWithOrWithoutIndex(at, chain, groups, indexes);
     const { base, end } = scan;
@@ -250,11 +253,6 @@ function requireEntries(place: LogPlace, groups: GroupTable): void {
   );
 }
 
-function missing(place: LogPlace, sequence: number): RaftError {
-  const file = segmentPath(place.directory, sequence);
-  return corruption({ file, offset: 0 }, "the segment is missing");
-}
-
 /** Removes index files of segments that do not exist or are not full. */
 async function removeStrayIndexes(
   place: LogPlace,
@@ -281,7 +279,7 @@ async function openSegment(
       await readSegmentHeader(fileSystem, file),
       path,
     );
-    requireOwn(header, { path, sequence, identity });
+    requireOwn(header, path, sequence, identity);
     const size = fileSystem.size(file);
     requireFullSize(path, size, header);
     const { seed, bytes: headerBytes } = header;
@@ -296,12 +294,12 @@ async function openSegment(
  * Checks the header of a segment. Segments are renamed into place only once
  * they are durable, so an invalid header is corruption.
  */
-function requireOwn(reading: Header, wanted: {
-  readonly path: string;
-  readonly sequence: number;
-  readonly identity: LogIdentity;
-}): void {
-  const { path, sequence, identity } = wanted;
+function requireOwn(
+  reading: Header,
+  path: string,
+  sequence: number,
+  identity: LogIdentity,
+): void {
   const at: FileOffset = { file: path, offset: 0 };
   requireDeployment(reading.identity, identity.deployment, path);
   if (reading.identity.storageId !== identity.storageId) {
