@@ -73,3 +73,13 @@ export function withResolvers<T = void>(): Resolvers<T> {
   const promise = new Promise<T>((...both) => [resolve, reject] = both);
   return { promise, resolve, reject };
 }
+
+/** Returns a function that runs each task once all earlier ones have settled. */
+export function serialQueue(): <T>(task: () => T | Promise<T>) => Promise<T> {
+  let last = Promise.resolve();
+  return (task) => {
+    const done = last.then(task);
+    last = done.then(noop, noop);
+    return done;
+  };
+}

@@ -4,6 +4,7 @@
  * @module
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import { noop, serialQueue } from "../../src/util/tasks.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { isFlushDurable } from "../common/durability.ts";
 import { failed } from "../common/errors.ts";
@@ -177,8 +178,8 @@ class DenoKv implements OrderedKv {
   #known:
     | { readonly guard: KvGuard; readonly versionstamp: string }
     | undefined;
-  /** Settles when all earlier commits have settled. */
-  #queue: Promise<unknown> = Promise.resolve();
+  /** Runs commits one at a time. */
+  readonly #enqueue = serialQueue();
   #isClosed = false;
 
   constructor(
@@ -215,15 +216,13 @@ class DenoKv implements OrderedKv {
   }
 
   commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void> {
-    const done = this.#queue.then(() => this.#commit(operations, guard));
-    this.#queue = done.catch(() => {});
-    return done;
+    return this.#enqueue(() => this.#commit(operations, guard));
   }
 
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    await this.#queue;
+    await this.#enqueue(noop);
     this.#kv.close();
     this.#lock.close();
   }

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { serialQueue } from "../../src/util/tasks.ts";
 import { writerEnded } from "../common/errors.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
@@ -69,8 +70,7 @@ export class ChunkWriter implements SnapshotWriter {
   #checksum: number;
   #offset: number;
   #hasEnded = false;
-  /** Settles when all earlier calls have settled. */
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
 
   /** Creates a writer that continues after the stored part. */
   constructor(
@@ -147,12 +147,6 @@ export class ChunkWriter implements SnapshotWriter {
     return this.#enqueue(() => lastStep().finally(this.#target.end));
   }
 
-  #enqueue<T>(action: () => Promise<T>): Promise<T> {
-    const done = this.#queue.then(action);
-    this.#queue = done.catch(() => {});
-    return done;
-  }
-
   async #write(bytes: Uint8Array, at: number): Promise<boolean> {
     if (at > this.#offset) return false;
     let rest = bytes.subarray(this.#offset - at);
@@ -204,6 +198,7 @@ export async function readSoFar(
   return { ...NOTHING_STORED, count, checksum };
 }
 
+/** @param isKept Distinguishes a lost chunk from a replaced snapshot. */
 export async function* readChunks(
   { kv, codec }: RowSource,
   group: GroupId,

@@ -13,7 +13,7 @@ import {
   encodeControlFrame,
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
-import { withResolvers } from "../../src/util/tasks.ts";
+import { noop, serialQueue, withResolvers } from "../../src/util/tasks.ts";
 import { type ByteChannel, HandshakeError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Ticker } from "../../src/util/timers.ts";
@@ -255,7 +255,7 @@ export async function receiveSnapshot(
  */
 class FrameWriter {
   readonly #channel: ByteChannel;
-  #last: Promise<void> = Promise.resolve();
+  readonly #enqueue = serialQueue();
   #waiting = 0;
 
   constructor(channel: ByteChannel) {
@@ -270,10 +270,8 @@ class FrameWriter {
   /** Resolves when the frame is written. Rejects if the channel fails. */
   async write(frame: Uint8Array): Promise<void> {
     this.#waiting++;
-    const written = this.#last.then(() => this.#channel.write(frame));
-    this.#last = written.catch(() => {});
     try {
-      await written;
+      await this.#enqueue(() => this.#channel.write(frame));
     } finally {
       this.#waiting--;
     }
@@ -281,7 +279,7 @@ class FrameWriter {
 
   /** Resolves when all frames so far are written or have failed. */
   drained(): Promise<void> {
-    return this.#last;
+    return this.#enqueue(noop);
   }
 }
 

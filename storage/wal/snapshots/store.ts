@@ -48,7 +48,7 @@ import {
   type WholeSnapshotFile,
 } from "./snapshot_file.ts";
 import { SnapshotFileWriter } from "./writer.ts";
-import { noop } from "../../../src/util/tasks.ts";
+import { noop, serialQueue } from "../../../src/util/tasks.ts";
 
 /** Options of {@linkcode SnapshotStore}. */
 export interface SnapshotStoreOptions extends LogPlace {
@@ -88,8 +88,11 @@ export class SnapshotStore {
   readonly #writers = new Map<GroupId, Promise<SnapshotFileWriter>>();
   /** Directory changes in progress. None of them rejects. */
   readonly #changes = new Set<Promise<void>>();
-  /** Settles when the directories created so far are durable. Never rejects. */
-  #foldersMade: Promise<void> = Promise.resolve();
+  /**
+   * Directories are created one at a time, so that none relies on a parent
+   * that another has created but not yet synced (H51).
+   */
+  readonly #enqueue = serialQueue();
   /**
    * Directories whose sync must be retried because no file handle was free,
    * with the errors.
@@ -322,7 +325,7 @@ export class SnapshotStore {
     const header = { storageId: this.#storageId, group, meta };
     const name = temporaryName(meta, token);
     const temporaryPath = join(folder.path, name);
-    await this.#makeFolder(folder.path);
+    await this.#enqueue(() => this.#makeDurably(folder.path));
     folder.sweep((other) => token === undefined || other === name);
     const temporary = await this.#openTemporary(
       folder,
@@ -377,16 +380,6 @@ export class SnapshotStore {
       await folder.discard(path);
       throw snapshotFailed(path, error);
     }
-  }
-
-  /**
-   * Durably creates a directory and its parents. Calls are serialized, so that
-   * none relies on a parent that another has created but not yet synced (H51).
-   */
-  #makeFolder(path: string): Promise<void> {
-    const made = this.#foldersMade.then(() => this.#makeDurably(path));
-    this.#foldersMade = made.then(noop, noop);
-    return made;
   }
 
   async #makeDurably(path: string): Promise<void> {

@@ -12,7 +12,7 @@ import {
   CHUNK_HEADER_BYTES,
   type SnapshotFooter,
 } from "./format.ts";
-import { noop } from "../../../src/util/tasks.ts";
+import { serialQueue } from "../../../src/util/tasks.ts";
 
 /** The destination of a writer. Each function is called at most once. */
 export interface WriterTarget {
@@ -41,8 +41,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
   /** The current chunk with its header, filled up to `#filled`. */
   readonly #chunk = new Uint8Array(CHUNK_HEADER_BYTES + CHUNK_BYTES);
   #filled: number = CHUNK_HEADER_BYTES;
-  /** Settles when all earlier calls have settled. Never rejects. */
-  #queue: Promise<void> = Promise.resolve();
+  readonly #enqueue = serialQueue();
   /** Why the writer accepts no more data. */
   #refusal: Error | undefined;
 
@@ -159,12 +158,6 @@ export class SnapshotFileWriter implements SnapshotWriter {
   #end(refusal: Error = endedError(this.#target.path)): void {
     this.#refusal = refusal;
     this.#target.end();
-  }
-
-  #enqueue<T>(work: () => Promise<T>): Promise<T> {
-    const done = this.#queue.then(work);
-    this.#queue = done.then(noop, noop);
-    return done;
   }
 }
 
