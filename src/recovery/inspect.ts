@@ -152,6 +152,9 @@ async function inspectGroup(
 ): Promise<GroupInspection> {
   const { group, id, hardState, firstIndex, lastIndex, termRuns } = stored;
   const { index: confIndex, conf } = newestConf(stored);
+  const { index, term } = stored.snapshot;
+  const reader = await storage.snapshotReader(group);
+  reader?.release?.();
   return {
     group,
     id,
@@ -160,19 +163,8 @@ async function inspectGroup(
     lastIndex,
     lastTerm: termRuns.at(-1)?.term ?? stored.prevTerm,
     termRuns,
-    snapshot: await inspectSnapshot(storage, stored),
+    snapshot: index === 0 ? null : { index, term, bytes: reader?.bytes ?? 0 },
     conf,
     confIndex,
   };
-}
-
-async function inspectSnapshot(
-  storage: Pick<WalStorage, "snapshotReader">,
-  { group, snapshot }: StoredGroup,
-): Promise<SnapshotInspection | null> {
-  if (snapshot.index === 0) return null;
-  const reader = await storage.snapshotReader(group);
-  const bytes = reader?.bytes ?? 0;
-  reader?.release?.();
-  return { index: snapshot.index, term: snapshot.term, bytes };
 }

@@ -37,7 +37,7 @@ import type {
   SnapshotMeta,
 } from "../../src/core/types.ts";
 import { checkRange } from "../common/log_bounds.ts";
-import { matchesPartial, type PartialSnapshot } from "./partial_snapshot.ts";
+import { matchesPartial } from "./partial_snapshot.ts";
 import { failed } from "../common/errors.ts";
 import { Flusher } from "./flusher.ts";
 import { KvGroupTable } from "./groups.ts";
@@ -369,9 +369,12 @@ export class KvStorage implements Storage {
     const known = groups.partialOf(group);
     const isKnown = known !== undefined && wanted.token !== "" &&
       matchesPartial(known, wanted);
-    const partial = isKnown
-      ? known
-      : this.#startPartial(ownership, source, wanted);
+    const rowBytes = source.valueBytes - ROW_OVERHEAD_BYTES;
+    const partial = isKnown ? known : {
+      ...wanted,
+      id: ownership.epoch * IDS_PER_EPOCH + this.#lastId++,
+      chunkBytes: Math.min(MAX_CHUNK_BYTES, rowBytes),
+    };
     const series = { group, id: partial.id, chunkBytes: partial.chunkBytes };
     if (!isKnown) groups.addPartial(group, partial);
     const soFar = isKnown ? await readSoFar(source, series) : NOTHING_STORED;
@@ -402,18 +405,6 @@ export class KvStorage implements Storage {
       end: () => this.#writing.delete(group),
     };
     return new ChunkWriter(source, series, target, soFar);
-  }
-
-  #startPartial(
-    ownership: DataOwnership,
-    { valueBytes }: RowSource,
-    wanted: { readonly token: string; readonly meta: SnapshotMeta },
-  ): PartialSnapshot {
-    return {
-      ...wanted,
-      id: ownership.epoch * IDS_PER_EPOCH + this.#lastId++,
-      chunkBytes: Math.min(MAX_CHUNK_BYTES, valueBytes - ROW_OVERHEAD_BYTES),
-    };
   }
 
   #require(): OpenData {

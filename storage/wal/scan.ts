@@ -22,7 +22,7 @@ import {
   readFrameHead,
 } from "./format.ts";
 import { viewOf } from "../../src/util/bytes.ts";
-import { type FrameSource, type GroupTable, isKnownRecord } from "./groups.ts";
+import { type GroupTable, isKnownRecord } from "./groups.ts";
 import { readRecord, type RecordView } from "./records.ts";
 import { SegmentIndexBuilder } from "./segment_index.ts";
 import { isZero, segmentPath } from "./segment.ts";
@@ -207,7 +207,7 @@ function applyFrame(
   window: Window,
   frame: ScannedFrame,
 ): void {
-  const { head, offset } = frame;
+  const { groups, head, isStart, offset } = frame;
   const at = { file: target.path, offset };
   if (head.type < FRAME.data || head.type > FRAME.checkpoint) {
     throw unsupported(at, `its frame type ${head.type} is unknown`);
@@ -235,22 +235,14 @@ function applyFrame(
       throw unsupported(at, `its record type ${record.type} is unknown`);
     }
     try {
-      applyRecord(record, source, frame);
+      if (isStart) groups.load(record);
+      else if (head.type === FRAME.checkpoint) groups.compare(record);
+      else groups.apply(record, source);
     } catch (error) {
       throw corruption(at, "its records contradict earlier records", error);
     }
     frame.index.add(record, source);
   }
-}
-
-function applyRecord(
-  record: RecordView,
-  source: FrameSource,
-  { head, groups, isStart }: ScannedFrame,
-): void {
-  if (isStart) groups.load(record);
-  else if (head.type === FRAME.checkpoint) groups.compare(record);
-  else groups.apply(record, source);
 }
 
 /** The bytes after the last valid frame. */

@@ -260,7 +260,12 @@ export class MemberSession<C, R> implements Session<C, R> {
     const { catchUp, status } = this.#context;
     // A lagging member's commit index may be too old to prove that the command
     // is new.
-    if (!status().ready) await beforeProposal(catchUp(wait), wait.signal);
+    try {
+      if (!status().ready) await catchUp(wait);
+    } catch (error) {
+      wait.signal?.throwIfAborted();
+      throw isRaftError(error) ? withOutcome(error, "notAppended") : error;
+    }
     return this.#takeSequence() ?? await this.#waitForSequence(wait);
   }
 
@@ -365,20 +370,4 @@ function tooManyInProgress(): RaftError {
     "Cannot propose: the deadline passed while too many earlier commands of this session were in progress (maxResultsPerClient)",
     { outcome: "notAppended" },
   );
-}
-
-/**
- * Awaits a step that precedes the proposal, so its errors have the outcome
- * `notAppended`. An abort rejects with the signal's reason.
- */
-async function beforeProposal<T>(
-  work: Promise<T>,
-  signal?: AbortSignal,
-): Promise<T> {
-  try {
-    return await work;
-  } catch (error) {
-    signal?.throwIfAborted();
-    throw isRaftError(error) ? withOutcome(error, "notAppended") : error;
-  }
 }
