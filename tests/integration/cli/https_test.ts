@@ -51,7 +51,7 @@ describe("Servers", () => {
           );
           assertMatch(
             message,
-            /Raft port; if it uses HTTPS, write https:\/\/$/,
+            /frozen or crashed.*Raft port; if it uses HTTPS, write https:\/\/$/,
           );
           assert(!message.includes("verbose"), message);
         }
