@@ -335,7 +335,7 @@ function explain(view: HostView, group: number): ExplanationBody {
     reasons.push(
       `this member is not ready in other groups (${
         others.slice(0, 10).join(", ")
-      }): GET /groups/${others[0]}/explain says why`,
+      }): \`balsa explain --group=${others[0]}\` says why`,
     );
   }
   return { serving, reasons };

@@ -13,6 +13,7 @@ import {
 } from "../admin/tables/schemas.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { escapeControls } from "../util/log.ts";
 import { quoteWords } from "../util/quote_words.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
@@ -195,7 +196,7 @@ async function printRow(
     `--expect=${row.etag}`,
     "--", // A negative key would look like a flag.
     table,
-    JSON.stringify(row.key),
+    escapeControls(JSON.stringify(row.key)),
   ]);
   io.out("");
   io.out(`To correct its value: balsa row set ${target} JSON`);

@@ -5,12 +5,21 @@
  * @module
  */
 import type { Problem } from "./problems.ts";
-import type { Log } from "../util/log.ts";
+import { abbreviate, escapeControls, type Log } from "../util/log.ts";
 
 type Source = () => readonly Problem[];
 
 /** Messages can quote user data, and travel in every dashboard report. */
 const MAX_MESSAGE_LENGTH = 2_000;
+
+/** More memory raises only the default quota. */
+export const QUOTA_ADVICE =
+  "Delete data, or raise limits.maxStateBytes if it is set, and otherwise add memory";
+
+/** Returns the text that the log, `explain()` and the dashboard all show. */
+export function formatProblem({ code, message }: Problem): string {
+  return `${code}: ${escapeControls(abbreviate(message, MAX_MESSAGE_LENGTH))}`;
+}
 
 export class ProblemList {
   /** Gets a line when a problem begins or ends. */
@@ -50,18 +59,13 @@ export class ProblemList {
     if (found.length === 0 && this.isEmpty) return this.#known;
     const begun = subtract(found, this.#known);
     const ended = subtract(this.#known, found);
-    this.#known = found.map(({ cause: _, ...problem }) => ({
-      ...problem,
-      message: problem.message.slice(0, MAX_MESSAGE_LENGTH),
-    }));
+    this.#known = found.map(({ cause: _, ...problem }) => problem);
     const { log } = this;
-    for (const { cause, code, message } of begun) {
-      log.write("warn", code, `${log.subject}: ${message}`, { cause });
-    }
-    for (const problem of ended) {
-      const line = `${log.subject}: resolved: ${identify(problem)}`;
-      log.write("info", problem.code, line);
-    }
+    // Both are warnings, so that a log that shows the start also shows the end.
+    const warn = ({ cause, code }: Problem, text: string) =>
+      log.write("warn", code, `${log.subject}: ${text}`, { cause });
+    for (const old of ended) warn(old, `resolved: ${identify(old)}`);
+    for (const problem of begun) warn(problem, formatProblem(problem));
     if (begun.length + ended.length > 0) this.#onChange?.();
     return this.#known;
   }

@@ -159,7 +159,7 @@ export interface GroupStatus {
 export interface Explanation {
   /** Whether the member expects that reads and writes succeed now. */
   readonly serving: boolean;
-  /** What delays calls, and the messages of `RaftGroup.problems`. */
+  /** What delays calls, and `RaftGroup.problems` as `code: message`. */
   readonly reasons: readonly string[];
 }
 

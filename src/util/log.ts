@@ -48,7 +48,7 @@ export type LogSink = (
 /** What a line contains besides its message. */
 interface Details {
   readonly fields?: LogFields;
-  /** An error whose stack follows the message. */
+  /** A text, or an error whose stack follows the message. */
   readonly cause?: unknown;
 }
 
@@ -78,6 +78,12 @@ export function escapeControls(text: string): string {
     // `JSON.stringify` escapes nothing from 0x7f on.
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
   });
+}
+
+/** Cuts out the middle of a long text, whose end has the cause or the advice. */
+export function abbreviate(text: string, maxLength: number): string {
+  if (text.length <= maxLength) return text;
+  return `${text.slice(0, maxLength / 2 - 1)}…${text.slice(-maxLength / 2)}`;
 }
 
 /**
@@ -144,7 +150,7 @@ export class Log {
 }
 
 function stackLines(cause: unknown): string[] {
-  const lines: string[] = [];
+  const lines = typeof cause === "string" ? [cause] : [];
   let error = cause;
   try {
     while (isInstance(error, Error) && lines.length < MAX_STACK_LINES) {

@@ -92,6 +92,7 @@ import {
 } from "../codec/value_size.ts";
 import type { Problem } from "../contracts/problems.ts";
 import {
+  formatProblem,
   ProblemList,
   type ProblemOwner,
   PROBLEMS,
@@ -278,7 +279,7 @@ export class RemoteGroup<C, R, Q, A, E>
 
   explain(): Explanation {
     const { explanation: { reasons, serving }, status } = this.#view;
-    const own = this[PROBLEMS].review().map(({ message }) => message);
+    const own = this[PROBLEMS].review().map(formatProblem);
     const explanation = { serving, reasons: [...reasons, ...own] };
     return this.#isDraining
       ? explainDraining(status, explanation)

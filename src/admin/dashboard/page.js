@@ -102,7 +102,7 @@ function writeRows(list, rows) {
     for (const [j, text] of row.entries()) {
       write(item.children[j] ?? item.appendChild(create("span", "")), text);
     }
-    item.classList.toggle("problem", /^(Problem|No leader)/.test(row.at(-1)));
+    item.classList.toggle("problem", /^(Warning|No leader)/.test(row.at(-1)));
   }
 }
 

@@ -121,7 +121,7 @@ export class Reporter {
       serving,
       reasons: reasons.map(withoutFolders),
       stopped: stopped === null ? null : withoutFolders(stopped.message),
-      problems: this.#view.describeProblems().map(withoutFolders),
+      problems: this.#view.describeProblems(withoutFolders),
       at: Date.now(),
       reads: this.#traffic.latest("read"),
       writes: this.#traffic.latest("write"),
@@ -177,7 +177,7 @@ export class Reporter {
           // Report the next outage even if it has the same text.
           this.#last.delete(event.type);
         } else if (this.#connected.delete(id)) {
-          return `Problem: ${me} cannot reach member ${id}: ${reason}`;
+          return `Warning: ${me} cannot reach member ${id}: ${reason}`;
         }
         return undefined;
       }
@@ -190,7 +190,7 @@ export class Reporter {
         // Deduplicate by type, because the reason may name a new file each
         // time.
         if (this.#last.has(event.type)) return undefined;
-        return `Problem: ${me} has no new snapshot: ${event.reason}`;
+        return `Warning: ${me} has no new snapshot: ${event.reason}`;
       case "snapshotProgress": {
         const { bytes, kind, id, total } = event;
         const transfer = { kind, id, bytes, total, at: performance.now() };
@@ -199,17 +199,22 @@ export class Reporter {
         return undefined;
       }
       case "stopped":
-        return `Problem: ${me} stopped: ${event.reason.message}`;
+        return `Warning: ${me} stopped: ${event.reason.message}`;
       default:
         return undefined;
     }
   }
 }
 
+/** In problems with these codes, a slash belongs to a key, a name or a URL. */
+const HAS_NO_PATHS =
+  /^(call|handler|invalid|large|link|migration|release|state|store|task|timer|undeclared)[A-Z]\w*: /;
+
 /**
  * Strips directories from the paths in a message, because read access must not
  * reveal where the server stores its data.
  */
 function withoutFolders(message: string): string {
+  if (HAS_NO_PATHS.test(message)) return message;
   return message.replace(/(?<![^\s"'])[^\s"']*\/(?=[^\s"'/])/g, "");
 }

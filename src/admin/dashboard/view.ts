@@ -286,10 +286,10 @@ function summarizeHealth(
     ? observer.serving
     : members.some(({ isLeader }) => isLeader);
   if (!isServing) {
-    advice.push(...problems);
-    return spare < 0
+    const summary = spare < 0
       ? describeLostQuorum(voters, observer, needed, { found, advice })
       : describeElection(members, observer, advice);
+    return { ...summary, advice: [...summary.advice, ...problems] };
   }
   if (lost.length > 0 && spare === 0) {
     advice.push("Until then, writes stop if one more member fails.");

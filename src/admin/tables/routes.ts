@@ -204,7 +204,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
 /** Catches a mistyped ID, as far as this member can tell. */
 function assertNamed(member: AnyGroup, release: string): void {
   const problem = member.status().versions?.problem;
-  if (problem === undefined || problem.endsWith(release)) return;
+  if (problem === undefined || problem.includes(`accept ${release}`)) return;
   const message =
     `Cannot accept ${release}: the refusal of member ${member.id} does not name it (${problem})`;
   throw new HttpError(422, "invalidRepair", message);

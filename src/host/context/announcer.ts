@@ -147,7 +147,7 @@ export class Announcer {
   snapshotFailed(index: LogIndex, error: RaftError): void {
     const { cause, code, message: reason } = error;
     const type = "snapshotProblem";
-    this.#snapshotProblem = `${code}: ${reason}`;
+    this.#snapshotProblem = reason;
     this.events.emit({ type, index, code, reason, cause });
   }
 

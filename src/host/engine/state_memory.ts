@@ -12,6 +12,7 @@ import {
   RESERVE,
   type StatePart,
 } from "../../contracts/machine_internals.ts";
+import { QUOTA_ADVICE } from "../../contracts/problem_list.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { GroupId } from "../../core/types.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
@@ -166,12 +167,11 @@ export class StateMemory {
     }
     try {
       return defaultQuota(this.#readLimits(), this.#threads);
-    } catch (cause) {
+    } catch {
       this.#unknown = {
         code: "memoryUnknown",
         message:
           "cannot read the size of the memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes, or give Deno --allow-sys=systemMemoryInfo",
-        cause,
       };
       const assumed = { process: ASSUMED_MEMORY, heap: Infinity };
       return defaultQuota(assumed, this.#threads);
@@ -252,7 +252,7 @@ export class StateQuota {
       return [{
         code: "storeFull",
         message:
-          `the state has ${size}, and this member's quota is ${quota}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${ADVICE}`,
+          `the state has ${size}, and this member's quota is ${quota}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${QUOTA_ADVICE}`,
       }];
     }
     // The host warns for the groups that share its quota.
@@ -267,8 +267,6 @@ export class StateQuota {
     this.#memory.remove(this.#usage);
   }
 }
-
-const ADVICE = "Delete data, add memory or raise limits.maxStateBytes";
 
 function unusedOf(usage: Usage, minimum: number, bytes = usage.bytes): number {
   return usage.isSharer ? Math.max(0, minimum - bytes) : 0;
@@ -294,6 +292,6 @@ function warn(
   return [{
     code: "stateNearQuota",
     message:
-      `${subject} ${size}, and the quota is ${quota}, at which commands that add data fail. ${ADVICE}`,
+      `${subject} ${size}, and the quota is ${quota}, at which commands that add data fail. ${QUOTA_ADVICE}`,
   }];
 }

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { formatProblem } from "../../contracts/problem_list.ts";
 import type {
   Explanation,
   GroupStatus,
@@ -45,9 +46,9 @@ export function explain(
   const observations = { context, snapshots, problems };
   const { reasons, serving } = explainProgress(status, observations);
   const all = [...reasons];
-  for (const { code, message } of problems) {
-    if (ROOT_CAUSES.includes(code)) all.unshift(message);
-    else all.push(message);
+  for (const problem of problems) {
+    if (ROOT_CAUSES.includes(problem.code)) all.unshift(formatProblem(problem));
+    else all.push(formatProblem(problem));
   }
   return { serving, reasons: all };
 }
@@ -204,16 +205,17 @@ function describeTransfer({ transferTarget }: GroupStatus): string[] {
 
 /** Describes outdated members, and an upgrade that waits for older voters. */
 function describeVersions(
-  { id: self, members, versions }: GroupStatus,
+  { id: self, leader, members, versions }: GroupStatus,
   context: MemberContext,
 ): string[] {
   if (versions === null) return [];
   const { stored } = versions;
+  // A follower hears only from the leader. What it knows of the others is stale.
+  const follows = leader !== null && leader !== self;
+  const isHeard = (id: MemberId) =>
+    id === self || (follows ? id === leader : context.isAlive(id));
   const known = members.flatMap(({ version, ...member }) =>
-    version !== null &&
-      (member.id === self || context.isAlive(member.id))
-      ? [{ ...member, version }]
-      : []
+    version !== null && isHeard(member.id) ? [{ ...member, version }] : []
   );
   const reasons = known.filter(({ id, version }) =>
     id !== self && version < stored
@@ -234,6 +236,13 @@ function describeVersions(
         nameAll(older)
       }, and can still be rolled back`,
     );
+  }
+  const rest = members.filter(({ id, role }) =>
+    role !== "witness" && !isHeard(id)
+  );
+  if (rest.length > 0 && known.some(({ version }) => version < newest)) {
+    const advice = follows ? `: ask the leader, member ${leader}` : "";
+    reasons.push(`${nameAll(rest)} may run an older release too${advice}`);
   }
   if (context.upgrades.isHolding && versions.checkedPercent === undefined) {
     reasons.push(

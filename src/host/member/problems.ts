@@ -8,9 +8,13 @@ import { isWitness } from "../../core/tracker.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { StatusSources } from "./status.ts";
 
+/** The problems of a machine that do not derive from its state. */
+const OF_CALLS = ["handlerBug", "callNearLimit", "callOverLimit"];
+
 export function findProblems(
   { announcer, core, id, machineWatch, quota, runner }: MemberContext,
   { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
+  hasCaughtUp: boolean,
 ): Problem[] {
   const problems: Problem[] = [];
   const add = (code: Problem["code"], message: string | null) => {
@@ -38,10 +42,13 @@ export function findProblems(
       `cannot take a snapshot, so the log grows until you fix the cause: ${announcer.snapshotProblem}`,
     );
   }
-  problems.push(...quota?.problems() ?? []);
+  problems.push(...quota?.problems() ?? [], ...snapshots.problems());
   // A witness never uses its machine, so it needs no worker for tasks either.
-  const ofMachine = isWitness(core.conf, id) ? [] : runner.problems();
-  return [...problems, ...snapshots.problems(), ...ofMachine];
+  if (isWitness(core.conf, id)) return problems;
+  // A replay of the log passes through states whose problems ended long ago.
+  const isCurrent = ({ code }: Problem) =>
+    hasCaughtUp || OF_CALLS.includes(code);
+  return [...problems, ...runner.problems().filter(isCurrent)];
 }
 
 export function describeOutdated(

@@ -199,7 +199,7 @@ export function* checkKeyCapacity(
     // The message needs no admin token, and an identity may be private.
     cause: largest === NO_CALLER
       ? undefined
-      : new Error(`The caller ${JSON.stringify(largest)} holds the most`),
+      : `The caller ${JSON.stringify(largest)} holds the most`,
   };
 }
 

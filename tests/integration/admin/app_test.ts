@@ -167,7 +167,10 @@ describe("adminApp()", () => {
     for (const path of ["/readyz?groups=all", "/groups/7/readyz"]) {
       assertRefused(await call(app, `GET ${path}`), 503, "notReady");
     }
-    assertMentions((await call(app, "GET /explain")).text, "/groups/7/explain");
+    assertMentions(
+      (await call(app, "GET /explain")).text,
+      "balsa explain --group=7",
+    );
     const own = adminApp(member, { token: TOKEN });
     assertRefused(await call(own, "GET /groups/7/status"), 404, "noSuchGroup");
   });

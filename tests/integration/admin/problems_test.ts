@@ -73,6 +73,31 @@ describe("the list of problems", () => {
       assertMatch(logger.problems.join(), /crash failed: Oops.*problems_test/s);
     }));
 
+  it("omits the problems of states that a restarted member only replays", () =>
+    withLoggedWorld(3, async (world, logger) => {
+      const newNote = defineMachine({
+        state: { text: "" },
+        commands: {
+          fill: { run: (state) => void (state.text = "x".repeat(9_000)) },
+          clear: { run: (state) => void (state.text = "") },
+        },
+      });
+      const trio = new Trio<typeof newNote>(world, {});
+      for (const id of [1, 2, 3]) await trio.start(id, newNote);
+      const { follower, leader } = await trio.roles();
+      await world.value(leader.commands.fill());
+      await world.advance(2_000);
+      await world.value(follower.snapshot());
+      await world.restartHost(follower.id);
+      await world.value(leader.commands.clear());
+      await world.advance(2_000);
+      assertMatch(logger.problems.join(), /resolved: largeField/);
+      logger.lines.length = 0;
+      await trio.start(follower.id, newNote);
+      await world.advance(2_000);
+      assertEquals(logger.lines.filter((line) => /state.text/.test(line)), []);
+    }));
+
   it("combines the problems of a worker and of the main thread", () =>
     withWorkerGroup(newMachine(), {}, async ({ group }) => {
       const error = await assertRejects(
@@ -132,7 +157,10 @@ describe("the list of problems", () => {
         await world.advance(6_000);
         assertEquals(leader.problems().length, count);
       }
-      assertEquals(logger.problems.length, 1);
-      assertMatch(logger.problems.join(), /the disk has only 953 of/);
+      assertEquals(logger.problems.length, 2);
+      assertMatch(
+        logger.problems.join(),
+        /only 953 of.*resolved: diskNearlyFull/,
+      );
     }));
 });

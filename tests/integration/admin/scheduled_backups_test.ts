@@ -198,7 +198,7 @@ describe("scheduleBackups()", () => {
       to.isBroken = true;
       while (logger.problems.length === 0) await world.advance(500);
       assertEquals(logger.problems, [
-        "warn member 1: a backup is overdue, so check its destination: the bucket is down",
+        "warn member 1: backupOverdue: a backup is overdue, so check its destination: the bucket is down",
       ]);
       assertEquals([...to.names], before);
       assertEquals(leader.problems()[0]?.code, "backupOverdue");

@@ -205,7 +205,10 @@ describe("balsa release accept", () => {
       const [, id = ""] = /balsa release accept (\w+)/.exec(out) ?? [];
       assertMatch((await run("release", "accept", "x")).err, /ID from/);
       assertMatch((await run("release", "accept", "deadbeef")).err, /not name/);
-      assertMatch((await run("release", "accept", id)).out, /^committed/);
+      assertMatch(
+        (await run("release", "accept", id, "--group=1")).out,
+        /^committed/,
+      );
       await member.commands.add(later);
       assert(member.status().ready);
       assertMatch((await run("explain")).out, /rejects 1 row of due/);

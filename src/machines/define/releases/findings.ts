@@ -55,7 +55,7 @@ export class Findings {
   }
 
   /** Validates the examples again, to avoid keeping every reason in memory. */
-  summarize(table: string, validate: RowValidator): void {
+  summarize(table: string, validate: RowValidator, group: number): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const examples: string[] = [];
@@ -67,7 +67,7 @@ export class Findings {
       // Its duplicate may be gone, or a schema that reads the clock accepts it now.
       if (reason === undefined) return this.forget({ type: "delete", ...id });
       const isFew = tree.size <= MAX_REPAIRS;
-      examples.push(isFew ? reason + suggestRepair(id) : reason);
+      examples.push(isFew ? suggestRepair(reason, id, group) : reason);
       if (table !== FIELDS) break;
     }
     const noun = table === FIELDS

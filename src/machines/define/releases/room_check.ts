@@ -6,6 +6,7 @@
  *
  * @module
  */
+import { QUOTA_ADVICE } from "../../../contracts/problem_list.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
 import type { Forecast } from "./forecast.ts";
 
@@ -53,6 +54,6 @@ export class RoomCheck {
     const to = formatBytes(size);
     const max = formatBytes(quota);
     this.refusal =
-      `This release would grow the state from ${from} to ${to}, and this member's quota is ${max}. Delete data, add memory or raise limits.maxStateBytes`;
+      `This release would grow the state from ${from} to ${to}, and this member's quota is ${max}. ${QUOTA_ADVICE}`;
   }
 }

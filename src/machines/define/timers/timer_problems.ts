@@ -4,7 +4,9 @@
  * @module
  */
 import { decodeCbor } from "../../../codec/cbor.ts";
+import { QUOTA_ADVICE } from "../../../contracts/problem_list.ts";
 import type { Problem } from "../../../contracts/problems.ts";
+import { formatCommand } from "../../../util/quote_words.ts";
 import { decodeKey, toBounds } from "../store/keys.ts";
 import type { Store } from "../store/store.ts";
 import {
@@ -22,28 +24,42 @@ const MAX_INSPECTED = 32;
 const LATE_MS = 300_000;
 
 type Tasks = ReadonlyMap<string, unknown>;
-type Failure = { id: string; reason: string; failures: number };
 
-/** Returns the oldest timers that wait for a retry, one for each command. */
-export function findFailedTimers(store: Store): Map<string, Failure> {
-  const found = new Map<string, Failure>();
+/** Returns one problem for each command or task whose timers fail. */
+export function listFailedTimers(
+  store: Store,
+  tasks: Tasks,
+  group: number,
+): Problem[] {
+  const found = [...listQuarantined(store, tasks, group)];
   let count = 0;
   for (const [key, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
+    if (count++ === MAX_INSPECTED) break;
     const id = String(decodeKey(key));
     const dueAt = Number(decodeCbor(value));
     const { name, failures = 0, error } = readTimer(store, dueAt, id);
-    if (name !== undefined && error !== undefined && !found.has(name)) {
-      found.set(name, { id, reason: error, failures });
-    }
-    if (++count === MAX_INSPECTED) break;
+    if (name === undefined || error === undefined) continue;
+    if (found.some(({ subject }) => subject === name)) continue;
+    const what = failures === 0
+      ? `a timer or task ${name} is waiting, and runs within a minute once the leader's release accepts it: deploy such a release`
+      : tasks.has(name)
+      ? `a task ${name} has failed and is being retried: fix the cause`
+      : `a timer of the command ${name} has failed and is being retried: fix the command`;
+    const cancel = formatCommand(group, "timers cancel", id);
+    // A timer that only lacks room is healthy, and cancelling it would lose work.
+    const message = error === "storeFull" && !tasks.has(name)
+      ? `a timer of the command ${name} waits for room in the store. ${QUOTA_ADVICE}`
+      : `${what}, or run ${cancel} (${error})`;
+    found.push({ code: "timerFailed", subject: name, message });
   }
   return found;
 }
 
 /** Yields one problem for each command that has quarantined timers. */
-export function* listQuarantined(
+function* listQuarantined(
   store: Store,
   tasks: Tasks,
+  group: number,
 ): Generator<Problem, void> {
   const tree = store.tree(QUARANTINE);
   let first = tree?.first("");
@@ -57,11 +73,12 @@ export function* listQuarantined(
     const reason = isPaused && readBreaker(store, name).reason ||
       readTimer(store, dueAt, id).error;
     const kind = tasks.has(name) ? "task" : "command";
+    const retry = formatCommand(group, "timers retry", id);
     yield {
       code: "timerQuarantined",
       subject: name,
       message:
-        `timer ${id} of the ${kind} ${name} is quarantined until ${until} (${count} in all): fix the ${kind} and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
+        `timer ${id} of the ${kind} ${name} is quarantined until ${until} (${count} in all): fix the ${kind} and run ${retry}, or cancel the timer (${reason})`,
     };
     first = tree.first(to);
   }
@@ -79,8 +96,8 @@ export function* listLateTasks(
       if (count > 0 && suspension !== "storeFull") continue;
       if (count === 0 && now < dueAt + LATE_MS) break;
       const message = suspension
-        ? `the result of a task ${name} waits for room in the store: delete data, add memory or raise limits.maxStateBytes`
-        : `a task ${name} has been due for more than 5 minutes: raise its concurrency, or lower its timeoutMs`;
+        ? `the result of a task ${name} waits for room in the store. ${QUOTA_ADVICE}`
+        : `a task ${name} has been due for more than 5 minutes: if the leader has called member.work(), raise the task's concurrency or lower its timeoutMs`;
       yield { code: "taskLate", subject: name, message };
       break;
     }

@@ -236,7 +236,7 @@ export class TimerTable {
     const { attempts, error, id, name, quarantines } = timer;
     this.remove(id);
     this.#put(timer, now, dueAt);
-    // Only failed timers should stay where `findFailedTimers` looks.
+    // Only failed timers should stay where `listFailedTimers` looks.
     if (error !== undefined || dueAt !== parseDeadline(id)) {
       this.#set(POSTPONED, id, dueAt);
     }

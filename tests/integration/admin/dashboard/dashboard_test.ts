@@ -42,7 +42,7 @@ describe("the dashboard", () => {
     const connected = { ...peer, state: "connected", reason: null } as const;
     const lost = { ...peer, state: "unreachable", reason: "timeout" } as const;
     const lines = await linesOf([connected, lost, lost, connected, lost]);
-    const problem = [/^Problem/, "member 2", "timeout"];
+    const problem = [/^Warning/, "member 2", "timeout"];
     assertEachMentions(lines, ["started"], problem, problem);
   });
 
@@ -59,10 +59,10 @@ describe("the dashboard", () => {
     } as const;
     const lines = await linesOf([failed(5), failed(6), taken, failed(8)]);
     // The paths of the server are not shown.
-    assertEachMentions(lines, ["started"], [/^Problem/, " 5.snapshot"], [
+    assertEachMentions(lines, ["started"], [/^Warning/, " 5.snapshot"], [
       "taken",
       7,
-    ], [/^Problem/, " 8.snapshot"]);
+    ], [/^Warning/, " 8.snapshot"]);
   });
 
   it("is a single page whose CSP allows only its own script, style and origin", async () => {

@@ -56,7 +56,9 @@ const log = {
   child: ({ event: code }: { event: string }) => ({
     error: console.error,
     warn: MACHINE_PROBLEMS.test(code)
-      ? () => notify<Output>({ type: "warning", code })
+      ? (line: string) =>
+        line.includes(": resolved: ") ||
+        notify<Output>({ type: "warning", code })
       : console.warn,
   }),
 };

@@ -204,7 +204,7 @@ export function assertCode(
 }
 
 /** Runs a test during which both clocks and the CPU time follow `now`. */
-async function withNow(
+export async function withNow(
   now: () => number,
   test: () => void | Promise<void>,
 ): Promise<void> {

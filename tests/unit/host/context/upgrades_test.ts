@@ -359,6 +359,10 @@ describe("a voter whose release is newer than that of its leader", () => {
           "the upgrade to version 2 waits for members 1 and 3, and can still be rolled back",
         ],
       });
+      assertEquals(fleet.at(2).explain().reasons, [
+        "the upgrade to version 2 waits for member 1, and can still be rolled back",
+        "member 3 may run an older release too: ask the leader, member 1",
+      ]);
     }));
 });
 

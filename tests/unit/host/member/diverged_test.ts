@@ -97,7 +97,9 @@ describe("two members with different checksums while the third is down", () => {
           problem,
           new RegExp(`member ${other} reported.*no majority`),
         );
-        assert(member.explain().reasons.includes(problem));
+        assert(
+          member.explain().reasons.includes(`stateUnconfirmed: ${problem}`),
+        );
       }
     }));
 

@@ -104,7 +104,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         assertMentions(reason, `index ${index}`, "it broke");
         assertStrictEquals(cause, machine.thrown);
         const reasons = [
-          `cannot take a snapshot, so the log grows until you fix the cause: ${code}: ${reason}`,
+          `snapshotFailed: cannot take a snapshot, so the log grows until you fix the cause: ${reason}`,
         ];
         assertEquals(member.explain(), { serving: true, reasons });
         await assertServes(world, member, written);

@@ -224,7 +224,7 @@ describe("serve", () => {
     writeFileSync(obstacle, "");
     for (let i = 0; i < 10; i++) await put(server, `${i}`, "x");
     await server.line(
-      /^member 1: cannot take a snapshot, /,
+      /^member 1: snapshotFailed: cannot take a snapshot, /,
       "err",
     );
     rmSync(obstacle);

@@ -57,7 +57,7 @@ function leaderWith(row: unknown, count = 1): Leader {
 
 /** Returns the request for the command that a refusal names. */
 function acceptance(refusal = "") {
-  const id = present(/balsa release accept (\w+)$/.exec(refusal)?.[1]);
+  const id = present(/balsa release accept (\w+)/.exec(refusal)?.[1]);
   return { name: REPAIR, input: { action: "accept", release: id } };
 }
 
