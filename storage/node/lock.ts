@@ -67,6 +67,8 @@ const BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id";
 const BUSY_PIPE_MS = 2_000;
 const MAX_ATTEMPTS = 16;
 const MAX_PAUSE_MS = 100;
+/** Global, because a dev server may also reload this module. */
+const OWN_LOCKS = Symbol.for("@balsa/raft/locks");
 
 /** Intervals for the renewal of lock files. */
 export interface LockTiming {
@@ -311,14 +313,18 @@ async function hasHolder(path: string): Promise<boolean> {
   }
 }
 
+/** Returns the names of this thread's locks. Containers can have equal PIDs. */
+function getOwnLocks(): Set<string> {
+  return (globalThis as { [OWN_LOCKS]?: Set<string> })[OWN_LOCKS] ??= new Set();
+}
+
 function heldError(folder: string, { path, pid }: LockFile): RaftError {
-  // Only a hint, because a process in another container may have the same PID.
-  const hint = pid === process.pid
-    ? ". If a dev server such as Vite has reloaded your module, start the member with `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
-    : "";
+  const advice = getOwnLocks().has(basename(path))
+    ? "That is this process, so reuse its member or stop that first. If a dev server reloads your module, use `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
+    : "It may run in another container or on another server. Stop it, or use another directory";
   return new RaftError(
     "locked",
-    `Cannot open "${folder}": process ${pid} is using it${hint}`,
+    `Cannot open "${folder}": process ${pid} is using it. ${advice}`,
     { file: path },
   );
 }
@@ -346,6 +352,7 @@ class HeldDirectoryLock implements DirectoryLock {
     this.#trustMs = trustMs;
     this.#timer = setInterval(() => this.#renewLater(), renewMs);
     this.#timer.unref();
+    getOwnLocks().add(basename(path));
   }
 
   /** Creates the lock file. @throws Any file system error. */
@@ -384,6 +391,7 @@ class HeldDirectoryLock implements DirectoryLock {
     clearInterval(this.#timer);
     await this.#renewal;
     await removeLockFile(this.path);
+    getOwnLocks().delete(basename(this.path));
     await this.#close?.();
   }
 

@@ -50,7 +50,7 @@ describe("the directory lock", () => {
       try {
         const second = await start(other, directory);
         await second.kill();
-        assert(/is using it$/.test(second.said), second.said);
+        assert(/is using it.*Stop it/.test(second.said), second.said);
       } finally {
         await holder.kill();
       }
@@ -71,11 +71,11 @@ describe("the directory lock", () => {
       try {
         const onNode = await start("node", directory, ["noExpiry"]);
         await onNode.kill();
-        assert(/is using it$/.test(onNode.said), onNode.said);
+        assert(/is using it.*Stop it/.test(onNode.said), onNode.said);
         holder.child.send("SIGSTOP");
         const second = await start(runtime, directory, []);
         await second.kill();
-        assert(/is using it$/.test(second.said), second.said);
+        assert(/is using it.*Stop it/.test(second.said), second.said);
       } finally {
         await holder.kill();
       }

@@ -3,6 +3,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { describe, it, mock } from "node:test";
+import { createServer } from "node:net";
 import os from "node:os";
 import { basename, join } from "node:path";
 import process from "node:process";
@@ -183,6 +184,26 @@ async function assertHeldByRenewal(
 }
 
 describe("Lock of a data directory", () => {
+  it("mentions reloads only to the holder, not to a container with the same PID", () =>
+    inFolder(async (folder) => {
+      const refusal = async () =>
+        (await assertRejects(() => lockDirectory(folder, TIMING), RaftError))
+          .message;
+      const lock = await lockDirectory(folder);
+      const path = lockFile(folder);
+      assertMentions(
+        await refusal().finally(() => lock.release()),
+        "this process",
+        "dev server",
+      );
+
+      const container = createServer((socket) => socket.destroy());
+      await once(container.listen(path), "listening");
+      const message = await refusal().finally(() => container.close());
+      assertMentions(message, "another container");
+      assert(!/this process|dev server/.test(message), message);
+    }));
+
   it("rejects a second open, names the holder and changes no file", () =>
     inFolder(async (directory) => {
       const storage = await open(directory);
