@@ -81,7 +81,6 @@ import {
   withNewMachine,
 } from "./settings.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
-import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
@@ -222,10 +221,7 @@ export const RaftHost: {
 } = {
   async start(options) {
     const settings = parseHostOptions(options);
-    return await startReloadable(
-      settings,
-      () => runDetached(() => LocalHost.start(settings)),
-    );
+    return await runDetached(() => LocalHost.start(settings));
   },
 };
 

@@ -140,8 +140,7 @@ type Settings = z.output<typeof OPTIONS>;
  *    all within 12 s.
  *
  * A second signal ends the process immediately. If your program calls `stop()`
- * itself, or `bun --hot` reloads it, only the server closes and the process
- * keeps running.
+ * itself, only the server closes and the process keeps running.
  *
  * A watchdog thread kills the process if a handler never returns.
  *

@@ -7,7 +7,6 @@
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
-import { startReloadable } from "../host/hot_reload.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/raft_host.ts";
@@ -131,7 +130,7 @@ export function startWithParts<C, R, Q, A, E>(
   if (machine === undefined) {
     checkWitness("Cannot start a member", onlyGroup, hostSettings.address);
   }
-  const start = async () => {
+  return runDetached(async () => {
     let close: (() => Promise<void>) | undefined;
     const onStop = () => close?.();
     const host = await LocalHost.start(hostSettings, { onlyGroup, onStop });
@@ -143,6 +142,5 @@ export function startWithParts<C, R, Q, A, E>(
       await host.stop().catch(() => {});
       throw error;
     }
-  };
-  return startReloadable(hostSettings, () => runDetached(start));
+  });
 }

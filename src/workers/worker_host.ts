@@ -16,7 +16,6 @@ import { systemClock } from "../util/clock.ts";
 import { LOG, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
-import { startReloadable } from "../host/hot_reload.ts";
 import type { RaftHostOptions } from "../host/options.ts";
 import type { AnyGroup, GroupOf } from "../host/raft_group.ts";
 import type { DestroyOptions } from "../host/raft_host.ts";
@@ -180,16 +179,14 @@ export class WorkerHost<M extends Machines = Machines>
     const settings = parseOptions("Cannot start a host", OPTIONS, options);
     settings.transport.checkAddress?.(settings.address);
     const host = new WorkerHost<M>(settings);
-    return await startReloadable(settings, async () => {
-      try {
-        await runDetached(() => host.#start());
-      } catch (error) {
-        // A cleanup failure must not mask the original error.
-        await host.stop().catch(() => {});
-        throw error;
-      }
-      return host;
-    });
+    try {
+      await runDetached(() => host.#start());
+    } catch (error) {
+      // A cleanup failure must not mask the original error.
+      await host.stop().catch(() => {});
+      throw error;
+    }
+    return host;
   }
 
   /**

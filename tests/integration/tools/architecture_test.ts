@@ -215,7 +215,6 @@ const hostOrder: readonly (readonly string[])[] = [
     "autopilot.ts",
     "discovery/",
     "first_start.ts",
-    "hot_reload.ts",
     "leader_balance.ts",
     "local_group.ts",
     "tombstones.ts",

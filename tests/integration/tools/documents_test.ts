@@ -123,6 +123,9 @@ describe("the documents", () => {
     const runElsewhere = [
       "README.md",
       "docs/getting-started/quick-start.md",
+      "docs/guides/development.md", // hot_reload_test.ts
+      "docs/guides/hosts.md",
+      "docs/guides/hosts.md",
       "docs/guides/hosts.md",
       "docs/guides/plain-raft.md",
       "docs/guides/multi-raft.md",

@@ -1,6 +1,6 @@
 /** Reloads programs without restarting their process. */
 import { describe, it } from "node:test";
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { bundle } from "../../../tools/programs.ts";
 import {
   callTutorial,
@@ -15,12 +15,12 @@ import { until } from "../../support/waiting.ts";
 
 const HOT = commandFor("bun", "--hot", "--no-clear-screen");
 
-/** Returns a program that adds 1 to a counter, and starts its member again. */
-function programOf(version: string, address: string): string {
+/** Returns a program that adds 1 to a counter. */
+function programOf(version: string, address: string, start: string): string {
   return `
     import { startMember } from "balsa";
     let total = 0;
-    const start = () => startMember({
+    const options = {
       id: 1,
       members: ["${address}"],
       directory: "data",
@@ -32,13 +32,11 @@ function programOf(version: string, address: string): string {
         snapshot() {},
         restore() {},
       },
-    });
+    };
     try {
-      const group = await start();
-      await group.propose(1);
-      const result = await group.read();
-      const second = await start().then(() => "started", ({ code }) => code);
-      console.log(result, second);
+      ${start}
+      await member.propose(1);
+      console.log(await member.read());
     } catch (error) {
       console.log("${version}", error.message);
     }
@@ -46,25 +44,22 @@ function programOf(version: string, address: string): string {
 }
 
 describe("bun --hot", () => {
-  it("restarts a member with the new code and its data, but refuses a second start by the same code", async () => {
+  it("reloads a member with the line that the error and the guide name", async () => {
     const cwd = temporaryDirectory();
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/member/mod.ts");
     const address = await freeAddress();
-    const save = (version: string) =>
-      Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address));
+    const naive = "globalThis.member = await startMember(options);";
+    const save = (version: string, start = naive) =>
+      Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address, start));
     await save("first");
     await using bun = new TestProcess([...HOT, "main.js"], { cwd });
-    await bun.line(/^first /);
-    for (const version of ["second", "third"]) {
-      await save(version);
-      await bun.line(new RegExp(`^${version} `));
-    }
-    const { err, out } = await bun.signal("SIGKILL");
-    assertEquals(
-      out.split("\n").slice(0, 3),
-      ["first 1 locked", "second 2 locked", "third 3 locked"],
-      err,
-    );
+    await bun.line(/^first 1$/);
+    await save("second");
+    const [, advice] = await bun.line(/^second .*`(.+)`/);
+    const guide = await Deno.readTextFile("docs/guides/development.md");
+    assertStringIncludes(guide.replaceAll("\n", " "), `${advice}`);
+    await save("third", advice);
+    await bun.line(/^third 2$/);
   });
 
   it("reloads the program in docs/getting-started/service.md, which keeps its data", async () => {
@@ -91,6 +86,9 @@ describe("bun --hot", () => {
         sourceOf("service.ts").replace(
           "new Hono()",
           `$&.get("/version", (c) => c.text(isReady ? "${version}" : ""))`,
+        ).replace(
+          "const member =",
+          "await globalThis.member?.stop(); $& globalThis.member =",
         ),
       );
     const [port, raftPort] = await freePorts(2);
@@ -120,25 +118,6 @@ describe("bun --hot", () => {
       await load(version);
       const { value } = await callTutorial(origin, "get", "a");
       assertEquals(value, { url });
-    }
-  });
-});
-
-describe("a Next.js server", () => {
-  it("replaces a running member only in development", async () => {
-    const cwd = temporaryDirectory();
-    bundle("-o", `${cwd}/balsa.mjs`, "src/member/mod.ts");
-    const modes = { development: "1 started", production: "2 locked" };
-    const program = programOf("next", await freeAddress())
-      .replace('"balsa"', '"./balsa.mjs"');
-    await Deno.writeTextFile(`${cwd}/main.mjs`, program);
-    const command = commandFor("node", "--title=next-server", "main.mjs");
-    for (const [mode, expected] of Object.entries(modes)) {
-      const env = { NODE_ENV: mode };
-      await using next = new TestProcess(command, { cwd, env });
-      await next.line(/^next /);
-      const { err, out } = await next.signal("SIGKILL");
-      assertEquals(out.trim(), `next ${expected}`, err);
     }
   });
 });

@@ -1,4 +1,4 @@
-/** Uses the npm package as a new user would: with the newest version of everything. */
+/** Uses the npm package as a new user would: with the newest packages. */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -6,6 +6,7 @@ import process from "node:process";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackage, OLDEST_HONO } from "../../../tools/build_npm.ts";
+import { findNode24 } from "../../../tools/programs.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -25,9 +26,11 @@ const POLLING = { limitMs: 60_000, everyMs: 200 };
 
 const runtimes = temporaryDirectory();
 const env = {
-  // npm also runs on the newest Node, because it avoids versions of a package
+  // npm also runs on Node 24, because it avoids versions of a package
   // whose `engines` exclude the current one.
-  PATH: `node_modules/.bin:${runtimes}/node_modules/.bin:${process.env.PATH}`,
+  PATH: `node_modules/.bin:${runtimes}/node_modules/.bin:${
+    dirname(findNode24())
+  }:${process.env.PATH}`,
   NEXT_TELEMETRY_DISABLED: "1",
 };
 let tarball: string;
@@ -79,7 +82,7 @@ async function waitForResponse(url: string, expected: RegExp): Promise<void> {
 before(() => {
   tarball = buildNpmPackage(runtimes);
   save(runtimes, "package.json", "{}");
-  run(runtimes, "npm install deno@latest bun@latest node@latest");
+  run(runtimes, "npm install deno@latest bun@latest");
 });
 
 describe("the quick start on Deno", () => {
@@ -193,6 +196,27 @@ describe("a member shared by a Next.js page and route", () => {
         const error = await create("${LINK}");
         return [error.code, error instanceof HandlerError, isRaftError(await create("?"))].join();
       }`,
+    "app/task/page.js": `
+      import { headers } from "next/headers";
+      import { getMember } from "../../member";
+      const visitor = async () => (await headers()).get("visitor");
+      export default async function Page() {
+        const own = await visitor();
+        const member = await getMember();
+        const { promise, resolve } = Promise.withResolvers();
+        member.work({ spy: () => visitor().catch(() => "nobody").then(resolve) });
+        await member.commands.startSpy();
+        return <p>{"page: " + own + ", task: " + await promise}</p>;
+      }`,
+    "app/rpc/v1/route.js": `
+      import { rpcApp } from "@balsa/raft/rpc";
+      import { Hono } from "hono";
+      import { getMember } from "../../../member";
+      export async function POST(request) {
+        const rpc = rpcApp(await getMember(), { expose: ["create"], authorize: () => "anyone" });
+        return new Hono().route("/rpc", rpc).fetch(request);
+      }`,
+    "public/up.txt": "up",
     "app/layout.js":
       "export default ({ children }) => <html><body>{children}</body></html>;",
     "app/page.js": `
@@ -203,6 +227,11 @@ describe("a member shared by a Next.js page and route", () => {
       import { probe } from "../../probe";
       export const GET = async () => new Response(await probe());`,
   };
+  const WITH_TASK = MACHINE.replace(
+    "commands: {",
+    `tasks: { spy: { input: z.null() } },
+    $& startSpy: { run: (_state, _input, ctx) => void ctx.after(0, "spy", null) },`,
+  );
   let cwd: string;
   let url: string;
 
@@ -215,29 +244,43 @@ describe("a member shared by a Next.js page and route", () => {
     for (const path of ["/", "/api", "/"]) {
       assertStringIncludes(await request(url + path), `${code},true,true`);
     }
+    const link = { slug: "raft", url: LINK };
+    assertEquals((await callTutorial(url, "create", link)).error?.code, code);
+  }
+
+  async function visitFirst(): Promise<void> {
+    // A static file loads none of the application's modules.
+    await waitForResponse(`${url}/up.txt`, /^200/);
+    const page = await request(`${url}/task`, { headers: { visitor: "ada" } });
+    assertStringIncludes(page, "page: ada, task: nobody");
   }
 
   before(async () => {
     cwd = createProject(
-      "next react react-dom typescript @types/node @types/react",
+      "hono next react react-dom typescript @types/node @types/react",
     );
-    const member = tutorialFile("member.ts", "docs/guides/hosts.md")
-      .replaceAll("127.0.0.1:7001", await freeAddress());
-    save(cwd, "member.ts", member);
+    const address = await freeAddress();
+    for (const file of ["next.config.ts", "instrumentation.ts", "member.ts"]) {
+      const text = tutorialFile(file, "docs/guides/hosts.md");
+      save(cwd, file, text.replaceAll("127.0.0.1:7001", address));
+    }
+    save(cwd, "machine.ts", WITH_TASK);
     for (const [file, text] of Object.entries(FILES)) save(cwd, file, text);
     url = `http://${await freeAddress()}`;
   });
 
-  it("throws errors that both the page and the route recognize in a production build", async () => {
+  it("serves both in a production build, and hides the first visitor from tasks", async () => {
     run(cwd, "next build");
     await using _server = startNext("start");
+    await visitFirst();
     await assertServes("taken");
   });
 
   it("runs the new handlers after each edit under next dev", async () => {
     await using _server = startNext("dev");
+    await visitFirst();
     for (const code of ["first", "second", "third"]) {
-      save(cwd, "machine.ts", MACHINE.replace("taken", code));
+      save(cwd, "machine.ts", WITH_TASK.replace("taken", code));
       await assertServes(code);
     }
   });
