@@ -33,6 +33,7 @@ import { CLOCK } from "../host/settings.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
+import { checkCopy } from "../util/copies.ts";
 import { logOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
@@ -182,6 +183,7 @@ export function scheduleBackups(
   }
   const target = isCatalog(owner) ? owner.member : owner;
   parseOptions(ACTION, TARGET, { member: target });
+  checkCopy(ACTION, target);
   return run(target, settings);
 }
 

@@ -31,6 +31,7 @@ import type {
   KvTxnResult,
 } from "../machines/kv/types.ts";
 import { runDetached } from "../util/async_context.ts";
+import { checkCopy } from "../util/copies.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -146,6 +147,7 @@ export async function startCatalog<
   options: CatalogOptions<C, R, Q, A, E, M>,
 ): Promise<Catalog<RaftGroup<C, R, Q, A, E>>> {
   const action = "Cannot start a catalog";
+  checkCopy(action, host);
   if (!(host instanceof LocalHost)) {
     throw new TypeError(`${action}: expected a host from RaftHost.start()`);
   }

@@ -12,6 +12,7 @@
  */
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { NamedCall } from "../contracts/named_calls.ts";
+import { brandClass } from "../util/brand.ts";
 import { formatExcess } from "../util/format_bytes.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
@@ -33,6 +34,10 @@ export const MAX_INPUT_VALUES = 10_000;
 const MIN_REMEMBERED_BYTES = 16_384;
 
 export class TooLargeError extends RangeError {
+  static {
+    brandClass(this, "TooLargeError");
+  }
+
   override readonly name = "TooLargeError";
   /** The part of the message that follows "has". */
   readonly excess: string;

@@ -27,7 +27,7 @@ export interface MeasuredGroup {
 }
 
 /** A member's key for {@linkcode LastBackup}, which keeps it out of the public API. */
-export const LAST_BACKUP: unique symbol = Symbol("lastBackup");
+export const LAST_BACKUP: unique symbol = Symbol.for("@balsa/raft/last-backup");
 
 /** Written by the backup schedules, and read by the metrics. */
 export interface LastBackup {

@@ -84,7 +84,7 @@ function subtract(
 }
 
 /** The key of {@linkcode ProblemOwner}, which keeps it out of the public API. */
-export const PROBLEMS: unique symbol = Symbol("problems");
+export const PROBLEMS: unique symbol = Symbol.for("@balsa/raft/problems");
 
 /** A member, to whose problems other parts of the library can add their own. */
 export interface ProblemOwner {

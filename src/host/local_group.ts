@@ -32,6 +32,7 @@ import type {
   GroupStatus,
   StopReason,
 } from "../contracts/status.ts";
+import { bindToCopy } from "../util/copies.ts";
 import { LOG, type Log, type LogOwner } from "../util/log.ts";
 import { noop, Tasks } from "../util/tasks.ts";
 import {
@@ -121,6 +122,10 @@ export class LocalGroup<
   A = unknown,
   E = unknown,
 > implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
+  static {
+    bindToCopy(this);
+  }
+
   readonly [LOG]: Log;
   readonly [PROBLEMS]: ProblemList;
   readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };

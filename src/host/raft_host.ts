@@ -23,6 +23,7 @@ import {
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { detachClock, runDetached } from "../util/async_context.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
+import { bindToCopy } from "../util/copies.ts";
 import {
   LOG,
   Log,
@@ -277,6 +278,10 @@ interface Occupant {
 
 /** The implementation of {@linkcode RaftHost}. */
 export class LocalHost implements RaftHost, LogOwner {
+  static {
+    bindToCopy(this);
+  }
+
   readonly address: string;
   readonly [LOG]: Log;
   /** The problems that affect all members. */

@@ -21,6 +21,7 @@ import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import { checkCopy } from "../util/copies.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
@@ -187,6 +188,7 @@ export function shutDownOnSignal(
   const { member } = parseOptions(ACTION, TARGET, {
     member: widenCatalog(target),
   });
+  checkCopy(ACTION, member);
   const settings = parseOptions(ACTION, OPTIONS, options);
   if (settings.watchdog) startWatchdog(logOf(member));
   return new Shutdown(member, settings).run();

@@ -225,7 +225,7 @@ export const DEFAULT_LOG: Log = /* @__PURE__ */ new Log(
 );
 
 /** The key of {@linkcode LogOwner}, which keeps the log out of the public API. */
-export const LOG: unique symbol = Symbol("log");
+export const LOG: unique symbol = Symbol.for("@balsa/raft/log");
 
 /** A host or a member. */
 export interface LogOwner {

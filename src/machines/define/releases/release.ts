@@ -7,6 +7,7 @@ import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../../codec/options.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
+import { checkCopy } from "../../../util/copies.ts";
 import { describeFound } from "../../../util/describe_value.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { runWatched } from "../../../util/running_call.ts";
@@ -167,6 +168,7 @@ export function parseDefinition(given: unknown): Release {
   const tables: string[] = [];
   const validators = new Map<string, RowValidator>();
   for (const [name, value] of checkedEntries(definition.state)) {
+    checkCopy(ACTION, value, `state.${name}`);
     if (value instanceof Table) {
       tables.push(name);
       const schemas = schemasOf(value);

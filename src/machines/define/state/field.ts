@@ -15,6 +15,7 @@ import { SCHEMA } from "../../../codec/user_schema.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
 import { copyBytes } from "../../../util/bytes.ts";
+import { bindToCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
 import { runWatched } from "../../../util/running_call.ts";
@@ -45,6 +46,10 @@ export interface Field {
 }
 
 class FieldDeclaration {
+  static {
+    bindToCopy(this);
+  }
+
   readonly schema: Schema<unknown>;
   readonly initial: unknown;
 

@@ -7,6 +7,7 @@ import * as z from "zod/mini";
 import { parseOptions, wholeNumber } from "../../../codec/options.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import type { Schema } from "../../../contracts/state_machine.ts";
+import { bindToCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
 import type { Index } from "../store/indexes.ts";
 import {
@@ -127,6 +128,10 @@ export class Table<
   Row = unknown,
   const Indexes = unknown,
 > {
+  static {
+    bindToCopy(this);
+  }
+
   /**
    * Declares a table in `state`. It is empty in a new group.
    *

@@ -190,13 +190,13 @@ describe("Lock of a data directory", () => {
         (await assertRejects(() => lockDirectory(folder, TIMING), RaftError))
           .message;
       const lock = await lockDirectory(folder);
-      const path = lockFile(folder);
       assertMentions(
         await refusal().finally(() => lock.release()),
         "this process",
         "dev server",
       );
 
+      const path = join(folder, await makeLockName(folder, process.pid));
       const container = createServer((socket) => socket.destroy());
       await once(container.listen(path), "listening");
       const message = await refusal().finally(() => container.close());
