@@ -188,10 +188,13 @@ export {
   type NamedCall,
   type Reply,
   type TaskContext,
+  type TaskTypes,
 } from "./src/contracts/named_calls.ts";
 export type {
   CommandOptions,
+  LiveMethods,
   LiveOptions,
+  Methods,
   NamedQueryOptions,
 } from "./src/host/calls/named_calls.ts";
 export type {

@@ -8,6 +8,7 @@
  */
 import { execFileSync } from "node:child_process";
 import {
+  appendFileSync,
   cpSync,
   mkdirSync,
   mkdtempSync,
@@ -19,7 +20,11 @@ import {
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import process from "node:process";
-import { listPublishedDocuments, VERSION } from "./packages.ts";
+import {
+  listPublishedDocuments,
+  readEntryPoints,
+  VERSION,
+} from "./packages.ts";
 
 /** Keep this in step with `docs/reference/compatibility.md`. */
 export const OLDEST_HONO = "4.13.5";
@@ -40,6 +45,7 @@ export function buildNpmPackage(target: string): string {
     const folder = join(work, "package");
     inlineVersion(folder);
     repairDeclarations(folder);
+    importSharedTypes(folder);
     copyDocuments(folder);
     completeManifest(folder, readMetadata());
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
@@ -81,6 +87,17 @@ function inlineVersion(folder: string): void {
 function repairDeclarations(folder: string): void {
   const misplaced = /\breadonly (\/\*\*.*?\*\/)/gs;
   editFiles(folder, ".d.ts", (code) => code.replace(misplaced, "$1 readonly"));
+}
+
+/**
+ * In an application's declarations, tsc can name a type only through an entry point
+ * that it has loaded. So each entry point loads the two that export shared types.
+ */
+function importSharedTypes(folder: string): void {
+  const imports = '\nimport "@balsa/raft";\nimport "@balsa/raft/core";\n';
+  for (const file of readEntryPoints().values()) {
+    appendFileSync(join(folder, file.replace(/\.ts$/, ".d.ts")), imports);
+  }
 }
 
 function editFiles(

@@ -4,9 +4,11 @@
  *
  * @module
  */
-import type { Clock, WakeUp } from "../util/clock.ts";
+import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
 import type { AlarmStorage } from "./platform.ts";
+
+type WakeUp = Parameters<Required<Clock>["planWakeUp"]>[0];
 
 /**
  * Alarm interval for an object that must stay awake. The alarms restart it

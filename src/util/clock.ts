@@ -43,28 +43,22 @@ export interface Clock {
   random(): number;
   /**
    * Arranges for the host to be woken when its machine has work. Only for
-   * single-group hosts on platforms that unload idle programs.
+   * single-group hosts on platforms that unload idle programs. Supersedes any
+   * earlier wake-up.
    *
    * @returns True if the host may be unloaded until then, and so sets no timer.
    * @internal
    */
-  planWakeUp?(wakeUp: WakeUp): boolean;
-}
-
-/**
- * When a state machine next has work due. Supersedes any earlier wake-up.
- *
- * @internal
- */
-export interface WakeUp {
-  /** Milliseconds from now. `Infinity` if no work is scheduled. */
-  readonly delayMs: number;
-  /** See `isPersistent` of `DueCommands`. */
-  readonly isPersistent: boolean;
-  /** True if unapplied log entries may still move the wake-up earlier. */
-  readonly isProvisional: boolean;
-  /** Polls the machine for due work and reschedules the wake-up. */
-  readonly check: () => void;
+  planWakeUp?(wakeUp: {
+    /** Milliseconds from now. `Infinity` if no work is scheduled. */
+    readonly delayMs: number;
+    /** See `isPersistent` of `DueCommands`. */
+    readonly isPersistent: boolean;
+    /** True if unapplied log entries may still move the wake-up earlier. */
+    readonly isProvisional: boolean;
+    /** Polls the machine for due work and reschedules the wake-up. */
+    readonly check: () => void;
+  }): boolean;
 }
 
 /** The part of a {@linkcode Clock} that timers need. */

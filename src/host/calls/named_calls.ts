@@ -53,11 +53,7 @@ export interface LiveOptions {
   readonly caller?: string;
 }
 
-/**
- * A method for each {@linkcode NamedCall} in the union `Call`.
- *
- * @internal
- */
+/** A method for each {@linkcode NamedCall} in the union `Call`. */
 export type Methods<Call, Options> = {
   readonly [
     One in Call as One extends { readonly name: infer Name extends string }
@@ -70,11 +66,7 @@ export type Methods<Call, Options> = {
     : never;
 };
 
-/**
- * Like {@linkcode Methods}, but each method yields a series of results.
- *
- * @internal
- */
+/** Like {@linkcode Methods}, but each method yields a series of results. */
 export type LiveMethods<Call, Options> = {
   readonly [Name in keyof Methods<Call, Options>]:
     Methods<Call, Options>[Name] extends

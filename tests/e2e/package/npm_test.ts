@@ -13,6 +13,7 @@ import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
@@ -325,17 +326,12 @@ describe("The npm package", () => {
     assertEquals(run("node", "--print", code), `${VERSION}\n`);
   });
 
-  it("exports the types that an application's declaration files need", () => {
-    const program = `
-      import type { RaftGroup } from "@balsa/raft";
-      declare const group: RaftGroup<number, number, void, number>;
-      export const committed = { ...await group.propose(1) };
-      export const status = { ...group.status() };
-      export const change = await group.changeMembership({});
-      export const admission = { ...await group.admit({ address: "a:1" }) };
-      export const { manifest } = await group.backup();
-    `;
-    compile("library.mts", program, "--declaration");
+  it("lets an application export whatever a stable function returns", () => {
+    cpSync("tests/support/e2e/declarations", project, { recursive: true });
+    const stable = [...readEntryPoints()]
+      .filter(([name, file]) => IMPORTS.includes(name) && !isExperimental(file))
+      .map(([name]) => name);
+    assertEquals(run("node", "export_all.mjs", ...stable), "");
   });
 
   it("infers the types of a machine, even from a library's declarations", () => {
