@@ -175,6 +175,8 @@ function lastChangeMs(paths: readonly string[]): number {
 export function compile(bundle: string, executable: string): void {
   // With bytecode, a start needs little more than half of the CPU time.
   const flags = ["--compile", "--minify", "--bytecode", "--format=esm"];
+  // Files in the working directory must not change settings or run code.
+  flags.push("--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig");
   run(findBun(), ["build", ...flags, bundle, "--outfile", executable]);
 }
 

@@ -1,17 +1,31 @@
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { connect } from "@balsa/raft/client";
 import { assertEquals } from "@std/assert";
 import type { newQueue } from "../../../examples/job_queue/machine.ts";
-import { run } from "../../../tools/programs.ts";
+import { compile, run } from "../../../tools/programs.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import { assertSurvivesCrash } from "../../support/e2e/smoke.ts";
+
+describe("an executable of the build tasks", () => {
+  it("ignores .env and bunfig.toml in its working directory", () => {
+    const cwd = temporaryDirectory();
+    writeFileSync(join(cwd, "main.js"), "console.log(process.env.STRAY)");
+    compile(join(cwd, "main.js"), join(cwd, "main"));
+    writeFileSync(join(cwd, ".env"), "STRAY=loaded");
+    writeFileSync(join(cwd, "bunfig.toml"), 'preload = ["./stray.js"]');
+    writeFileSync(join(cwd, "stray.js"), 'console.log("preloaded")');
+    const { stdout } = spawnSync(join(cwd, "main"), { cwd, encoding: "utf8" });
+    assertEquals(stdout, "undefined\n");
+  });
+});
 
 describe("deno task build:bun", () => {
   it("builds a server that replicates a write and keeps it across kill -9", () => {
