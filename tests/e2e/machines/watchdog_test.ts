@@ -29,8 +29,8 @@ describe("the watchdog", () => {
   it("names an endless handler and kills Node", () =>
     assertKilled(start("endless")));
 
-  it("works in a Bun executable", () =>
-    assertKilled(start("endless", [executableOf(PROGRAM)])));
+  it("watches the groups of a WorkerHost in a Bun executable", () =>
+    assertKilled(start("worker", [executableOf(PROGRAM)])));
 
   it("works on Deno with the documented permissions", () => {
     const directory = temporaryDirectory();
