@@ -20,6 +20,10 @@ export const NEW_SANDBOX: readonly string[] = [
 export const IN_CONTAINER =
   `exec unshare --user --map-root-user --pid --fork --kill-child --mount-proc "$@"`;
 
+/** A shell script that compiles an empty program with the Deno in `$0`. */
+const COMPILE_PROBE =
+  `dir=$(mktemp -d) && trap 'rm -r "$dir"' EXIT && cd "$dir" && touch empty.js && "$0" compile empty.js`;
+
 /** Returns the path in `TEST_BROWSER`, or that of an installed Chromium. */
 export function findBrowser(): string | undefined {
   const names = ["chromium", "chromium-browser", "google-chrome", "chrome"];
@@ -86,6 +90,10 @@ const PREREQUISITES = {
     isMet: () => existsSync(process.env["TEST_NODE_WINDOWS"] ?? ""),
     remedy:
       "curl -fsSLo /tmp/node.exe https://nodejs.org/dist/latest-v24.x/win-x64/node.exe && export TEST_NODE_WINDOWS=/tmp/node.exe",
+  },
+  denort: {
+    isMet: () => succeeds("sh", "-c", COMPILE_PROBE, process.execPath),
+    remedy: "allow downloads from dl.deno.land, or set DENORT_BIN",
   },
   curl: {
     isMet: () => succeeds("curl", "--json", "{}", "--version"),
