@@ -172,9 +172,9 @@ export function sendQuery(
   const queries: Methods<ReadOptions> = handle.queries;
   const { query } = tracked;
   const method = isRecord(query) ? queries[String(query.name)] : undefined;
-  return method === undefined
-    ? handle.read(tracked, options)
-    : toReply(method(tracked, options));
+  if (method === undefined) return handle.read(tracked, options);
+  const onRead = (index: number) => tracked.readAt = index;
+  return toReply(method({ ...tracked, onRead }, options));
 }
 
 /** Converts the outcome of a method back to the reply of the machine. */

@@ -254,6 +254,7 @@ export class WatchedMachine
       {};
     const tracked = "input" in given ? given.input : given;
     tracked.readAt = readAt;
+    tracked.onRead?.(readAt);
     if (at !== undefined) {
       const index = Math.max(readAt, this.appliedIndex ?? 0);
       this.#group.feed.queried(index, at.cursor);
