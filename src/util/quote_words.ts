@@ -7,7 +7,7 @@ import { escapeControls } from "./log.ts";
 
 export function quoteWords(words: readonly string[]): string {
   return words.map((word) => {
-    if (/^[\w.=-]+$/.test(word)) return word;
+    if (/^[\w.:=-]+$/.test(word)) return word;
     // Control characters are printed as escapes, which only $'…' decodes.
     return escapeControls(word) === word
       ? `'${word.replaceAll("'", `'\\''`)}'`

@@ -6,6 +6,7 @@
 import type { MemberId } from "../../core/types.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 import { sleep } from "../../util/timers.ts";
 import { unusedId } from "../calls/admission.ts";
 import type { MembershipChange } from "../calls/membership_change.ts";
@@ -84,9 +85,10 @@ function planJoin(
   | { readonly reason: string } {
   const { conf, members } = status;
   if (conf.removedAddresses?.includes(address) === true) {
+    const command = formatCommand(status.group, "add", address);
     return {
       reason:
-        `the member at "${address}" was removed from the group. To let it return, run \`balsa add ${address}\` or call admit()`,
+        `the member at "${address}" was removed from the group. To let it return, run ${command} or call admit()`,
     };
   }
   // The witness would be needed for every quorum, even before it has started.
