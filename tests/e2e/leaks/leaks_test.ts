@@ -106,15 +106,17 @@ class Program {
 }
 
 for (const runtime of SQLITE_RUNTIMES) {
-  const options = runtime === "node24" ? requires("Node 24") : {};
-  describe(`A process on ${runtime}`, options, () => {
+  const options = runtime === "node24"
+    ? requires("linux", "Node 24")
+    : requires("linux");
+  describe(`A process on ${runtime}`, () => {
     // The scenarios share a process, because loading costs more than they do.
     let shared: Program | undefined;
     const program = () => shared ??= new Program(runtime);
     after(() => shared?.child.signal("SIGKILL"));
 
     for (const name of Object.keys(SCENARIOS)) {
-      it(`leaks nothing: ${name}`, requires("linux"), async () => {
+      it(`leaks nothing: ${name}`, options, async () => {
         assertEquals(await program().run(name), []);
       });
     }
@@ -122,7 +124,7 @@ for (const runtime of SQLITE_RUNTIMES) {
     for (const kind of Object.keys(CONTROLS)) {
       it(
         `fails the check if it leaks a ${kind}`,
-        requires("linux"),
+        options,
         async () => {
           const leaks = await program().run(kind);
           assertEquals(leaks.map((leak) => leak.kind), [kind]);
@@ -130,7 +132,7 @@ for (const runtime of SQLITE_RUNTIMES) {
       );
     }
 
-    it("exits by itself afterwards", requires("linux"), async () => {
+    it("exits by itself afterwards", options, async () => {
       const { child } = program();
       child.closeStdin();
       const { code, err } = await child.end();

@@ -20,8 +20,10 @@ import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { makeLog } from "../../support/recovery/logs.ts";
+import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
+const NODE_24 = requires("Node 24");
 const IMPORTS = [...readEntryPoints().keys()]
   .filter((specifier) => specifier !== "@balsa/raft/cli");
 
@@ -126,17 +128,24 @@ describe("The example in the README", () => {
     assertEquals(run(bun, "counter.ts"), "42\n");
   });
 
-  it("runs in an empty Node project, directly and after tsc", async () => {
-    const run = await newProject("counter.mts");
-    const install = ["install", "--no-audit", "--prefer-offline"];
-    run("npm", ...install, tarball, "zod");
-    assertEquals(run(findNode24(), "counter.mts"), "42\n");
+  it(
+    "runs in an empty Node project, directly and after tsc",
+    NODE_24,
+    async () => {
+      const run = await newProject("counter.mts");
+      const install = ["install", "--no-audit", "--prefer-offline"];
+      run("npm", ...install, tarball, "zod");
+      assertEquals(run(findNode24(), "counter.mts"), "42\n");
 
-    const page = await readFile("docs/getting-started/quick-start.md", "utf8");
-    run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
-    run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
-    assertEquals(run("node", "counter.mjs"), "84\n");
-  });
+      const page = await readFile(
+        "docs/getting-started/quick-start.md",
+        "utf8",
+      );
+      run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
+      run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
+      assertEquals(run("node", "counter.mjs"), "84\n");
+    },
+  );
 });
 
 describe("A copy of examples/kv in a project with only the npm package", () => {
@@ -171,11 +180,11 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
     return await (await fetch(`http://${http}${path}`)).text();
   }
 
-  it("serves a PUT and a GET", async () => {
+  it("serves a PUT and a GET", NODE_24, async () => {
     assertEquals(await putAndGet("kv", "/kv/greeting"), "hello");
   });
 
-  it("serves the route that its README adds", async () => {
+  it("serves the route that its README adds", NODE_24, async () => {
     assertEquals(await putAndGet("extended", "/size/greeting"), '{"bytes":5}');
   });
 
@@ -216,15 +225,20 @@ describe("A project with development tools", () => {
 describe("The npm package", () => {
   const runtimes = { Node: () => "node", "Node 24": findNode24, Bun: findBun };
   for (const [runtime, executable] of Object.entries(runtimes)) {
-    it(`runs on ${runtime}, and changes neither globals nor cbor-x`, () => {
-      assertEquals(JSON.parse(run(executable(), "program.mjs")), {
-        result: 42,
-        own: "own",
-        added: [],
-      });
-    });
+    const options = executable === findNode24 ? NODE_24 : {};
+    it(
+      `runs on ${runtime}, and changes neither globals nor cbor-x`,
+      options,
+      () => {
+        assertEquals(JSON.parse(run(executable(), "program.mjs")), {
+          result: 42,
+          own: "own",
+          added: [],
+        });
+      },
+    );
 
-    it(`has a command that runs on ${runtime}`, () => {
+    it(`has a command that runs on ${runtime}`, options, () => {
       const help = run(executable(), "node_modules/.bin/balsa", "--help");
       assertStringIncludes(help, "inspect");
     });
@@ -259,12 +273,18 @@ describe("The npm package", () => {
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
   });
 
-  it("recognizes every error class from a second copy of the package", () => {
-    const scope = "node_modules/@balsa";
-    const copy = join(project, "copy");
-    cpSync(join(project, scope), join(copy, scope), { recursive: true });
-    writeFileSync(join(copy, "load.mjs"), "export default (id) => import(id);");
-    const program = `
+  it(
+    "recognizes every error class from a second copy of the package",
+    NODE_24,
+    () => {
+      const scope = "node_modules/@balsa";
+      const copy = join(project, "copy");
+      cpSync(join(project, scope), join(copy, scope), { recursive: true });
+      writeFileSync(
+        join(copy, "load.mjs"),
+        "export default (id) => import(id);",
+      );
+      const program = `
       import assert from "node:assert";
       import loadCopy from "./copy/load.mjs";
       for (const specifier of ${JSON.stringify(IMPORTS)}) {
@@ -281,9 +301,10 @@ describe("The npm package", () => {
         }
       }
     `;
-    writeFileSync(join(project, "errors.mjs"), program);
-    assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
-  });
+      writeFileSync(join(project, "errors.mjs"), program);
+      assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
+    },
+  );
 
   it("keeps running inside expect().rejects, even on the oldest supported Bun", () => {
     const test = `

@@ -36,6 +36,7 @@ const SOAK = "tests/verify/soak/main.ts";
 const WINDOWS = "tests/verify/windows/main.ts";
 
 const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
+const DENO_COMPILE = "tests/verify/docs/deno_executables_test.ts";
 
 /** A file belongs to the first part that matches it, so each runs exactly once. */
 const TEST_PARTS = [
@@ -65,7 +66,9 @@ const TEST_PARTS = [
 
 function testSteps(runtime: Runtime): Step[] {
   const parts = Map.groupBy(
-    findTests(runtime).filter((file) => file !== ECOSYSTEM),
+    findTests(runtime).filter((file) =>
+      ![ECOSYSTEM, DENO_COMPILE].includes(file)
+    ),
     (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
   );
   // Some parts have only tests that need Deno.
@@ -98,6 +101,12 @@ export const STEPS: readonly Step[] = [
     name: "ecosystem",
     description: "The tutorial, Vitest and Next.js with the newest packages",
     run: () => runTests("deno", [ECOSYSTEM]),
+  },
+  {
+    name: "compile",
+    description: "The tutorial's executables, built with deno compile",
+    requires: ["denort"],
+    run: () => runTests("deno", [DENO_COMPILE]),
   },
   campaign({
     name: "sim:cluster",
