@@ -36,6 +36,15 @@ export async function until<T>(
   }
 }
 
+/** Waits until a GET of `url` succeeds. The server may not be listening yet. */
+export async function untilOk(url: string): Promise<void> {
+  await until(async () => {
+    const response = await fetch(url).catch(() => {});
+    await response?.body?.cancel();
+    return response?.ok;
+  }, { what: `get a successful response from ${url}`, everyMs: 50 });
+}
+
 /** Rejects if `work` takes longer than `limitMs`. */
 export async function withTimeout<T>(
   work: Promise<T>,

@@ -11,7 +11,7 @@ import { compile, run } from "../../../tools/programs.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { untilOk } from "../../support/waiting.ts";
 import { assertSurvivesCrash } from "../../support/e2e/smoke.ts";
 
 describe("an executable of the build tasks", () => {
@@ -55,11 +55,7 @@ describe("deno task build:queue", () => {
     });
     const exited = once(child, "exit");
     try {
-      await until(async () => {
-        const response = await fetch(`${url}/admin/readyz`).catch(() => {});
-        await response?.body?.cancel();
-        return response?.ok;
-      }, { what: "see the queue become ready", everyMs: 100 });
+      await untilOk(`${url}/admin/readyz`);
       const queue = connect<typeof newQueue>(`${url}/rpc`);
       await queue.commands.add({ body: "a job" });
       assertEquals((await queue.queries.stats()).ready, 1);

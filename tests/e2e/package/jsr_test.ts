@@ -18,7 +18,7 @@ import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { untilOk } from "../../support/waiting.ts";
 
 const PRODUCTION = "docs/deployment/production.md";
 const TUTORIAL = "docs/getting-started/service.md";
@@ -146,12 +146,7 @@ describe("The JSR package", () => {
         );
       }
       await Promise.all(members.map((member) => member.line(/^Member /)));
-      for (const origin of origins) {
-        const probe = () => fetch(`${origin}/admin/readyz`, { method: "HEAD" });
-        await until(() => probe().then(({ ok }) => ok, () => false), {
-          everyMs: 50,
-        });
-      }
+      for (const origin of origins) await untilOk(`${origin}/admin/readyz`);
     });
 
     after(() => Promise.all(members.map((member) => member.signal("SIGKILL"))));

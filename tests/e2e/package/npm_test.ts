@@ -128,24 +128,20 @@ describe("The example in the README", () => {
     assertEquals(run(bun, "counter.ts"), "42\n");
   });
 
-  it(
-    "runs in an empty Node project, directly and after tsc",
-    NODE_24,
-    async () => {
-      const run = await newProject("counter.mts");
-      const install = ["install", "--no-audit", "--prefer-offline"];
-      run("npm", ...install, tarball, "zod");
-      assertEquals(run(findNode24(), "counter.mts"), "42\n");
+  it("runs in a new Node project, with or without tsc", NODE_24, async () => {
+    const run = await newProject("counter.mts");
+    const install = ["install", "--no-audit", "--prefer-offline"];
+    run("npm", ...install, tarball, "zod");
+    assertEquals(run(findNode24(), "counter.mts"), "42\n");
 
-      const page = await readFile(
-        "docs/getting-started/quick-start.md",
-        "utf8",
-      );
-      run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
-      run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
-      assertEquals(run("node", "counter.mjs"), "84\n");
-    },
-  );
+    const page = await readFile(
+      "docs/getting-started/quick-start.md",
+      "utf8",
+    );
+    run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
+    run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
+    assertEquals(run("node", "counter.mjs"), "84\n");
+  });
 });
 
 describe("A copy of examples/kv in a project with only the npm package", () => {
@@ -273,18 +269,15 @@ describe("The npm package", () => {
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
   });
 
-  it(
-    "recognizes every error class from a second copy of the package",
-    NODE_24,
-    () => {
-      const scope = "node_modules/@balsa";
-      const copy = join(project, "copy");
-      cpSync(join(project, scope), join(copy, scope), { recursive: true });
-      writeFileSync(
-        join(copy, "load.mjs"),
-        "export default (id) => import(id);",
-      );
-      const program = `
+  it("recognizes every error class from a second copy", NODE_24, () => {
+    const scope = "node_modules/@balsa";
+    const copy = join(project, "copy");
+    cpSync(join(project, scope), join(copy, scope), { recursive: true });
+    writeFileSync(
+      join(copy, "load.mjs"),
+      "export default (id) => import(id);",
+    );
+    const program = `
       import assert from "node:assert";
       import loadCopy from "./copy/load.mjs";
       for (const specifier of ${JSON.stringify(IMPORTS)}) {
@@ -301,10 +294,9 @@ describe("The npm package", () => {
         }
       }
     `;
-      writeFileSync(join(project, "errors.mjs"), program);
-      assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
-    },
-  );
+    writeFileSync(join(project, "errors.mjs"), program);
+    assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
+  });
 
   it("keeps running inside expect().rejects, even on the oldest supported Bun", () => {
     const test = `

@@ -13,7 +13,7 @@ import { freePorts } from "../../ports.ts";
 import { present } from "../../present.ts";
 import { requires } from "../../requires.ts";
 import { temporaryDirectory } from "../../temporary_directory.ts";
-import { until } from "../../waiting.ts";
+import { until, untilOk } from "../../waiting.ts";
 import { NEEDS_BROWSER, useBrowser, verdict } from "../browser.ts";
 import { TestProcess } from "../process.ts";
 import { callTutorial, tutorialFile, tutorialSettings } from "./tutorial.ts";
@@ -110,13 +110,7 @@ export function testExecutables(
       relocate(`set -a; . ${unitSetting("EnvironmentFile")}; exec ${command}`),
     );
     await child.line(/^Member /);
-    await until(async () => {
-      const response = await fetch(`${adminUrl(server)}/readyz`).catch(
-        () => {},
-      );
-      await response?.body?.cancel();
-      return response?.ok;
-    }, { what: `see server ${server} ready`, everyMs: 50 });
+    await untilOk(`${adminUrl(server)}/readyz`);
   }
 
   async function statusOf(server: number) {
