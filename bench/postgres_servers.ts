@@ -85,8 +85,7 @@ export async function startPostgres(parent: string): Promise<PostgresServers> {
   return Object.assign(stack.move(), { urls, version });
 }
 
-/** Returns the folder of the newest version. */
-/** Prefers the Postgres in `PATH`, where Debian does not put its own. */
+/** Returns the folder of the Postgres in `PATH`, or else of Debian's newest. */
 function findPrograms(): string {
   const inPath = process.env["PATH"]?.split(":")
     .find((folder) => existsSync(join(folder, "initdb")));

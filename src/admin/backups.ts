@@ -13,7 +13,7 @@ export const BACKUP_HEADERS: Readonly<Record<string, string>> = {
   "cache-control": NOT_CACHED,
 };
 
-export const DEFAULT_MAX_COUNT = 4;
+export const MAX_BACKUPS = 4;
 const DEFAULT_STALL_MS = 30_000;
 
 /** Serves the backups of one member. */
@@ -45,10 +45,10 @@ export class Backups {
     options: BackupOptions,
     isAllowed: () => boolean,
   ): Promise<Response> {
-    if (this.#count >= DEFAULT_MAX_COUNT) {
+    if (this.#count >= MAX_BACKUPS) {
       throw unavailable(
         "overloaded",
-        `Cannot back up: ${DEFAULT_MAX_COUNT} backups are already running, which is the limit`,
+        `Cannot back up: ${MAX_BACKUPS} backups are already running, which is the limit`,
       );
     }
     this.#count++;

@@ -14,7 +14,8 @@ const MAX_MEMBERS = 100;
 const HOST_PORT = /^(?:\[[\da-f:.]+\]|[\w.-]+):[1-9]\d{0,4}$/i;
 
 const id = z.int().min(1);
-const ids = z.array(id).max(MAX_MEMBERS, IF_VALID);
+const withinMemberLimit = z.maxLength(MAX_MEMBERS, IF_VALID);
+const ids = z.array(id).check(withinMemberLimit);
 const role = z.enum(["voter", "learner", "staging", "witness"]);
 const location = z.object({ id, address: z.string() });
 /** What the responses say about each member of a group. */
@@ -74,16 +75,12 @@ export type MembersBody = z.infer<typeof membersSchema>;
 export const changeSchema = z.strictObject({
   add: z.array(
     z.strictObject({ id, address: reachable, role: role.optional() }),
-  )
-    .max(MAX_MEMBERS, IF_VALID).optional(),
+  ).check(withinMemberLimit).optional(),
   remove: ids.optional(),
   promote: ids.optional(),
   demote: ids.optional(),
-  update: z.array(z.strictObject({ id, address: reachable })).max(
-    MAX_MEMBERS,
-    IF_VALID,
-  )
-    .optional(),
+  update: z.array(z.strictObject({ id, address: reachable }))
+    .check(withinMemberLimit).optional(),
   /** The change fails unless the configuration has this version. */
   expect: z.int().min(0).optional(),
   /** Adds the server at this address, with an id that the group chooses. */

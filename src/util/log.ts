@@ -48,7 +48,7 @@ export type LogSink = (
 /** What a line contains besides its message. */
 interface Details {
   readonly fields?: LogFields;
-  /** A text, or an error whose stack follows the message. */
+  /** Follows the message: a string as it is, or an error as its stack. */
   readonly cause?: unknown;
 }
 

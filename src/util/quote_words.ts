@@ -16,8 +16,8 @@ export function quoteWords(words: readonly string[]): string {
 }
 
 /**
- * Returns a `balsa` command for a message. It names even group 1, because the
- * default group depends on the admin app.
+ * Returns a `balsa` command for a message. It always names the group, because
+ * the default group depends on the admin app.
  */
 export function formatCommand(
   group: number,

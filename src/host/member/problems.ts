@@ -9,7 +9,7 @@ import type { MemberContext } from "../context/context.ts";
 import type { StatusSources } from "./status.ts";
 
 /** The problems of a machine that do not derive from its state. */
-const OF_CALLS = ["handlerBug", "callNearLimit", "callOverLimit"];
+const CALL_PROBLEMS = ["handlerBug", "callNearLimit", "callOverLimit"];
 
 export function findProblems(
   { announcer, core, id, machineWatch, quota, runner }: MemberContext,
@@ -47,7 +47,7 @@ export function findProblems(
   if (isWitness(core.conf, id)) return problems;
   // A replay of the log passes through states whose problems ended long ago.
   const isCurrent = ({ code }: Problem) =>
-    hasCaughtUp || OF_CALLS.includes(code);
+    hasCaughtUp || CALL_PROBLEMS.includes(code);
   return [...problems, ...runner.problems().filter(isCurrent)];
 }
 
