@@ -22,6 +22,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-ignores-base",
     hazard: "–",
     what: "a round is accepted although it ran on an old version",
+    tests: ["tests/integration/sqlite/traps_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/machine.ts",
@@ -89,6 +90,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-mixes-rounds",
     hazard: "–",
     what: "a part continues the staged parts of another round",
+    tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/machine.ts",
@@ -100,6 +102,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-snapshot-lacks-parts",
     hazard: "–",
     what: "a snapshot omits the staged parts",
+    tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/machine.ts",
@@ -111,6 +114,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-restore-keeps-scratch",
     hazard: "–",
     what: "the scratch copy counts as current after a restore",
+    tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/machine.ts",
@@ -133,6 +137,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-keeps-refused-blocks",
     hazard: "–",
     what: "the changes of a refused round stay in the scratch copy",
+    tests: ["tests/integration/sqlite/differential_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/scratch.ts",
@@ -144,6 +149,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-snapshot-saves-no-blocks",
     hazard: "–",
     what: "a snapshot contains blocks of later versions",
+    tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/files.ts",
@@ -155,6 +161,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-ignores-fence",
     hazard: "–",
     what: "the leader runs a batch although its sender has a later receipt",
+    tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/writer.ts",
@@ -166,6 +173,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-reruns-despite-receipt",
     hazard: "–",
     what: "a member runs calls whose receipt came while it waited for a turn",
+    tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/writer.ts",
@@ -177,6 +185,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-denies-forwarded-call",
     hazard: "–",
     what: "a forwarded call that times out is reported as not appended",
+    tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/writer.ts",
@@ -188,6 +197,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-denies-proposed-call",
     hazard: "–",
     what: "a proposed call that times out is reported as not appended",
+    tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/writer.ts",
