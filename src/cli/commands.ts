@@ -140,7 +140,14 @@ const STATE_COMMANDS: Commands = {
     help: "explain whether a member can serve requests",
     flags: OF_GROUP,
     examples: ["", "--endpoint 127.0.0.1:8002"],
-    run: (call) => call.send("/explain", formatExplanation),
+    run(call) {
+      if (call.servers.endpoints.length > 1) {
+        call.io.err(
+          "Only the first member that responds explains itself. The others may have other problems: ask each with --endpoint",
+        );
+      }
+      return call.send("/explain", formatExplanation);
+    },
   },
   ready: {
     takes: "",
