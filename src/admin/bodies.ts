@@ -34,10 +34,9 @@ export function admitBy(find: () => object | undefined): Admit {
  * tiny chunks are throttled, and JSON is measured before it is parsed.
  *
  * Its methods reject with a `RaftError`: `tooLarge` beyond a limit,
- * `invalidCommand` for malformed JSON or UTF-8 and in place of a `TypeError` or
- * `RangeError` from `parse`, `timeout` if the body is cut short, and `overloaded`
- * for the oldest of too many incomplete bodies. Limiting the duration of a request
- * is up to your HTTP server.
+ * `invalidCommand` for malformed JSON or UTF-8, `timeout` if the body is cut
+ * short, and `overloaded` for the oldest of too many incomplete bodies. Limiting
+ * the duration of a request is up to your HTTP server.
  *
  * @param member Any member of the host.
  * @param maxBytes The largest body.

@@ -374,13 +374,14 @@ function refusePromise<T>(result: T | Promise<T>): T {
   throw new TypeError("Cannot check a value: its schema returned a promise");
 }
 
-/** What V8 and JavaScriptCore throw when they convert `{ toString: 1 }`. */
-const UNCONVERTIBLE = /^(?:Cannot convert object to prim|No default value$)/;
-
 /**
- * A Standard Schema refuses with issues. Other errors come from its callbacks,
- * except that zod converts the `length` of any input to a number.
+ * zod converts the `length` of any input to a number. This is what V8 and
+ * JavaScriptCore then throw for `{ toString: 1 }`.
  */
+export const UNCONVERTIBLE =
+  /^(?:Cannot convert object to prim|No default value$)/;
+
+/** A Standard Schema refuses with issues. Other errors come from its callbacks. */
 export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
   const hasIssues = isObject(thrown) && "issues" in thrown;
   return isObject(schema) && "~standard" in schema && !hasIssues &&

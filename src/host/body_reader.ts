@@ -10,9 +10,9 @@
  */
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
 import type { TimerClock } from "../util/clock.ts";
 import { formatBytes } from "../util/format_bytes.ts";
-import { isInstance } from "../util/realm.ts";
 import { sleep, within } from "../util/timers.ts";
 
 const ACTION = "Cannot read the request";
@@ -215,13 +215,17 @@ export function parseJson<T>(
   parse = (json: unknown) => json as T,
 ): T {
   checkValueCount(text);
+  let json: unknown;
   try {
-    return parse(JSON.parse(text || "{}"));
+    return parse(json = JSON.parse(text || "{}"));
   } catch (error) {
-    // A hostile value can make a schema throw these instead of its own error.
-    const types = [SyntaxError, TypeError, RangeError];
-    if (!types.some((type) => isInstance(error, type))) throw error;
-    throw refusal("invalidCommand", messageOf(error));
+    const why = messageOf(error);
+    // Other errors of `parse` are the application's, and may contain secrets.
+    const isHostile = UNCONVERTIBLE.test(why) ||
+      /^Maximum call stack/.test(why);
+    throw json === undefined || isHostile
+      ? refusal("invalidCommand", why)
+      : error;
   }
 }
 

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { limitBodies } from "../../../src/admin/mod.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { startTargets } from "../../support/hostile/targets.ts";
@@ -52,4 +53,16 @@ describe("The routes of rpcApp, adminApp and the KV example", () => {
       assertEquals(failures, []);
       assert(refusedCount > 1_000);
     }));
+});
+
+describe("limitBodies", () => {
+  it("does not blame the caller for a bug in `parse`, whose text may be secret", async () => {
+    for (const type of [TypeError, RangeError, SyntaxError]) {
+      const request = new Request("http://host", { method: "POST", body: "1" });
+      const parse = () => {
+        throw new type("secret");
+      };
+      await assertRejects(() => limitBodies({}, 9).json(request, parse), type);
+    }
+  });
 });
