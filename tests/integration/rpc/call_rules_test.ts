@@ -195,15 +195,34 @@ describe("A call", () => {
 });
 
 describe("The guide's rate limiter", () => {
-  it("bounds equal live queries, and renews streams after calls run out", () => {
+  function loadLimiter() {
     const code = tutorialFile("limit.ts", "docs/guides/clients.md")
       .replace(/^import .*$/gm, "").replace(
         /: string|: RpcCall|<.*>|export/g,
         "",
       );
-    const limit = new Function("RaftError", `${code}; return limit`)(RaftError);
+    return new Function("RaftError", `${code}; return limit`)(RaftError);
+  }
+
+  it("lets a page with 100 live queries mount another each second", () => {
+    const limit = loadLimiter();
+    // Mounting and unmounting each replace the connection.
+    for (let change = 0; change < 120; change++) {
+      const connection = new AbortController();
+      for (let at = 0; at < 100; at++) {
+        limit("ada", { request: connection, streamId: `${at}` });
+      }
+      limit("ada", { request: connection });
+      connection.abort();
+    }
+  });
+
+  it("bounds equal live queries, and renews streams after calls run out", () => {
+    const limit = loadLimiter();
     const call = (user: string, count: number, streamId?: string) => {
-      while (count-- > 0) limit(user, { streamId });
+      while (count-- > 0) {
+        limit(user, { request: new AbortController(), streamId });
+      }
     };
     assertThrows(() => call("eve", 2_800, "a"), RaftError);
     call("ada", 1, "a");
