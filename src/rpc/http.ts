@@ -25,7 +25,7 @@ export interface ConnectOptions {
    * Headers for `authorize`. A function runs once for each call, when you make
    * it, and for each connection of a feed or live query. So it can refresh a token, or act for
    * the current user. Only calls with equal headers share a request. Hop-by-hop
-   * and framing headers, such as `Content-Length`, are dropped.
+   * and `Content-*` headers are dropped.
    */
   readonly headers?:
     | RequestInit["headers"]

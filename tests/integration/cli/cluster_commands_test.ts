@@ -141,6 +141,13 @@ describe("The commands of balsa", () => {
     assertMentions(err, "member 3 is the only voter", "balsa add");
   });
 
+  it("say that explain asks only one of several endpoints", async () => {
+    const body = { serving: true, reasons: [] };
+    assertEquals((await run("explain", body)).err, "");
+    const { err } = await run("explain", body, "@/admin,a:1");
+    assertMentions(err, "Only the first member");
+  });
+
   it("skip an endpoint that does not respond", async () => {
     const endpoints = `${await freeAddress()}/admin,@/admin`;
     const { code, requests } = await run("status", READY, endpoints);
