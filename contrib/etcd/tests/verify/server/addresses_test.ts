@@ -240,7 +240,7 @@ describe("a stopped cluster", () => {
     assertEquals(await get(present(servers[2]), "kept"), "still");
     await servers[1]?.line(
       new RegExp(
-        `host 127.0.0.1:${now[1]} ignores the option .address.`,
+        `host 127.0.0.1:${now[1]} ignores the option --raft`,
       ),
       "err",
     );
