@@ -141,8 +141,9 @@ export class EmptyHosts {
     });
     for (const { group } of groups) {
       const machine = workload.machine(new Map(), { group, id, release: 1 });
-      const { maxEntryBytes, maxPendingReads, ...tuning } = options.core;
-      const limits = { maxEntryBytes, maxPendingReads };
+      // These hosts have no clients, and the default size fits any transport.
+      const { maxEntryBytes: _, maxPendingReads, ...tuning } = options.core;
+      const limits = { maxPendingReads };
       await host.startGroup({ group, id, members, machine, limits, tuning });
     }
   }

@@ -488,9 +488,10 @@ export class SimGroup implements GroupContext, MemberProgram {
     const own = options.flags[member.id - 1] ?? [];
     const flags = own[(member.life >> 1) % Math.max(1, own.length)];
     const { leaseReads, snapshots } = options.protocol;
+    const host = this.world.ensureHost(member.id);
     // When a host has moved, operators start its members with the current
     // addresses of all initial members.
-    const addresses = this.world.ensureHost(member.id).isElsewhere
+    const addresses = host.isElsewhere
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
     const initialMembers = toInitialMembers({ ...this.conf, addresses });
@@ -517,7 +518,9 @@ export class SimGroup implements GroupContext, MemberProgram {
       machine: member.machine as MemberOptions["machine"],
       limits: {
         timeoutMs: options.clients.timeoutMs,
-        maxEntryBytes,
+        // A host refuses a limit that its transport cannot carry.
+        maxEntryBytes: maxEntryBytes &&
+          Math.min(maxEntryBytes, host.maxCommandBytes),
         maxPendingReads,
         ...pending,
         maxStateBytes: this.#drawQuota(handlers),

@@ -104,6 +104,8 @@ export class SimHost {
   isPermanentlyDown = false;
   /** The addresses that the latest process considers unreachable. */
   lostPeers: ReadonlySet<string> = new Set();
+  /** The largest command that the latest process's transport can send. */
+  maxCommandBytes = Infinity;
   readonly #world: Cluster;
   readonly #random: SimRandom;
   /** Members that the current process has started. */
@@ -410,6 +412,7 @@ export class SimHost {
       clock: process,
       tuning: { tickMs: options.clock.tickMs },
     });
+    this.maxCommandBytes = settings.transport.maxCommandBytes ?? Infinity;
     const raft = await LocalHost.start(settings, {}, {
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);

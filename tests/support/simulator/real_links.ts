@@ -99,8 +99,8 @@ function drawSetup({ options, random, time }: WiringParts): LinkSetup {
 }
 
 /**
- * Returns true if every message fits into a frame with the options
- * {@linkcode SMALL_QUEUES}.
+ * Returns true if appends fit into a frame of {@linkcode SMALL_QUEUES}. The hosts
+ * limit the size of a single entry themselves.
  */
 function isModest({ core, groups }: SimOptions): boolean {
   return groups <= 5 && (core.maxAppendBytes ?? Infinity) <= 200;
@@ -408,6 +408,10 @@ class WatchedTransport implements Transport {
    */
   get life(): number {
     return this.#watch.process.life;
+  }
+
+  get maxCommandBytes(): number {
+    return this.#link.maxCommandBytes;
   }
 
   get idleMs(): number | undefined {

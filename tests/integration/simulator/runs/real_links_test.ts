@@ -3,6 +3,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertGreater } from "@std/assert";
+import { RawNode } from "../../../../src/core/raw_node.ts";
 import type { Entry } from "../../../../src/core/types.ts";
 import type { Message } from "../../../../src/core/message.ts";
 import type { Transport } from "../../../../src/contracts/transport.ts";
@@ -36,6 +37,30 @@ describe("Simulated hosts with real connections", () => {
     assertGreater(marks.writeAcknowledged, 0);
     assertGreater(marks.frameInPieces, 0);
     assertGreater(marks.silentConnectionEnded, 0);
+  });
+
+  it("limit entries to what fits into a frame", async () => {
+    const limits = new Set<number | undefined>();
+    const { failure } = await runBuiltin({
+      seed: 5,
+      overrides: {
+        ticks: 20,
+        core: { maxAppendBytes: 0, maxEntryBytes: 8 << 20 },
+        host: { realParts: true },
+      },
+      parts: {
+        newNetwork: (parts) =>
+          newRealLinks(parts, { options: { maxFrameBytes: 4_096 } }),
+      },
+      hooks: {
+        createCore(options) {
+          limits.add(options.config?.maxEntryBytes);
+          return new RawNode(options);
+        },
+      },
+    });
+    assertEquals(failure, undefined);
+    assertEquals([...limits], [3_072]);
   });
 
   it("are only used in runs with the option realParts", async () => {
