@@ -235,7 +235,7 @@ export class OutboundConnection {
     const isFull = queue.length >= MAX_FIRST_FRAMES ||
       queue.bytes + bytes > maxQueueBytes;
     // Frames for a peer that is known to be down may be dropped unnoticed.
-    if (this.#isUntried ? isFull : hasOrdered(envelopes)) return false;
+    if (this.#isUntried ? isFull : !envelopes.every(mayWait)) return false;
     if (envelopes.length > 0) queue.push(envelopes);
     // Keep the newest frames, the most useful ones after a reconnect (H126).
     const maxCount = this.#isUntried ? MAX_FIRST_FRAMES : MAX_WAITING_FRAMES;
@@ -449,6 +449,13 @@ export class OutboundConnection {
   }
 }
 
-function hasOrdered(envelopes: readonly Envelope[]): boolean {
-  return envelopes.some(({ isOrdered }) => isOrdered === true);
+/**
+ * Returns true if an envelope may be queued for a peer that is known to be down.
+ * Entries may not: after a failed dial, the leader considers them lost and sends
+ * them again, so both copies would cross the link.
+ */
+function mayWait({ isOrdered, message }: Envelope): boolean {
+  const hasEntries = message.type === "appendEntries" &&
+    message.entries.length > 0;
+  return !isOrdered && !hasEntries;
 }

@@ -445,8 +445,10 @@ class WatchedTransport implements Transport {
     if (process.isOver) return false;
     const queue = this.queues.at(address);
     const isQueued = this.#link.send(address, envelopes);
-    if (!isQueued && !this.#isClosed) this.#marks.hit("sendQueueFull");
     const isDown = !queue.isConnected && !queue.isUntried;
+    if (!isQueued && !isDown && !this.#isClosed) {
+      this.#marks.hit("sendQueueFull");
+    }
     const changes = envelopes.filter(({ message }) => mayChangeLog(message));
     if (isQueued && changes.length > 0) queue.frames.push(changes);
     if (isDown && queue.frames.length > MAX_WAITING_FRAMES) {

@@ -197,6 +197,23 @@ describe("a peer", () => {
     assertEquals(to.received.flatMap(({ envelopes }) => envelopes), BEAT);
   });
 
+  it("never gets the entries that were sent while it was known to be down", async () => {
+    const { network, from, to } = await pair();
+    await network.run(2_000, () => from.transport.send(to.address, BEAT));
+    network.kill(to.address);
+    await microtasks();
+    const message = { ...SAMPLES.appendEntries, entries: [] };
+    const probe = [{ group: 2, message }];
+    const accepted = [entryOf(1), probe, BEAT].map((frame) =>
+      from.transport.send(to.address, frame)
+    );
+    await network.run(300);
+    const restarted = await network.host(to.address);
+    await network.run(2_000);
+    assertEquals(restarted.envelopes, [...probe, ...BEAT]);
+    assertEquals(accepted, [false, true, true]);
+  });
+
   for (const idleMs of [undefined, 500]) {
     it(`gets heartbeats at once, and appends in order, on a saturated link with idleMs ${idleMs}`, async () => {
       const network = new Network();
