@@ -89,7 +89,7 @@ export const RUNTIME_DEPENDENT: readonly string[] = [
 
 /** Tests that call Deno's API or command line, or load TypeScript from a guide. */
 const DENO_ONLY: readonly RegExp[] = [
-  /^tests\/integration\/machines\/define\/life_test/,
+  /^tests\/integration\/machines\/define\/(?:full_webhooks|life)_test/,
   /^tests\/integration\/docs\/prefer_leader_test/,
   /^tests\/integration\/tools\/(?!std_assert)/,
   /^tests\/integration\/storage\/file_modes_test/,
