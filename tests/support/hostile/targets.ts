@@ -22,6 +22,8 @@ import { redactUrls } from "../../../src/util/redact.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import { type Shape, TEXTS, times } from "./values.ts";
 
+type Cleanups = Pick<AsyncDisposableStack, "defer">;
+
 export interface Target {
   readonly name: string;
   /** Each part of it is replaced by each of the `shapes`. */
@@ -238,7 +240,7 @@ function routeTargets(name: string, app: Hono, routes: Route[]): Target[] {
   });
 }
 
-async function machineTargets(stack: AsyncDisposableStack): Promise<Target[]> {
+async function machineTargets(stack: Cleanups): Promise<Target[]> {
   const member = await startMember({
     ...hostOptions(),
     id: 1,
@@ -337,7 +339,7 @@ function fillLease(count: number): void {
   );
 }
 
-async function kvTargets(stack: AsyncDisposableStack): Promise<Target[]> {
+async function kvTargets(stack: Cleanups): Promise<Target[]> {
   const host = await RaftHost.start({
     ...hostOptions(),
     deployment: "kv",
@@ -374,7 +376,7 @@ async function kvTargets(stack: AsyncDisposableStack): Promise<Target[]> {
 }
 
 export async function startTargets(
-  stack: AsyncDisposableStack,
+  stack: Cleanups,
 ): Promise<Target[]> {
   return [
     ...await machineTargets(stack),
