@@ -701,9 +701,17 @@ async function awaitCalls(world: Simulation): Promise<void> {
   });
 }
 
+/** The core counts a snapshot as applied before the machine has restored it. */
+function isRestoring(group: SimGroup): boolean {
+  return group.settledMembers().some(({ core, handle, id }) =>
+    !group.oracle.committed.isWitness(id) &&
+    (handle?.status().appliedIndex ?? 0) < (core?.appliedIndex ?? 0)
+  );
+}
+
 /**
- * Waits for due timers and migrations, then compares the snapshots across
- * releases.
+ * Waits for due timers, migrations and restores, then compares the snapshots
+ * across releases.
  */
 async function awaitDefinedMachines(world: Simulation): Promise<void> {
   const groups = world.groups.filter(({ members }) =>
@@ -711,11 +719,14 @@ async function awaitDefinedMachines(world: Simulation): Promise<void> {
   );
   const busy = () =>
     groups.filter((group) =>
-      !hasConverged(group) || group.leader()?.machine?.handlers.isBusy !== false
+      !hasConverged(group) || isRestoring(group) ||
+      group.leader()?.machine?.handlers.isBusy !== false
     );
   await until(world, () => busy().length === 0, {
     describe: () =>
-      `timers or migrations are still due: ${busy().map(describe).join("; ")}`,
+      `timers, migrations or restores are pending: ${
+        busy().map(describe).join("; ")
+      }`,
   });
   for (const group of groups) {
     const members = group.settledMembers()
