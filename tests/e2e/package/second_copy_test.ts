@@ -112,7 +112,7 @@ describe("A second copy of the package", () => {
     assertEquals(await listOutcomes(other), await listOutcomes(own));
   });
 
-  it("provides metrics, which include the backups", async () => {
+  it("exports metrics, including backup metrics", async () => {
     await using host = await startHost(own);
     const metrics = new other.RaftMetrics();
     host.addMetrics(metrics);

@@ -279,7 +279,7 @@ const SCENARIOS: Record<Code, Scenario> = {
     defineMachine({ state: {}, commands: {} }),
   ),
   migrationFailed: (code) => {
-    // The first call belongs to the check of the release.
+    // The release check makes the first call.
     let count = 0;
     const convert = (row: unknown) => count++ === 0 ? row : fail();
     return afterReleases(defineShop(), defineShop({ version: 2, convert }))(

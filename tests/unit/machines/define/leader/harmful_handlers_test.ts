@@ -117,7 +117,7 @@ describe("a timer that takes its leader down", () => {
       ]);
     }));
 
-  it("is listed with its crashes as failures", () =>
+  it("has its crashes counted as failures", () =>
     withWallClock((clock) => {
       const group = new Group();
       group.leader.call("start", ["bad"]);
