@@ -20,17 +20,16 @@ export class NotSeen extends Error {}
 
 /** Distributes requests to the servers whose `/readyz` responds with 200. */
 export class Balancer {
-  readonly #ports: readonly number[];
   readonly #ready = new Set<number>();
   /** Idle connections by port. */
   readonly #idle = new Map<number, Connection[]>();
-  readonly #checking: Promise<void>;
+  readonly #checking: Promise<unknown>;
   #isStopped = false;
   #turn = 0;
 
   constructor(ports: readonly number[]) {
-    this.#ports = ports;
-    this.#checking = this.#check();
+    // A slow server must not delay the checks of one that is restarting.
+    this.#checking = Promise.all(ports.map((port) => this.#check(port)));
   }
 
   /**
@@ -71,17 +70,15 @@ export class Balancer {
     for (const connection of [...this.#idle.values()].flat()) connection.end();
   }
 
-  async #check(): Promise<void> {
+  async #check(port: number): Promise<void> {
     const request = "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n";
     while (!this.#isStopped) {
-      await Promise.all(this.#ports.map(async (port) => {
-        const connection = new Connection(port);
-        const status = await connection.send(request)
-          .then((response) => response.status, () => 0);
-        connection.end();
-        if (status === 200) this.#ready.add(port);
-        else this.#ready.delete(port);
-      }));
+      const connection = new Connection(port);
+      const status = await connection.send(request)
+        .then((response) => response.status, () => 0);
+      connection.end();
+      if (status === 200) this.#ready.add(port);
+      else this.#ready.delete(port);
       await sleep(CHECK_MS);
     }
   }
