@@ -445,13 +445,15 @@ class Cluster<NewMachine extends () => unknown>
       const { lastIndex } = leader.context.core;
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
       return this.#reachedBy(leader).every(({ context, group }) => {
-        const { appliedIndex, leader: known, ready } = group.status();
-        const { internals } = LocalGroup.memberOf(group)?.runner ?? {};
+        const { appliedIndex, leader: known } = group.status();
+        const member = LocalGroup.memberOf(group);
         // `rpcApp` refuses calls until the end of the turn announces this.
-        if (ready && !context.announcer.isReady) return false;
+        if (member?.progress().ready && !context.announcer.isReady) {
+          return false;
+        }
         // A restarted member may have the whole log before it hears of the leader.
         return appliedIndex >= wanted && known === leader.group.id &&
-          internals?.isScanning?.() !== true;
+          member?.runner.internals.isScanning?.() !== true;
       }) || undefined;
     });
   }

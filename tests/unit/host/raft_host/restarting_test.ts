@@ -3,6 +3,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import { TOMBSTONE_GROUP } from "../../../../src/codec/host_records.ts";
+import { LocalGroup } from "../../../../src/host/local_group.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { MemoryDisk } from "../../../support/host/memory_disk.ts";
 import {
@@ -64,6 +65,29 @@ describe("a state machine with its own disk", () => {
 });
 
 describe("a restarted member", () => {
+  // Servers refuse calls until `ready` resolves, and probes read the status.
+  for (const size of [3, 5]) {
+    it(`reports readiness only once it has announced it, in a group of ${size}`, () =>
+      withGroup(size, async ({ world, leader, members }) => {
+        await world.value(leader.propose("a"));
+        for (const member of members) {
+          await world.value(member.stop());
+          const again = await world.member(member.id);
+          const inner = LocalGroup.memberOf(again);
+          assert(inner !== undefined);
+          const applySlice = inner.applySlice.bind(inner);
+          let wasEarly = false;
+          inner.applySlice = (now) => {
+            applySlice(now);
+            wasEarly ||= again.status().ready &&
+              !inner.context.announcer.isReady;
+          };
+          await world.value(again.ready);
+          assertEquals([wasEarly, again.status().ready], [false, true]);
+        }
+      }));
+  }
+
   it("does not replace its stored configuration by an older one", () =>
     withWorld(3, async (world) => {
       const group = await alone(world);
