@@ -319,7 +319,7 @@ const QUIESCING: readonly Mutant[] = [
     patches: [{
       file: "transports/link/inbound.ts",
       find: `if (!hasOther)`,
-      replace: `if (hasOther)`,
+      replace: `if (!hasOther && hasOther)`,
     }],
   },
   {

@@ -33,9 +33,10 @@ describe("The end of a peer's connection", () => {
       async () => {
         const { network, from, to, send } = await pair({ idleMs });
         await network.run(50, send);
+        const inbound = [...network.dials];
         to.transport.send(from.address, BEAT);
         await network.run(50);
-        for (const end of network.dials.slice(0, -1)) end.destroy();
+        for (const end of inbound) end.destroy();
         await network.run(500);
         assertEquals(
           statesOf(to, from.address).slice(1),
@@ -44,6 +45,18 @@ describe("The end of a peer's connection", () => {
       },
     );
   }
+
+  it("is not reported while the peer has another one", async () => {
+    const { network, from, to, send } = await pair({});
+    await network.run(50, send);
+    const [, control] = network.dials;
+    assert(control !== undefined);
+    to.transport.send(from.address, BEAT);
+    await network.run(50);
+    control.destroy();
+    await network.run(500);
+    assertEquals(statesOf(to, from.address), ["connected"]);
+  });
 });
 
 describe("With idleMs, a link", () => {
