@@ -64,7 +64,11 @@ describe("A purge of the write-ahead log", () => {
       disk.paths().filter((path) => path.endsWith(".wal"))
         .reduce((sum, path) => sum + disk.get(path).length, 0);
     const before = size();
-    for (let count = 0; count < 3; count++) await storage.purge(1);
+    for (const index of [4, 5, 6]) {
+      // Only large frames make the segments grow.
+      await storage.write([append(1, [entry(index, "x".repeat(200_000))])]);
+      await storage.purge(1);
+    }
     assertEquals(size(), before);
     await storage.close();
   });
