@@ -6,7 +6,7 @@
  */
 import { MAX_BODY_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
-import { sleep } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 import {
   ANONYMOUS,
   atOnce,
@@ -157,16 +157,23 @@ function requireOk(outcome: string, action: string): void {
   if (outcome !== "ok") throw new Error(`Cannot ${action}: ${outcome}`);
 }
 
+/** Retries a call that the member sheds because of a concurrent load. */
+async function callUntilAdmitted(it: Attacker, name: string, input: unknown) {
+  let outcome = "";
+  await until(async () =>
+    (outcome = await it.call(name, input)) !== "overloaded"
+  );
+  requireOk(outcome, `call ${name}`);
+}
+
 async function emitLastEvent(it: Attacker): Promise<void> {
-  requireOk(await it.call("announce", LAST_EVENT), "emit the last event");
+  await callUntilAdmitted(it, "announce", LAST_EVENT);
 }
 
 /** Schedules timers, and waits for another one that is due just after them. */
 async function fireTimers(it: Attacker, timers: object, commands = 1) {
   const feeds = await it.openFeeds(1, await it.cursor());
-  await atOnce(commands, async () => {
-    requireOk(await it.call("schedule", timers), "schedule timers");
-  });
+  await atOnce(commands, () => callUntilAdmitted(it, "schedule", timers));
   await it.receive(feeds, "fired");
 }
 
