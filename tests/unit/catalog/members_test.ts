@@ -77,7 +77,10 @@ describe("the groups of a catalog", () => {
         targets.add(address);
         return isStalled() || send(address, envelopes);
       };
-      await until(isStalled);
+      // The status lists the voters before the member has applied their addresses.
+      await until(() =>
+        isStalled() && host.member(group.group)?.status().appliedIndex !== 0
+      );
       // A leader job keeps connections to all voters open.
       host.member(group.group)?.whileLeading(() => sleep(1)).catch(() => {});
       await sleep(100);
