@@ -7,6 +7,7 @@ import {
   GroupMembers,
   type NamedMember,
 } from "../../../src/catalog/members.ts";
+import { LocalGroup } from "../../../src/host/local_group.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,
@@ -77,12 +78,13 @@ describe("the groups of a catalog", () => {
         targets.add(address);
         return isStalled() || send(address, envelopes);
       };
+      await until(isStalled);
       // The status lists the voters before the member has applied their addresses.
-      await until(() =>
-        isStalled() && host.member(group.group)?.status().appliedIndex !== 0
-      );
+      const member = host.member(group.group);
+      const peers = member && LocalGroup.memberOf(member)?.peers;
+      await until(() => [1, 2, 3].every((id) => peers?.addressOf(id)));
       // A leader job keeps connections to all voters open.
-      host.member(group.group)?.whileLeading(() => sleep(1)).catch(() => {});
+      member?.whileLeading(() => sleep(1)).catch(() => {});
       await sleep(100);
       assertEquals([...targets].sort(), [1, 2].map(addressOf));
     }));
