@@ -404,7 +404,9 @@ class StatusChecks {
 
   heard(core: RawNode, message: Message): void {
     const { from, term, type } = message;
-    if (type !== "appendEntries" && type !== "heartbeat") return;
+    if (
+      type !== "appendEntries" && type !== "heartbeat" && type !== "quiesce"
+    ) return;
     if (from !== core.leader || term !== core.term) return;
     const told = type === "heartbeat"
       ? message.leaderCommit ?? message.commitIndex
