@@ -28,7 +28,7 @@ export class Balancer {
   #turn = 0;
 
   constructor(ports: readonly number[]) {
-    // A slow server must not delay the checks of one that is restarting.
+    // Probe independently, so that a slow server cannot delay the other probes.
     this.#checking = Promise.all(ports.map((port) => this.#check(port)));
   }
 

@@ -79,7 +79,7 @@ describe("the groups of a catalog", () => {
         return isStalled() || send(address, envelopes);
       };
       await until(isStalled);
-      // The status lists the voters before the member has applied their addresses.
+      // A joining member knows the voters before it learns their addresses.
       const member = host.member(group.group);
       const peers = member && LocalGroup.memberOf(member)?.peers;
       await until(() => [1, 2, 3].every((id) => peers?.addressOf(id)));

@@ -46,7 +46,7 @@ describe("The end of a peer's connection", () => {
     );
   }
 
-  it("is not reported while the peer has another one", async () => {
+  it("is not reported while a second connection is open", async () => {
     const { network, from, to, send } = await pair({});
     await network.run(50, send);
     const [, control] = network.dials;
