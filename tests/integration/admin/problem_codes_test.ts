@@ -279,7 +279,7 @@ const SCENARIOS: Record<Code, Scenario> = {
     defineMachine({ state: {}, commands: {} }),
   ),
   migrationFailed: (code) => {
-    // The release check makes the first call.
+    // Succeed once, so that the release check passes and the migration fails.
     let count = 0;
     const convert = (row: unknown) => count++ === 0 ? row : fail();
     return afterReleases(defineShop(), defineShop({ version: 2, convert }))(

@@ -117,7 +117,7 @@ describe("a timer that takes its leader down", () => {
       ]);
     }));
 
-  it("has its crashes counted as failures", () =>
+  it("counts a crash as a failure", () =>
     withWallClock((clock) => {
       const group = new Group();
       group.leader.call("start", ["bad"]);
