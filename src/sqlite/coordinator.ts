@@ -8,6 +8,7 @@ import { Buffer } from "node:buffer";
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
@@ -87,11 +88,12 @@ export class Coordinator {
       const bytes = new Uint8Array(Buffer.from(String(data), "base64"));
       const request = parseWith(REQUEST, decodeCbor(bytes));
       if (!this.isLeader) return null;
-      if ("turnMs" in request) {
-        return await this.#grant(request.member, request.turnMs);
-      }
-      await take(request);
-      return machine.summary.version;
+      const version = "turnMs" in request
+        ? await this.#grant(request.member, request.turnMs)
+        : await take(request).then(() => machine.summary.version);
+      // The follower cannot continue until it has applied this version.
+      LocalGroup.memberOf(group)?.notices.flush(request.member);
+      return version;
     });
     this.#followLeader().then(unregister);
   }

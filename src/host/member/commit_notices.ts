@@ -78,6 +78,11 @@ export class CommitNotices {
     return true;
   }
 
+  /** Sends the held message of a follower that is known to be waiting. */
+  flush(to: MemberId): void {
+    if (this.#held.has(to)) this.#context.inTurn(() => this.#send(to));
+  }
+
   /** Discards all held messages. */
   stop(): void {
     this.#held.clear();
