@@ -19,8 +19,8 @@ function openAll({ clock, places }: World): Promise<Database[]> {
   }));
 }
 
-describe("A call to a healthy database", () => {
-  it("waits for no timer, whichever call precedes it on any member", () =>
+describe("Consecutive SQLite calls", () => {
+  it("complete on any member without waiting for a timer", () =>
     withWorld(3, async (world) => {
       const all = await world.value(openAll(world));
       for (const db of all) {
