@@ -32,6 +32,19 @@ const LOSS_RESETS_RATE = 0.02;
 /** Probability that a delivery contains only a part of the available bytes. */
 const SPLIT_RATE = 0.03;
 
+/** A connection, as the devices on its path see it. Its link is the dialler's. */
+export interface Connection extends Link {
+  readonly openedAt: number;
+}
+
+/** What a device on the path does to a write. `drop` also drops retransmissions. */
+export type Verdict = "pass" | "drop" | "reset";
+
+/** A firewall, tunnel or proxy. `link` is the direction of the write. */
+export type Middlebox = (
+  write: { connection: Connection; link: Link; bytes: number },
+) => Verdict;
+
 /** Shared state of all streams of a run. */
 export interface StreamWorld {
   readonly time: VirtualTime;
@@ -52,6 +65,7 @@ export interface StreamWorld {
   /** Pipes with bytes in flight. */
   readonly pipes: Set<Pipe>;
   readonly bottleneckOf: (link: Link) => Bottleneck;
+  readonly middlebox?: Middlebox;
   /** Returns true if a machine sends nothing at all, not even resets. */
   isSilent(host: MemberId): boolean;
 }
@@ -109,8 +123,10 @@ export class ByteStream extends EventEmitter implements DuplexLike {
   ): readonly [ByteStream, ByteStream] {
     const near = new ByteStream(world, dialler, true);
     const far = new ByteStream(world, acceptor, false);
-    near.#out = far.#in = new Pipe(world, near, far);
-    far.#out = near.#in = new Pipe(world, far, near);
+    const openedAt = world.time.now;
+    const connection = { from: dialler.host, to: acceptor.host, openedAt };
+    near.#out = far.#in = new Pipe(world, connection, near, far);
+    far.#out = near.#in = new Pipe(world, connection, far, near);
     return [near, far];
   }
 
@@ -191,6 +207,7 @@ class Pipe implements Flow {
   unsentBytes = 0;
   readonly link: Link;
   readonly #world: StreamWorld;
+  readonly #connection: Connection;
   readonly #from: ByteStream;
   readonly #to: ByteStream;
   readonly #chunks: Chunk[] = [];
@@ -207,8 +224,14 @@ class Pipe implements Flow {
   #retransmitMs = RETRANSMIT_MS;
   #orphanTries = 0;
 
-  constructor(world: StreamWorld, from: ByteStream, to: ByteStream) {
+  constructor(
+    world: StreamWorld,
+    connection: Connection,
+    from: ByteStream,
+    to: ByteStream,
+  ) {
     this.#world = world;
+    this.#connection = connection;
     this.#from = from;
     this.#to = to;
     this.link = { from: from.owner.host, to: to.owner.host };
@@ -267,6 +290,7 @@ class Pipe implements Flow {
   /** Drops all bytes and resets the other end if it is reachable. */
   reset(): void {
     this.drop();
+    if (this.#judge(0) !== "pass") return;
     this.#tellReset(this.#from, this.#to, () => {});
   }
 
@@ -310,6 +334,12 @@ class Pipe implements Flow {
     if (random.chance(network.lossRate)) {
       return this.#lose(LOSS_RESETS_RATE);
     }
+    const verdict = this.#judge(this.#chunks[0]?.bytes.length ?? 0);
+    if (verdict === "drop") return this.#sendAgain();
+    if (verdict === "reset") {
+      this.#from.fail();
+      return this.#to.fail();
+    }
     if (!this.#to.isOpen) return this.#refuse();
     this.#retransmitMs = RETRANSMIT_MS;
     this.#isBusy = this.#isAtDoor = true;
@@ -339,6 +369,7 @@ class Pipe implements Flow {
     for (const { bytes, dueAt } of this.#segments) {
       if (dueAt <= time.now) size += bytes;
     }
+    size = Math.min(size, this.#passingBytes());
     const isSplit = size > 1 && random.chance(SPLIT_RATE);
     if (isSplit) size = random.between(1, size - 1);
     if (size > 0) {
@@ -360,6 +391,22 @@ class Pipe implements Flow {
     const hasEnded = this.#state === "ending";
     this.drop();
     if (hasEnded && to.isOpen) to.ended();
+  }
+
+  #judge(bytes: number): Verdict {
+    const write = { connection: this.#connection, link: this.link, bytes };
+    return this.#world.middlebox?.(write) ?? "pass";
+  }
+
+  /** Returns the number of unread bytes ahead of the first write that cannot pass. */
+  #passingBytes(): number {
+    if (this.#world.middlebox === undefined) return this.bytes;
+    let size = -this.#taken;
+    for (const { bytes } of this.#chunks) {
+      if (this.#judge(bytes.length) !== "pass") break;
+      size += bytes.length;
+    }
+    return Math.max(0, size);
   }
 
   #take(size: number): Uint8Array {

@@ -66,8 +66,11 @@ const SMALL_QUEUES: LinkOptions = {
 const MAX_WAITING_FRAMES = 16;
 
 /** The properties of all connections in a run. */
-export interface LinkSetup
-  extends Pick<StreamWorld, "bottleneckOf" | "bufferBytes" | "damageRate"> {
+export interface LinkSetup extends
+  Pick<
+    StreamWorld,
+    "bottleneckOf" | "bufferBytes" | "damageRate" | "middlebox"
+  > {
   readonly options: LinkOptions;
 }
 

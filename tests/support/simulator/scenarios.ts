@@ -6,6 +6,7 @@
 import { BandwidthScenario } from "./scenarios/bandwidth.ts";
 import { CatalogScenario } from "./scenarios/catalog.ts";
 import { DiscoveryScenario } from "./scenarios/discovery.ts";
+import { MiddleboxScenario } from "./scenarios/middlebox.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
@@ -14,6 +15,7 @@ export const CAMPAIGN_SCENARIOS = [
   "catalog",
   "discovery",
   "bandwidth",
+  "middlebox",
 ] as const;
 
 export const SCENARIO_NAMES = [...CAMPAIGN_SCENARIOS, "sqlite"] as const;
@@ -32,6 +34,7 @@ export async function simulateNamed(
       bandwidth: BandwidthScenario,
       catalog: CatalogScenario,
       discovery: DiscoveryScenario,
+      middlebox: MiddleboxScenario,
     }[name];
   return await simulateScenario((...given) => new Scenario(...given), run);
 }

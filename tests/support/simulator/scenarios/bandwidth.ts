@@ -84,7 +84,7 @@ function drawPlan(seed: number): Plan {
 }
 
 /** Keeps no state, so that large commands are cheap to simulate. */
-function newSink(): StateMachine<unknown, null, null, null> {
+export function newSink(): StateMachine<unknown, null, null, null> {
   return {
     command: { parse: (input) => input },
     apply: (entries) => entries.map(() => null),
