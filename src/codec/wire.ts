@@ -85,6 +85,8 @@ export const FRAME_KIND = {
   snapshotEnd: 0x16,
   snapshotAck: 0x17,
   snapshotWanted: 0x18,
+  /** Raw bytes that the receiver discards. */
+  padding: 0x19,
 } as const;
 
 const MAX_FRAME_ENVELOPES = 16_384;

@@ -9,13 +9,6 @@ import { address, id, natural, storageId } from "./schema.ts";
 import { struct } from "./struct.ts";
 import { bytes, snapshotMeta } from "./wire_messages.ts";
 
-/**
- * Payload of the ping that precedes closing an idle connection, and of its
- * pong. Unlike other pongs, this one identifies its ping, and so proves that
- * all earlier frames were delivered.
- */
-export const IDLE = 2;
-
 const text = z.string().check(z.maxLength(512));
 const name = text.check(z.minLength(1));
 const version = id.check(z.maximum(0xffff));
@@ -39,7 +32,7 @@ export const CONTROL_FRAMES = {
     /** The address that the dialler wants to reach. */
     target: address,
     /** If this is "address", `target` is an IP address and a port. */
-    purpose: z.enum(["messages", "snapshot", "address"]),
+    purpose: z.enum(["messages", "snapshot", "address", "probe"]),
     /** Id of the dialler's data directory, or `null` if unknown. */
     storageId: z.nullable(storageId),
   }, HANDSHAKE),
@@ -53,8 +46,10 @@ export const CONTROL_FRAMES = {
   /** Replaces `accept` if the dialler only asks for the acceptor's address. */
   address: struct({ address }, HANDSHAKE),
 
-  ping: z.literal([0, IDLE]),
-  pong: z.literal([0, IDLE]),
+  /** The number of bytes in the dialler's earlier messages and padding. */
+  ping: natural,
+  /** Echoes the latest ping, and so confirms that these bytes have arrived. */
+  pong: natural,
 
   /** Announces a snapshot. `SnapshotTransfer` explains the fields. */
   snapshotStart: struct({

@@ -217,6 +217,8 @@ export interface CredentialStatus {
  *
  * Reordered appends are safe, but the leader then sends their entries again. For
  * slow links, keep each group's appends in order, and let heartbeats bypass them.
+ * Stop the heartbeats too while appends cannot arrive, or they keep a leader in
+ * office that cannot replicate.
  *
  * **Order of calls.** `start` comes first and `close` comes last. Only
  * `checkAddress` may be called before `start`. The transport calls the

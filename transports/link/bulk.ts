@@ -21,8 +21,9 @@ import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../../src/contracts/transport.ts";
-import type { Frame, FrameReader } from "./frame_reader.ts";
+import type { FrameReader } from "./frame_reader.ts";
 import type { LinkConfig } from "./options.ts";
+import { Watchdog } from "./timing.ts";
 import { toUtf8Text } from "../../src/util/utf8_text.ts";
 
 /**
@@ -33,46 +34,6 @@ const MAX_CHUNK_BYTES = 256 << 10;
 /** Maximum size of everything in a chunk frame except the data. */
 const CHUNK_OVERHEAD_BYTES = 64;
 const PONG = encodeControlFrame("pong", 0);
-
-/** Destroys a channel if a frame is expected, but no data arrives in time. */
-class Watchdog {
-  readonly #ticker: Ticker;
-  #silentTicks = 0;
-  /** True while a frame is expected. */
-  #isWaiting = false;
-
-  constructor(channel: ByteChannel, config: LinkConfig) {
-    this.#ticker = new Ticker({
-      clock: config.clock,
-      tickMs: config.keepaliveMs,
-      onTick: () => {
-        if (!this.#isWaiting) return;
-        if (++this.#silentTicks > 2 * config.maxMissedPings) channel.destroy();
-      },
-    }).start();
-  }
-
-  /** Waits for the next frame. */
-  async next(reader: FrameReader): Promise<Frame | null> {
-    this.#isWaiting = true;
-    try {
-      for (;;) {
-        // Time out on silence, not per frame: on a slow network, a single frame
-        // may take longer than the timeout.
-        this.#silentTicks = 0;
-        const frame = reader.poll();
-        if (frame !== undefined) return frame;
-        if (!await reader.fill()) return null;
-      }
-    } finally {
-      this.#isWaiting = false;
-    }
-  }
-
-  stop(): void {
-    this.#ticker.stop();
-  }
-}
 
 /**
  * Sends a snapshot. Resolves when the peer has confirmed all of it.

@@ -101,12 +101,6 @@ export class FrameReader {
     return this.#headerLength > 0;
   }
 
-  /** Declared length of the incomplete frame. 0 if none is known. */
-  get pendingBytes(): number {
-    const hasHeader = this.#headerLength === FRAME_HEADER_BYTES;
-    return hasHeader ? readLength(this.#header, 0) : 0;
-  }
-
   /**
    * Returns true if the current frame has arrived at an average of less than
    * `leastBytes` per call, after a grace period. Call it at regular intervals.
@@ -124,7 +118,7 @@ export class FrameReader {
    */
   poll(): Frame | undefined {
     if (!this.#pollHeader()) return undefined;
-    const length = this.pendingBytes - MIN_FRAME_LENGTH;
+    const length = readLength(this.#header, 0) - MIN_FRAME_LENGTH;
     const available = this.#chunk.length - this.#at;
     if (this.#part === undefined && available >= length) {
       const body = this.#chunk.subarray(this.#at, this.#at += length);

@@ -68,7 +68,9 @@ export interface OpenOptions {
 export function openChannel(
   dialler: Dialler,
   address: string,
-  options: OpenOptions & { readonly purpose: "messages" | "snapshot" },
+  options: OpenOptions & {
+    readonly purpose: "messages" | "snapshot" | "probe";
+  },
 ): Promise<OpenedChannel> {
   const read = (frame: Frame) => readAccept(frame, dialler.config.protocol);
   return dialAndHandshake(dialler, address, { ...options, read });

@@ -13,9 +13,7 @@ import {
   FRAME_KIND,
   MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
-import { type Hello, IDLE } from "../../src/codec/wire_control.ts";
-import { LinkBreaks } from "../../src/contracts/link_breaks.ts";
-import type { Problem } from "../../src/contracts/problems.ts";
+import type { Hello } from "../../src/codec/wire_control.ts";
 import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
@@ -38,12 +36,7 @@ import {
   respondToHello,
 } from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
-
-const PONG = encodeControlFrame("pong", 0);
-const IDLE_PONG = encodeControlFrame("pong", IDLE);
-
-/** A frame of this size carries data, and not just heartbeats. */
-const PROGRESS_BYTES = 16 << 10;
+import type { Probes } from "./probes.ts";
 
 /** Number of periodic checks after which a silent connection is closed. */
 const MAX_SILENT_SWEEPS = 2;
@@ -66,6 +59,7 @@ export interface InboundContext {
   readonly budget: ByteBudget;
   readonly tasks: Tasks;
   readonly secretChannels: SecretChannels;
+  readonly probes: Probes;
   /** Called when a peer has proved that it is alive. */
   readonly contact: (address: string) => void;
   /** Called when a peer's last connection for messages has ended. */
@@ -93,12 +87,12 @@ interface Connection {
    * in `#listening`.
    */
   silentSweeps: number;
-  /** True once a whole frame has followed the hello. */
-  hasDelivered: boolean;
+  /** Content of the latest ping, which pongs echo. */
+  position: number;
   /** True while a pong is being written. */
   isResponding: boolean;
-  /** The pong owed for pings that arrived during the current write. */
-  nextPong: Uint8Array | undefined;
+  /** True if a pong must follow the one that is being written. */
+  owesPong: boolean;
   /** Time of the latest pong. */
   respondedAtMs: number;
   /** Set if this host closed the connection during the handshake. */
@@ -113,21 +107,18 @@ export class Inbound {
   /** Connections without an accepted hello. */
   readonly #halfOpen = new Set<Connection>();
   /**
-   * Connections for messages. `#sweep` closes them if the peer is silent.
+   * Connections for messages and probes. `#sweep` closes them if the peer is silent.
    * Snapshot transfers detect silent peers themselves.
    */
   readonly #listening = new Set<Connection>();
   readonly #acceptor: SecretAcceptor;
   readonly #sweeper: Ticker;
-  /** Connections that ended without a frame, or within one of a given size. */
-  readonly #breaks: LinkBreaks;
   #closed = false;
 
   constructor(context: InboundContext) {
     this.#context = context;
     this.#acceptor = new SecretAcceptor(context.secretChannels);
     const { clock, keepaliveMs, maxMissedPings } = context.config;
-    this.#breaks = new LinkBreaks("from", clock);
     this.#sweeper = new Ticker({
       clock,
       tickMs: keepaliveMs * maxMissedPings,
@@ -161,9 +152,9 @@ export class Inbound {
       reader: new FrameReader(channel, { maxBytes, budget }),
       address: undefined,
       silentSweeps: 0,
-      hasDelivered: false,
+      position: 0,
       isResponding: false,
-      nextPong: undefined,
+      owesPong: false,
       respondedAtMs: config.clock.now(),
       cause: undefined,
     };
@@ -172,12 +163,6 @@ export class Inbound {
     this.#halfOpen.add(connection);
     this.scheduleSweeps();
     tasks.start(this.#serve(connection));
-  }
-
-  problems(): Problem[] {
-    return this.#breaks.problems((bytes) =>
-      bytes === 0 ? "any message" : `a message of ${bytes} bytes`
-    );
   }
 
   /** Reports a refused connection or frame. */
@@ -224,6 +209,9 @@ export class Inbound {
       const hello = await this.#greet(connection);
       if (hello === undefined) return;
       if (hello.purpose === "messages") {
+        await this.#listen(connection, hello);
+      } else if (hello.purpose === "probe") {
+        this.#context.probes.started("from", hello.address);
         await this.#listen(connection, hello);
       } else if (hello.purpose === "snapshot") {
         await receiveSnapshot(this.#context, connection, hello);
@@ -376,12 +364,6 @@ export class Inbound {
       await this.#receive(connection, hello);
     } finally {
       this.#listening.delete(connection);
-      const { hasDelivered, reader: { pendingBytes } } = connection;
-      if (pendingBytes > 0 || !hasDelivered) {
-        // An unused control connection must not hide a frame that was cut off.
-        const cutBytes = pendingBytes || this.#breaks.stuckAt(hello.address);
-        this.#breaks.add(hello.address, cutBytes ?? 0);
-      }
       const hasOther = [...this.#listening].some(({ address }) =>
         address === hello.address
       );
@@ -398,26 +380,8 @@ export class Inbound {
         this.#confirm(connection);
         if (!await reader.fill() || this.#closed) return;
         connection.silentSweeps = 0;
-      } else {
-        this.#noteProgress(connection, hello, frame);
-        this.#handleFrame(connection, hello, frame);
-      }
+      } else this.#handleFrame(connection, hello, frame);
     }
-  }
-
-  /**
-   * Small frames prove nothing about a large one that was cut off. Half its size
-   * is enough, because a retry may be batched differently.
-   */
-  #noteProgress(
-    connection: Connection,
-    { address }: Hello,
-    frame: Frame,
-  ): void {
-    connection.hasDelivered = true;
-    const cutBytes = this.#breaks.stuckAt(address) ?? Infinity;
-    const enough = Math.min(cutBytes / 2, PROGRESS_BYTES);
-    if (frame.body.length >= enough) this.#breaks.clear(address);
   }
 
   #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {
@@ -432,10 +396,12 @@ export class Inbound {
         }
       }
       case FRAME_KIND.ping:
-        return this.#respond(
-          connection,
-          decodeControl("ping", frame.body) === IDLE ? IDLE_PONG : PONG,
-        );
+        connection.position = decodeControl("ping", frame.body);
+        // A probe's ping follows its padding.
+        this.#context.probes.arrived("from", hello.address);
+        return this.#respond(connection);
+      case FRAME_KIND.padding:
+        return;
       default:
         throw new RaftError(
           "malformedFrame",
@@ -452,18 +418,15 @@ export class Inbound {
   #confirm(connection: Connection): void {
     const { clock, keepaliveMs } = this.#context.config;
     const isLate = clock.now() - connection.respondedAtMs > keepaliveMs;
-    if (isLate) this.#respond(connection, PONG);
+    if (isLate) this.#respond(connection);
   }
 
-  #respond(connection: Connection, frame: Uint8Array): void {
-    if (connection.isResponding) {
-      if (frame === PONG) connection.nextPong ??= frame;
-      if (frame === IDLE_PONG) connection.nextPong = frame;
-      return;
-    }
+  #respond(connection: Connection): void {
+    connection.owesPong = true;
+    if (connection.isResponding) return;
     connection.isResponding = true;
     connection.respondedAtMs = this.#context.config.clock.now();
-    this.#context.tasks.start(write(connection, frame));
+    this.#context.tasks.start(writePongs(connection));
   }
 
   /**
@@ -506,13 +469,12 @@ function readSecrets(secrets: () => readonly string[]): readonly string[] {
 /** This host closed the connection. `cause` contains the reason. */
 class DroppedError extends Error {}
 
-async function write(connection: Connection, pong: Uint8Array): Promise<void> {
+async function writePongs(connection: Connection): Promise<void> {
   try {
-    await connection.channel.write(pong);
-    while (connection.nextPong !== undefined) {
-      const { nextPong } = connection;
-      connection.nextPong = undefined;
-      await connection.channel.write(nextPong);
+    while (connection.owesPong) {
+      connection.owesPong = false;
+      const pong = encodeControlFrame("pong", connection.position);
+      await connection.channel.write(pong);
     }
   } catch {
     connection.channel.destroy();

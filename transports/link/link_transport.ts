@@ -14,10 +14,12 @@ import {
 } from "./channel.ts";
 import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
+import type { Dialler } from "./handshake.ts";
 import { Inbound } from "./inbound.ts";
 import type { LinkConfig } from "./options.ts";
 import type { LinkContext } from "./outbound.ts";
 import { PeerLink } from "./peer_link.ts";
+import { Probes } from "./probes.ts";
 import { type FindIps, resolveHosts } from "./resolve.ts";
 import { SecretChannels } from "./secret.ts";
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
@@ -114,7 +116,7 @@ export class LinkTransport implements Transport {
 
   /** Returns the problems of this host's links, certificates and secrets. */
   problems(): Problem[] {
-    const problems = this.#started?.inbound.problems() ?? [];
+    const problems = this.#started?.context.probes.problems() ?? [];
     for (const link of this.#links.values()) problems.push(...link.problems());
     const { credentials } = this;
     if (this.#secretFailure !== undefined) {
@@ -256,13 +258,17 @@ export class LinkTransport implements Transport {
     const tasks = new Tasks((error) => {
       this.#refused(identity.address, "handlerFailed", messageOf(error));
     });
-    const context: LinkContext = {
+    const dialler: Dialler = {
       sockets: this.#sockets,
       identity,
       config,
       budget,
-      tasks,
       secretChannels: this.#secretChannels,
+    };
+    const context: LinkContext = {
+      ...dialler,
+      tasks,
+      probes: new Probes(dialler),
       refused: (address, { code, message }) =>
         this.#refused(address, code, message),
     };

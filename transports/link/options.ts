@@ -117,7 +117,8 @@ export interface LinkOptions {
     readonly keepaliveMs?: number | undefined;
     /**
      * Number of consecutive pings without a response after which a connection is
-     * closed.
+     * closed. It is replaced sooner if heartbeats are lost too, but a new connection
+     * works.
      *
      * @default {20}
      */

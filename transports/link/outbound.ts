@@ -15,7 +15,6 @@ import {
   encodeFrames,
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
-import { IDLE } from "../../src/codec/wire_control.ts";
 import { joinBytes } from "../../src/util/bytes.ts";
 import { type ByteChannel, DialError, HandshakeError } from "./channel.ts";
 import {
@@ -25,6 +24,7 @@ import {
   type Refusal,
   toRefusal,
 } from "./handshake.ts";
+import type { Probes } from "./probes.ts";
 import { SendQueue } from "./send_queue.ts";
 import { Backoff } from "./timing.ts";
 import { sleep, Ticker } from "../../src/util/timers.ts";
@@ -55,22 +55,24 @@ const LATE_PINGS = 3;
 /** Without `idleMs`, a connection counts as unused after this long. */
 export const UNUSED_MS = 10_000;
 
-const PING = encodeControlFrame("ping", 0);
-const IDLE_PING = encodeControlFrame("ping", IDLE);
-
 /** The parts of the transport that a link uses. */
 export interface LinkContext extends Dialler {
   readonly tasks: Tasks;
+  readonly probes: Probes;
   /** Reports a response that is damaged or violates the protocol. */
   readonly refused: (address: string, refusal: Refusal) => void;
 }
 
 export interface ConnectionEvents {
+  /** Set for a data connection, which reports its losses and awaits probes. */
+  readonly probes?: Probes;
   onState(state: PeerState): void;
   /** Called once: when closed, idle, or no longer dialling an unreachable peer. */
   onEnd(): void;
   /** While this returns true, the connection stays open although it is idle. */
   isNeeded?(): boolean;
+  /** Called at each ping while the connection is open, but not responding. */
+  onSilence?(): void;
 }
 
 /**
@@ -114,22 +116,25 @@ export class OutboundConnection {
   /** Set only while connected. */
   #channel: ByteChannel | undefined;
   readonly #queue = new SendQueue();
-  /** Pings for the next write. */
-  #pings: Uint8Array[] = [];
+  #isPingDue = false;
+  /** Bytes of messages that were written to the current connection. */
+  #writtenBytes = 0;
+  /** How many of them the peer has confirmed. */
+  #confirmedBytes = 0;
+  /** The size of the largest unconfirmed frame, and its end in the stream. */
+  #largest = { bytes: 0, end: 0 };
   #isUntried = true;
   #isHoldingData = false;
   /** Size of the current write in bytes. 0 if there is none. */
   #inFlightBytes = 0;
   #missedPings = 0;
+  /** Cancels the probe of {@linkcode replaceIfDead}. */
+  #silence: AbortController | undefined;
   /** True if the latest report came from {@linkcode suspect}. */
   #isSuspected = false;
   #lastSendMs = 0;
   /** Time of the latest `send`. */
   #usedAtMs = 0;
-  /** True from an {@linkcode IDLE} ping until its pong. */
-  #isConfirming = false;
-  /** True if nothing was sent after the latest {@linkcode IDLE} ping. */
-  #isQuiet = false;
 
   /** Does not connect before the first `send`. */
   constructor(address: string, context: LinkContext, events: ConnectionEvents) {
@@ -160,7 +165,8 @@ export class OutboundConnection {
 
   /** True if unused, and the peer has confirmed all frames. */
   get isDrained(): boolean {
-    return this.#isQuiet && !this.#isConfirming;
+    return this.#isIdle(UNUSED_MS) && this.#queue.length === 0 &&
+      this.#confirmedBytes === this.#writtenBytes;
   }
 
   /** Queues one frame. Returns `false` if it does not fit. */
@@ -168,7 +174,6 @@ export class OutboundConnection {
     const { maxFrameBytes, maxQueueBytes } = this.#context.config;
     if (this.#closing.signal.aborted) return false;
     this.#usedAtMs = this.#now();
-    this.#isQuiet = false;
     if (!this.isConnected) return this.#sendLater(envelopes);
     if (envelopes.length === 0) return true;
     const isTooLarge = (envelope: Envelope) =>
@@ -213,6 +218,23 @@ export class OutboundConnection {
       refused: false,
       isOpen: true,
     });
+  }
+
+  /**
+   * Replaces this silent connection if a probe on a new one arrives before it
+   * responds. A firewall or NAT has then forgotten it. A peer that is only busy
+   * or distant answers the older pings first.
+   */
+  async replaceIfDead(): Promise<void> {
+    const channel = this.#channel;
+    if (channel === undefined || this.#silence !== undefined) return;
+    const { signal } = this.#silence = new AbortController();
+    try {
+      await this.#context.probes.send(this.#address, { signal });
+      if (!signal.aborted) channel.destroy();
+    } catch {
+      // The pings will time out, unless the connection recovers.
+    }
   }
 
   /** Closes the connection and drops the queue. */
@@ -312,11 +334,16 @@ export class OutboundConnection {
   /** Makes one attempt to connect. */
   async #open(): Promise<OpenedChannel | undefined> {
     this.#attempt = new AbortController();
-    this.#hangsFromMs = this.#now() + HANGING_MS;
+    const { probes } = this.#events;
     const { signal } = this.#attempt;
     const onResponse = () => this.#hangsFromMs = Infinity;
     const options = { purpose: "messages", signal, onResponse } as const;
     try {
+      if (probes?.isDue(this.#address)) {
+        this.#hangsFromMs = this.#now() + HANGING_MS;
+        await probes.verify(this.#address, options);
+      }
+      this.#hangsFromMs = this.#now() + HANGING_MS;
       return await openChannel(this.#context, this.#address, options);
     } catch (error) {
       this.#hangsFromMs = Infinity;
@@ -345,8 +372,8 @@ export class OutboundConnection {
     const { config } = this.#context;
     if (this.#closing.signal.aborted) return channel.destroy();
     this.#channel = channel;
-    this.#missedPings = 0;
-    this.#isConfirming = this.#isQuiet = false;
+    this.#missedPings = this.#writtenBytes = this.#confirmedBytes = 0;
+    this.#largest = { bytes: 0, end: 0 };
     const { version: _version, ...peer } = accept;
     const connected = { type: "connected", ...peer } as const;
     this.#reportState(connected);
@@ -360,10 +387,8 @@ export class OutboundConnection {
       for (;;) {
         const frame = await reader.next();
         if (frame === null || frame.kind !== FRAME_KIND.pong) break;
-        const pong = decodeControl("pong", frame.body);
+        this.#confirm(decodeControl("pong", frame.body));
         if (this.#isSuspected) this.#reportState(connected);
-        this.#missedPings = 0;
-        if (pong === IDLE) this.#isConfirming = false;
         const isDone = this.isDrained && config.idleMs !== undefined;
         if (isDone && !this.#events.isNeeded?.()) return this.close();
       }
@@ -377,14 +402,32 @@ export class OutboundConnection {
       channel.destroy();
       this.#channel = undefined;
       this.#queue.clear();
-      this.#pings = [];
+      this.#isPingDue = false;
+      this.#endSilence();
     }
+  }
+
+  /** Handles a pong. */
+  #confirm(bytes: number): void {
+    this.#missedPings = 0;
+    this.#endSilence();
+    this.#confirmedBytes = bytes;
+    if (bytes < this.#largest.end) return;
+    this.#events.probes?.confirmed(this.#address, this.#largest.bytes);
+    this.#largest = { bytes: 0, end: 0 };
+  }
+
+  #endSilence(): void {
+    this.#silence?.abort();
+    this.#silence = undefined;
   }
 
   #lost(): void {
     this.#lastSendMs = this.#now();
     const { maxMissedPings } = this.#context.config;
-    const reason = this.#missedPings >= maxMissedPings
+    const hasTimedOut = this.#missedPings >= maxMissedPings;
+    this.#events.probes?.lost(this.#address, this.#largest.bytes, hasTimedOut);
+    const reason = hasTimedOut
       ? "no response to pings"
       : "the connection was lost";
     this.#reportState({ type: "unreachable", reason, refused: false });
@@ -403,11 +446,9 @@ export class OutboundConnection {
     if (this.#missedPings === LATE_PINGS) {
       this.suspect("late responses to pings");
     }
+    if (!this.isResponding) this.#events.onSilence?.();
     this.#missedPings++;
-    const isLast = this.#isIdle(UNUSED_MS) && this.#queue.length === 0 &&
-      !this.#isQuiet && !this.#isConfirming;
-    if (isLast) this.#isConfirming = this.#isQuiet = true;
-    this.#pings.push(isLast ? IDLE_PING : PING);
+    this.#isPingDue = true;
     this.#flush();
   }
 
@@ -416,12 +457,20 @@ export class OutboundConnection {
     const channel = this.#channel;
     if (channel === undefined || this.#inFlightBytes > 0) return;
     const { config, tasks } = this.#context;
-    const frames = this.#pings.splice(0);
+    const frames = this.#isPingDue
+      ? [encodeControlFrame("ping", this.#writtenBytes)]
+      : [];
+    this.#isPingDue = false;
     const taken = this.#isHoldingData
       ? this.#queue.takeUrgent()
       : this.#queue.takeShares();
     for (const envelopes of taken) {
-      frames.push(...encodeFrames(envelopes, config.maxFrameBytes) ?? []);
+      for (const frame of encodeFrames(envelopes, config.maxFrameBytes) ?? []) {
+        frames.push(frame);
+        this.#writtenBytes += frame.length;
+        if (frame.length <= this.#largest.bytes) continue;
+        this.#largest = { bytes: frame.length, end: this.#writtenBytes };
+      }
     }
     const bytes = frames.length > 1 ? joinBytes(frames) : frames[0];
     if (bytes !== undefined) tasks.start(this.#write(channel, bytes));

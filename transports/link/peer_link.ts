@@ -94,17 +94,25 @@ export class PeerLink {
   }
 
   #createData(): OutboundConnection {
-    return new OutboundConnection(this.#address, this.#context, {
+    const { probes, tasks } = this.#context;
+    const data = new OutboundConnection(this.#address, this.#context, {
+      probes,
       onState: (state) => this.#onDataState(state),
+      // If heartbeats still pass, the data is probably being retransmitted.
+      onSilence: () => {
+        if (!this.#control?.isResponding) tasks.start(data.replaceIfDead());
+      },
       onEnd: () => {
         this.#data = undefined;
         if (this.#control === undefined) this.#events.onEnd();
       },
     });
+    return data;
   }
 
   #onDataState(state: PeerState): void {
     // Heartbeats alone would keep a leader in office that cannot replicate.
+    // `Probes` decides when the data connection may return.
     if (!this.#data?.isConnected) this.#control?.close();
     else if (this.#dataBytes > MAX_SHARED_BYTES) this.#dialControl();
     this.#events.onState(state);

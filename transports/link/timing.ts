@@ -5,6 +5,10 @@
  */
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
+import { Ticker } from "../../src/util/timers.ts";
+import type { ByteChannel } from "./channel.ts";
+import type { Frame, FrameReader } from "./frame_reader.ts";
+import type { LinkConfig } from "./options.ts";
 
 /** Exponential backoff with jitter. */
 export class Backoff {
@@ -67,5 +71,50 @@ export async function withDeadline<T>(
   } finally {
     clock.clearTimer(timer);
     removeOnAbort(outer, abort);
+  }
+}
+
+/** Destroys a channel if a frame is expected, but no data arrives in time. */
+export class Watchdog {
+  readonly #ticker: Ticker;
+  #silentTicks = 0;
+  /** True while a frame is expected. */
+  #isWaiting = false;
+
+  /** @param maxTicks The longest silence, in multiples of `keepaliveMs`. */
+  constructor(
+    channel: ByteChannel,
+    config: LinkConfig,
+    maxTicks = 2 * config.maxMissedPings,
+  ) {
+    this.#ticker = new Ticker({
+      clock: config.clock,
+      tickMs: config.keepaliveMs,
+      onTick: () => {
+        if (!this.#isWaiting) return;
+        if (++this.#silentTicks > maxTicks) channel.destroy();
+      },
+    }).start();
+  }
+
+  /** Waits for the next frame. */
+  async next(reader: FrameReader): Promise<Frame | null> {
+    this.#isWaiting = true;
+    try {
+      for (;;) {
+        // Time out on silence, not per frame: on a slow network, a single frame
+        // may take longer than the timeout.
+        this.#silentTicks = 0;
+        const frame = reader.poll();
+        if (frame !== undefined) return frame;
+        if (!await reader.fill()) return null;
+      }
+    } finally {
+      this.#isWaiting = false;
+    }
+  }
+
+  stop(): void {
+    this.#ticker.stop();
   }
 }

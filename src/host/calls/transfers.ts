@@ -112,7 +112,9 @@ export class Transfers {
       const isCaughtUp = core.quiesced
         ? !core.absent.includes(id)
         : core.isCaughtUp(id);
+      // An idle group is caught up even if its link has stopped carrying data.
       const isReady = canTransfer && isCaughtUp &&
+        this.#context.engine.connections.isConnected(address) &&
         !this.#context.upgrades.wouldHandOver(id);
       return [{ id, address, isReady }];
     });

@@ -16,7 +16,6 @@ import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "../context/context.ts";
 import { describeConflict } from "../context/conflicts.ts";
 import type { Problem } from "../../contracts/problems.ts";
-import { isLinkStalled, LINK_STALLED } from "../../contracts/link_breaks.ts";
 import { describeOutdated } from "./problems.ts";
 import { isIncompatible } from "../../rsm/versions.ts";
 
@@ -29,7 +28,7 @@ const SILENT_MS = 3_000;
 const ELECTING = "no member is leader: an election is in progress";
 
 /** These problems come first, because they can cause all other reasons. */
-const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed", LINK_STALLED];
+const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed", "linkStalled"];
 
 /** What a member knows in addition to its status. */
 interface Observations {
@@ -104,7 +103,7 @@ function explainProgress(
   if (leads && hasQuorum && waiting > 0) {
     reasons.push(`${waiting} log entries wait until a quorum has stored them`);
   }
-  reasons.push(...describeLagging(status, observations));
+  reasons.push(...describeLagging(status, context));
   reasons.push(...describeOwnWork(status, context));
   const isWitness = conf.witnesses.includes(self);
   if (isWitness) {
@@ -115,33 +114,7 @@ function explainProgress(
   if (!ready && !isExplained) {
     reasons.push(`member ${self} lacks entries that the leader has committed`);
   }
-  const canWrite = hasQuorum && !isCutOff(status, silent, observations);
-  return { serving: ready && canWrite && !isWitness, reasons };
-}
-
-/** Returns true if stalled links keep this member from completing writes. */
-function isCutOff(
-  { conf, id: self, leader, members }: GroupStatus,
-  silent: readonly MemberStatus[],
-  observations: Observations,
-): boolean {
-  if (leader !== self) {
-    return members.some((member) =>
-      member.id === leader && isStalled("from", member, observations)
-    );
-  }
-  const stalled = members.filter((member) =>
-    isStalled("to", member, observations)
-  );
-  return !hasQuorumWithout(conf, [...silent, ...stalled]);
-}
-
-function isStalled(
-  direction: "to" | "from",
-  { address, id }: MemberStatus,
-  { context: { peers }, problems }: Observations,
-): boolean {
-  return isLinkStalled(problems, direction, peers.addressOf(id) ?? address);
+  return { serving: ready && hasQuorum && !isWitness, reasons };
 }
 
 function describeLostQuorum(
@@ -264,11 +237,9 @@ function describeLostLogs(members: readonly MemberStatus[]): string[] {
  */
 function describeLagging(
   { lastIndex, members }: GroupStatus,
-  observations: Observations,
+  context: MemberContext,
 ): string[] {
-  const { context } = observations;
   return members
-    .filter((member) => !isStalled("to", member, observations))
     .filter(({ id, lagging, lostLog, state }) =>
       lagging && !lostLog && state !== "snapshot" && context.isAlive(id)
     )

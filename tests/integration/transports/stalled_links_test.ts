@@ -2,7 +2,7 @@
 import { connect as connectTcp, createServer, type Socket } from "node:net";
 import { once } from "node:events";
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import type { Transport } from "../../../src/contracts/transport.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
@@ -71,7 +71,8 @@ function withGroup(
   test: (
     all: Proxied[],
     leader: Proxied,
-    followerRelays: Relay[],
+    /** The leader's relay comes last. */
+    relays: Relay[],
   ) => Promise<void>,
 ): Promise<void> {
   const stops: (() => unknown)[] = [];
@@ -105,7 +106,8 @@ function withGroup(
         all.push(member);
       }
       const leader = await findLeader(all);
-      await test(all, leader, relays.filter((_, at) => all[at] !== leader));
+      relays.push(...relays.splice(all.indexOf(leader), 1));
+      await test(all, leader, relays);
     } finally {
       for (const stop of stops) await stop();
     }
@@ -114,19 +116,16 @@ function withGroup(
 
 // The groups mostly wait for timers, so the variants of a test run at once.
 describe("A link that keeps reconnecting", () => {
-  it("is a problem while a command cannot pass, on every transport", async () => {
+  it("is taken down while a command cannot pass, on every transport", async () => {
     await Promise.all(
       KINDS.map((kind) =>
         withGroup(kind, async (all, leader, relays) => {
           const written = put(leader, 2 * LIMIT);
           written.catch(() => {});
           await assertStalls(all, leader);
-          // One working link makes a quorum.
-          present(relays[0]).maxBytes = Infinity;
+          for (const relay of relays) relay.maxBytes = Infinity;
+          // The new leader has discarded the command, so it is proposed again.
           await written;
-          assertEquals(stalledLinks(leader).length, 1);
-          assert(leader.explain().serving);
-          present(relays[1]).maxBytes = Infinity;
           await assertRecovers(all);
         })
       ),
@@ -144,7 +143,7 @@ describe("A link that keeps reconnecting", () => {
 
   it("is no problem while commands get through", () =>
     withGroup("TCP", async (all, leader, relays) => {
-      while (relays.some(({ limitedCount }) => limitedCount < 8)) {
+      while (relays.slice(0, 2).some(({ limitedCount }) => limitedCount < 8)) {
         let isWritten = false;
         await Promise.all([
           put(leader, 0.6 * LIMIT).then(() => assertRecovers(all))

@@ -6,6 +6,7 @@
  */
 import { isUrgent } from "../../../src/contracts/envelopes.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
+import type { Problem } from "../../../src/contracts/problems.ts";
 import type {
   Envelope,
   PeerState,
@@ -437,6 +438,10 @@ class WatchedTransport implements Transport {
       },
       snapshot: async (...transfer) => await handler.snapshot?.(...transfer),
     });
+  }
+
+  problems(): Problem[] {
+    return this.#link.problems();
   }
 
   checkAddress(address: string): void {

@@ -50,27 +50,25 @@ export function stalledLinks(member: Proxied): Problem[] {
   return member.problems().filter(({ code }) => code === "linkStalled");
 }
 
-/** Waits until both ends list each of the leader's links, and checks `explain()`. */
+/**
+ * Waits until both ends list each of the leader's links. Checks that the leader
+ * explains why it no longer serves, and that the others have replaced it.
+ */
 export async function assertStalls(
   all: readonly Proxied[],
   leader: Proxied,
 ): Promise<void> {
   await until(() =>
+    !leader.status().ready &&
     all.every((one) =>
       stalledLinks(one).length === (one === leader ? all.length - 1 : 1)
     )
   );
-  // Sample several breaks, because the members look healthy between them.
-  let samples = 0;
-  await until(() => {
-    for (const member of all) {
-      const { reasons, serving } = member.explain();
-      assertEquals(serving, false);
-      assertMentions(reasons[0] ?? "", "proxy", "client_max_body_size");
-      assert(!reasons.join().includes("disk"), reasons.join());
-    }
-    return ++samples === 100;
-  }, { everyMs: 20 });
+  const { reasons, serving } = leader.explain();
+  assertEquals(serving, false);
+  assertMentions(reasons[0] ?? "", "MTU", "client_max_body_size");
+  assert(!reasons.join().includes("disk"), reasons.join());
+  await put(await findLeader(all.filter((one) => one !== leader)), 10);
 }
 
 export async function assertRecovers(all: readonly Proxied[]): Promise<void> {
@@ -81,6 +79,6 @@ export async function assertRecovers(all: readonly Proxied[]): Promise<void> {
     return statuses.every(({ appliedIndex }) => appliedIndex === last) &&
       leader?.members.every(({ matchIndex }) => matchIndex === last);
   });
-  assertEquals(all.flatMap(stalledLinks), []);
   await until(() => all.every((one) => one.explain().serving));
+  assertEquals(all.flatMap(stalledLinks), []);
 }

@@ -9,7 +9,6 @@ import { decodeCbor } from "../../../src/codec/cbor.ts";
 import {
   type Control,
   type ControlKind,
-  IDLE,
 } from "../../../src/codec/wire_control.ts";
 import {
   decodeControl,
@@ -133,7 +132,7 @@ const CONTROL: { readonly [K in ControlKind]: readonly [Control<K>, string] } =
       "0000001903102f453c4419aca8826b77726f6e67546172676574626e6f",
     ],
     address: [{ address: "a:1" }, "0000000e075e5549860ae6ef5d8163613a31"],
-    ping: [IDLE, "0000000a123c0c8ea1ea846bec02"],
+    ping: [2, "0000000a123c0c8ea1ea846bec02"],
     pong: [0, "0000000a13d202ef8da5e46f5800"],
     snapshotStart: [
       {

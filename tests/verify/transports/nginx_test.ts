@@ -15,7 +15,6 @@ import {
   assertStalls,
   findLeader,
   put,
-  stalledLinks,
   startProxied,
 } from "../../support/transports/proxied_group.ts";
 import { until } from "../../support/waiting.ts";
@@ -96,8 +95,6 @@ it(
     }
     await settled;
     await put(await findLeader(all), LARGE);
-    // A former leader does not send the entry again, so its problem must expire.
-    await until(() => all.flatMap(stalledLinks).length === 0);
     await assertRecovers(all);
   },
 );

@@ -33,8 +33,16 @@ describe("A healthy majority makes progress", () => {
       assertPasses({ fault: MTU, direction }));
   }
 
-  it("if a follower's MTU is too small, although leaders are balanced", () =>
-    assertPasses({ fault: MTU, at: "follower", groups: 4 }));
+  it("if a follower's MTU is too small", () =>
+    assertPasses({ fault: MTU, at: "follower" }));
+
+  it("although the leaders of idle groups are balanced", () =>
+    assertPasses({
+      fault: { ...MTU, maxBytes: 100_000 },
+      at: "follower",
+      groups: 8,
+      quiesceTicks: 40,
+    }));
 
   it("if a proxy in front of the leader refuses large commands", () =>
     assertPasses({

@@ -387,7 +387,6 @@ describe("a peer of the TCP transport", () => {
     dialler.transport.send(listener.address, []);
     await eventually("it responds again", () => states().length === 3);
     assertEquals(states(), ["connected", "late", "connected"]);
-    assertEquals(listener.accepted, 1);
     await dialler.transport.close();
     await listener.close();
   });

@@ -12,6 +12,8 @@ const INBOUND = "transports/link/inbound.ts";
 const MESSAGES = "src/codec/wire_messages.ts";
 const NOISE = "transports/link/noise.ts";
 const OUTBOUND = "transports/link/outbound.ts";
+const PROBES = "transports/link/probes.ts";
+const PROBE_TESTS = ["tests/unit/transports/link/probes_test.ts"];
 const READER = "transports/link/frame_reader.ts";
 const SECRET = "transports/link/secret.ts";
 const WEBSOCKET = "transports/websocket/channel.ts";
@@ -371,20 +373,20 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     tests: IDLE_TESTS,
     patches: [{
       file: OUTBOUND,
-      find: `if (pong === IDLE) this.#isConfirming = false;`,
-      replace: `this.#isConfirming = false;`,
+      find: `this.#confirmedBytes = bytes;`,
+      replace: `this.#confirmedBytes = this.#writtenBytes;`,
     }],
   },
   {
-    id: "idle-link-ignores-late-send",
+    id: "idle-link-closes-undrained",
     hazard: "H126",
-    what: "a link closes although a frame was sent after its idle ping",
+    what: "an idle link closes although frames are in transit",
     tests: IDLE_TESTS,
     patches: [{
       file: OUTBOUND,
-      find: `    this.#isQuiet = false;
-`,
-      replace: ``,
+      find: `this.#isIdle(UNUSED_MS) && this.#queue.length === 0 &&
+      this.#confirmedBytes === this.#writtenBytes`,
+      replace: `this.#isIdle(UNUSED_MS)`,
     }],
   },
   {
@@ -396,6 +398,39 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
       file: "transports/link/peer_link.ts",
       find: `isBulk && this.#control.isUntried`,
       replace: `false`,
+    }],
+  },
+  {
+    id: "link-returns-unprobed",
+    hazard: "H10",
+    what: "heartbeats resume on a link that cannot carry entries",
+    tests: PROBE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `await probes.verify(this.#address, options);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "probes-stay-small",
+    hazard: "H10",
+    what: "a link that passes a small probe is trusted with any command",
+    tests: PROBE_TESTS,
+    patches: [{
+      file: PROBES,
+      find: `const GROWTH = 16;`,
+      replace: `const GROWTH = 1;`,
+    }],
+  },
+  {
+    id: "losses-never-forgotten",
+    hazard: "H10",
+    what: "unrelated resets of a working link cause ever larger probes",
+    tests: PROBE_TESTS,
+    patches: [{
+      file: PROBES,
+      find: `if (2 * bytes >= lostBytes)`,
+      replace: `if (2 * bytes < 0 * lostBytes)`,
     }],
   },
   {

@@ -48,7 +48,7 @@ export interface Plan {
   readonly direction: "both" | "outbound" | "inbound";
   readonly voters: number;
   readonly roundTripMs: number;
-  /** With more than one, the hosts balance their leaders. */
+  /** The hosts balance the leaders of several groups. Only two get writes. */
   readonly groups?: number;
   readonly hasWitness?: boolean;
   readonly idleMs?: number;
@@ -58,8 +58,9 @@ export interface Plan {
 }
 
 const START_MS = 30_000;
+const FAULT_MS = 25_000;
 /** Long enough for the balancer's hold-down to expire. */
-const FAULT_MS = 80_000;
+const BALANCED_FAULT_MS = 80_000;
 /** A link that a large message cannot pass stays down for up to 30 s. */
 const HEAL_MS = 45_000;
 const POLL_MS = 100;
@@ -92,7 +93,7 @@ function drawPlan(seed: number): Plan {
     direction: random.pick(["both", "both", "outbound", "inbound"] as const),
     voters,
     roundTripMs: random.pick([2, 2, 20]),
-    groups: random.pick([1, 1, 4]),
+    groups: random.pick([1, 1, 1, 8]),
     hasWitness: random.chance(0.2),
     quietMs: random.pick([0, 0, 12_000]),
     ...random.pick([{}, {}, { quiesceTicks: 40 }, { idleMs: 2_000 }]),
@@ -173,14 +174,14 @@ export class MiddleboxScenario implements Scenario {
     );
     this.#middlebox = this.#newFault(faulty.number);
     this.#isWriting = true;
-    for (const group of this.#groups) {
+    for (const group of this.#groups.slice(0, 2)) {
       this.#writtenAt.set(group, time.now);
       for (const server of servers) {
         if (this.#isWitness(server)) continue;
         this.deployment.spawn(() => this.#keepWriting(server, group, faulty));
       }
     }
-    await this.#checkProgress();
+    await this.#checkProgress(faulty);
     this.#checkFaulty(faulty);
     this.#isWriting = false;
     this.#middlebox = () => "pass";
@@ -250,7 +251,9 @@ export class MiddleboxScenario implements Scenario {
             throw error;
           }
           this.counts.ok++;
-          if (server === faulty) return;
+          // The faulty host and a witness are a healthy majority of three.
+          const { hasWitness, voters } = this.#plan;
+          if (server === faulty && !(hasWitness && voters === 3)) return;
           this.#writtenAt.set(group, this.deployment.time.now);
         });
       }
@@ -258,13 +261,21 @@ export class MiddleboxScenario implements Scenario {
     }
   }
 
-  /** Each group may have one outage. A second one means that the fault returned. */
-  async #checkProgress(): Promise<void> {
+  /** Each group may have one outage, and none may move to the faulty host. */
+  async #checkProgress(faulty: Server): Promise<void> {
     const { time } = this.deployment;
     const startMs = time.now;
     const firstMs = maxOutageMs(this.#plan);
-    while (time.now < startMs + FAULT_MS) {
+    const faultMs = this.#groups.length > 1 ? BALANCED_FAULT_MS : FAULT_MS;
+    const leads = (group: number) =>
+      this.#member(faulty, group)?.status().role === "leader";
+    let others = this.#groups;
+    while (time.now < startMs + faultMs) {
+      others = others.filter((group) => !leads(group));
       await time.runUntil(time.now + POLL_MS);
+      if (this.#plan.fault.kind === "sizeLimit" && others.some(leads)) {
+        this.#fail(`Faulty host ${faulty.number} has become a leader`);
+      }
       for (const [group, writtenAt] of this.#writtenAt) {
         const outageMs = time.now - writtenAt;
         this.outageMs = Math.max(this.outageMs, outageMs);
@@ -286,7 +297,7 @@ export class MiddleboxScenario implements Scenario {
     if (fault.kind !== "sizeLimit" || hasWitness) return;
     // Other links come back now and then, because the command may be gone.
     if (fault.maxBytes >= LARGE_LIMIT_BYTES) return;
-    for (const group of this.#groups) {
+    for (const group of this.#writtenAt.keys()) {
       const member = this.#member(faulty, group);
       // With one inbound link left, a leader still has a quorum.
       if (member === undefined || member.status().role === "leader") continue;

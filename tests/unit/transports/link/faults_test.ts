@@ -81,16 +81,18 @@ describe("a peer", () => {
     });
   }
 
-  it("gets a new connection after `maxMissedPings` if the old one loses all data", async () => {
+  it("gets a new connection within 2 s if the old ones lose all data", async () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
     await network.run(1_000, send);
     for (const end of network.dials) end.condition = "lost";
-    const states = () => from.states(to.address).map(describeState);
-    await network.run(1_500, send);
-    assertEquals(states(), ["connected", "late responses to pings"]);
-    await network.run(4_000, send);
-    assertEquals(states().slice(2), ["no response to pings", "connected"]);
+    await network.run(2_000, send);
+    assertEquals(from.states(to.address).map(describeState), [
+      "connected",
+      "late responses to pings",
+      "the connection was lost",
+      "connected",
+    ]);
     from.transport.send(to.address, entryOf(1 << 19));
     await network.run(10);
     assertEquals(to.received.at(-1)?.envelopes[0]?.group, 2);

@@ -22,6 +22,12 @@ type Condition = "clear" | "distant" | "slow" | "lost" | "stuck";
 /** Bytes that arrive in each millisecond if the network is slow. */
 export const SLOW_BYTES_PER_MS = 100;
 
+/** Larger writes reset their connection, or are lost with all that follows. */
+interface SizeLimit {
+  readonly maxBytes: number;
+  readonly how: "lost" | "reset";
+}
+
 /** One end of a simulated connection. */
 class End implements ByteChannel {
   readonly remote = "test";
@@ -29,6 +35,7 @@ class End implements ByteChannel {
   other: End | undefined;
   /** Changes the bytes that arrive here. */
   edit: (bytes: Uint8Array) => Uint8Array | null = (bytes) => bytes;
+  limit: () => SizeLimit | undefined = () => undefined;
   readonly #clock: ManualClock;
   readonly #arrived: Uint8Array[] = [];
   #wake: () => void = () => {};
@@ -50,6 +57,11 @@ class End implements ByteChannel {
 
   async write(bytes: Uint8Array): Promise<void> {
     if (this.#isClosed) throw new Error("Cannot write: closed");
+    const { how, maxBytes = Infinity } = this.limit() ?? {};
+    if (bytes.length > maxBytes) {
+      if (how === "reset") return this.destroy();
+      this.condition = "lost";
+    }
     if (this.condition === "stuck") await new Promise(() => {});
     if (this.condition === "clear") this.other?.arrive(bytes.slice());
     if (this.condition === "distant") {
@@ -93,6 +105,8 @@ export class Network {
   readonly dials: End[] = [];
   /** The condition of new connections. */
   condition: Condition = "clear";
+  /** Applies to the writes of all diallers. */
+  limit: SizeLimit | undefined;
   /** Changes the bytes of a connection, in both directions. `null` drops them. */
   edit: (
     bytes: Uint8Array,
@@ -196,6 +210,7 @@ export class Network {
     near.other = far;
     far.other = near;
     near.edit = far.edit = (bytes) => this.edit(bytes, from, address);
+    near.limit = () => this.limit;
     listener.accept(far);
     return Promise.resolve(near);
   }
