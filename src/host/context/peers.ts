@@ -241,6 +241,12 @@ export class Peers {
     return undefined;
   }
 
+  wasRemoved(address: string): boolean {
+    return this.#core.conf.removed.some((id) =>
+      this.#unknownPeers.get(id) === address
+    );
+  }
+
   /**
    * Reverts to the configured address when an address learned from messages
    * becomes unreachable, since the peer may have moved.

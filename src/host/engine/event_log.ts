@@ -36,20 +36,26 @@ export class HostEventLog {
   readonly #log: Log;
   readonly #clock: TimerClock;
   readonly #waiting: ReadonlyMap<GroupId, Waiting>;
+  readonly #hasLeft: (address: string) => boolean;
   /** By the address of the other host. */
   readonly #outages = new Map<string, Outage>();
   #waitTimer: number | null = null;
   #isClosed = false;
 
-  /** @param waiting The groups that wait now. The host keeps the map current. */
+  /**
+   * @param waiting The groups that wait now. The host keeps the map current.
+   * @param hasLeft Returns true if all members of a host were removed.
+   */
   constructor(
     log: Log,
     clock: TimerClock,
     waiting: ReadonlyMap<GroupId, Waiting>,
+    hasLeft: (address: string) => boolean,
   ) {
     this.#log = log;
     this.#clock = clock;
     this.#waiting = waiting;
+    this.#hasLeft = hasLeft;
   }
 
   write(event: HostEvent): void {
@@ -124,6 +130,11 @@ export class HostEventLog {
     const outage: Outage = known ?? {
       reason,
       timer: this.#clock.setTimer(() => {
+        // A removed member is expected to stop.
+        if (this.#hasLeft(address)) {
+          this.#outages.delete(address);
+          return;
+        }
         outage.timer = null;
         this.#warn("peer", `${outage.reason} (for ${GRACE_MS / 1_000} s)`);
       }, GRACE_MS),

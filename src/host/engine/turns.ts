@@ -251,7 +251,16 @@ export class HostEngine implements TransportHandler {
     this.metrics = options.metrics;
     const { clock } = options;
     this.budget = new TurnBudget(clock, this.tickMs, () => this.#requestTurn());
-    this.#eventLog = new HostEventLog(options.log, clock, this.waiting);
+    this.#eventLog = new HostEventLog(
+      options.log,
+      clock,
+      this.waiting,
+      (address) => {
+        const groups = [...this.#members.values()].map(({ peers }) => peers);
+        return groups.some((peers) => peers.wasRemoved(address)) &&
+          !groups.some(({ addresses }) => addresses.includes(address));
+      },
+    );
     this.events.observer = (event) => this.#eventLog.write(event);
     this.#leaseGuard = new LeaseGuard(clock.now(), clock.wallNow());
     this.pipeline = new WritePipeline({

@@ -45,6 +45,29 @@ describe("The log of a host", () => {
       ]);
     }));
 
+  it("warns about an unreachable member, but not about a removed one", () =>
+    withLoggedWorld(3, async (world, logger) => {
+      const { follower, leader } = await world.ledGroup();
+      const others = [1, 2, 3].filter((id) => id !== follower.id);
+      await world.value(leader.changeMembership({ remove: [follower.id] }));
+      await world.advance(1_000);
+      const state = {
+        type: "unreachable",
+        reason: "gone",
+        refused: false,
+      } as const;
+      const outages = () => logger.problems.filter((it) => it.includes("gone"));
+      for (const id of others) {
+        world.network.peerState(addressOf(id), addressOf(follower.id), state);
+      }
+      await world.advance(60_000);
+      assertEquals(outages(), []);
+      const [own = "", other = ""] = others.map(addressOf);
+      world.network.peerState(own, other, state);
+      await world.advance(60_000);
+      assertEquals(outages().length, 1);
+    }));
+
   it("does not blame the other host for a failed handshake", () =>
     withLoggedWorld(2, async (world, logger) => {
       const [own, other] = [addressOf(1), addressOf(2)];
@@ -94,6 +117,7 @@ describe("The log of a host", () => {
       new Log(toLogSink(logger), "a"),
       clock,
       waiting,
+      () => false,
     );
     const wait = (group: number, reason: string) => {
       waiting.set(group, { group, reason });

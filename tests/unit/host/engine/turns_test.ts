@@ -42,6 +42,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
       addresses: [],
       addressOf: () => undefined,
       isBootstrapping: false,
+      wasRemoved: () => false,
     },
     marked: false,
     applying: false,
