@@ -168,6 +168,13 @@ export class HostRequests {
   }
 
   #timeoutError(address: string): RaftError {
+    // A response needs a connection in the other direction.
+    if (this.#connections.isOneWay(address)) {
+      return new RaftError(
+        "timeout",
+        `"${address}" is connected, but no message from it has arrived: check that it can reach this host at "${this.#address}"`,
+      );
+    }
     const state = this.#connections.states.get(address);
     const isLost = state !== undefined && state.type !== "connected";
     const why = isLost ? `: ${state.reason}` : "";

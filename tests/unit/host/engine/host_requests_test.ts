@@ -75,6 +75,24 @@ describe("A request between hosts", () => {
       assertFailure(error, "timeout", "does not respond: timed out");
     }));
 
+  it("names this host's address if only the way there is known to work", () =>
+    withWorld(2, async (world) => {
+      const [own, other] = [addressOf(1), addressOf(2)];
+      const { host } = world.place(2);
+      host.respond("echo", () => 1);
+      host.respond("never", () => new Promise(() => {}));
+      world.network.peerState(own, other, {
+        type: "connected",
+        clientAddress: null,
+        storageId: null,
+      });
+      const unheard = await world.error(ask(world, "never"));
+      assertFailure(unheard, "timeout", `can reach this host at "${own}"`);
+      await world.value(ask(world, "echo"));
+      const slow = await world.error(ask(world, "never"));
+      assertFailure(slow, "timeout", "does not respond");
+    }));
+
   it("ends when its signal aborts or its host stops", () =>
     withWorld(2, async (world) => {
       const { host } = world.place(1);
