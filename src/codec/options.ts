@@ -14,7 +14,6 @@ import {
 } from "../util/describe_value.ts";
 import { isObject } from "../util/is_object.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
-import { inEnglish } from "./parse.ts";
 
 /**
  * A schema for each option in `T`. Use it with `satisfies`, so that the
@@ -233,7 +232,8 @@ function expectation(
     case "too_big":
       return `${issue.inclusive ? "at most" : "less than"} ${issue.maximum}`;
     default:
-      return inEnglish(issue);
+      // The locale of zod has no such phrases, and would add 1 kB to the client.
+      return "a valid value";
   }
 }
 
