@@ -21,7 +21,9 @@ export async function listenForWebSockets(
   const transport = new WebSocketTransport({
     ...options,
     // Prefer the built-in client: on Deno, `ws` accepts forged certificates.
-    connect: (url) => new (globalThis.WebSocket ?? WebSocket)(url),
+    connect: "WebSocket" in globalThis
+      ? undefined
+      : (url) => new WebSocket(url),
   });
   new WebSocketServer({
     server,

@@ -12,6 +12,8 @@ import {
   text,
 } from "../codec/options.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
+import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
+import { proxyHint } from "../util/proxy.ts";
 import { checkHeaderValue, redactUrls } from "../util/redact.ts";
 import { within } from "../util/timers.ts";
 import { writeBackup } from "./backup_directory.ts";
@@ -91,14 +93,21 @@ async function requestBackup(
     checkHeaderValue(`Cannot fetch a backup: the header ${name}`, value);
   }
   const shown = redactUrls(`${url}`);
+  if (!URL.canParse(url)) {
+    throw new TypeError(`Cannot fetch a backup from ${shown}: expected a URL`);
+  }
+  const hint = proxyHint(url);
   let response: Response;
   try {
     const request = fetchWithCa(url, { ca, cert, headers, key, signal });
     response = await within(request, IDLE_TIMEOUT_MS);
   } catch (cause) {
+    signal?.throwIfAborted();
+    if (isLocalError(cause)) throw cause;
     // Runtimes quote the URL in their errors and in the causes of those.
-    const safe = shown === `${url}` ? cause : redactUrls(messageOf(cause));
-    throw unreachable(`Cannot reach ${shown}`, safe);
+    const inner = unwrapFetchError(cause);
+    const safe = shown === `${url}` ? inner : redactUrls(messageOf(inner));
+    throw unreachable(`Cannot reach ${shown}`, safe, hint);
   }
   if (
     response.ok && response.headers.get("content-type")?.startsWith("text/html")
@@ -106,7 +115,7 @@ async function requestBackup(
     response.body?.cancel().catch(() => {});
     throw new RaftError(
       "unreachable",
-      `Cannot get a backup from ${shown}: the server responded with a web page. The admin app serves backups at its route /backup`,
+      `Cannot get a backup from ${shown}: the server responded with a web page. The admin app serves backups at its route /backup${hint}`,
     );
   }
   if (response.ok && response.body !== null) return response.body;
@@ -117,7 +126,7 @@ async function requestBackup(
   });
   throw new RaftError(
     "unreachable",
-    `${problem}: ${text.slice(0, 1_000)}`,
+    `${problem}: ${text.slice(0, 1_000)}${hint}`,
   );
 }
 
@@ -146,8 +155,8 @@ async function* readChunks(
   }
 }
 
-function unreachable(problem: string, cause: unknown): RaftError {
-  const reason = messageOf(cause);
+function unreachable(problem: string, cause: unknown, hint = ""): RaftError {
+  const reason = messageOf(cause) + hint;
   return new RaftError("unreachable", `${problem}: ${reason}`, { cause });
 }
 

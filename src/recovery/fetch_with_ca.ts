@@ -10,6 +10,7 @@ import {
   denoHttpClient,
   httpsOptions,
 } from "../../transports/node/https_clients.ts";
+import { bypassProxy } from "../util/proxy.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
 export interface FetchWithCaOptions {
@@ -78,6 +79,7 @@ export async function fetchWithCa(
     body: body ?? null,
     redirect: "manual",
     signal: signal ?? null,
+    ...bypassProxy(target),
   };
   if ((ca ?? cert) === undefined) return await fetch(target, init);
   if (target.protocol !== "https:") {

@@ -34,6 +34,8 @@ import * as z from "zod/mini";
 import { callback, parseOptions } from "../codec/options.ts";
 import type { MachineHooks, StateMachine } from "../contracts/state_machine.ts";
 import { systemClock } from "../util/clock.ts";
+import { getOrAdd } from "../util/maps.ts";
+import { bypassProxy } from "../util/proxy.ts";
 import type { ConnectOptions } from "./http.ts";
 import { type Client, createHttpClient } from "./http_client.ts";
 
@@ -62,7 +64,7 @@ const OPTIONS = z.strictObject({
 
 /**
  * Creates a typed client for a service whose members serve `rpcApp`. It needs
- * only `fetch`, so it also runs in browsers and Workers.
+ * only web standards, so it also runs in browsers and Workers.
  *
  * A call retries and fails over until its `timeoutMs`, 10 seconds by default, or
  * until every member has refused it. A command takes effect at most once. Calls
@@ -72,6 +74,8 @@ const OPTIONS = z.strictObject({
  * {@linkcode HandlerBugError} or {@linkcode RaftError}, or with the reason of
  * its `signal`. After an abort or the `outcome` `unknown`, the command may have
  * taken effect or still may, so repeat it only if it had an `idempotencyKey`.
+ * A failure in your own environment, such as a missing permission or a `headers`
+ * function that throws, is no `RaftError` and is not retried.
  *
  * See `docs/guides/clients.md`.
  *
@@ -83,7 +87,8 @@ const OPTIONS = z.strictObject({
  * @param options `headers` for authentication, and a custom `fetch`.
  * @returns A client with `commands`, `queries`, `live` and `watch`. It sends nothing
  * until the first call, and needs no cleanup.
- * @throws {TypeError} If a URL or an option is invalid.
+ * @throws {TypeError} If a URL or an option is invalid, or if the platform lacks
+ * a web API.
  *
  * @example Count each visit only once
  * ```ts
@@ -109,6 +114,7 @@ export function connect<NewMachine extends () => unknown>(
   options: ConnectOptions = {},
 ): ClientFor<NewMachine> {
   parseOptions("Cannot connect", OPTIONS, options);
+  checkPlatform();
   const addresses = [urls].flat().map((url) => {
     const address = url ? resolveUrl(url) : "";
     if (/^https?:[^?#]+$/.test(address)) return address.replace(/\/$/, "");
@@ -127,10 +133,34 @@ export function connect<NewMachine extends () => unknown>(
   return createHttpClient({
     addresses,
     clock: systemClock(),
-    fetch: fetch ?? ((url, init) => globalThis.fetch(url, init)),
+    fetch: fetch ?? createFetch(),
     headers,
     sharing: fetch === undefined ? scope : "none",
   }) as never;
+}
+
+function createFetch(): NonNullable<ConnectOptions["fetch"]> {
+  const routes = new Map<string, object | undefined>();
+  return (url, init) => {
+    const route = getOrAdd(routes, new URL(url).origin, () => bypassProxy(url));
+    return globalThis.fetch(url, { ...init, ...route });
+  };
+}
+
+/** A missing API would otherwise fail each attempt, and look like an outage. */
+function checkPlatform(): void {
+  const apis = {
+    "AbortSignal.throwIfAborted": globalThis.AbortSignal?.prototype
+      .throwIfAborted,
+    "crypto.getRandomValues": globalThis.crypto?.getRandomValues,
+    Request: globalThis.Request,
+    TextDecoder: globalThis.TextDecoder,
+  };
+  for (const [name, api] of Object.entries(apis)) {
+    if (!api) {
+      throw new TypeError(`Cannot connect: this platform lacks ${name}`);
+    }
+  }
 }
 
 /** Resolves a relative URL exactly as `fetch` would. Empty if it is invalid. */

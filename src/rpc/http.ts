@@ -5,11 +5,18 @@
  */
 import { decodeResponse } from "../codec/client_cbor.ts";
 import { fromOwnJson } from "../codec/json.ts";
-import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import {
+  messageOf,
+  RaftError,
+  type RaftErrorCode,
+} from "../contracts/errors.ts";
 import { joinBytes } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
+import { LocalError } from "../util/fetch_errors.ts";
 import { isObject } from "../util/is_object.ts";
+import { proxyHint } from "../util/proxy.ts";
 import { isPlainObject } from "../util/realm.ts";
+import { within } from "../util/timers.ts";
 import type { Attempt, Failure } from "./failover.ts";
 import {
   CBOR_TYPE,
@@ -17,6 +24,7 @@ import {
   type ResponseBody,
   type Result,
   ROUTE,
+  TIMEOUT_MS,
 } from "./protocol.ts";
 
 /** Options of `connect`. */
@@ -69,20 +77,28 @@ const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
   429: "overloaded",
 };
 
+/** Rejects with a {@linkcode LocalError}, or with the reason of the signal. */
 export async function readHeaders(
-  { headers }: HttpContext,
+  { clock, headers }: HttpContext,
+  signal: AbortSignal | undefined,
+  timeoutMs: number = TIMEOUT_MS,
 ): Promise<HeaderRecord> {
-  return toRecord(typeof headers === "function" ? await headers() : headers);
+  try {
+    const given = typeof headers === "function"
+      ? await within(Promise.resolve(headers()), timeoutMs, { clock, signal })
+      : headers;
+    const all = given ? [...new Headers(given)] : [];
+    return Object.fromEntries(
+      all.filter(([name]) => !TRANSFER_HEADER.test(name)),
+    );
+  } catch (cause) {
+    signal?.throwIfAborted();
+    const message = `Cannot get the headers of a call: ${messageOf(cause)}`;
+    throw new LocalError(message, { cause });
+  }
 }
 
-export function toRecord(headers: RequestInit["headers"]): HeaderRecord {
-  const all = headers ? [...new Headers(headers)] : [];
-  return Object.fromEntries(
-    all.filter(([name]) => !TRANSFER_HEADER.test(name)),
-  );
-}
-
-export async function request(
+export function request(
   { fetch }: HttpContext,
   url: string,
   given: HeaderRecord,
@@ -97,7 +113,13 @@ export async function request(
     init.method = "POST";
     init.body = body;
   }
-  return await fetch(url, init);
+  try {
+    return Promise.resolve(fetch(url, init));
+  } catch (cause) {
+    // A network error is a rejection, so nothing was sent.
+    const message = `Cannot send the call: ${messageOf(cause)}`;
+    throw new LocalError(message, { cause });
+  }
 }
 
 /** Returns `{}` for anything but a refusal, or a result for each of `count` calls. */
@@ -205,7 +227,9 @@ export function toFailure(
   return {
     error: new RaftError(
       known ?? "unreachable",
-      `Cannot call the member at ${address}: got HTTP status ${status} ${hint}`,
+      `Cannot call the member at ${address}: got HTTP status ${status} ${hint}${
+        proxyHint(address)
+      }`,
     ),
     // A wrong path gets a 404, a redirect or the application's home page.
     isRefusal: status < 500 && status !== 408,

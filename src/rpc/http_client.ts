@@ -7,7 +7,6 @@ import * as z from "zod/mini";
 import { toJson } from "../codec/json.ts";
 import { abortSignal, checkOptions } from "../codec/options.ts";
 import { checkSize } from "../codec/value_size.ts";
-import { messageOf, RaftError } from "../contracts/errors.ts";
 import {
   type NamedCall,
   type Reply,
@@ -22,7 +21,6 @@ import type {
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
 import { reiterable, unlessAborted } from "../util/aborts.ts";
 import { captureContext } from "../util/async_context.ts";
-import { within } from "../util/timers.ts";
 import { CallQueue } from "./call_queue.ts";
 import {
   copyInput,
@@ -31,12 +29,7 @@ import {
   toCommand,
 } from "./client_calls.ts";
 import { Failover } from "./failover.ts";
-import {
-  type HeaderRecord,
-  type HttpContext,
-  readHeaders,
-  toRecord,
-} from "./http.ts";
+import { type HttpContext, readHeaders } from "./http.ts";
 import { follow } from "./http_feed.ts";
 import { LiveClient } from "./http_live.ts";
 import {
@@ -45,7 +38,7 @@ import {
   type SentCall,
   TIMEOUT_MS,
 } from "./protocol.ts";
-import { type RequestContext, withKeyOutcome } from "./shared_request.ts";
+import type { RequestContext } from "./shared_request.ts";
 
 /**
  * A connection to a service. If a member fails, calls fail over to another one
@@ -125,22 +118,11 @@ async function enqueue(
   { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
   outcome: "notAppended" | undefined,
 ): Promise<Reply> {
-  const { clock } = http;
-  const deadline = clock.now() + timeoutMs;
+  const deadline = http.clock.now() + timeoutMs;
   const sent = copyInput(() => copyCall(call), outcome);
   signal?.throwIfAborted();
-  let headers: HeaderRecord;
-  try {
-    // A `headers` function must run here, in the caller's asynchronous context.
-    headers = typeof http.headers === "function"
-      ? await within(readHeaders(http), timeoutMs, { clock, signal })
-      : toRecord(http.headers);
-  } catch (cause) {
-    signal?.throwIfAborted();
-    const message = `Cannot get the headers of a call: ${messageOf(cause)}`;
-    const error = new RaftError("unreachable", message, { cause, outcome });
-    throw withKeyOutcome(sent, error);
-  }
+  // A `headers` function must run here, in the caller's asynchronous context.
+  const headers = await readHeaders(http, signal, timeoutMs);
   const headersKey = JSON.stringify(headers);
   const replied = new Promise<Reply>((resolve, reject) =>
     queue.add({

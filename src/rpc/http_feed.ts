@@ -6,6 +6,7 @@
 import { fromOwnJson } from "../codec/json.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import type { FeedItem } from "../host/options.ts";
+import { isLocalError } from "../util/fetch_errors.ts";
 import { sleep } from "../util/timers.ts";
 import { backoffMs } from "./failover.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
@@ -33,7 +34,7 @@ export async function* follow<E>(
       : `?${new URLSearchParams({ after })}`;
     const messages = openStream(context, failover, {
       search: query,
-      headers: () => readHeaders(context),
+      headers: () => readHeaders(context, turn.signal),
       deadline: hasConnected ? Infinity : clock.now() + TIMEOUT_MS,
       signal: turn.signal,
       turn,
@@ -53,9 +54,9 @@ export async function* follow<E>(
       // Another member may have a longer history.
       const isFinal = isRaftError(error, "compacted")
         ? ++refusals >= memberCount
-        : isRaftError(error) &&
-          (!error.retryable || needsOtherRelease(error.code) ||
-            !hasConnected);
+        : isLocalError(error) || isRaftError(error) &&
+            (!error.retryable || needsOtherRelease(error.code) ||
+              !hasConnected);
       if (isFinal) throw error;
     } finally {
       turn.end();

@@ -10,7 +10,6 @@
  */
 import {
   isRaftError,
-  messageOf,
   RaftError,
   type RaftErrorCode,
 } from "../contracts/errors.ts";
@@ -18,7 +17,7 @@ import { unwrapReply } from "../contracts/named_calls.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import { noop } from "../util/tasks.ts";
-import { sleep, within } from "../util/timers.ts";
+import { sleep } from "../util/timers.ts";
 import { backoffMs, type Failover } from "./failover.ts";
 import {
   type HeaderRecord,
@@ -114,12 +113,7 @@ export class LiveClient {
     for (let retry = "shared"; !signal.aborted;) {
       if (query.digest !== undefined) await untilVisible(signal);
       signal.throwIfAborted();
-      const wait = { clock: http.clock, signal };
-      const headers = await within(readHeaders(http), TIMEOUT_MS, wait)
-        .catch((cause) => {
-          const why = `Cannot get the headers of a call: ${messageOf(cause)}`;
-          throw new RaftError("unreachable", why, { cause });
-        });
+      const headers = await readHeaders(http, signal);
       const key = mayShare && retry === "shared" && JSON.stringify(headers);
       let [connection] = [...this.#shared]
         .find(([shared, sharedKey]) =>

@@ -5,6 +5,7 @@
  */
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { joinSignals } from "../util/aborts.ts";
+import { isLocalError, LocalError } from "../util/fetch_errors.ts";
 import { noop } from "../util/tasks.ts";
 import { within } from "../util/timers.ts";
 import {
@@ -96,7 +97,8 @@ async function* listen(
     release();
   });
   try {
-    const given = await withTimeout(headers());
+    const given = await headers();
+    signal.throwIfAborted();
     const url = address + ROUTE + search;
     const response = await withTimeout(
       request(context, url, given, signal, body),
@@ -108,7 +110,12 @@ async function* listen(
     if (!isStream || response.body === null) {
       return fail(await withTimeout(response.text()));
     }
-    reader = response.body.getReader();
+    reader = response.body?.getReader?.();
+    if (reader === undefined) {
+      throw new LocalError(
+        "Cannot open a stream: `fetch` cannot stream a body",
+      );
+    }
     const messages: EventSourceMessage[] = [];
     const parser = createParser({ onEvent: (event) => messages.push(event) });
     const decoder = new TextDecoder();
@@ -123,7 +130,7 @@ async function* listen(
       }
     }
   } catch (cause) {
-    return { error: unreachable(address, cause) };
+    return { error: isLocalError(cause) ? cause : unreachable(address, cause) };
   } finally {
     cancel();
     closing.abort();

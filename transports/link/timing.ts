@@ -4,6 +4,7 @@
  * @module
  */
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
+import { isInstance } from "../../src/util/realm.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type { ByteChannel } from "./channel.ts";
@@ -67,7 +68,10 @@ export async function withDeadline<T>(
   try {
     return await task(controller.signal);
   } catch (error) {
-    throw controller.signal.aborted ? controller.signal.reason : error;
+    const { aborted, reason } = controller.signal;
+    // A task that wraps the reason knows more about it.
+    const isWrapped = isInstance(error, Error) && error.cause === reason;
+    throw aborted && !isWrapped ? reason : error;
   } finally {
     clock.clearTimer(timer);
     removeOnAbort(outer, abort);

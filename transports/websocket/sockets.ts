@@ -6,12 +6,15 @@
  */
 import { messageOf } from "../../src/contracts/errors.ts";
 import { unlessAborted } from "../../src/util/aborts.ts";
+import { isLocalError } from "../../src/util/fetch_errors.ts";
+import { proxyHint } from "../../src/util/proxy.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { isWebSocketUrl } from "../../src/util/websocket_url.ts";
-import type {
-  ListenEvents,
-  Listening,
-  SocketFactory,
+import {
+  HandshakeError,
+  type ListenEvents,
+  type Listening,
+  type SocketFactory,
 } from "../link/channel.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
 import { withoutToken } from "./token.ts";
@@ -31,15 +34,21 @@ export type ConnectWebSocket = (
 export class WebSockets implements SocketFactory {
   readonly #connect: ConnectWebSocket;
   readonly #maxEarly: number;
+  readonly #mayUseProxy: boolean;
   /** Connections that arrived before `listen`, the oldest first. */
   readonly #early: WebSocketChannel[] = [];
   #events: ListenEvents | undefined;
   #isClosed = false;
 
   /** At most `maxEarly` connections wait for `listen`. */
-  constructor(connect: ConnectWebSocket, maxEarly: number) {
+  constructor(
+    connect: ConnectWebSocket,
+    maxEarly: number,
+    mayUseProxy = false,
+  ) {
     this.#connect = connect;
     this.#maxEarly = maxEarly;
+    this.#mayUseProxy = mayUseProxy;
   }
 
   checkAddress(address: string): void {
@@ -62,7 +71,10 @@ export class WebSockets implements SocketFactory {
     } catch (error) {
       // `connect` may ignore the signal and deliver its socket later.
       connecting.then((channel) => channel.destroy(), () => {});
-      throw error;
+      const hint = this.#mayUseProxy ? proxyHint(address) : "";
+      if (hint === "" || isLocalError(error)) throw error;
+      const Class = error instanceof HandshakeError ? HandshakeError : Error;
+      throw new Class(messageOf(error) + hint, { cause: error });
     }
   }
 

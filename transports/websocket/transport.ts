@@ -10,6 +10,7 @@ import {
   parseOptions,
 } from "../../src/codec/options.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
+import { refuseProxy } from "../../src/util/proxy.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   CONFIGURING,
@@ -120,6 +121,8 @@ export class WebSocketTransport extends LinkTransport {
       (address, signal) =>
         connect(withToken(address, config.secrets?.()[0]), signal),
       config.maxHalfOpen,
+      // Neither `ws` nor the `WebSocket` of Bun uses the proxy of the environment.
+      parsed.connect === undefined && !("Bun" in globalThis),
     );
     super(sockets, config);
     this.#sockets = sockets;
@@ -180,7 +183,12 @@ export class WebSocketTransport extends LinkTransport {
 }
 
 function globalConnect(): ConnectWebSocket {
-  if (typeof WebSocket === "function") return (url) => new WebSocket(url);
+  if (typeof WebSocket === "function") {
+    return (url) => {
+      if (!("Bun" in globalThis)) refuseProxy(new URL(url));
+      return new WebSocket(url);
+    };
+  }
   throw new TypeError(
     `${CONFIGURING}: this runtime has no global WebSocket. Use Node 22 or later, or import WebSocket from the package "ws" and pass \`connect: (url) => new WebSocket(url)\``,
   );

@@ -161,6 +161,18 @@ describe("fetchBackup", () => {
       })
     ));
 
+  it("reports no outage for a malformed URL, an unusable CA or an abort", () =>
+    withSite(async (site) => {
+      assert(await failure(site, "backup") instanceof TypeError);
+      const options = { url: "https://127.0.0.1:1", file: site.path("file") };
+      await assertRejects(
+        () => fetchBackup({ ...options, ca: "ca.pem" }),
+        RangeError,
+      );
+      const signal = AbortSignal.abort(new EvalError());
+      await assertRejects(() => fetchBackup({ ...options, signal }), EvalError);
+    }));
+
   it("never overwrites a file", () =>
     withSite(async (site) => {
       const file = site.path("file");

@@ -634,7 +634,7 @@ describe("Outgoing TLS connections", () => {
     const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
     assert(clients.length > 0);
     // On Deno, `httpsOptions` throws, and there is a global WebSocket.
-    const isSafe = /httpsOptions\(|globalThis\.WebSocket \?\? WebSocket/;
+    const isSafe = /httpsOptions\(|"WebSocket" in globalThis\s+\? undefined/;
     const wrong = clients.filter(({ text }) => !isSafe.test(text));
     assertEquals(wrong.map(({ path }) => path), []);
   });

@@ -1,9 +1,14 @@
 /** Tests the client's two rules against scripted members, on a manual clock. */
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import type { ClientFor, RaftError } from "../../../src/rpc/client.ts";
+import {
+  type ClientFor,
+  connect,
+  isRaftError,
+  type RaftError,
+} from "../../../src/rpc/client.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { CBOR_TYPE } from "../../../src/rpc/protocol.ts";
 import { seededRandom } from "../../../src/util/random.ts";
@@ -323,5 +328,83 @@ describe("Giving up", () => {
     world.user = "ada";
     world.clock.skip(30_000);
     assertEquals((await world.run(total())).end, "ok");
+  });
+});
+
+describe("A failure in the caller's environment", () => {
+  const first = (items: AsyncIterable<unknown>) =>
+    items[Symbol.asyncIterator]().next();
+  const CALLS: readonly ((client: World["client"]) => Promise<unknown>)[] = [
+    (client) => client.commands.add(1),
+    (client) => client.queries.total(),
+    (client) => first(client.live.total()),
+    (client) => first(client.watch()),
+  ];
+
+  async function assertIsLocal(
+    world: World,
+    call: Promise<unknown>,
+    text: string,
+  ) {
+    await world.run(call);
+    assert(!isRaftError(await assertRejects(() => call, Error, text)));
+  }
+
+  it("is neither retried nor an outage if `fetch` throws", async () => {
+    const broken: Member[] = [
+      () => {
+        throw new TypeError("broken");
+      },
+      () => Promise.reject(new ReferenceError("broken")),
+    ];
+    for (const member of broken) {
+      for (const call of CALLS) {
+        const world = new World([member, member]);
+        await assertIsLocal(world, call(world.client), "broken");
+        assertEquals(world.asked.length, 1);
+      }
+    }
+  });
+
+  it("is no outage if the headers fail or are invalid", async () => {
+    for (const call of CALLS) {
+      const world = new World([healthy]);
+      world.user = "a\nb";
+      await assertIsLocal(world, call(world.client), "headers");
+      world.refresh = new Promise(() => {});
+      await assertIsLocal(world, call(world.client), "headers");
+      assertEquals(world.asked, []);
+    }
+  });
+
+  it("ends a feed that has been connected", async () => {
+    const world = new World([healthy]);
+    const feed = world.client.watch()[Symbol.asyncIterator]();
+    await world.run(feed.next());
+    world.user = "a\nb";
+    await assertIsLocal(world, feed.next(), "headers");
+  });
+
+  it("keeps the outcome unknown if an earlier attempt may have run", async () => {
+    const world = new World([healthy]);
+    await world.run(world.client.commands.add(1));
+    world.members = [() => {
+      world.members = [() => Promise.reject(new ReferenceError("broken"))];
+      return UNWELL.down();
+    }];
+    const call = world.client.commands.add(1);
+    await world.run(call);
+    const error = await assertRejects(() => call, Error, "broken");
+    assert(isRaftError(error) && error.outcome === "unknown");
+  });
+
+  it("is found by `connect` if a web API is missing", () => {
+    const { TextDecoder } = globalThis;
+    try {
+      Object.assign(globalThis, { TextDecoder: undefined });
+      assertThrows(() => connect("http://m"), TypeError, "TextDecoder");
+    } finally {
+      Object.assign(globalThis, { TextDecoder });
+    }
   });
 });
