@@ -80,5 +80,6 @@ export async function assertRecovers(all: readonly Proxied[]): Promise<void> {
       leader?.members.every(({ matchIndex }) => matchIndex === last);
   });
   await until(() => all.every((one) => one.explain().serving));
-  assertEquals(all.flatMap(stalledLinks), []);
+  // A link between two followers is unused, so its next probe may be seconds away.
+  await until(() => all.flatMap(stalledLinks).length === 0);
 }

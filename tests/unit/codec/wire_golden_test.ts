@@ -6,10 +6,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { toHex } from "../../../src/util/bytes.ts";
 import { decodeCbor } from "../../../src/codec/cbor.ts";
-import {
-  type Control,
-  type ControlKind,
-} from "../../../src/codec/wire_control.ts";
+import type { Control, ControlKind } from "../../../src/codec/wire_control.ts";
 import {
   decodeControl,
   decodeFrame,
