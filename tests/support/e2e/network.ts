@@ -21,6 +21,16 @@ export interface Loss {
   readonly to: number;
   /** Loss rate, from 0 to 1. */
   readonly share: number;
+  /** Spares the packets up to this size. No ICMP message reports the others. */
+  readonly mtu?: number;
+  /** Spares the packets that neither come from nor go to one of these ports. */
+  readonly ports?: readonly number[];
+}
+
+/** An established TCP connection, as the member that has dialled it sees it. */
+export interface Connection {
+  readonly localPort: number;
+  readonly sentBytes: number;
 }
 
 /** Set in the environment of processes in the sandbox. */
@@ -34,6 +44,7 @@ export const TEST_ADDRESS = `${SUBNET}.254`;
  * kernel would deliver or drop up to 64 KiB as one packet, whatever the MTU.
  */
 const ETHERNET = "mtu 1500 gso_max_segs 1";
+const ETHERNET_HEADER_BYTES = 14;
 /** Average time that a delayed packet takes from one member to another. */
 export const DELAY_MS = 50;
 /** Maximum deviation from the average. */
@@ -116,7 +127,7 @@ export class Network {
         if (from === to) continue;
         const loss = losses.find((one) => one.from === from && one.to === to);
         const link = `dev member${to} parent 1: prio ${from} handle 1`;
-        const program = dropProgram(this.host(from), loss?.share ?? 0);
+        const program = dropProgram(this.host(from), loss ?? { share: 0 });
         if (this.#filters.get(link) === program) continue;
         this.#filters.set(link, program);
         commands.push(
@@ -130,6 +141,17 @@ export class Network {
   /** Stops dropping packets. */
   heal(): void {
     this.lose([]);
+  }
+
+  /** Returns the connections from a member to `address`, which has a port. */
+  connections(from: number, address: string): Connection[] {
+    const [command = "", ...args] = this.enter(from);
+    const query = ["ss", "-tinHO", "state", "established", "dst", address];
+    const lines = run(command, [...args, ...query]).split("\n");
+    return lines.filter((line) => line !== "").map((line) => ({
+      localPort: Number(/:(\d+) /.exec(line)?.[1]),
+      sentBytes: Number(/bytes_sent:(\d+)/.exec(line)?.[1] ?? 0),
+    }));
   }
 
   /** Falls back to wirefilter if the kernel lacks the module netem. */
@@ -246,29 +268,52 @@ function addFilters(to: number): void {
 }
 
 /**
- * Returns a BPF program that selects a share of the packets from an address.
- * Each instruction has an operation, two jump distances and an operand.
+ * Returns a BPF program that selects the lost packets from an address. Each
+ * instruction has an operation, two jump distances and an operand.
  */
-function dropProgram(address: string, share: number): string {
+function dropProgram(
+  address: string,
+  { mtu, ports, share }: Omit<Loss, "from" | "to">,
+): string {
   const source = address.split(".").reduce((sum, part) => sum * 256 + +part, 0);
+  const spare = "6 0 0 0";
   const program = [
     "32 0 0 26", // load the sender's address
-    `21 0 3 ${source}`, // go to the last line if it is another address
-    "32 0 0 4294963256", // load a random number
-    `37 1 0 ${Math.round(share * 0xffff_ffff)}`, // go there if it is greater
-    "6 0 0 4294967295", // select the packet
-    "6 0 0 0", // do not select the packet
+    `21 1 0 ${source}`, // skip a line if it is this address
+    spare,
   ];
+  if (mtu !== undefined) {
+    program.push(
+      "128 0 0 0", // load the length of the frame
+      `37 1 0 ${mtu + ETHERNET_HEADER_BYTES}`, // skip a line if it is greater
+      spare,
+    );
+  }
+  if (ports !== undefined) {
+    // Load the source port, then the destination port. A match skips the rest.
+    const tests = [34, 36].flatMap((offset) => [
+      () => `40 0 0 ${offset}`,
+      ...ports.map((port) => (rest: number) => `21 ${rest} 0 ${port}`),
+    ]);
+    program.push(...tests.map((test, at) => test(tests.length - at)), spare);
+  }
+  program.push(
+    "32 0 0 4294963256", // load a random number
+    `37 1 0 ${Math.round(share * 0xffff_ffff)}`, // skip a line if it is greater
+    "6 0 0 4294967295", // select the packet
+    spare,
+  );
   return `${program.length},${program.join(",")}`;
 }
 
+/** Returns the output of the command. */
 function run(
   command: string,
   args: readonly string[],
   input: readonly string[] = [],
-): void {
+): string {
   const done = spawnSync(command, args, { input: input.join("\n") });
-  if (done.status === 0) return;
+  if (done.status === 0) return `${done.stdout}`;
   const problem = done.error?.message ?? `${done.stderr}`.trim();
   throw new Error(`Cannot configure the network: ${command}: ${problem}`);
 }
