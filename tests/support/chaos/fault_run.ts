@@ -238,7 +238,7 @@ function describe(ms: number | undefined): string {
 }
 
 /** Gives each member a small file system, which disappears with the sandbox. */
-function mountDisks(cluster: KvCluster): void {
+export function mountDisks(cluster: KvCluster): void {
   for (const id of cluster.ids) {
     const directory = cluster.memberDirectory(id);
     mkdirSync(directory);
@@ -248,7 +248,7 @@ function mountDisks(cluster: KvCluster): void {
   }
 }
 
-function unmountDisks(cluster: KvCluster): void {
+export function unmountDisks(cluster: KvCluster): void {
   for (const id of cluster.ids) {
     spawnSync("umount", ["--lazy", cluster.memberDirectory(id)]);
   }

@@ -75,13 +75,16 @@ interface Change {
   readonly value: string;
 }
 
+/** The members that serve clients, which a witness does not. */
+type Servers = Pick<KvCluster, "ids" | "quiet" | "url">;
+
 export class RegisterClients {
   readonly history: RegisterHistory = new RegisterHistory();
   /** How long each acknowledged write took, in milliseconds. */
   readonly latenciesMs: number[] = [];
   /** The sizes of the intact values in the changes. Set by `verify`. */
   storedSizes: readonly number[] = [];
-  readonly #cluster: KvCluster;
+  readonly #cluster: Servers;
   readonly #random: () => number;
   readonly #values: RegisterValues;
   /** Responses that the server must never give. */
@@ -93,7 +96,7 @@ export class RegisterClients {
   #stopped = false;
 
   /** @param maxBytes The size of the largest values. */
-  constructor(cluster: KvCluster, seed: number, maxBytes: number) {
+  constructor(cluster: Servers, seed: number, maxBytes: number) {
     this.#cluster = cluster;
     const random = new Random(seed);
     this.#random = random.next;
@@ -103,10 +106,16 @@ export class RegisterClients {
   /** Writes a value of each boundary size, so that even a short run has them. */
   async writeBoundarySizes(): Promise<void> {
     for (const size of BOUNDARY_SIZES) {
-      await until(() => this.#writeOwnKey(size, this.#drawMember()), {
+      await until(() => this.writeOwnKey(size, this.#drawMember()), {
         what: `write ${size} bytes`,
       });
     }
+  }
+
+  /** Writes a new value to a new key. Returns true if it was acknowledged. */
+  writeOwnKey(size: number, member: number): Promise<boolean> {
+    const value = this.#values.create(size);
+    return this.#run(ownKey(value), { type: "write", value }, member);
   }
 
   /** Starts clients that run until `stop` is called. */
@@ -135,7 +144,7 @@ export class RegisterClients {
     let servedMs: number | undefined;
     const probe = async (member: number): Promise<void> => {
       const size = Math.floor(this.#random() * MIN_BYTES_WITH_ID);
-      const isServed = await this.#writeOwnKey(size, member);
+      const isServed = await this.writeOwnKey(size, member);
       if (isServed) servedMs ??= performance.now() - sinceMs;
     };
     while (servedMs === undefined && performance.now() - start < limitMs) {
@@ -208,12 +217,6 @@ export class RegisterClients {
   #drawMember(): number {
     const { ids } = this.#cluster;
     return ids[Math.floor(this.#random() * ids.length)] ?? 1;
-  }
-
-  /** Writes a new value to a new key. Returns true if it was acknowledged. */
-  #writeOwnKey(size: number, member: number): Promise<boolean> {
-    const value = this.#values.create(size);
-    return this.#run(ownKey(value), { type: "write", value }, member);
   }
 
   #drawInput(key: string): RegisterInput {

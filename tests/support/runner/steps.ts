@@ -161,6 +161,13 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed} --busy --network`],
   }),
   campaign({
+    name: "chaos:partial",
+    description: "Keep writing while links fail in part, on each transport",
+    requires: ["namespaces"],
+    program: "tests/verify/chaos/partial/main.ts",
+    runs: (seed) => [`--seed ${seed}`],
+  }),
+  campaign({
     name: "chaos:sqlite",
     description: "Transfer money in SQLite during kills and partitions",
     requires: ["namespaces"],
