@@ -33,6 +33,8 @@ const KEY_OPERATIONS = 300;
 const REQUEST_MS = 5_000;
 /** How long the final reads are retried. */
 const READ_MS = 30_000;
+/** Number of keys whose final reads run at the same time. */
+const CONCURRENT_KEYS = 8;
 /** Time limit for reading the changes of a member. */
 const CHANGES_MS = 30_000;
 /** Average pause between two operations of a client. */
@@ -180,11 +182,14 @@ export class RegisterClients {
       }
       return true;
     };
-    for (const key of this.history.keys) {
-      const reads = this.#cluster.ids.map((id) => read(key, id));
-      if ((await Promise.all(reads)).every(Boolean)) continue;
-      this.#violations.push(`a member did not return ${key} at the end`);
-    }
+    const keys = [...this.history.keys].values();
+    await Promise.all(Array.from({ length: CONCURRENT_KEYS }, async () => {
+      for (const key of keys) {
+        const reads = this.#cluster.ids.map((id) => read(key, id));
+        if ((await Promise.all(reads)).every(Boolean)) continue;
+        this.#violations.push(`a member did not return ${key} at the end`);
+      }
+    }));
   }
 
   /** Checks that all members have applied the same changes, each one once. */
