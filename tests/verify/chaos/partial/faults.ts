@@ -26,6 +26,8 @@ export interface PartialFault {
   readonly outcome: "reconnects" | "isolated" | "stalled";
   /** True if the links among the other members fail in the same way. */
   readonly isEverywhere?: boolean;
+  /** Shortest duration, for a fault that may have its effect late. */
+  readonly minMs?: number;
 }
 
 /** As behind a VPN. */
@@ -82,7 +84,8 @@ export const FAULTS = {
   // The followers cannot get around this one by electing another leader.
   "forgotten-all": { ...silencing((ports) => ports), isEverywhere: true },
   "data": silencing((ports) => ports.slice(0, 1)),
-  "control": silencing((ports) => ports.slice(1)),
+  // The pings may take 5 s to close this connection, which must do no harm.
+  "control": { ...silencing((ports) => ports.slice(1)), minMs: 6_000 },
   // A member sends only over connections that it has dialled, so with these two,
   // messages keep flowing in the other direction.
   "outbound": isolating((link) => blockPort(link, link.peer)),

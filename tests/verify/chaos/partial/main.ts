@@ -177,7 +177,7 @@ async function runSetup(name: string, setup: Setup, network: Network) {
   try {
     mountDisks(cluster);
     await cluster.startAll();
-    await cluster.caughtUp();
+    await cluster.caughtUp(servers);
     for (let added = 0; added < (setup.groups ?? 0); added++) {
       writers.push(...await addGroup(cluster, 2 + added));
     }
@@ -188,9 +188,12 @@ async function runSetup(name: string, setup: Setup, network: Network) {
     const site = { setup, cluster, network, servers, writers };
     for (const one of setup.cases) await runAndReport(site, name, one);
     await stopWriters();
+    const sinceMs = performance.now();
     const violations = await clients.verify();
     const { operations } = clients.history.counts;
-    report(`${name} history`, [`${operations} operations`], violations);
+    const took = seconds(performance.now() - sinceMs);
+    const figure = `${operations} operations checked in ${took}`;
+    report(`${name} history`, [figure], violations);
   } finally {
     network.heal();
     unmountDisks(cluster);

@@ -16,7 +16,7 @@ export interface Site {
   readonly setup: Setup;
   readonly cluster: KvCluster;
   readonly network: Network;
-  /** All members but the witness. */
+  /** All members but the witness, which is never ready for clients. */
   readonly servers: readonly number[];
   readonly writers: readonly Writer[];
 }
@@ -43,8 +43,6 @@ interface Observation {
 
 /** How long writes must keep succeeding before the fault may end. */
 const STEADY_MS = 3_000;
-/** A silent connection is closed after 5 s at the latest, which must do no harm. */
-const RECONNECT_MS = 6_000;
 /** A host offers leaderships to a peer 5 to 10 s after it has reconnected. */
 const BALANCE_MS = 25_000;
 /** Time for a member to serve again, or else to stop being ready and say why. */
@@ -133,7 +131,7 @@ async function heal(site: Site): Promise<number> {
   site.network.heal();
   const sinceMs = performance.now();
   await untilAcknowledged(site, 1);
-  await site.cluster.caughtUp();
+  await site.cluster.caughtUp(site.servers);
   return performance.now() - sinceMs;
 }
 
@@ -146,10 +144,7 @@ async function observe(
   const { cluster, setup, writers } = site;
   const sinceMs = performance.now();
   const { outcome } = fault;
-  const minMs = Math.max(
-    setup.groups ? BALANCE_MS : 0,
-    outcome === "reconnects" ? RECONNECT_MS : 0,
-  );
+  const minMs = setup.groups ? BALANCE_MS : fault.minMs ?? 0;
   const outageOf = (chosen: readonly Writer[]) =>
     Math.max(...chosen.map((writer) => writer.outageMs(sinceMs)));
   let [cutOff, unreadyMs, reportedMs] = [faulty, Infinity, Infinity];

@@ -163,15 +163,16 @@ export class KvCluster extends ProcessCluster {
     );
   }
 
-  /** Waits until all running members report that they have caught up. */
-  async caughtUp(): Promise<void> {
+  /** Waits until these members, or all running ones, have caught up. */
+  async caughtUp(ids?: readonly number[]): Promise<void> {
     const isReady = (id: number) =>
       fetch(`${this.url(id)}/readyz`, { signal: AbortSignal.timeout(1_000) })
         .then((response) => response.text().then(() => response.ok))
         .catch(() => false);
     await this.until(
       "catch up",
-      async () => (await Promise.all(this.live.map(isReady))).every(Boolean),
+      async () =>
+        (await Promise.all((ids ?? this.live).map(isReady))).every(Boolean),
     );
   }
 
