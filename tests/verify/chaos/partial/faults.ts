@@ -83,7 +83,8 @@ export const FAULTS = {
   "forgotten": silencing((ports) => ports),
   // The followers cannot get around this one by electing another leader.
   "forgotten-all": { ...silencing((ports) => ports), isEverywhere: true },
-  "data": silencing((ports) => ports.slice(0, 1)),
+  // While heartbeats pass, this looks like a congested link until it times out.
+  "data": { ...silencing((ports) => ports.slice(0, 1)), maxOutageMs: 10_000 },
   // The pings may take 5 s to close this connection, which must do no harm.
   "control": { ...silencing((ports) => ports.slice(1)), minMs: 6_000 },
   // A member sends only over connections that it has dialled, so with these two,
