@@ -232,7 +232,7 @@ function expectation(
     case "too_big":
       return `${issue.inclusive ? "at most" : "less than"} ${issue.maximum}`;
     default:
-      // The locale of zod has no such phrases, and would add 1 kB to the client.
+      // Zod's English locale would add 1 kB to the client.
       return "a valid value";
   }
 }

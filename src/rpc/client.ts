@@ -75,7 +75,7 @@ const OPTIONS = z.strictObject({
  * its `signal`. After an abort or the `outcome` `unknown`, the command may have
  * taken effect or still may, so repeat it only if it had an `idempotencyKey`.
  * A failure in your own environment, such as a missing permission or a `headers`
- * function that throws, is no `RaftError` and is not retried.
+ * function that throws, is not a `RaftError` and is not retried.
  *
  * See `docs/guides/clients.md`.
  *

@@ -110,6 +110,7 @@ async function* listen(
     if (!isStream || response.body === null) {
       return fail(await withTimeout(response.text()));
     }
+    // Some polyfills of `fetch` have no `body`, or one that is no web stream.
     reader = response.body?.getReader?.();
     if (reader === undefined) {
       throw new LocalError(

@@ -211,7 +211,7 @@ export class Inbound {
       if (hello.purpose === "messages") {
         await this.#listen(connection, hello);
       } else if (hello.purpose === "probe") {
-        this.#context.probes.started("from", hello.address);
+        this.#context.probes.noteAttempt("from", hello.address);
         await this.#listen(connection, hello);
       } else if (hello.purpose === "snapshot") {
         await receiveSnapshot(this.#context, connection, hello);
@@ -397,8 +397,8 @@ export class Inbound {
       }
       case FRAME_KIND.ping:
         connection.position = decodeControl("ping", frame.body);
-        // A probe's ping follows its padding.
-        this.#context.probes.arrived("from", hello.address);
+        // Either a probe's padding has arrived, or the link is in use.
+        this.#context.probes.clearStall("from", hello.address);
         return this.#respond(connection);
       case FRAME_KIND.padding:
         return;

@@ -64,7 +64,7 @@ export interface LinkContext extends Dialler {
 }
 
 export interface ConnectionEvents {
-  /** Set for a data connection, which reports its losses and awaits probes. */
+  /** Set only for a data connection, because its losses take the link down. */
   readonly probes?: Probes;
   onState(state: PeerState): void;
   /** Called once: when closed, idle, or no longer dialling an unreachable peer. */

@@ -26,7 +26,7 @@ const SMALL_PROBE_BYTES = 12 << 10;
 /** Probes grow in steps, because a large one takes seconds on a slow link. */
 const GROWTH = 16;
 /**
- * How long a link must carry as much as it has lost. By then, another leader has
+ * How long after a loss probes may be as large as the lost frame. By then, another leader has
  * usually discarded the command, and a small probe is enough.
  */
 const LARGE_PROBES_MS = 30_000;
@@ -87,7 +87,7 @@ export class Probes {
 
   /** Records that the peer has confirmed a frame of this size. */
   confirmed(address: string, bytes: number): void {
-    this.arrived("to", address);
+    this.clearStall("to", address);
     // Half is enough, because a retry may be batched differently.
     const lostBytes = this.#losses.get(address)?.bytes ?? Infinity;
     if (2 * bytes >= lostBytes) this.#losses.delete(address);
@@ -127,7 +127,7 @@ export class Probes {
       ...options,
       purpose: "probe",
     });
-    this.started("to", address);
+    this.noteAttempt("to", address);
     const padding = this.#encodePadding(bytes);
     const watchdog = new Watchdog(channel, config, config.maxMissedPings);
     const abort = () => channel.destroy();
@@ -140,10 +140,10 @@ export class Probes {
         const frame = await watchdog.next(reader).catch(() => null);
         if (frame?.kind !== FRAME_KIND.pong) break;
         if (decodeControl("pong", frame.body) < padding.length) continue;
-        return this.arrived("to", address);
+        return this.clearStall("to", address);
       }
       throw new Error(
-        `Cannot use the connection: a message of ${padding.length} bytes does not arrive`,
+        `Cannot use the connection: a test message of ${padding.length} bytes did not arrive`,
       );
     } finally {
       options.signal.removeEventListener("abort", abort);
@@ -154,7 +154,7 @@ export class Probes {
   }
 
   /** Records the handshake of a probe. */
-  started(direction: "to" | "from", address: string): void {
+  noteAttempt(direction: "to" | "from", address: string): void {
     const link = `${direction} ${address}`;
     const now = this.#now();
     const { lastMs = -Infinity, sinceMs = now } = this.#stalls.get(link) ?? {};
@@ -164,7 +164,7 @@ export class Probes {
   }
 
   /** Called when a probe has arrived, or the link turns out to be in use. */
-  arrived(direction: "to" | "from", address: string): void {
+  clearStall(direction: "to" | "from", address: string): void {
     this.#stalls.delete(`${direction} ${address}`);
   }
 

@@ -93,7 +93,7 @@ function explainProgress(
   } else if (leader === null) {
     reasons.push(ELECTING);
   } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
-  reasons.push(...describeConnections(status, context));
+  reasons.push(...describeConnections(status, observations));
   reasons.push(...describeConflicts(status, context));
   reasons.push(...snapshots);
   reasons.push(...describeTransfer(status));
@@ -241,7 +241,8 @@ function describeLagging(
 ): string[] {
   return members
     .filter(({ id, lagging, lostLog, state }) =>
-      lagging && !lostLog && state !== "snapshot" && context.isAlive(id)
+      lagging && !lostLog && state !== "snapshot" && context.isAlive(id) &&
+      !context.isUnreachable(id)
     )
     .map(({ id, matchIndex }) =>
       `member ${id} responds, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
@@ -349,7 +350,7 @@ function hasQuorumWithout(
  */
 function describeConnections(
   { conf, group, leader, members, id: self }: GroupStatus,
-  context: MemberContext,
+  { context, problems }: Observations,
 ): string[] {
   const { engine: { connections }, machineWatch, peers } = context;
   const follows = leader !== null && leader !== self;
@@ -372,7 +373,9 @@ function describeConnections(
         }`,
       ];
     }
-    if (follows) return [];
+    // A stalled link already explains the silence.
+    const isStalled = problems.some((it) => it.subject === `from ${address}`);
+    if (follows || isStalled) return [];
     // Without a leader, only voters are contacted, so learners may be silent.
     const mustRespond = leader === self ||
       conf.voters.includes(id) && !machineWatch.isStalled;

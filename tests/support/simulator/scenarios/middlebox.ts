@@ -307,6 +307,12 @@ export class MiddleboxScenario implements Scenario {
       if (!member.problems().some(({ code }) => code === "linkStalled")) {
         this.#fail(`Member ${faulty.number} does not report its stalled link`);
       }
+      const reasons = this.deployment.servers
+        .flatMap((server) => this.#member(server, group)?.explain().reasons);
+      const wrong = reasons.find((reason) =>
+        /disk|runs there/.test(`${reason}`)
+      );
+      if (wrong !== undefined) this.#fail(`A member advises: ${wrong}`);
     }
   }
 
