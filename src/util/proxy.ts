@@ -5,10 +5,14 @@
  * @module
  */
 import { LocalError } from "./fetch_errors.ts";
+import { getOrAdd } from "./maps.ts";
 
 /** Unencrypted URLs of this machine, as the URL parser normalizes them. */
 const PLAIN_LOOPBACK =
   /^(?:http|ws):\/\/(?:(?:[^/]*\.)?localhost\.?|127\.[\d.]+|0\.0\.0\.0|\[::(?:1|ffff:7f\w\w:\w+)?\])(?::\d+)?$/;
+
+/** By origin. Each holds a pool of connections, and nobody would close it. */
+const directClients = new Map<string, unknown>();
 
 interface ProxyVariable {
   readonly name: string;
@@ -18,8 +22,7 @@ interface ProxyVariable {
 
 /**
  * Returns the options for `fetch` that keep an unencrypted request to a loopback
- * address away from the proxy, which could read its token. Reuse them for the same
- * origin, because they may hold a connection pool.
+ * address away from the proxy, which could read its token.
  *
  * @throws {LocalError} On Node, which has no such option.
  */
@@ -37,7 +40,8 @@ export function bypassProxy(address: string | URL): object | undefined {
     hostname,
     port: Number(port || 80),
   } as const;
-  return { client: deno.createHttpClient({ proxy }) };
+  const create = () => deno.createHttpClient({ proxy });
+  return { client: getOrAdd(directClients, url.origin, create) };
 }
 
 /** @throws {LocalError} If a proxy would read a request to a loopback address. */

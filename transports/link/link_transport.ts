@@ -23,7 +23,7 @@ import { Probes } from "./probes.ts";
 import { type FindIps, resolveHosts } from "./resolve.ts";
 import { SecretChannels } from "./secret.ts";
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
-import { sleep } from "../../src/util/timers.ts";
+import { sleep, Ticker } from "../../src/util/timers.ts";
 import { Tasks } from "../../src/util/tasks.ts";
 import type {
   CredentialStatus,
@@ -44,6 +44,9 @@ const MESSAGE_OVERHEAD_BYTES = 1 << 10;
  * can briefly hold a copy of a closed listener's socket.
  */
 const ADDRESS_IN_USE_MS = 500;
+
+/** Interval between the probes of a link during a snapshot transfer. */
+const PROBE_MS = 2_000;
 
 /** The state between `start` and `close`. */
 interface Started {
@@ -189,16 +192,30 @@ export class LinkTransport implements Transport {
     );
   }
 
-  sendSnapshot(
+  async sendSnapshot(
     address: string,
     transfer: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void> {
-    return this.#call(
-      "send a snapshot",
-      (context, signal) => sendSnapshot(context, address, { transfer, signal }),
-      signal,
-    );
+    // The receiver gets no entries meanwhile, so only a probe would show that its
+    // heartbeat responses count for nothing.
+    const probe = () => this.#links.get(address)?.probe();
+    const { clock } = this.#config;
+    const ticker = new Ticker({ clock, tickMs: PROBE_MS, onTick: probe })
+      .start();
+    try {
+      await this.#call(
+        "send a snapshot",
+        (context, signal) =>
+          sendSnapshot(context, address, { transfer, signal }),
+        signal,
+      );
+    } catch (error) {
+      if (!signal.aborted) probe();
+      throw error;
+    } finally {
+      ticker.stop();
+    }
   }
 
   close(): Promise<void> {

@@ -24,7 +24,7 @@ import {
   type Refusal,
   toRefusal,
 } from "./handshake.ts";
-import type { Probes } from "./probes.ts";
+import { ProbeError, type Probes } from "./probes.ts";
 import { SendQueue } from "./send_queue.ts";
 import { Backoff } from "./timing.ts";
 import { sleep, Ticker } from "../../src/util/timers.ts";
@@ -121,7 +121,7 @@ export class OutboundConnection {
   #writtenBytes = 0;
   /** How many of them the peer has confirmed. */
   #confirmedBytes = 0;
-  /** The size of the largest unconfirmed frame, and its end in the stream. */
+  /** The size of the largest unconfirmed frame of entries, and its end in the stream. */
   #largest = { bytes: 0, end: 0 };
   #isUntried = true;
   #isHoldingData = false;
@@ -130,6 +130,8 @@ export class OutboundConnection {
   #missedPings = 0;
   /** Cancels the probe of {@linkcode replaceIfDead}. */
   #silence: AbortController | undefined;
+  /** True during {@linkcode dropIfStalled}. */
+  #isProbing = false;
   /** True if the latest report came from {@linkcode suspect}. */
   #isSuspected = false;
   #lastSendMs = 0;
@@ -234,6 +236,26 @@ export class OutboundConnection {
       if (!signal.aborted) channel.destroy();
     } catch {
       // The pings will time out, unless the connection recovers.
+    }
+  }
+
+  /**
+   * Drops the connection if a probe shows that only small messages arrive. It
+   * would not notice by itself while it carries no others.
+   */
+  async dropIfStalled(): Promise<void> {
+    const { probes } = this.#context;
+    const channel = this.#channel;
+    if (channel === undefined || this.#isProbing) return;
+    this.#isProbing = true;
+    try {
+      await probes.send(this.#address, { signal: this.#closing.signal });
+    } catch (error) {
+      if (!(error instanceof ProbeError) || channel !== this.#channel) return;
+      probes.lost(this.#address, 0, true);
+      channel.destroy();
+    } finally {
+      this.#isProbing = false;
     }
   }
 
@@ -465,10 +487,13 @@ export class OutboundConnection {
       ? this.#queue.takeUrgent()
       : this.#queue.takeShares();
     for (const envelopes of taken) {
+      // Only entries keep a leader from committing. A proposal that is too large
+      // must fail alone, instead of taking the link down.
+      const isReplication = envelopes.some(hasEntries);
       for (const frame of encodeFrames(envelopes, config.maxFrameBytes) ?? []) {
         frames.push(frame);
         this.#writtenBytes += frame.length;
-        if (frame.length <= this.#largest.bytes) continue;
+        if (!isReplication || frame.length <= this.#largest.bytes) continue;
         this.#largest = { bytes: frame.length, end: this.#writtenBytes };
       }
     }
@@ -503,8 +528,10 @@ export class OutboundConnection {
  * Entries may not: after a failed dial, the leader considers them lost and sends
  * them again, so both copies would cross the link.
  */
-function mayWait({ isOrdered, message }: Envelope): boolean {
-  const hasEntries = message.type === "appendEntries" &&
-    message.entries.length > 0;
-  return !isOrdered && !hasEntries;
+function mayWait(envelope: Envelope): boolean {
+  return !envelope.isOrdered && !hasEntries(envelope);
+}
+
+function hasEntries({ message }: Envelope): boolean {
+  return message.type === "appendEntries" && message.entries.length > 0;
 }

@@ -74,6 +74,11 @@ export class PeerLink {
     this.#data?.contact();
   }
 
+  /** See `OutboundConnection.dropIfStalled`. */
+  probe(): void {
+    if (this.#data) this.#context.tasks.start(this.#data.dropIfStalled());
+  }
+
   suspect(reason: string): void {
     this.#data?.suspect(reason);
   }

@@ -25,6 +25,8 @@ import { Watchdog } from "./timing.ts";
 const SMALL_PROBE_BYTES = 12 << 10;
 /** Probes grow in steps, because a large one takes seconds on a slow link. */
 const GROWTH = 16;
+/** Stands for the pings and small messages that precede a frame. */
+const MARGIN_BYTES = 1 << 10;
 /**
  * How long after a loss probes may be as large as the lost frame. By then, another leader has
  * usually discarded the command, and a small probe is enough.
@@ -41,8 +43,9 @@ type DialOptions = Omit<OpenOptions, "purpose">;
 
 /** The data connections that a link has lost since it last made progress. */
 interface Losses {
+  /** A timeout counts twice. */
   readonly count: number;
-  /** Size of the largest unconfirmed frame on the latest of them. */
+  /** Size of the largest unconfirmed frame of entries on the latest of them. */
   readonly bytes: number;
   readonly lastMs: number;
   /** True once a probe has arrived since. */
@@ -54,6 +57,9 @@ interface Stall {
   readonly sinceMs: number;
   readonly lastMs: number;
 }
+
+/** The handshake of a probe has succeeded, but its padding has not arrived. */
+export class ProbeError extends Error {}
 
 /** Outlives the links of a transport, which end whenever they are unused. */
 export class Probes {
@@ -69,18 +75,16 @@ export class Probes {
   /**
    * Records the end of a data connection.
    *
-   * @param bytes Size of its largest unconfirmed frame.
+   * @param bytes Size of its largest unconfirmed frame of entries.
    * @param hasTimedOut Whether the peer had stopped confirming bytes.
    */
   lost(address: string, bytes: number, hasTimedOut: boolean): void {
     const earlier = this.#losses.get(address) ?? { count: 0, bytes: 0 };
     // A leader halves its appends after a loss, which may be all that it takes.
     const isSmaller = bytes < 0.75 * earlier.bytes;
-    // Single resets are common, so the first one costs no probe.
-    const count = Math.max(
-      earlier.count + (isSmaller ? 0 : 1),
-      hasTimedOut ? 2 : 1,
-    );
+    // A single reset is common, and costs no probe. A timeout has cost seconds.
+    const weight = hasTimedOut ? 2 : 1;
+    const count = Math.max(earlier.count + (isSmaller ? 0 : weight), weight);
     const losses = { count, bytes, lastMs: this.#now(), isProbed: false };
     setNewest(this.#losses, address, losses, MAX_LINKS);
   }
@@ -109,17 +113,18 @@ export class Probes {
     if (losses === undefined) return;
     const isRecent = this.#now() - losses.lastMs < LARGE_PROBES_MS;
     const limit = SMALL_PROBE_BYTES * GROWTH ** (losses.count - 2);
-    const bytes = isRecent ? Math.min(limit, losses.bytes) : 0;
+    const fullBytes = losses.bytes + MARGIN_BYTES;
+    const bytes = isRecent ? Math.min(limit, fullBytes) : 0;
     await this.send(address, options, bytes);
     losses.isProbed = true;
-    if (Math.max(bytes, SMALL_PROBE_BYTES) < losses.bytes) return;
+    if (Math.max(bytes, SMALL_PROBE_BYTES) < fullBytes) return;
     this.#losses.delete(address);
   }
 
   /**
    * Sends a probe of at least `bytes` on a new connection.
    *
-   * @throws If it does not arrive, or with the errors of `openChannel`.
+   * @throws {ProbeError} If it does not arrive. Also the errors of `openChannel`.
    */
   async send(address: string, options: DialOptions, bytes = 0): Promise<void> {
     const { config } = this.#dialler;
@@ -142,7 +147,7 @@ export class Probes {
         if (decodeControl("pong", frame.body) < padding.length) continue;
         return this.clearStall("to", address);
       }
-      throw new Error(
+      throw new ProbeError(
         `Cannot use the connection: a test message of ${padding.length} bytes did not arrive`,
       );
     } finally {

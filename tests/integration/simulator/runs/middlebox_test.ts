@@ -36,6 +36,9 @@ describe("A healthy majority makes progress", () => {
   it("if a follower's MTU is too small", () =>
     assertPasses({ fault: MTU, at: "follower" }));
 
+  it("if the leader's MTU is too small for a follower's snapshot", () =>
+    assertPasses({ fault: MTU, hasLaggard: true }));
+
   it("although the leaders of idle groups are balanced", () =>
     assertPasses({
       fault: { ...MTU, maxBytes: 100_000 },

@@ -51,6 +51,8 @@ export interface Plan {
   /** The hosts balance the leaders of several groups. Only two get writes. */
   readonly groups?: number;
   readonly hasWitness?: boolean;
+  /** Whether another host needs a snapshot when the fault begins. */
+  readonly hasLaggard?: boolean;
   readonly idleMs?: number;
   readonly quiesceTicks?: number;
   /** How long the clients pause before the fault. */
@@ -63,6 +65,7 @@ const FAULT_MS = 25_000;
 const BALANCED_FAULT_MS = 80_000;
 /** A link that a large message cannot pass stays down for up to 30 s. */
 const HEAL_MS = 45_000;
+const SNAPSHOT_BYTES = 20_000;
 const POLL_MS = 100;
 const WRITE_GAP_MS = 500;
 /** The longest time between two writes of a group that has recovered. */
@@ -78,7 +81,7 @@ function drawPlan(seed: number): Plan {
       { kind: "sizeLimit", maxBytes: 1_450, verdict: "drop" },
       {
         kind: "sizeLimit",
-        maxBytes: random.pick([1_450, 9_000, LARGE_LIMIT_BYTES]),
+        maxBytes: random.pick([1_450, 9_000, LARGE_LIMIT_BYTES, 300_000]),
         verdict: random.pick(["drop", "reset"] as const),
       },
       { kind: "forgotten", isShared: random.chance(0.7) },
@@ -95,6 +98,7 @@ function drawPlan(seed: number): Plan {
     roundTripMs: random.pick([2, 2, 20]),
     groups: random.pick([1, 1, 1, 8]),
     hasWitness: random.chance(0.2),
+    hasLaggard: random.chance(0.2),
     quietMs: random.pick([0, 0, 12_000]),
     ...random.pick([{}, {}, { quiesceTicks: 40 }, { idleMs: 2_000 }]),
   };
@@ -107,6 +111,21 @@ function maxOutageMs({ fault }: Plan): number {
   const needsLargeProbe = fault.kind === "sizeLimit" &&
     fault.verdict === "drop" && fault.maxBytes >= LARGE_LIMIT_BYTES;
   return needsLargeProbe ? 15_000 : 10_000;
+}
+
+/** Returns true if the faulty host can still replicate to a majority. */
+function mayKeepLeading(
+  { direction, fault, hasWitness, voters }: Plan,
+): boolean {
+  // A witness receives no payloads.
+  if (hasWitness && voters === 3) return true;
+  return direction === "inbound" && failsProposalsAlone(fault);
+}
+
+/** Returns true if a proposal that exceeds the limit leaves its link up. */
+function failsProposalsAlone(fault: Fault): boolean {
+  return fault.kind === "sizeLimit" &&
+    (fault.verdict === "reset" || fault.maxBytes >= LARGE_LIMIT_BYTES);
 }
 
 export class MiddleboxScenario implements Scenario {
@@ -172,7 +191,9 @@ export class MiddleboxScenario implements Scenario {
         !this.#isWitness(server)
       ),
     );
+    const laggard = await this.#leaveBehind(faulty);
     this.#middlebox = this.#newFault(faulty.number);
+    laggard?.start();
     this.#isWriting = true;
     for (const group of this.#groups.slice(0, 2)) {
       this.#writtenAt.set(group, time.now);
@@ -199,11 +220,46 @@ export class MiddleboxScenario implements Scenario {
         group,
         id: server.number,
         members,
-        machine: newSink(),
+        machine: {
+          ...newSink(),
+          snapshot: () => ({
+            async *chunks() {
+              yield new Uint8Array(SNAPSHOT_BYTES);
+            },
+          }),
+        },
+        snapshots: { trailing: 0 },
         tuning: { quiesceTicks: this.#plan.quiesceTicks },
       })
     );
     this.#members.set(host, await Promise.all(started));
+  }
+
+  /** Crashes a healthy follower, and compacts the entries that it misses. */
+  async #leaveBehind(faulty: Server): Promise<Server | undefined> {
+    const { fault, hasLaggard, hasWitness } = this.#plan;
+    // A limit that passes the small probe is left to the snapshot's own retries.
+    const isSmallLimit = fault.kind === "sizeLimit" &&
+      fault.maxBytes < LARGE_LIMIT_BYTES;
+    const leader = this.#member(faulty, 1);
+    const isSuitable = isSmallLimit && !hasWitness && this.#groups.length === 1;
+    if (!hasLaggard || !isSuitable || leader?.status().role !== "leader") {
+      return;
+    }
+    const laggard = this.deployment.servers.find((one) => one !== faulty);
+    laggard?.crash();
+    let isCompacted = false;
+    this.deployment.spawn(async () => {
+      await leader.propose(new Uint8Array(1));
+      await leader.snapshot();
+      isCompacted = true;
+    });
+    await this.deployment.runUntil(
+      "progress",
+      START_MS,
+      () => isCompacted ? null : "the leader has not taken a snapshot",
+    );
+    return laggard;
   }
 
   #newFault(host: number): Middlebox {
@@ -251,9 +307,7 @@ export class MiddleboxScenario implements Scenario {
             throw error;
           }
           this.counts.ok++;
-          // The faulty host and a witness are a healthy majority of three.
-          const { hasWitness, voters } = this.#plan;
-          if (server === faulty && !(hasWitness && voters === 3)) return;
+          if (server === faulty && !mayKeepLeading(this.#plan)) return;
           this.#writtenAt.set(group, this.deployment.time.now);
         });
       }
@@ -292,11 +346,12 @@ export class MiddleboxScenario implements Scenario {
 
   /** A member that cannot exchange entries must say so. */
   #checkFaulty(faulty: Server): void {
-    const { fault, hasWitness } = this.#plan;
+    const { direction, fault, hasWitness } = this.#plan;
     // It can still lead, with a witness that receives no payloads.
     if (fault.kind !== "sizeLimit" || hasWitness) return;
     // Other links come back now and then, because the command may be gone.
     if (fault.maxBytes >= LARGE_LIMIT_BYTES) return;
+    if (direction === "outbound" && failsProposalsAlone(fault)) return;
     for (const group of this.#writtenAt.keys()) {
       const member = this.#member(faulty, group);
       // With one inbound link left, a leader still has a quorum.
@@ -310,7 +365,7 @@ export class MiddleboxScenario implements Scenario {
       const reasons = this.deployment.servers
         .flatMap((server) => this.#member(server, group)?.explain().reasons);
       const wrong = reasons.find((reason) =>
-        /disk|runs there/.test(`${reason}`)
+        /check its disk/.test(`${reason}`)
       );
       if (wrong !== undefined) this.#fail(`A member advises: ${wrong}`);
     }

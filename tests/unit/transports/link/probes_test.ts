@@ -48,7 +48,7 @@ describe("A link that cannot carry a message", () => {
   const limits = [
     { maxBytes: 1_450, how: "lost", withinMs: 5_500 },
     { maxBytes: 9_000, how: "lost", withinMs: 5_500 },
-    { maxBytes: 100_000, how: "lost", withinMs: 11_000 },
+    { maxBytes: 500_000, how: "lost", withinMs: 11_000 },
     { maxBytes: 1_450, how: "reset", withinMs: 1_000 },
     { maxBytes: 500_000, how: "reset", withinMs: 2_000 },
   ] as const;
@@ -116,6 +116,17 @@ describe("A working link", () => {
       assert(isUp());
       from.transport.send(to.address, entryOf(bytes));
       await run(300);
+    }
+  });
+
+  it("stays up although a forwarded command is too large for it", async () => {
+    const { from, isUp, network, run, to } = await start();
+    network.limit = { maxBytes: 100_000, how: "reset" };
+    const message = { ...SAMPLES.propose, commands: [new Uint8Array(200_000)] };
+    for (let round = 0; round < 8; round++) {
+      from.transport.send(to.address, [{ group: 2, isOrdered: true, message }]);
+      await run(300);
+      assert(isUp());
     }
   });
 
