@@ -128,6 +128,9 @@ export class OutboundConnection {
   /** Size of the current write in bytes. 0 if there is none. */
   #inFlightBytes = 0;
   #missedPings = 0;
+  #openedAtMs = 0;
+  /** Time of the latest pong, or else of the handshake. */
+  #respondedAtMs = 0;
   /** Cancels the probe of {@linkcode replaceIfDead}. */
   #silence: AbortController | undefined;
   /** True during {@linkcode dropIfStalled}. */
@@ -163,6 +166,11 @@ export class OutboundConnection {
   /** True if connected, and a pong has arrived within the last two pings. */
   get isResponding(): boolean {
     return this.isConnected && this.#missedPings < LATE_PINGS;
+  }
+
+  /** Returns true if this connection has responded since `other` was opened. */
+  hasRespondedSince(other: OutboundConnection): boolean {
+    return this.#respondedAtMs >= other.#openedAtMs;
   }
 
   /** True if unused, and the peer has confirmed all frames. */
@@ -308,11 +316,10 @@ export class OutboundConnection {
       // once to find out whether the port is closed.
       if (opened === undefined && wasReached) continue;
       if (opened !== undefined) {
-        const sinceMs = this.#now();
         await this.#drive(opened);
         if (signal.aborted) break;
         this.#lost();
-        if (this.#now() - sinceMs >= PROVEN_AFTER_MS) {
+        if (this.#now() - this.#openedAtMs >= PROVEN_AFTER_MS) {
           this.#backoff.reset();
           continue;
         }
@@ -394,6 +401,7 @@ export class OutboundConnection {
     const { config } = this.#context;
     if (this.#closing.signal.aborted) return channel.destroy();
     this.#channel = channel;
+    this.#openedAtMs = this.#respondedAtMs = this.#now();
     this.#missedPings = this.#writtenBytes = this.#confirmedBytes = 0;
     this.#largest = { bytes: 0, end: 0 };
     const { version: _version, ...peer } = accept;
@@ -432,6 +440,7 @@ export class OutboundConnection {
   /** Handles a pong. */
   #confirm(bytes: number): void {
     this.#missedPings = 0;
+    this.#respondedAtMs = this.#now();
     this.#endSilence();
     this.#confirmedBytes = bytes;
     if (bytes < this.#largest.end) return;

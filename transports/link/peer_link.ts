@@ -100,18 +100,25 @@ export class PeerLink {
 
   #createData(): OutboundConnection {
     const { probes, tasks } = this.#context;
-    const data = new OutboundConnection(this.#address, this.#context, {
-      probes,
-      onState: (state) => this.#onDataState(state),
-      // If heartbeats still pass, the data is probably being retransmitted.
-      onSilence: () => {
-        if (!this.#control?.isResponding) tasks.start(data.replaceIfDead());
+    const data: OutboundConnection = new OutboundConnection(
+      this.#address,
+      this.#context,
+      {
+        probes,
+        onState: (state) => this.#onDataState(state),
+        onSilence: () => {
+          // If a connection of the same age still works, no firewall has dropped
+          // this one, and its data is probably being retransmitted.
+          const control = this.#control;
+          if (control?.isResponding && data.hasRespondedSince(control)) return;
+          tasks.start(data.replaceIfDead());
+        },
+        onEnd: () => {
+          this.#data = undefined;
+          if (this.#control === undefined) this.#events.onEnd();
+        },
       },
-      onEnd: () => {
-        this.#data = undefined;
-        if (this.#control === undefined) this.#events.onEnd();
-      },
-    });
+    );
     return data;
   }
 

@@ -54,4 +54,11 @@ describe("A healthy majority makes progress", () => {
 
   it("if a firewall forgets the established connections", () =>
     assertPasses({ fault: { kind: "forgotten", isShared: true } }));
+
+  it("if it forgets them while the group is quiesced", () =>
+    assertPasses({
+      fault: { kind: "forgotten", isShared: true },
+      quiesceTicks: 40,
+      quietMs: 12_000,
+    }));
 });
