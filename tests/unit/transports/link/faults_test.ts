@@ -131,7 +131,7 @@ describe("a peer", () => {
     const other = await network.host("c:1");
     from.transport.send(to.address, BEAT);
     from.transport.send(other.address, BEAT);
-    await network.run(10);
+    await network.run(500);
     const [stuck] = network.dials;
     assert(stuck);
     stuck.condition = "stuck";
