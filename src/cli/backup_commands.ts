@@ -6,8 +6,10 @@
 import fs from "node:fs";
 import process from "node:process";
 import type { MemberAddress } from "../core/types.ts";
+import { databaseStorage } from "../recovery/database_file.ts";
 import { exportSqlite } from "../recovery/export_sqlite.ts";
 import { fetchBackup } from "../recovery/fetch_backup.ts";
+import { asOwnerOf } from "../recovery/file_owner.ts";
 import {
   type CheckedBackup,
   restore,
@@ -108,9 +110,13 @@ export async function runRestore(call: Call): Promise<ExitCode> {
   const { args: [file = ""], flags, io } = call;
   const members = newMembers(call);
   const { address, id } = ownMember(call, members);
+  const path = call.required("data");
+  const kind = flags.get("storage") ?? "wal";
   const options = {
     file,
-    directory: call.required("data"),
+    ...kind === "sqlite" || kind === "deno-kv"
+      ? { storage: databaseStorage(kind, path) }
+      : { directory: path },
     deployment: call.required("deployment"),
     group: call.number("as-group"),
     id,
@@ -121,11 +127,11 @@ export async function runRestore(call: Call): Promise<ExitCode> {
   const outcome = await withBar(
     io,
     { what: "restore", total: fileSize(file) },
-    (progress) => restore({ ...options, progress }),
+    (progress) => asOwnerOf(path, () => restore({ ...options, progress })),
   );
-  call.print(outcome, [
+  call.print({ ...outcome, directory: path }, [
     ...describeBackup(outcome),
-    `restored to ${outcome.directory} for member ${id} at ${address}, voters ${
+    `restored to ${path} for member ${id} at ${address}, voters ${
       outcome.conf.voters.join(",")
     }`,
     `start every server with deployment "${options.deployment}" and the join option, so that a wrong path cannot bootstrap an empty cluster`,

@@ -290,9 +290,18 @@ const GROUP_COMMANDS: Commands = {
 
 const RESTORE: Command = {
   takes: "FILE",
-  help: "create a member's data directory from a backup",
+  help: "create a member's storage from a backup",
   flags: [
-    { name: "data", value: "DIR", help: "data directory to create" },
+    {
+      name: "data",
+      value: "PATH",
+      help: "data directory to create, or the database file of another storage",
+    },
+    {
+      name: "storage",
+      value: "wal|sqlite|deno-kv",
+      help: "the kind of storage that the member uses (wal)",
+    },
     DEPLOYMENT,
     {
       name: "members",
@@ -322,7 +331,7 @@ const RESTORE: Command = {
   ],
   examples: [
     "monday.backup --data data --deployment orders-2 --members a:9001,b:9001,c:9001 --address a:9001",
-    "monday.backup --data data --deployment orders-2 --members 4=a:9001,5=b:9001,6=c:9001 --id 4",
+    "monday.backup --data data/raft.db --storage sqlite --deployment orders-2 --members 4=a:9001,5=b:9001,6=c:9001 --id 4",
   ],
   notes:
     `Restore the same backup on each member, and then start the members with the
@@ -381,22 +390,24 @@ const DATA_COMMANDS: Commands = {
 
 const DIRECTORY_COMMANDS: Commands = {
   inspect: {
-    takes: "DIR",
-    help: "print the groups and files in a data directory",
+    takes: "PATH",
+    help: "print the groups in a data directory or database file",
     flags: [JSON_FORM],
-    examples: ["data/member-1"],
+    examples: ["data/member-1", "data/member-1/raft.db"],
+    notes:
+      "The member of a database file must be stopped. Deno KV needs Deno with --unstable-kv.",
     run: tool("inspect"),
   },
   verify: {
     takes: "DIR",
-    help: "check all files in a data directory",
+    help: "check all files of a write-ahead log",
     flags: [JSON_FORM],
     examples: ["data/member-1"],
     notes: "The exit code is 1 if any file is damaged.",
     run: tool("verify"),
   },
   dump: {
-    takes: "DIR",
+    takes: "PATH",
     help: "print log entries as JSON Lines",
     flags: [
       { ...GROUP, help: "number of the group (1)" },
@@ -423,7 +434,7 @@ const DIRECTORY_COMMANDS: Commands = {
     run: tool("repair"),
   },
   "force-new-cluster": {
-    takes: "DIR",
+    takes: "PATH",
     help: "create a new cluster from one surviving member",
     flags: [
       {
@@ -446,9 +457,9 @@ const DIRECTORY_COMMANDS: Commands = {
       AS_GROUP,
       {
         name: "other",
-        value: "DIR",
+        value: "PATH",
         help:
-          "data directory of another surviving member; repeat this flag for each survivor",
+          "data directory or database file of another surviving member; repeat this flag for each survivor",
         repeats: true,
       },
       SKIP_REVISIONS,

@@ -23,6 +23,7 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
   FILE: TEXT,
   GROUP: [(text) => !/^\.\.?$/.test(text), "the number or the name of a group"],
   NAME: TEXT,
+  PATH: TEXT,
   USER: TEXT,
   "URL,…": TEXT,
   ID,
@@ -75,7 +76,9 @@ export function checkForm(
 
 /** Returns the words in a placeholder such as `tcp|http`. */
 export function parseChoices(placeholder: string): string[] {
-  return /^[a-z]+(\|[a-z]+)+$/.test(placeholder) ? placeholder.split("|") : [];
+  return /^[a-z-]+(\|[a-z-]+)+$/.test(placeholder)
+    ? placeholder.split("|")
+    : [];
 }
 
 /** Parses a time such as `5s`, `500ms` or `500` into milliseconds. */

@@ -17,7 +17,7 @@ import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { withBar } from "./output.ts";
 
-/** `inspect DIR` */
+/** `inspect PATH` */
 export async function runInspect(call: Call): Promise<ExitCode> {
   const found = await inspect(call.args[0] ?? "");
   call.print(found, describeInspection(found));
@@ -30,12 +30,14 @@ function* describeInspection(found: Inspection): Generator<string> {
   if (heldBy !== null) {
     yield `  in use by process ${heldBy}, so this output may be outdated`;
   }
+  if (found.isIncomplete) yield "  incomplete: a recovery was interrupted";
   const files = [
     count(found.segments.length, "segment"),
     count(found.snapshots.length, "snapshot"),
     count(found.others.length, "other file"),
   ];
-  yield `  ${formatBytes(found.bytes)} in ${files.join(", ")}`;
+  const where = found.segments.length > 0 ? files.join(", ") : "a database";
+  yield `  ${formatBytes(found.bytes)} in ${where}`;
   for (const { file, bytes } of [...found.segments, ...found.snapshots]) {
     yield `  ${file} ${formatBytes(bytes)}`;
   }
@@ -123,7 +125,7 @@ export function* describeVerification(found: Verification): Generator<string> {
     : "no damage found";
 }
 
-/** `dump DIR` */
+/** `dump PATH` */
 export async function runDump(call: Call): Promise<ExitCode> {
   const entries = dump(call.args[0] ?? "", {
     group: call.number("group") ?? 1,

@@ -89,7 +89,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
 }
 
-/** `force-new-cluster DIR` */
+/** `force-new-cluster PATH` */
 export async function runForce(call: Call): Promise<ExitCode> {
   const { args: [directory = ""], flags, io } = call;
   const id = Number(call.required("id"));
@@ -118,7 +118,7 @@ export async function runForce(call: Call): Promise<ExitCode> {
   );
   call.print(outcome, [
     ...describeForce(outcome, call),
-    `done: the new storage id is ${outcome.storageId}; the old directory is now ${outcome.kept}`,
+    `done: the new storage id is ${outcome.storageId}; the old data is now in ${outcome.kept}`,
     ...new Set(starts),
   ]);
   return EXIT.ok;

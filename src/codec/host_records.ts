@@ -1,7 +1,7 @@
 /**
  * The records that a host stores about itself: tombstones of destroyed members,
- * results of state comparisons, lease durations, the release that last ran, and
- * the set of its storages.
+ * results of state comparisons, lease durations, the release that last ran, the
+ * set of its storages, and the progress of a recovery.
  *
  * @module
  */
@@ -41,6 +41,8 @@ export type HostRecord =
   // The longest lease that a member may have granted.
   | { readonly group: GroupId; readonly leaseMs: number }
   | { readonly release: number }
+  // True before the first write of a recovery, and false after the last.
+  | { readonly isRecovering: boolean }
   | StorageSet;
 
 /** Encodes a record as an entry of {@linkcode TOMBSTONE_GROUP}. */
@@ -51,6 +53,7 @@ export function hostRecordEntry(index: LogIndex, record: HostRecord): Entry {
 function toArray(record: HostRecord): unknown[] {
   if ("own" in record) return [record.own, record.all];
   if ("release" in record) return ["release", record.release];
+  if ("isRecovering" in record) return ["recovery", record.isRecovering];
   if ("leaseMs" in record) return ["lease", record.group, record.leaseMs];
   if ("id" in record) return [record.group, record.id];
   return [record.group, record.divergence.index, record.divergence.message];
@@ -71,6 +74,9 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
   const [tag, first, second] = value;
   if (tag === "release" && Number.isSafeInteger(first)) {
     return { release: first };
+  }
+  if (tag === "recovery" && typeof first === "boolean") {
+    return { isRecovering: first };
   }
   if (tag === "lease" && [first, second].every(Number.isSafeInteger)) {
     return { group: first, leaseMs: second };

@@ -232,6 +232,8 @@ export interface HostUse {
   readonly onlyGroup?: StartSettings;
   /** Set if the host is one of the workers of a `WorkerHost`: their number. */
   readonly workers?: number;
+  /** Replaces `storage.open`, to recover the data first. */
+  readonly open?: (() => Promise<OpenedStorage>) | undefined;
   /** Replaces the option `log`. */
   readonly logSink?: LogSink | undefined;
   /** Called in each turn in which the status of a group may change. */
@@ -353,7 +355,7 @@ export class LocalHost implements RaftHost, LogOwner {
     if (options.address !== undefined) {
       transport.checkAddress?.(options.address);
     }
-    const opened = await storage.open({ deployment });
+    const opened = await (use.open?.() ?? storage.open({ deployment }));
     let address: string;
     try {
       address = hostAddress(options, opened.groups, use.onlyGroup);

@@ -53,6 +53,7 @@ export class Tombstones {
   readonly #divergences = new Map<GroupId, Divergence>();
   readonly #leases = new Map<GroupId, number>();
   #release = FIRST_RELEASE;
+  #isRecovering = false;
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
@@ -70,7 +71,8 @@ export class Tombstones {
    * Loads the stored tombstones.
    *
    * @throws {RaftError} `corrupt` if an entry is unreadable or missing. A
-   * destroyed member could otherwise start again (H80).
+   * destroyed member could otherwise start again (H80). Also if a recovery has
+   * written only a part of the data.
    */
   async load(storage: Storage, stored: StoredGroup): Promise<void> {
     const { damage, group, lastIndex } = stored;
@@ -87,6 +89,11 @@ export class Tombstones {
       if (entries.length === 0) throw unreadable(from);
       from += entries.length;
     }
+    if (!this.#isRecovering) return;
+    throw new RaftError(
+      "corrupt",
+      "Cannot start a host: a recovery was interrupted, so its storage has only a part of the data. Repeat the same command, or start with the same option `recovery`",
+    );
   }
 
   /** The groups of which a member was destroyed on this host. */
@@ -238,6 +245,10 @@ export class Tombstones {
     }
     if ("release" in record) {
       this.#release = record.release;
+      return;
+    }
+    if ("isRecovering" in record) {
+      this.#isRecovering = record.isRecovering;
       return;
     }
     const { group } = record;

@@ -46,11 +46,12 @@ import type { MemberAddress, MemberId } from "../core/types.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
 import type { DnsMembers, ListedMember } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
+import type { HostUse } from "../host/raft_host.ts";
 import { resolveMembers } from "../host/settings.ts";
 import type {
   ForceAtStart,
   RestoreAtStart,
-} from "../recovery/recovering_storage.ts";
+} from "../recovery/recover_at_start.ts";
 import { isRecord } from "../util/is_object.ts";
 import { onStopRequest } from "../util/signals.ts";
 import {
@@ -67,7 +68,7 @@ export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
   ForceAtStart,
   RestoreAtStart,
-} from "../recovery/recovering_storage.ts";
+} from "../recovery/recover_at_start.ts";
 
 /**
  * Options of {@linkcode startMember}.
@@ -151,8 +152,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
     | MemberOptions<C, R, Q, A, E>["recovery"] & {
       /**
        * Restores this member's data from a backup, like `balsa restore`. The
-       * backup is ignored unless `directory` is missing or empty, so you can
-       * use the same options for every start.
+       * backup is ignored once the storage has data, so you can use the same
+       * options for every start. They also finish an interrupted restore.
        *
        * The backup becomes a new cluster with the name `deployment`, which must
        * differ from the old name. Start all of its `members` with the same
@@ -166,13 +167,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
        * `docs/runbooks/lost-quorum.md` first, and use this option for one
        * member only.
        *
-       * `id` and `deployment` must be new. The old directory is renamed and
-       * kept. The start fails if another process uses it.
-       *
-       * The new cluster is created only if `directory` has the given
-       * `storageId`. The new directory has another storage id, so later
-       * starts with the same options continue from the new data. Remove the
-       * option before you restore a copy of the old directory.
+       * `id` and `deployment` must be new. The data is copied, either `from`
+       * an old storage into an empty one, or within `directory`, whose old
+       * contents are renamed and kept. Later starts with the same options
+       * continue from the new data. Remove the option once the cluster runs.
        */
       readonly forceNewCluster?: ForceAtStart | undefined;
     }
@@ -289,8 +287,9 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
     createStorage(settings),
     createTransport(settings),
   ]);
+  const hooks = { open: await prepareRecovery(settings, storage), serve };
   const start = (signal: AbortSignal | undefined) =>
-    startWithParts({ ...settings, signal, storage, transport }, machine, serve);
+    startWithParts({ ...settings, signal, storage, transport }, machine, hooks);
   const isInit = Reflect.get(globalThis, "process")?.pid === 1;
   return await (isInit && settings.signal === undefined
     ? startAsInit(start)
@@ -321,7 +320,7 @@ async function startAsInit<Started extends { stop(): Promise<void> }>(
 
 /** Returns the given storage, or else a write-ahead log. */
 async function createStorage(settings: Settings): Promise<Storage> {
-  const { directory, group, recovery, storage } = settings;
+  const { directory, storage } = settings;
   if (storage !== undefined) {
     if (directory === undefined) return storage;
     // The caller expects data on disk, but `storage` may be in-memory.
@@ -334,20 +333,25 @@ async function createStorage(settings: Settings): Promise<Storage> {
       `${ACTION}: the option \`directory\` is missing, expected the path of the member's data directory`,
     );
   }
+  const { WalStorage } = await import("../../storage/wal/mod.ts");
+  return new WalStorage({ directory });
+}
+
+/** Returns the function that recovers and opens the storage, if one is needed. */
+async function prepareRecovery(
+  settings: Settings,
+  storage: Storage,
+): Promise<HostUse["open"]> {
+  const { deployment, directory, group, recovery } = settings;
   const { forceNewCluster, restore } = recovery;
-  const { id, members } = recoveredMember(settings);
+  if (restore === undefined && forceNewCluster === undefined) return undefined;
   // `checkRecovery` has refused a recovery without an id.
-  if (
-    id === undefined || (restore === undefined && forceNewCluster === undefined)
-  ) {
-    const { WalStorage } = await import("../../storage/wal/mod.ts");
-    return new WalStorage({ directory });
-  }
-  const { RecoveringStorage } = await import(
-    "../recovery/recovering_storage.ts"
-  );
-  return new RecoveringStorage({
+  const { id = 0, members } = recoveredMember(settings);
+  const { recoverAtStart } = await import("../recovery/recover_at_start.ts");
+  return recoverAtStart({
+    storage,
     directory,
+    deployment,
     group,
     id,
     members,
@@ -382,7 +386,7 @@ async function createTransport(settings: Settings): Promise<Transport> {
 
 /** @throws {RangeError} If other options keep the member from recovering. */
 function checkRecovery(settings: Settings): void {
-  const { address, join, recovery, storage } = settings;
+  const { address, join, recovery } = settings;
   const { id, members } = recoveredMember(settings);
   const { forceNewCluster, restore } = recovery;
   if (restore === undefined && forceNewCluster === undefined) return;
@@ -392,9 +396,6 @@ function checkRecovery(settings: Settings): void {
   };
   if (restore !== undefined && forceNewCluster !== undefined) {
     refuse("`forceNewCluster` is set, too");
-  }
-  if (storage !== undefined) {
-    refuse("`storage` is set, expected only `directory`");
   }
   if (join) refuse("`join` is true, but the member starts a cluster");
   const isWitness = settings.machine === undefined ||

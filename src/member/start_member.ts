@@ -9,7 +9,7 @@ import { type OptionShape, parseOptions } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
-import { LocalHost } from "../host/raft_host.ts";
+import { type HostUse, LocalHost } from "../host/raft_host.ts";
 import {
   type CheckedGroupOptions,
   checkWitness,
@@ -113,16 +113,21 @@ export function addressIn(
       ?.address;
 }
 
-/**
- * Starts a member whose options are checked and complete.
- *
- * @param serve Starts a server before the member, which may have to wait for its
- *   id. It returns the function that closes the server when the host stops.
- */
+interface StartHooks extends Pick<HostUse, "open"> {
+  /**
+   * Starts a server before the member, which may have to wait for its id. Returns
+   * the function that closes the server when the host stops.
+   */
+  readonly serve?:
+    | ((host: GroupHost) => Promise<() => Promise<void>>)
+    | undefined;
+}
+
+/** Starts a member whose options are checked and complete. */
 export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
   machine: ExtendedMachine<C, R, Q, A, E> | undefined,
-  serve?: (host: GroupHost) => Promise<() => Promise<void>>,
+  { open, serve }: StartHooks = {},
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
   // Validate first, so that conflicting options create no files.
@@ -133,7 +138,11 @@ export function startWithParts<C, R, Q, A, E>(
   return runDetached(async () => {
     let close: (() => Promise<void>) | undefined;
     const onStop = () => close?.();
-    const host = await LocalHost.start(hostSettings, { onlyGroup, onStop });
+    const host = await LocalHost.start(hostSettings, {
+      onlyGroup,
+      onStop,
+      open,
+    });
     try {
       close = await serve?.(host);
       return await host.startWithSettings(onlyGroup, machine);

@@ -1,11 +1,12 @@
 /**
- * Copies a group into another data directory.
+ * Copies a group into another storage.
  *
  * @module
  */
 import {
   type HostRecord,
   hostRecordEntry,
+  parseHostRecord,
   TOMBSTONE_GROUP,
 } from "../codec/host_records.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -21,7 +22,7 @@ import {
   type MemberId,
 } from "../core/types.ts";
 import { createGroup, installSnapshot } from "../rsm/restore_group.ts";
-import { streamEntries } from "./dump.ts";
+import { type Source, streamEntries } from "./source.ts";
 
 /** Approximate size of a batch of entries. */
 const BATCH_BYTES = 4 << 20;
@@ -100,18 +101,30 @@ export async function copyGroup(
   await storage.write([{ group, hardState, entries: [], conf: applied }]);
 }
 
-/** Appends to the host's own log, which it creates if necessary. */
+/** Appends to the host's own log, which the same write creates if necessary. */
 export async function appendHostRecord(
   storage: Pick<Storage, "readGroup" | "write">,
   record: HostRecord,
 ): Promise<void> {
   const group = TOMBSTONE_GROUP;
   const stored = await storage.readGroup(group);
-  if (stored === undefined) {
-    await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
-  }
+  const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
+  const create = stored === undefined ? { id: 1, snapshot } : undefined;
   const entries = [hostRecordEntry((stored?.lastIndex ?? 0) + 1, record)];
-  await storage.write([{ group, entries }]);
+  await storage.write([{ group, create, entries }]);
+}
+
+/** Returns the intact records of the host's own log, the oldest first. */
+export async function readHostRecords(
+  { opened, storage }: Pick<Source, "opened" | "storage">,
+): Promise<HostRecord[]> {
+  const stored = opened.groups.find(({ group }) => group === TOMBSTONE_GROUP);
+  if (stored === undefined) return [];
+  const records = [];
+  for await (const entry of streamEntries(storage, stored)) {
+    records.push(parseHostRecord(entry) ?? []);
+  }
+  return records.flat();
 }
 
 /** Returns the ids of all current and earlier members, ascending. */

@@ -3,8 +3,10 @@
  *
  * @module
  */
+import fs from "node:fs";
 import { resolve } from "node:path";
 import { corruption, errorCode, failed } from "../../storage/common/errors.ts";
+import { findDatabaseKind } from "../../storage/node/database_kind.ts";
 import {
   nodeFileSystem,
   resolveLinks,
@@ -14,6 +16,7 @@ import { lockHolder } from "../../storage/node/lock.ts";
 import {
   describeSwap,
   holdsLog,
+  listDatabases,
   unfinishedSwap,
 } from "../../storage/wal/directory.ts";
 import { readIfExists } from "../../storage/wal/durable_file.ts";
@@ -31,8 +34,8 @@ import { listSegments, segmentPath } from "../../storage/wal/segment.ts";
 import { listIfExists } from "../../storage/wal/snapshots/group_folder.ts";
 import { createWal, type WalStorage } from "../../storage/wal/wal.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type { OpenedStorage } from "../contracts/storage.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
+import type { Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Maximum number of attempts to read a directory that is being changed. */
@@ -52,16 +55,9 @@ export interface DirectoryOwner extends LogIdentity {
 }
 
 /** A data directory that is open read-only. */
-export interface ReadOnlyLog {
-  readonly directory: string;
+export interface ReadOnlyLog extends Source {
   readonly owner: DirectoryOwner;
-  /**
-   * PID of the lock holder, or `null`. If there is one, `storage` is a
-   * point-in-time view of its log.
-   */
-  readonly heldBy: number | null;
   readonly storage: WalStorage;
-  readonly opened: OpenedStorage;
 }
 
 /**
@@ -162,8 +158,25 @@ export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
 export async function findLockHolder(
   directory: string,
 ): Promise<number | null> {
+  await refuseDatabase(directory);
   requireDataDirectory(nodeFileSystem(), directory);
   return await lockHolder(directory) ?? null;
+}
+
+/** @throws {RangeError} If the path is or contains a key-value storage. */
+async function refuseDatabase(path: string): Promise<void> {
+  const fileSystem = nodeFileSystem();
+  if (await findDatabaseKind(fileSystem, path)) {
+    throw new RangeError(
+      `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. balsa dump reads and checks its entries. If it is damaged, replace the member or restore a backup`,
+    );
+  }
+  if (!fs.statSync(path, { throwIfNoEntry: false })?.isDirectory()) return;
+  const [database] = await listDatabases(fileSystem, path);
+  if (database === undefined || holdsLog(fileSystem, path)) return;
+  throw new RangeError(
+    `Cannot use "${path}": its data is in the key-value storage "${database}", expected the path of that file`,
+  );
 }
 
 /** Creates a view of the current state; see {@linkcode FrozenFileSystem}. */

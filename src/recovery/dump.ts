@@ -8,7 +8,7 @@ import { errorCode } from "../../storage/common/errors.ts";
 import { decodeCbor } from "../codec/cbor.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type { Storage, StoredGroup } from "../contracts/storage.ts";
+import type { StoredGroup } from "../contracts/storage.ts";
 import type {
   ConfChange,
   Entry,
@@ -19,10 +19,9 @@ import type {
 import { describeEffect } from "../machines/define/describe_effect.ts";
 import { decodeEntry } from "../rsm/command_codec.ts";
 import { isInstance } from "../util/realm.ts";
-import { MAX_ATTEMPTS, openReadOnly } from "./data_directory.ts";
-
-/** Approximate number of bytes per read. */
-const BATCH_BYTES = 4 << 20;
+import { MAX_ATTEMPTS } from "./data_directory.ts";
+import { openPath } from "./database_file.ts";
+import { streamEntries } from "./source.ts";
 
 /** Selects the entries to read. */
 export interface DumpOptions {
@@ -66,8 +65,8 @@ export interface DumpedEntry {
 }
 
 /**
- * Reads entries from a data directory without changing it. A member may use the
- * directory meanwhile.
+ * Reads entries from a data directory, which a member may use meanwhile, or from
+ * a database file.
  *
  * @throws {RangeError} If it is not a data directory or does not contain the
  *   group.
@@ -80,7 +79,7 @@ export async function* dump(
 ): AsyncGenerator<DumpedEntry, void, undefined> {
   let { from } = options;
   for (let attempt = 1;; attempt++) {
-    const log = await openReadOnly(directory);
+    const log = await openPath(directory);
     try {
       const stored = requireGroup(log.opened.groups, directory, options.group);
       const range = { from, through: options.through };
@@ -115,22 +114,6 @@ function requireGroup(
       ids === "" ? "no group" : `only these groups: ${ids}`
     }`,
   );
-}
-
-/** Streams entries in order, one batch at a time. */
-export async function* streamEntries(
-  storage: Pick<Storage, "read">,
-  { group, firstIndex, lastIndex }: StoredGroup,
-  range: Omit<DumpOptions, "group"> = {},
-): AsyncGenerator<Entry, void, undefined> {
-  const through = Math.min(range.through ?? lastIndex, lastIndex);
-  let from = range.from ?? firstIndex;
-  while (from <= through) {
-    const maxBytes = BATCH_BYTES;
-    const entries = await storage.read({ group, from, through, maxBytes });
-    yield* entries;
-    from += entries.length;
-  }
 }
 
 function describeEntry(entry: Entry, group: GroupId): DumpedEntry {

@@ -11,7 +11,9 @@
  */
 import { resolve } from "node:path";
 import * as z from "zod/mini";
-import { parseHostRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { findDatabaseKind } from "../../storage/node/database_kind.ts";
+import { nodeFileSystem } from "../../storage/node/file_system.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   callback,
   type OptionShape,
@@ -38,21 +40,19 @@ import {
   appendHostRecord,
   copyGroup,
   type ProgressListener,
+  readHostRecords,
   usedMemberIds,
 } from "./copy_group.ts";
-import {
-  openFrozen,
-  openReadOnly,
-  type ReadOnlyLog,
-} from "./data_directory.ts";
-import { streamEntries } from "./dump.ts";
+import { openFrozen } from "./data_directory.ts";
+import { openPath, replaceDatabase } from "./database_file.ts";
+import { type Fill, isIncomplete } from "./fill_storage.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import {
-  type NewDirectory,
   replaceDirectory,
   type Replacement,
   undoReplacement,
 } from "./replace_directory.ts";
+import { type Source, streamEntries } from "./source.ts";
 import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
 import { ToolError } from "./tool_error.ts";
 
@@ -70,7 +70,7 @@ export interface ForcedGroup {
 
 /** Options of {@linkcode forceNewCluster}. */
 export interface ForceOptions {
-  /** Data directory of the survivor. */
+  /** Data directory or database file of the survivor. */
   readonly directory: string;
   /** All groups in the directory. Groups without data can be omitted. */
   readonly groups: readonly ForcedGroup[];
@@ -181,7 +181,7 @@ export async function planForceNewCluster(
   options: ForceOptions,
 ): Promise<ForcePlan> {
   parseOptions("Cannot force a new cluster", OPTIONS, options);
-  const log = await openReadOnly(options.directory);
+  const log = await openPath(options.directory);
   try {
     requireIdle(log);
     return await planFor(log, options);
@@ -191,9 +191,9 @@ export async function planForceNewCluster(
 }
 
 /**
- * Replaces the survivor's data directory with that of a new cluster. The old
- * directory is renamed and kept. If the operation is interrupted, the old
- * directory is still complete, under its old or its new name.
+ * Replaces the survivor's data directory or database file with that of a new
+ * cluster. The old one is renamed and kept. If the operation is interrupted, it is
+ * still complete, under its old or its new name.
  *
  * @throws The errors of {@linkcode planForceNewCluster}. The survivor's data is
  *   then unchanged.
@@ -204,32 +204,34 @@ export async function forceNewCluster(
   const path = await undoReplacement(options.directory);
   // Check for refusals before locking the directory.
   let plan = await planForceNewCluster(options);
-  const replacement = await replaceDirectory(
-    path,
-    "force",
-    async () => {
-      // Plan again under the lock, because the directory may have changed.
+  // Plan again under the lock, because the data may have changed.
+  const prepare = async (log: Source) => {
+    plan = await planFor(log, options);
+    const fill = createFill(log, plan, options.progress);
+    return { deployment: plan.deployment, fill };
+  };
+  const kind = await findDatabaseKind(nodeFileSystem(), path);
+  const replacement = kind !== undefined
+    ? await replaceDatabase(kind, path, prepare)
+    : await replaceDirectory(path, "force", async () => {
       const log = await openFrozen(path, new FrozenFileSystem());
       const end = () => log.storage.close();
       try {
-        plan = await planFor(log, options);
-        const fill = createFill(log, plan, options.progress);
-        return { deployment: plan.deployment, fill, end };
+        return { ...await prepare(log), end };
       } catch (error) {
         await end();
         throw error;
       }
-    },
-  );
+    });
   return { ...plan, ...replacement };
 }
 
-/** Returns a function that writes the planned groups into the new directory. */
-function createFill(
-  log: ReadOnlyLog,
+/** Returns a function that writes the planned groups into a new storage. */
+export function createFill(
+  log: Source,
   plan: ForcePlan,
-  progress: ProgressListener | undefined,
-): NewDirectory["fill"] {
+  progress?: ProgressListener,
+): Fill {
   return async (storage, storageId) => {
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((entry) => entry.group === group);
@@ -255,17 +257,11 @@ function createFill(
  * groups.
  */
 async function copyHostRecords(
-  log: ReadOnlyLog,
+  log: Source,
   { asGroup, groups }: ForcePlan,
   storage: Pick<Storage, "readGroup" | "write">,
 ): Promise<void> {
-  const stored = log.opened.groups.find((entry) =>
-    entry.group === TOMBSTONE_GROUP
-  );
-  if (stored === undefined) return;
-  for await (const entry of streamEntries(log.storage, stored)) {
-    const record = parseHostRecord(entry);
-    if (record === undefined) continue;
+  for (const record of await readHostRecords(log)) {
     if ("own" in record) await appendHostRecord(storage, record);
     if (!("divergence" in record)) continue;
     if (!groups.some((forced) => forced.group === record.group)) continue;
@@ -274,15 +270,21 @@ async function copyHostRecords(
   }
 }
 
-async function planFor(
-  log: ReadOnlyLog,
-  options: ForceOptions,
+/** @throws The errors of {@linkcode planForceNewCluster}. */
+export async function planFor(
+  log: Source,
+  options: Omit<ForceOptions, "directory">,
 ): Promise<ForcePlan> {
   const { directory, owner } = log;
   const { asGroup, deployment } = options;
   if (deployment === owner.deployment) {
     throw new ToolError(
       `Cannot force a new cluster: "${deployment}" is the name of the old deployment, expected a new name, which keeps old members out`,
+    );
+  }
+  if (await isIncomplete(log)) {
+    throw new ToolError(
+      `Cannot force a new cluster: "${directory}" is from an interrupted recovery, expected complete data`,
     );
   }
   const { groups: stored } = log.opened;
@@ -350,7 +352,7 @@ function requireRenamed(
 }
 
 async function planGroup(
-  log: ReadOnlyLog,
+  log: Source,
   stored: StoredGroup,
   { group, id, address }: ForcedGroup,
 ): Promise<ForcedGroupPlan> {

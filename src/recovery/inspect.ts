@@ -5,9 +5,9 @@
  */
 import { join } from "node:path";
 import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import type { WalStorage } from "../../storage/wal/mod.ts";
 import {
   newestConf,
+  type Storage,
   type StorageRepair,
   type StoredGroup,
 } from "../contracts/storage.ts";
@@ -20,7 +20,9 @@ import type {
   Term,
   TermRun,
 } from "../core/types.ts";
-import { fileSize, openReadOnly } from "./data_directory.ts";
+import { fileSize } from "./data_directory.ts";
+import { openPath } from "./database_file.ts";
+import { isIncomplete } from "./fill_storage.ts";
 
 /** The state of one group. */
 export interface GroupInspection {
@@ -74,6 +76,8 @@ export interface Inspection {
   readonly storageId: string;
   /** Id of the process that uses the directory, or `null`. */
   readonly heldBy: number | null;
+  /** True if an interrupted recovery has written only a part of the data. */
+  readonly isIncomplete: boolean;
   /** Total size of all files in bytes. */
   readonly bytes: number;
   /** Segments of the log, the oldest first. */
@@ -89,15 +93,15 @@ export interface Inspection {
 }
 
 /**
- * Reads the contents of a data directory without changing it. A member may use
- * the directory meanwhile.
+ * Reads the contents of a data directory, which a member may use meanwhile, or of
+ * a database file.
  *
  * @throws {RangeError} If it is not a data directory.
  * @throws {RaftError} `corrupt` or `unsupportedFormat`. Call `verify` for
  *   details.
  */
 export async function inspect(directory: string): Promise<Inspection> {
-  const log = await openReadOnly(directory);
+  const log = await openPath(directory);
   try {
     const groups: GroupInspection[] = [];
     for (const stored of log.opened.groups) {
@@ -111,6 +115,7 @@ export async function inspect(directory: string): Promise<Inspection> {
       deployment: log.owner.deployment,
       storageId: log.owner.storageId,
       heldBy: log.heldBy,
+      isIncomplete: await isIncomplete(log),
       bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
       segments: files.filter(isSegment),
       snapshots: files.filter(isSnapshot),
@@ -123,10 +128,11 @@ export async function inspect(directory: string): Promise<Inspection> {
   }
 }
 
-/** Returns the files of the directory and of its snapshots. */
-export function listDataFiles(directory: string): FileInspection[] {
-  const snapshots = join(directory, "snapshots");
-  return [directory, ...pathsIn(snapshots)].flatMap(pathsIn).flatMap((file) => {
+/** Returns the files of a directory and of its snapshots, or a database file. */
+export function listDataFiles(path: string): FileInspection[] {
+  const folders = [path, ...pathsIn(join(path, "snapshots"))];
+  const files = folders.flatMap(pathsIn);
+  return (files.length > 0 ? files : [path]).flatMap((file) => {
     try {
       return { file, bytes: fileSize(nodeFileSystem(), file) };
     } catch {
@@ -147,7 +153,7 @@ function pathsIn(folder: string): string[] {
 
 /** Returns the state of a group without reading its entries. */
 async function inspectGroup(
-  storage: Pick<WalStorage, "snapshotReader">,
+  storage: Pick<Storage, "snapshotReader">,
   stored: StoredGroup,
 ): Promise<GroupInspection> {
   const { group, id, hardState, firstIndex, lastIndex, termRuns } = stored;

@@ -18,7 +18,8 @@ import { unfinishedSwap } from "../../storage/wal/directory.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
 import { appendHostRecord } from "./copy_group.ts";
-import { refuseUnfinished, requireDataDirectory } from "./data_directory.ts";
+import { requireDataDirectory } from "./data_directory.ts";
+import { giveToOwner } from "./file_owner.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Describes the contents of a new directory. */
@@ -74,8 +75,7 @@ export async function replaceDirectory(
   requireDataDirectory(nodeFileSystem(), path);
   refuseMount(path);
   const timestamp = formatTimestamp(new Date());
-  const kept = `${keptPrefix(path, reason)}${timestamp}`;
-  refuseIfExists(kept);
+  const kept = keptPath(path, reason, timestamp);
   const lock = await lockDirectory(path);
   let storageId: string;
   try {
@@ -97,6 +97,17 @@ export async function replaceDirectory(
     if (name.startsWith("lock-")) await removePath(join(kept, name));
   }
   return { storageId, kept };
+}
+
+/** Returns an unused path for the old data at `path`. */
+export function keptPath(
+  path: string,
+  reason: string,
+  timestamp: string = formatTimestamp(new Date()),
+): string {
+  const kept = `${keptPrefix(path, reason)}${timestamp}`;
+  refuseIfExists(kept);
+  return kept;
 }
 
 function keptPrefix(path: string, reason: string): string {
@@ -165,26 +176,6 @@ async function renameToFree(from: string, to: string): Promise<void> {
 }
 
 /**
- * Creates a directory that does not exist yet, and returns its storage id. If
- * this fails, no directory remains.
- *
- * @throws {ToolError} If the path is in use.
- */
-export async function placeDirectory(
-  directory: string,
-  next: NewDirectory,
-): Promise<string> {
-  const path = resolveLinks(directory);
-  requireEmpty(path);
-  const timestamp = formatTimestamp(new Date());
-  return await createAndMove(path, timestamp, next, async (made) => {
-    // Another process may have created the directory in the meantime.
-    requireEmpty(path);
-    await renameToFree(made.path, path);
-  });
-}
-
-/**
  * Removes directories left by interrupted attempts, which could otherwise fill
  * the disk.
  */
@@ -206,28 +197,6 @@ export async function removeParts(path: string): Promise<void> {
     if (isSwapping || await lockHolder(part) !== undefined) continue;
     await removePath(part);
   }
-}
-
-/**
- * @throws {ToolError} If the path is a file or a directory with contents, or if
- * the replacement of the directory was interrupted.
- */
-export function requireEmpty(directory: string): void {
-  const path = resolveLinks(directory);
-  const there = fs.statSync(path, { throwIfNoEntry: false });
-  if (there === undefined) return refuseUnfinished(directory);
-  const what = there.isDirectory()
-    ? fs.readdirSync(path).map((name) => join(basename(directory), name))[0]
-    : "a file";
-  if (what === undefined) {
-    refuseUnfinished(directory);
-    return refuseMount(path);
-  }
-  throw new ToolError(
-    `Cannot use "${directory}": it ${
-      there.isDirectory() ? "contains" : "is"
-    } ${what}, expected an empty directory or none`,
-  );
 }
 
 /** A mount point cannot be renamed, so its directory cannot be replaced. */
@@ -284,19 +253,6 @@ async function makeDirectory(
     for (const made of [part, path]) await removePath(made);
     throw error;
   }
-}
-
-/**
- * When run as root, gives the new directory to the member's user: the owner of
- * the replaced directory or, failing that, of its parent.
- */
-function giveToOwner(made: string, target: string): void {
-  if (process.getuid?.() !== 0) return;
-  const { gid, uid } = fs.statSync(
-    fs.existsSync(target) ? target : dirname(target),
-  );
-  const names = fs.readdirSync(made, { encoding: "utf8", recursive: true });
-  for (const name of ["", ...names]) fs.chownSync(join(made, name), uid, gid);
 }
 
 function refuseIfExists(path: string): void {

@@ -4,8 +4,11 @@
  * @module
  */
 import fs from "node:fs";
-import { basename, dirname } from "node:path";
+import { basename, dirname, join } from "node:path";
 import * as z from "zod/mini";
+import { nodeFileSystem } from "../../storage/node/file_system.ts";
+import { holdsLog } from "../../storage/wal/directory.ts";
+import { WalStorage } from "../../storage/wal/mod.ts";
 import type { BackupManifest, BackupReader } from "../codec/backup_format.ts";
 import { findLostHistory } from "../codec/backup_name.ts";
 import { type BackupContents, readBackup } from "../codec/backup_set.ts";
@@ -20,6 +23,7 @@ import {
 } from "../codec/options.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import { messageOf } from "../contracts/errors.ts";
+import type { Storage } from "../contracts/storage.ts";
 import type {
   ConfState,
   GroupId,
@@ -27,6 +31,7 @@ import type {
   MemberId,
 } from "../core/types.ts";
 import { EMPTY_CONF } from "../core/types.ts";
+import { STORAGE } from "../codec/storage_option.ts";
 import {
   DEFAULT_SKIP,
   MAX_SKIP,
@@ -35,15 +40,21 @@ import {
 } from "../rsm/restore_group.ts";
 import { readSessions } from "../rsm/session_snapshot.ts";
 import { type ProgressListener, usedMemberIds } from "./copy_group.ts";
-import { placeDirectory, requireEmpty } from "./replace_directory.ts";
+import { refuseUnfinished } from "./data_directory.ts";
+import { createStorage, type Fill } from "./fill_storage.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Options of {@linkcode restore}. */
 export interface RestoreOptions {
   /** Path of the backup file. */
   readonly file: string;
-  /** Path of the data directory to create. It must be empty or missing. */
-  readonly directory: string;
+  /**
+   * Path of the write-ahead log to create. It must be empty or missing. Set either
+   * this option or `storage`.
+   */
+  readonly directory?: string | undefined;
+  /** Any storage without data. The restore opens and closes it. */
+  readonly storage?: Storage | undefined;
   /** Name of the new deployment. */
   readonly deployment: string;
   /**
@@ -90,7 +101,8 @@ export interface RestoreOptions {
 const OPTIONS = z.strictObject(
   {
     file: text(),
-    directory: text(),
+    directory: z.optional(text()),
+    storage: z.optional(STORAGE),
     deployment: utf8Text(),
     group: z.optional(wholeNumber()),
     id: wholeNumber(),
@@ -118,9 +130,7 @@ export interface CheckedBackup extends BackupContents {
 
 /** The result of {@linkcode restore}. */
 export interface RestoreOutcome extends CheckedBackup {
-  /** Path of the new data directory. */
-  readonly directory: string;
-  /** Storage id of the new directory. */
+  /** Id of the new storage. */
   readonly storageId: string;
   /** The initial configuration of the first group. */
   readonly conf: ConfState;
@@ -147,11 +157,11 @@ export async function verifyBackup(
 }
 
 /**
- * Creates the data directory for one member of a new cluster, with all groups of
- * the backup. The backup is checked completely before anything is written. If
- * the operation fails, no directory remains.
+ * Writes all groups of a backup into the storage of one member of a new cluster.
+ * The backup is checked completely before anything is written. If the operation is
+ * interrupted, a host refuses the storage until the same call has succeeded.
  *
- * @throws {ToolError} If the directory is not empty, or if the backup is from a
+ * @throws {ToolError} If the storage has data, or if the backup is from a
  * deployment with the same name and `sameDeployment` is not set. Also if it is
  * a scheduled backup beside one of an earlier, longer history of its deployment.
  * @throws {RangeError} If an option is wrong.
@@ -161,9 +171,38 @@ export async function verifyBackup(
 export async function restore(
   options: RestoreOptions,
 ): Promise<RestoreOutcome> {
-  const { file, directory, deployment, id, progress, skipRevisions } =
-    parseOptions("Cannot restore", OPTIONS, options);
-  requireEmpty(directory);
+  const { directory, deployment, storage: given } = parseOptions(
+    "Cannot restore",
+    OPTIONS,
+    options,
+  );
+  const storage = directory === undefined
+    ? given
+    : new WalStorage({ directory });
+  if (storage === undefined || given !== undefined && storage !== given) {
+    throw new RangeError(
+      "Cannot restore: expected either the option `directory` or `storage`",
+    );
+  }
+  if (directory !== undefined) requireLogOrEmpty(directory);
+  const { checked, conf, fill } = await prepareRestore(options);
+  const storageId = await createStorage(storage, deployment, fill);
+  return { ...checked, storageId, conf };
+}
+
+/**
+ * Checks a backup and the options. Returns the function that writes its groups.
+ *
+ * @throws The errors of {@linkcode restore}.
+ */
+export async function prepareRestore(
+  options: RestoreOptions,
+): Promise<{ checked: CheckedBackup; conf: ConfState; fill: Fill }> {
+  const { file, id, progress, skipRevisions } = parseOptions(
+    "Cannot restore",
+    OPTIONS,
+    options,
+  );
   const checked = await verifyBackup(file);
   const { digest, groups, manifest } = checked;
   if (manifest.index === 0 && groups.length === 1) {
@@ -188,23 +227,42 @@ export async function restore(
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
   const steps = Math.ceil(skipRevisions / SKIP_STEP);
-  const storageId = await placeDirectory(directory, {
-    deployment,
-    fill: async (storage) => {
-      let done = 0;
-      const read = await readBackup(readFile(file), async (reader) => {
-        const conf = confFor(reader.manifest, digest, options);
-        const { group = reader.manifest.group } = options;
-        const target = { storage, group, id, conf, steps };
-        await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
-        done += reader.bytes;
-      });
-      if (read.digest === digest) return;
-      throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
-    },
-  });
-  const conf = confFor(manifest, digest, options);
-  return { ...checked, directory, storageId, conf };
+  const fill: Fill = async (storage) => {
+    let done = 0;
+    const read = await readBackup(readFile(file), async (reader) => {
+      const conf = confFor(reader.manifest, digest, options);
+      const { group = reader.manifest.group } = options;
+      const target = { storage, group, id, conf, steps };
+      await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
+      done += reader.bytes;
+    });
+    if (read.digest === digest) return;
+    throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+  };
+  return { checked, conf: confFor(manifest, digest, options), fill };
+}
+
+/**
+ * Other files may be the old data of a state machine or of another storage.
+ *
+ * @throws {ToolError} Unless the directory is missing, empty or a log.
+ */
+export function requireLogOrEmpty(directory: string): void {
+  refuseUnfinished(directory);
+  const stats = fs.statSync(directory, { throwIfNoEntry: false });
+  if (stats === undefined) return;
+  const isDirectory = stats.isDirectory();
+  const names = isDirectory ? fs.readdirSync(directory) : [];
+  // A process that is killed while it creates a log leaves these files.
+  const other = names.find((name) => !/^lock-|\.tmp$/.test(name));
+  if (isDirectory && (!other || holdsLog(nodeFileSystem(), directory))) return;
+  throw new ToolError(
+    `Cannot use "${directory}": it ${
+      isDirectory
+        ? `contains ${join(basename(directory), other ?? "")}`
+        : "is a file"
+    }, expected an empty directory or none`,
+  );
 }
 
 /** Returns the initial configuration of a group. */

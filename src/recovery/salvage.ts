@@ -27,7 +27,7 @@ import {
   readOwner,
   rebuildOwner,
 } from "./data_directory.ts";
-import { streamEntries } from "./dump.ts";
+import { streamEntries } from "./source.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import { LogReplay } from "./replay.ts";
 import { ToolError } from "./tool_error.ts";

@@ -7,7 +7,8 @@ import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { newestConf, type StoredGroup } from "../contracts/storage.ts";
 import { isVoter, jointVote } from "../core/tracker.ts";
 import type { ConfState, GroupId, Term } from "../core/types.ts";
-import { openReadOnly, type ReadOnlyLog } from "./data_directory.ts";
+import { openPath } from "./database_file.ts";
+import type { Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** The data of one group in one directory. */
@@ -33,16 +34,16 @@ interface Survivor extends Pick<StoredGroup, "group" | "id" | "lastIndex"> {
  * @throws {RaftError} If a directory cannot be opened.
  */
 export async function refuseIfBetterSurvivor(
-  log: ReadOnlyLog,
+  log: Source,
   others: readonly string[],
   only?: GroupId,
 ): Promise<void> {
-  const survivorsIn = (log: ReadOnlyLog) =>
+  const survivorsIn = (log: Source) =>
     listSurvivors(log).filter(({ group }) => group === (only ?? group));
   const own = survivorsIn(log);
   const all = [...own];
   for (const directory of others) {
-    const other = await openReadOnly(directory);
+    const other = await openPath(directory);
     try {
       requireSameDeployment(log, other);
       requireIdle(other);
@@ -77,7 +78,7 @@ export async function refuseIfBetterSurvivor(
 }
 
 function listSurvivors(
-  { directory, opened, owner: { storageId } }: ReadOnlyLog,
+  { directory, opened, owner: { storageId } }: Source,
 ): Survivor[] {
   // The new cluster does not need the list of destroyed members.
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
@@ -91,14 +92,14 @@ function listSurvivors(
   });
 }
 
-export function requireIdle({ directory, heldBy }: ReadOnlyLog): void {
+export function requireIdle({ directory, heldBy }: Source): void {
   if (heldBy === null) return;
   throw new ToolError(
     `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,
   );
 }
 
-function requireSameDeployment(log: ReadOnlyLog, other: ReadOnlyLog): void {
+function requireSameDeployment(log: Source, other: Source): void {
   const [wanted, found] = [log.owner.deployment, other.owner.deployment];
   if (wanted === found) return;
   throw new RangeError(

@@ -4,9 +4,11 @@
  *
  * @module
  */
-import { existsSync, writeFileSync } from "node:fs";
-import { dirname, resolve } from "node:path";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { RaftError } from "../../src/contracts/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
+import { type DatabaseKind, findDatabaseKind } from "../node/database_kind.ts";
 import {
   checkPermissions,
   nodeFileSystem,
@@ -20,9 +22,12 @@ import { failed } from "../common/errors.ts";
  * Creates a missing file and its folder, and makes the folder durable. A power
  * loss could otherwise remove it with all commits in it (H51).
  *
- * @throws {RaftError} `storageFailed`.
+ * @throws {RaftError} `storageFailed`, or `identityMismatch` if the member's data
+ * is probably in a write-ahead log.
  */
 export async function createDatabaseFile(file: string): Promise<void> {
+  const log = existsSync(file) ? file : dirname(resolve(file));
+  if (holdsLog(log)) throw wrongKind(file, `"${log}" holds a write-ahead log`);
   const fileSystem = nodeFileSystem();
   try {
     const directory = dirname(resolve(file));
@@ -33,6 +38,32 @@ export async function createDatabaseFile(file: string): Promise<void> {
   } catch (error) {
     throw failed(`create "${file}"`, error);
   }
+}
+
+function holdsLog(directory: string): boolean {
+  return existsSync(join(directory, "identity")) &&
+    readdirSync(directory).some((name) => name.endsWith(".wal"));
+}
+
+/**
+ * Call this with the lock, because reading the file releases SQLite's own.
+ *
+ * @throws {RaftError} `identityMismatch` if the file belongs to the other engine.
+ */
+export async function requireKind(
+  file: string,
+  kind: DatabaseKind,
+): Promise<void> {
+  const found = await findDatabaseKind(nodeFileSystem(), file) ?? kind;
+  if (found !== kind) throw wrongKind(file, `it is a ${found} storage`);
+}
+
+function wrongKind(file: string, why: string): RaftError {
+  return new RaftError(
+    "identityMismatch",
+    `Cannot open "${file}": ${why}. Use that storage, or move it aside and run balsa restore with the --storage of this member`,
+    { file },
+  );
 }
 
 /** Returns `OrderedKv.problems` for a database file. */

@@ -71,7 +71,8 @@ interface DenoRuntime {
   openSync(
     path: string,
     options: object,
-  ): FileLock & {
+  ): {
+    close(): void;
     tryLockSync(exclusive: boolean): boolean;
     unlockSync(): void;
   };
@@ -122,17 +123,19 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
-  const { createDatabaseFile, folderProblems } = await import(
+  const { createDatabaseFile, folderProblems, requireKind } = await import(
     "./database_folder.ts"
   );
   await createDatabaseFile(path);
-  const lock = takeLock(deno, path);
+  const lock = lockDenoKv(path);
   try {
+    // Deno KV would add its tables to any SQLite database.
+    await requireKind(path, "deno-kv");
     closeAndCheckpoint(deno, await deno.openKv(path), path);
     const kv = await deno.openKv(path);
     return new DenoKv(path, kv, lock, folderProblems(path));
   } catch (error) {
-    lock.close();
+    lock.release();
     throw failed(`open "${path}"`, error);
   }
 }
@@ -156,7 +159,7 @@ function closeAndCheckpoint(
 }
 
 interface FileLock {
-  close(): void;
+  release(): void;
 }
 
 class DenoKv implements OrderedKv {
@@ -224,7 +227,7 @@ class DenoKv implements OrderedKv {
     this.#isClosed = true;
     await this.#enqueue(noop);
     this.#kv.close();
-    this.#lock.close();
+    this.#lock.release();
   }
 
   async #commit(
@@ -283,7 +286,8 @@ class DenoKv implements OrderedKv {
 }
 
 /** Locks a file next to the database. The lock ends with the process. */
-function takeLock(deno: DenoRuntime, path: string): FileLock {
+export function lockDenoKv(path: string): FileLock {
+  const deno: DenoRuntime = Reflect.get(globalThis, "Deno");
   const file = `${path}.lock`;
   let opened: ReturnType<DenoRuntime["openSync"]>;
   try {
@@ -291,13 +295,13 @@ function takeLock(deno: DenoRuntime, path: string): FileLock {
     opened = deno.openSync(file, options);
     const exclusive = true;
     if (opened.tryLockSync(exclusive)) {
-      const close = () => {
+      const release = () => {
         // Unlock explicitly: a child process that is being spawned may have
         // inherited the descriptor, which would keep the lock alive.
         opened.unlockSync();
         opened.close();
       };
-      return { close };
+      return { release };
     }
   } catch (error) {
     throw failed(`lock "${file}"`, error);

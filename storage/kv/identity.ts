@@ -93,6 +93,14 @@ export async function takeOwnership(
   return { storageId: toHex(storageId), epoch: number + 1, codec, guard };
 }
 
+/** Returns the deployment that owns the data, or `undefined` if there is none. */
+export async function readDeployment(
+  kv: OrderedKv,
+): Promise<string | undefined> {
+  const stored = await kv.get(IDENTITY_KEY);
+  return stored && decodeIdentity(kv.name, stored).deployment;
+}
+
 /**
  * Checks that no other process has opened the data after this one.
  *

@@ -116,6 +116,7 @@ export async function openSqliteKv(
   const lock = await folder?.lockDatabase(path);
   let database: SqliteDatabase | undefined;
   try {
+    await folder?.requireKind(path, "sqlite");
     return guarded(path, () => {
       database = driver(path);
       setUp(database, path);

@@ -8,6 +8,7 @@ import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { readIfExists, removeDurably } from "./durable_file.ts";
 import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
 import { corruption } from "../common/errors.ts";
+import { findDatabaseKind } from "../node/database_kind.ts";
 import {
   isDenied,
   resolveLinks,
@@ -62,6 +63,7 @@ export async function openDirectory(
   const { fileSystem, directory, deployment } = options;
   requireNoSwap(fileSystem, directory);
   requireNotNested(fileSystem, directory);
+  await requireNoDatabase(fileSystem, directory);
   const made = fileSystem.makeDirectory(directory);
   // Throws if another deployment uses the directory. This check must also run
   // before locking, because locking creates a file in the directory.
@@ -118,11 +120,11 @@ export function unfinishedSwap(
   const folder = dirname(path);
   const name = basename(path);
   const names = namesIn(fileSystem, folder);
-  if (names.includes(name) && holdsLog(fileSystem, path)) return undefined;
   for (const kept of names) {
     if (!kept.startsWith(`${name}.before-`)) continue;
     const made = `${name}.new-${kept.slice(kept.lastIndexOf("-") + 1)}`;
     if (!names.includes(made)) continue;
+    if (names.includes(name) && holdsLog(fileSystem, path)) return undefined;
     return { kept: join(folder, kept), made: join(folder, made) };
   }
   return undefined;
@@ -173,6 +175,36 @@ function requireNotNested(fileSystem: WalFileSystem, directory: string): void {
     `Cannot create a log in "${directory}": "${parent}" is already a data directory. Use that one, move its data, or choose a path outside it`,
     { file: directory },
   );
+}
+
+/** Refuses to create a log beside a key-value storage, which has the data. */
+async function requireNoDatabase(
+  fileSystem: WalFileSystem,
+  directory: string,
+): Promise<void> {
+  if (holdsLog(fileSystem, directory)) return;
+  const [database] = await listDatabases(fileSystem, directory);
+  if (database === undefined) return;
+  throw new RaftError(
+    "identityMismatch",
+    `Cannot create a log in "${directory}": "${database}" is a key-value storage. Use that storage, or move it aside and run balsa restore without --storage`,
+    { file: directory },
+  );
+}
+
+/** Returns the paths of the key-value storages in a directory. */
+export async function listDatabases(
+  fileSystem: WalFileSystem,
+  directory: string,
+): Promise<string[]> {
+  const names = namesIn(fileSystem, directory);
+  const found = [];
+  // Only a storage has a lock. The application may have a Deno KV of its own.
+  for (const name of names.filter((name) => names.includes(`${name}.lock`))) {
+    const path = join(directory, name);
+    if (await findDatabaseKind(fileSystem, path)) found.push(path);
+  }
+  return found;
 }
 
 /**

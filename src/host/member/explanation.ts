@@ -93,7 +93,7 @@ function explainProgress(
   } else if (leader === null) {
     reasons.push(ELECTING);
   } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
-  reasons.push(...describeConnections(status, observations));
+  reasons.push(...describeConnections(status, context, problems));
   reasons.push(...describeConflicts(status, context));
   reasons.push(...snapshots);
   reasons.push(...describeTransfer(status));
@@ -350,7 +350,8 @@ function hasQuorumWithout(
  */
 function describeConnections(
   { conf, group, leader, members, id: self }: GroupStatus,
-  { context, problems }: Observations,
+  context: MemberContext,
+  problems: readonly Problem[] = [],
 ): string[] {
   const { engine: { connections }, machineWatch, peers } = context;
   const follows = leader !== null && leader !== self;
@@ -374,7 +375,9 @@ function describeConnections(
       ];
     }
     // A stalled link already explains the silence.
-    const isStalled = problems.some((it) => it.subject === `from ${address}`);
+    const isStalled = problems.some(({ subject }) =>
+      subject === `from ${address}`
+    );
     if (follows || isStalled) return [];
     // Without a leader, only voters are contacted, so learners may be silent.
     const mustRespond = leader === self ||

@@ -17,7 +17,7 @@ function parse(line: string, program = BALSA) {
 describe("Wrong arguments", () => {
   /** The arguments, the help that the error refers to, and its other facts. */
   const wrong: readonly (readonly [string, string, ...Fact[]])[] = [
-    ["inspect", "inspect", "missing", "DIR"],
+    ["inspect", "inspect", "missing", "PATH"],
     ["inspect a b", "inspect", "too many"],
     ["inspect a --colour", "inspect", "unknown", "--colour"],
     ["inspect a --yes", "inspect", "unknown", "--yes"],

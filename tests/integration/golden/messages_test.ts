@@ -73,6 +73,7 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
     ["83656c6561736507190168", lease],
     ["826772656c6561736502", { release: 2 }],
     ["8261618261616162", set],
+    ["82687265636f76657279f5", { isRecovering: true }],
   ] as const;
   for (const [golden, record] of records) {
     const entry = hostRecordEntry(1, record);

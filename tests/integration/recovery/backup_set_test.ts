@@ -7,6 +7,7 @@ import { restore, verifyBackup } from "@balsa/raft/recovery";
 import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { readBackup } from "../../../src/codec/backup_set.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
+import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import { verify } from "../../../src/recovery/verify.ts";
 import { addressOf, withSite } from "../../support/recovery/support.ts";
@@ -76,7 +77,8 @@ describe("a backup of several groups", () => {
       await assertRejects(() => restore({ ...options, group: 1 }), RangeError);
       assertEquals(existsSync(directory), false);
       await restore(options);
-      const found = (await inspect(directory)).groups;
+      const found = (await inspect(directory)).groups
+        .filter(({ group }) => group !== TOMBSTONE_GROUP);
       // Each log ends with the entry that skips revisions.
       assertEquals(
         found.map(({ group, lastIndex }) => [group, lastIndex]),

@@ -29,10 +29,7 @@ import {
 } from "../../../src/recovery/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import { planRepair, repair } from "../../../src/recovery/repair.ts";
-import {
-  placeDirectory,
-  replaceDirectory,
-} from "../../../src/recovery/replace_directory.ts";
+import { replaceDirectory } from "../../../src/recovery/replace_directory.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
@@ -269,66 +266,6 @@ describe("Replacing a directory", () => {
       await assertRejects(check, RaftError, "was interrupted");
       renameSync(site.path(made), directory);
       assertEquals((await inspect(directory)).deployment, "orders-2");
-    }));
-
-  it("does not remove an empty directory before it puts the new one in place", () =>
-    withSite(async (site) => {
-      const directory = site.path("log");
-      mkdirSync(directory);
-      const { renameSync } = fs;
-      const found: boolean[] = [];
-      Object.assign(fs, {
-        renameSync: (from: fs.PathLike, to: fs.PathLike) => {
-          if (to === directory) found.push(existsSync(directory));
-          renameSync(from, to);
-        },
-      });
-      try {
-        const fill = () => Promise.resolve();
-        await placeDirectory(directory, { deployment: "orders", fill });
-      } finally {
-        Object.assign(fs, { renameSync });
-      }
-      // On Windows, a rename cannot replace a directory.
-      assertEquals(found, [process.platform !== "win32"]);
-      await (await openLog(directory)).close();
-    }));
-
-  it("succeeds only once if two processes create the same directory", () =>
-    withSite(async (site) => {
-      const directory = site.path("log");
-      const place = (fill: () => Promise<void>) =>
-        placeDirectory(directory, { deployment: "orders", fill });
-      const { existsSync } = fs;
-      const errors: unknown[] = [];
-      const placeAgain = async () => {
-        // The other process has not seen the temporary directory of this one
-        // yet.
-        Object.assign(fs, {
-          existsSync: (path: string) =>
-            !path.includes(".part-") && existsSync(path),
-        });
-        const second = place(() => Promise.resolve());
-        Object.assign(fs, { existsSync });
-        await second.catch((error) => errors.push(error));
-      };
-      await place(placeAgain).catch((error) => errors.push(error));
-      assertEquals(errors.length, 1, `${errors}`);
-      await (await openLog(directory)).close();
-      assertEquals(besides(site), []);
-    }));
-
-  it("fails if another process has created the directory in the meantime", () =>
-    withSite(async (site) => {
-      const directory = site.path("log");
-      const fill = async () => await (await makeLog(directory)).close();
-      const placing = placeDirectory(directory, { deployment: "orders", fill });
-      await assertRejects(
-        () => placing,
-        ToolError,
-        "expected an empty directory",
-      );
-      assertEquals(besides(site), []);
     }));
 
   it('uses a name with ".part" for the temporary directory', () =>

@@ -331,12 +331,17 @@ describe("restore", () => {
   it("rejects a directory that is not empty", () =>
     withSite(async (site) => {
       await makeBackup(site);
-      const directory = site.path("old");
-      const error = await assertRejects(() =>
-        restore(options(site, { directory }))
+      const into = (directory: string) => restore(options(site, { directory }));
+      await assertRejects(
+        () => into(site.path("old")),
+        ToolError,
+        "move it aside",
       );
-      assert(error instanceof ToolError);
-      assertMatch(error.message, /expected an empty directory or none/);
+      await assertRejects(
+        () => into(site.directory),
+        ToolError,
+        "empty directory",
+      );
     }));
 
   it("rejects the old deployment's name unless sameDeployment is set (H87)", () =>
@@ -365,7 +370,7 @@ describe("restore", () => {
       assertEquals([conf.voters, conf.removed], [[7], [1]]);
     }));
 
-  it("changes nothing if the backup is replaced after its verification", () =>
+  it("leaves no usable data if the backup is replaced after its verification", () =>
     withSite(async (site) => {
       const { group } = await site.start("old", "orders", {
         id: 1,
@@ -390,7 +395,7 @@ describe("restore", () => {
       } finally {
         fs.createReadStream = createReadStream;
       }
-      assert(!existsSync(site.path("new")));
+      assert((await inspect(site.path("new"))).isIncomplete);
     }));
 
   it("changes nothing if any byte of the backup is damaged", () =>

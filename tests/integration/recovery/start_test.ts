@@ -230,29 +230,18 @@ describe("startMember() with restore", () => {
       }
     }));
 
-  it("removes directories left behind by killed processes", () =>
-    withSite(async (site) => {
-      const options = await makeBackup(site);
-      mkdirSync(site.path("data.part-20261121T115045"));
-      writeFileSync(site.path("data.part-20261121T115045/0.wal"), "unfinished");
-      mkdirSync(site.path("data.new-20261121T115046"));
-      writeFileSync(site.path("data.new-20261121T115046/0.wal"), "finished");
-      mkdirSync(site.path("data.part-mine"));
-      assertEquals(await run(site, options), 3);
-      assertEquals(dataNames(site), ["data", "data.part-mine"]);
-    }));
-
   it("never creates an empty group if the directory lacks the group's data", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const other = await start(site, { group: 2 });
+      await other.ready;
       await other.stop();
       const error = await assertRejects(() => run(site, options), ToolError);
       assertStringIncludes(error.message, "it has no data of group 1");
       rmSync(site.path("data"), { recursive: true });
       mkdirSync(site.path("data"));
       writeFileSync(site.path("data/notes"), "mine");
-      await assertRejects(() => run(site, options), RangeError, "identity");
+      await assertRejects(() => run(site, options), ToolError, "notes");
       assertEquals(readdirSync(site.path("data")), ["notes"]);
     }));
 
@@ -312,6 +301,17 @@ describe("startMember() with forceNewCluster", () => {
       assertEquals(await run(site, options), 5);
       assertEquals((await inspect(site.path("data"))).storageId, storageId);
       assertEquals(dataNames(site).length, 2, "the old directory is kept once");
+    }));
+
+  it("removes directories left behind by killed processes", () =>
+    withSite(async (site) => {
+      const options = await makeSurvivor(site);
+      mkdirSync(site.path("data.part-20261121T115045"));
+      mkdirSync(site.path("data.new-20261121T115046"));
+      mkdirSync(site.path("data.part-mine"));
+      assertEquals(await run(site, options), 3);
+      const left = dataNames(site).filter((name) => !name.includes(".before-"));
+      assertEquals(left, ["data", "data.part-mine"]);
     }));
 
   it("changes nothing if the directory has another storage id", () =>

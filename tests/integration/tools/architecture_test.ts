@@ -166,6 +166,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "core",
       "machines",
       "rsm",
+      "storage/kv",
       "storage/wal",
       "transports/node",
     ],

@@ -53,6 +53,61 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "incomplete-recovery-starts",
+    hazard: "–",
+    what: "a member starts from the data of an interrupted recovery",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/host/tombstones.ts",
+      find: `if (!this.#isRecovering) return;`,
+      replace: `if (this.#lastIndex !== null) return;`,
+    }],
+  },
+  {
+    id: "incomplete-recovery-counts-as-data",
+    hazard: "–",
+    what: "an interrupted recovery is never finished",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/recovery/fill_storage.ts",
+      find: `if (await isIncomplete(open)) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "recovery-overwrites-data",
+    hazard: "–",
+    what: "a recovery runs again although its member has accepted writes",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/recovery/fill_storage.ts",
+      find: `return isUsed || `,
+      replace: `return isUsed && `,
+    }],
+  },
+  {
+    id: "database-starts-beside-a-log",
+    hazard: "–",
+    what: "a key-value storage starts empty beside a restored log",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "storage/kv/database_folder.ts",
+      find: `if (holdsLog(log))`,
+      replace: `if (holdsLog(log) && !log)`,
+    }],
+  },
+  {
+    id: "log-starts-beside-a-database",
+    hazard: "–",
+    what: "a log starts empty beside a restored key-value storage",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "storage/wal/directory.ts",
+      find: `await requireNoDatabase(fileSystem, directory);`,
+      replace: ``,
+    }],
+  },
+  {
     id: "repair-lets-the-member-vote",
     hazard: "H80",
     what:
