@@ -100,11 +100,14 @@ export interface Session<C, R> {
   readonly client: string;
   /**
    * Proposes a command, and resolves once it is applied. The group never
-   * applies it twice. Concurrent commands may be applied in any order.
+   * applies it twice. Concurrent commands keep their order only as described for
+   * {@linkcode RaftGroup.propose}: sequences identify commands, and do not order
+   * them.
    *
    * If the session chooses the sequences, at most
    * `sessions.maxResultsPerClient` commands are in progress at the same time.
-   * Further ones wait. They count toward `limits.maxPendingCount` and
+   * Further ones wait in call order, and only a command with its own `sequence`
+   * can overtake them. They count toward `limits.maxPendingCount` and
    * `limits.maxPendingBytes`, like all other commands.
    *
    * If the session sent the command several times, the returned `index` and
@@ -203,6 +206,8 @@ export class MemberSession<C, R> implements Session<C, R> {
   #lowest = 0;
   /** Commands waiting for a sequence, oldest first. */
   readonly #waiting = new Set<(sequence: number) => void>();
+  /** Includes the commands that have got their sequence, but are not sent yet. */
+  #unsentCount = 0;
 
   /** Creates a session. If `client` is `undefined`, the client is new. */
   constructor(client: string | undefined, context: SessionContext<C, R>) {
@@ -238,12 +243,21 @@ export class MemberSession<C, R> implements Session<C, R> {
       return committed;
     }
     const { commitIndex, ready } = status();
-    const free = ready ? this.#takeSequence() : undefined;
-    const sequence = free ??
-      await hold(encoded.length, wait, (ticket) => {
-        wait = { ...wait, ticket };
-        return this.#prepare(wait);
-      });
+    // A new command must not overtake one that has waited.
+    const isNext = ready && this.#unsentCount === 0;
+    const free = isNext ? this.#takeSequence() : undefined;
+    let sequence = free;
+    if (sequence === undefined) {
+      this.#unsentCount++;
+      try {
+        sequence = await hold(encoded.length, wait, (ticket) => {
+          wait = { ...wait, ticket };
+          return this.#prepare(wait);
+        });
+      } finally {
+        this.#unsentCount--;
+      }
+    }
     try {
       const afterIndex = free === undefined
         ? status().commitIndex
@@ -266,7 +280,8 @@ export class MemberSession<C, R> implements Session<C, R> {
       wait.signal?.throwIfAborted();
       throw isRaftError(error) ? withOutcome(error, "notAppended") : error;
     }
-    return this.#takeSequence() ?? await this.#waitForSequence(wait);
+    // Queue even if a sequence is free, so that commands resume in call order.
+    return await this.#waitForSequence(wait);
   }
 
   /** Returns the next sequence, or `undefined` if the window is full. */
@@ -306,12 +321,17 @@ export class MemberSession<C, R> implements Session<C, R> {
       }, deadline - clock.now());
       this.#waiting.add(take);
       if (signal !== undefined) addOnAbort(signal, abort);
+      this.#handOutSequences();
     });
   }
 
-  /** Advances the window, and hands out sequences to waiting commands. */
+  /** Advances the window. */
   #releaseSequence(sequence: number): void {
     this.#inProgress.delete(sequence);
+    this.#handOutSequences();
+  }
+
+  #handOutSequences(): void {
     for (const take of this.#waiting) {
       const next = this.#takeSequence();
       if (next === undefined) return;
