@@ -145,9 +145,11 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * replaced its entry. A member that is not the leader forwards the command to
    * the leader.
    *
-   * Concurrent commands are usually applied in call order, but a failover or a
-   * slow connection can reorder them. If the order matters, await each call
-   * before making the next.
+   * A command is applied after every command whose call has already succeeded.
+   * Concurrent commands are applied in call order if this member is ready and
+   * leads throughout. A follower forwards them in call order, but a retry after a
+   * lost message or a leadership transfer can reorder them, and so can a failover.
+   * See `docs/guides/plain-raft.md#order-of-proposals`.
    *
    * The `outcome` of every rejection tells what happened to the command:
    * - `notAppended`: this attempt will never be applied. Propose it again.
@@ -168,8 +170,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * disk flush and one message, as far as the size limits allow (thesis §10.2).
    *
    * Like `Promise.allSettled`, resolves with one outcome per command, **even if
-   * some or all of them fail**. The commands are independent, and a failover can
-   * reorder them. For an atomic change, use a single command.
+   * some or all of them fail**. The commands are independent, and keep their order
+   * only as concurrent calls of `propose` do. For an atomic change, or an order
+   * that survives a failover, use a single command.
    *
    * @throws {TypeError | RangeError} If `commands` is not an array or an option
    * is invalid.
