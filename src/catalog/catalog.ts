@@ -20,7 +20,7 @@ import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { Session } from "../host/calls/session.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
 import { GROUP_OPTIONS, NAME, resolveMembers } from "../host/settings.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
@@ -145,7 +145,7 @@ export async function startCatalog<
 >(
   host: RaftHost,
   options: CatalogOptions<C, R, Q, A, E, M>,
-): Promise<Catalog<RaftGroup<C, R, Q, A, E>>> {
+): Promise<Catalog<GroupFor<C, R, Q, A, E>>> {
   const action = "Cannot start a catalog";
   checkCopy(action, host);
   if (!(host instanceof LocalHost)) {
@@ -189,7 +189,7 @@ interface Wait {
 }
 
 class LocalCatalog<C, R, Q, A, E, M>
-  implements Catalog<RaftGroup<C, R, Q, A, E>> {
+  implements Catalog<GroupFor<C, R, Q, A, E>> {
   readonly member: Catalog<unknown>["member"];
   readonly ready: Promise<void>;
   readonly #host: LocalHost;
@@ -245,7 +245,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   async create(
     name: string,
     options: CreateGroupOptions = {},
-  ): Promise<RaftGroup<C, R, Q, A, E>> {
+  ): Promise<GroupFor<C, R, Q, A, E>> {
     const wait = this.#beginCall("create", name, options, CREATE_OPTIONS);
     if (name === "." || name === "..") {
       // URLs drop "." and ".." segments, so the admin API could not address the
@@ -270,7 +270,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     return member;
   }
 
-  get(name: string): RaftGroup<C, R, Q, A, E> | undefined {
+  get(name: string): GroupFor<C, R, Q, A, E> | undefined {
     if (this.#groups.followed === null) return undefined;
     const entry = this.#findEntry(name);
     if (entry?.stage !== "active") return undefined;
@@ -280,7 +280,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   async open(
     name: string,
     options: WaitOptions = {},
-  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+  ): Promise<GroupFor<C, R, Q, A, E> | undefined> {
     const wait = this.#beginCall("open", name, options, WAIT_OPTIONS);
     await this.#groups.catchUp(options);
     return await this.#untilRunning(name, this.#findEntry(name)?.created, wait);
@@ -401,7 +401,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     name: string,
     wait: Wait,
     options: CreateGroupOptions,
-  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+  ): Promise<GroupFor<C, R, Q, A, E> | undefined> {
     const { revision, succeeded } = await this.#change(
       `create ${name}`,
       request(name),
@@ -460,8 +460,8 @@ class LocalCatalog<C, R, Q, A, E, M>
     name: string,
     created: number | undefined,
     wait: Wait,
-  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
-    let member: RaftGroup<C, R, Q, A, E> | undefined;
+  ): Promise<GroupFor<C, R, Q, A, E> | undefined> {
+    let member: GroupFor<C, R, Q, A, E> | undefined;
     await this.#until(wait, () => {
       const entry = this.#findEntry(name);
       if (entry === undefined || entry.created !== created) return null;

@@ -13,7 +13,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupId, MemberAddress } from "../core/types.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import { untilAborted } from "../util/aborts.ts";
@@ -94,7 +94,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
    */
   followed: number | null = null;
   readonly #options: LocalGroupsOptions<C, R, Q, A, E, M>;
-  readonly #running = new Map<GroupId, Running<RaftGroup<C, R, Q, A, E>, M>>();
+  readonly #running = new Map<GroupId, Running<GroupFor<C, R, Q, A, E>, M>>();
   readonly #steps: GroupSteps;
   readonly #members: GroupMembers;
   readonly #startFailures: StartFailures;
@@ -160,12 +160,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   /** Returns this host's member of an entry's group, in whatever stage. */
-  findMember(entry: Entry | undefined): RaftGroup<C, R, Q, A, E> | undefined {
+  findMember(entry: Entry | undefined): GroupFor<C, R, Q, A, E> | undefined {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
   /** Returns the member of an active group by its number. */
-  activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
+  activeMemberAt(group: GroupId): GroupFor<C, R, Q, A, E> | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;
   }
@@ -278,7 +278,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  #stopWithCatalog(member: RaftGroup<C, R, Q, A, E>): void {
+  #stopWithCatalog(member: GroupFor<C, R, Q, A, E>): void {
     if (this.#options.catalog.status().stopped?.code !== "stopped") return;
     member.stop().catch(noop);
   }

@@ -6,7 +6,7 @@
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupOptions, WaitOptions } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor, RaftGroup } from "../host/raft_group.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type {
   KvAnswer,
@@ -53,7 +53,7 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
    * on its disk, so the group may turn out to be deleted.
    */
   readonly onStart?:
-    | ((started: StartedGroup<RaftGroup<C, R, Q, A, E>, M>) => void)
+    | ((started: StartedGroup<GroupFor<C, R, Q, A, E>, M>) => void)
     | undefined;
   /**
    * Called when this host cannot start, change or delete a group. The catalog

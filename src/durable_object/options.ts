@@ -8,7 +8,7 @@ import type { TaskFunctions } from "../contracts/named_calls.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Term } from "../core/types.ts";
 import type { ListedMember } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor } from "../host/raft_group.ts";
 import type { MemberOptions } from "../member/start_member.ts";
 
 /**
@@ -67,7 +67,7 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    * stay awake while a task runs, and hibernate until the next one is due.
    */
   readonly work?:
-    | NoInfer<TaskFunctions<Q, { readonly member: RaftGroup<C, R, Q, A, E> }>>
+    | NoInfer<TaskFunctions<Q, { readonly member: GroupFor<C, R, Q, A, E> }>>
     | undefined;
   /**
    * Runs in the object that leads, like `whileLeading` of a member. With this
@@ -77,7 +77,7 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    */
   readonly whileLeading?:
     | ((
-      member: NoInfer<RaftGroup<C, R, Q, A, E>>,
+      member: NoInfer<GroupFor<C, R, Q, A, E>>,
       signal: AbortSignal,
       term: Term,
     ) => unknown)

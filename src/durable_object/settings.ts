@@ -20,7 +20,7 @@ import {
   internalsOf,
 } from "../contracts/machine_internals.ts";
 import type { TaskContext } from "../contracts/named_calls.ts";
-import type { AnyGroup } from "../host/raft_group.ts";
+import type { AnyDefinedGroup, AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../member/start_member.ts";
 import type {
   DurableGroupOptions,
@@ -254,7 +254,9 @@ function toWorkStarter(
       (input: unknown, task: TaskContext) =>
         work[name]?.(input, { ...task, member }),
     ]);
-    void member.work(Object.fromEntries(functions) as never);
+    void (member as AnyDefinedGroup).work(
+      Object.fromEntries(functions) as never,
+    );
   };
 }
 

@@ -7,7 +7,7 @@
 import { authorizedAddress } from "../../transports/websocket/token.ts";
 import { MAX_VALUE_BYTES } from "../codec/value_size.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
-import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
+import type { AnyGroup, GroupFor } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { createDurableClient, type DurableClient } from "./durable_client.ts";
@@ -56,7 +56,7 @@ export interface DurableMembers<Env, Group = AnyGroup> {
 
 /** The result of {@linkcode durableGroup}. */
 export interface DurableGroup<Env, C, R, Q, A, E = C>
-  extends DurableMembers<Env, RaftGroup<C, R, Q, A, E>> {
+  extends DurableMembers<Env, GroupFor<C, R, Q, A, E>> {
   /**
    * Returns a client. This sends nothing, so you can call it for each request.
    *

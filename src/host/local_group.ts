@@ -100,7 +100,7 @@ import type {
   WaitOptions,
   WatchOptions,
 } from "./options.ts";
-import type { GroupHost, RaftGroup } from "./raft_group.ts";
+import type { DefinedGroup, GroupHost } from "./raft_group.ts";
 import { createBackup, type GroupBackup } from "./snapshots/backup.ts";
 import type { Problem } from "../contracts/problems.ts";
 
@@ -121,7 +121,7 @@ export class LocalGroup<
   Q = unknown,
   A = unknown,
   E = unknown,
-> implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
+> implements DefinedGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
   static {
     bindToCopy(this);
   }

@@ -47,6 +47,9 @@ import type { Problem } from "../contracts/problems.ts";
  * This process's member of one group. It proposes commands, answers queries and
  * reports events. `startMember` and `RaftHost.startGroup` create it.
  *
+ * With a machine from `defineMachine`, the member also has `commands`, `queries`,
+ * `live` and `work`. See {@linkcode GroupOf} and `docs/guides/machines.md`.
+ *
  * A call with an unknown option fails with a `TypeError`. A call with an
  * invalid option value fails with a `RangeError`. Both errors name the option. A
  * wrong name or sequence of a client fails with `invalidCommand`.
@@ -94,49 +97,6 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * @ignore
    */
   readonly pendingCount: number;
-
-  /**
-   * A method for each command of a machine from `defineMachine`:
-   * `member.commands.add(input, options)`. It works on any member, and resolves
-   * with the handler's result when a quorum has stored the effect and this member
-   * has applied it. The command takes effect exactly once, even if the leader
-   * fails during the call.
-   *
-   * The successful calls of one member take effect in call order. To retry a
-   * call yourself, give every attempt the same `idempotencyKey`.
-   *
-   * The call rejects with a `HandlerError` or a `HandlerBugError` if the
-   * handler throws, in which case
-   * nothing has changed. It rejects with a `RaftError` as
-   * {@linkcode Session.propose} does, or with `unknownCommand` or `outdated`
-   * during an upgrade.
-   */
-  readonly commands: Methods<C, CommandOptions>;
-
-  /**
-   * A method for each query of a machine from `defineMachine`:
-   * `member.queries.job(input, options)`. The options and errors are those of
-   * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
-   */
-  readonly queries: Methods<Q, NamedQueryOptions>;
-
-  /**
-   * A method for each query of a machine from `defineMachine`, which follows its
-   * result: `for await (const job of member.live.job(input, { caller, signal }))`.
-   *
-   * The first result is linearizable. The query runs again after a write to a range
-   * that it has read, at most every 50 ms, and yields if the result differs.
-   * Results never go back in time, but skip the states that a busy consumer has
-   * missed. The passing of time alone reruns nothing. The call copies `input`, which
-   * must be plain data.
-   *
-   * The iteration outlasts elections. It ends without an error if the signal
-   * aborts or the member is stopped, and otherwise throws the first error of
-   * {@linkcode RaftGroup.queries}. That includes `noLeader` or `timeout` once the
-   * member has lacked a quorum for `limits.timeoutMs`. After a `retryable` error,
-   * you can iterate again.
-   */
-  readonly live: LiveMethods<Q, LiveOptions>;
 
   /**
    * Replicates a command. Resolves with the machine's result when a quorum has
@@ -319,60 +279,6 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   ): Promise<void>;
 
   /**
-   * Performs the `tasks` of a machine from `defineMachine` whenever this member
-   * leads. Call it once on every member, with a function for each task.
-   *
-   * A task runs **at least once**: it is repeated if its function throws or exceeds
-   * `timeoutMs`, and after a failover. Retries wait 1 s, then twice as long each
-   * time, up to a minute. To give up, begin by returning a failure if `attempt` is
-   * high enough. The result of the first attempt that commits is the input of the
-   * task's `report` command, which takes effect exactly once.
-   *
-   * Resolves when the member stops or `options.signal` aborts.
-   * See `docs/guides/machines.md`.
-   *
-   * @throws {TypeError} If the machine has no tasks, a function is missing, or
-   * the member has a worker already.
-   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`, which starts no
-   * machine with tasks.
-   *
-   * @example A welcome mail
-   * ```ts
-   * import { defineMachine } from "@balsa/raft";
-   * import { startTestCluster } from "@balsa/raft/testing";
-   * import * as z from "zod";
-   *
-   * const newService = defineMachine({
-   *   state: { welcomed: 0 },
-   *   tasks: { sendMail: { input: z.email(), report: "mailed" } },
-   *   commands: {
-   *     signUp: {
-   *       input: z.email(),
-   *       run: (_, email, ctx) => void ctx.after(0, "sendMail", email),
-   *     },
-   *     mailed: { input: z.boolean(), run: (state) => void state.welcomed++ },
-   *   },
-   * });
-   *
-   * await using cluster = await startTestCluster(newService);
-   * for (const id of [1, 2, 3]) {
-   *   void cluster.member(id).work({
-   *     sendMail(email, { key }) {
-   *       console.log(`Mail ${key} goes to ${email}`);
-   *       return true;
-   *     },
-   *   });
-   * }
-   * await cluster.member(1).commands.signUp("ada@example.com");
-   * await cluster.advance(0);
-   * ```
-   */
-  work(
-    functions: TaskFunctions<Q>,
-    options?: { readonly signal?: AbortSignal | undefined },
-  ): Promise<void>;
-
-  /**
    * Transfers the leadership to another voter (thesis §3.10). Resolves when
    * this member knows that the voter is the leader. New proposals wait during
    * the transfer.
@@ -518,8 +424,127 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/**
+ * A member whose machine comes from `defineMachine`. Write its type with
+ * {@linkcode GroupOf}.
+ *
+ * @internal
+ */
+export interface DefinedGroup<C, R, Q, A, E = C>
+  extends RaftGroup<C, R, Q, A, E> {
+  /**
+   * A method for each command:
+   * `member.commands.add(input, options)`. It works on any member, and resolves
+   * with the handler's result when a quorum has stored the effect and this member
+   * has applied it. The command takes effect exactly once, even if the leader
+   * fails during the call.
+   *
+   * The successful calls of one member take effect in call order. To retry a
+   * call yourself, give every attempt the same `idempotencyKey`.
+   *
+   * The call rejects with a `HandlerError` or a `HandlerBugError` if the
+   * handler throws, in which case
+   * nothing has changed. It rejects with a `RaftError` as
+   * {@linkcode Session.propose} does, or with `unknownCommand` or `outdated`
+   * during an upgrade.
+   */
+  readonly commands: Methods<C, CommandOptions>;
+
+  /**
+   * A method for each query:
+   * `member.queries.job(input, options)`. The options and errors are those of
+   * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
+   */
+  readonly queries: Methods<Q, NamedQueryOptions>;
+
+  /**
+   * A method for each query, which follows its
+   * result: `for await (const job of member.live.job(input, { caller, signal }))`.
+   *
+   * The first result is linearizable. The query runs again after a write to a range
+   * that it has read, at most every 50 ms, and yields if the result differs.
+   * Results never go back in time, but skip the states that a busy consumer has
+   * missed. The passing of time alone reruns nothing. The call copies `input`, which
+   * must be plain data.
+   *
+   * The iteration outlasts elections. It ends without an error if the signal
+   * aborts or the member is stopped, and otherwise throws the first error of
+   * {@linkcode DefinedGroup.queries}. That includes `noLeader` or `timeout` once the
+   * member has lacked a quorum for `limits.timeoutMs`. After a `retryable` error,
+   * you can iterate again.
+   */
+  readonly live: LiveMethods<Q, LiveOptions>;
+
+  /**
+   * Performs the `tasks` whenever this member
+   * leads. Call it once on every member, with a function for each task.
+   *
+   * A task runs **at least once**: it is repeated if its function throws or exceeds
+   * `timeoutMs`, and after a failover. Retries wait 1 s, then twice as long each
+   * time, up to a minute. To give up, begin by returning a failure if `attempt` is
+   * high enough. The result of the first attempt that commits is the input of the
+   * task's `report` command, which takes effect exactly once.
+   *
+   * Resolves when the member stops or `options.signal` aborts.
+   * See `docs/guides/machines.md`.
+   *
+   * @throws {TypeError} If the machine has no tasks, a function is missing, or
+   * the member has a worker already.
+   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`, which starts no
+   * machine with tasks.
+   *
+   * @example A welcome mail
+   * ```ts
+   * import { defineMachine } from "@balsa/raft";
+   * import { startTestCluster } from "@balsa/raft/testing";
+   * import * as z from "zod";
+   *
+   * const newService = defineMachine({
+   *   state: { welcomed: 0 },
+   *   tasks: { sendMail: { input: z.email(), report: "mailed" } },
+   *   commands: {
+   *     signUp: {
+   *       input: z.email(),
+   *       run: (_, email, ctx) => void ctx.after(0, "sendMail", email),
+   *     },
+   *     mailed: { input: z.boolean(), run: (state) => void state.welcomed++ },
+   *   },
+   * });
+   *
+   * await using cluster = await startTestCluster(newService);
+   * for (const id of [1, 2, 3]) {
+   *   void cluster.member(id).work({
+   *     sendMail(email, { key }) {
+   *       console.log(`Mail ${key} goes to ${email}`);
+   *       return true;
+   *     },
+   *   });
+   * }
+   * await cluster.member(1).commands.signUp("ada@example.com");
+   * await cluster.advance(0);
+   * ```
+   */
+  work(
+    functions: TaskFunctions<Q>,
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): Promise<void>;
+}
+
+/**
+ * A {@linkcode DefinedGroup} if the commands or queries have names, and otherwise
+ * a {@linkcode RaftGroup}, so that an editor offers only what works.
+ *
+ * @internal
+ */
+export type GroupFor<C, R, Q, A, E = C> = [keyof Methods<C | Q, never>] extends
+  [never] ? RaftGroup<C, R, Q, A, E>
+  : DefinedGroup<C, R, Q, A, E>;
+
 /** A group with any state machine. */
 export type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
+
+/** Every member is one at run time, where a class has no named calls. */
+export type AnyDefinedGroup = DefinedGroup<unknown, unknown, unknown, unknown>;
 
 /** The methods of a `RaftHost` that neither start nor stop anything. */
 export interface GroupHost {
@@ -601,8 +626,7 @@ export interface GroupHost {
  * example, if `defineMachine` returned `newQueue`: `GroupOf<typeof newQueue>`.
  */
 export type GroupOf<NewMachine> = NewMachine extends
-  () => ExtendedMachine<infer C, infer R, infer Q, infer A, infer E>
-  ? RaftGroup<
+  () => ExtendedMachine<infer C, infer R, infer Q, infer A, infer E> ? GroupFor<
     C,
     R,
     Q,

@@ -84,7 +84,7 @@ import {
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
-import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
+import type { AnyGroup, GroupFor, GroupHost } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
 
@@ -162,7 +162,7 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    */
   startGroup<C, R, Q = void, A = unknown, E = C>(
     options: GroupOptions<C, R, Q, A, E>,
-  ): Promise<RaftGroup<C, R, Q, A, E>>;
+  ): Promise<GroupFor<C, R, Q, A, E>>;
 
   /**
    * Deletes all data of a group on this host. Stop the group first. Does
@@ -482,7 +482,7 @@ export class LocalHost implements RaftHost, LogOwner {
 
   async startGroup<C, R, Q = void, A = unknown, E = C>(
     options: GroupOptions<C, R, Q, A, E>,
-  ): Promise<RaftGroup<C, R, Q, A, E>> {
+  ): Promise<GroupFor<C, R, Q, A, E>> {
     const settings = this.resolveSettings(parseGroupOptions(options));
     if (this.catalog?.groups.isReserved(settings.group)) {
       throw new RangeError(
@@ -495,7 +495,7 @@ export class LocalHost implements RaftHost, LogOwner {
   /** Like `startGroup`, but the group quiesces unless `tuning` turns that off. */
   startQuiescingGroup<C, R, Q, A, E = C>(
     options: GroupOptions<C, R, Q, A, E>,
-  ): Promise<RaftGroup<C, R, Q, A, E>> {
+  ): Promise<GroupFor<C, R, Q, A, E>> {
     const { tuning } = options;
     const quiesceTicks = tuning?.quiesceTicks ??
       defaultQuiesceTicks(this.#engine.tickMs, tuning?.electionTicks);

@@ -45,7 +45,7 @@ import type { Transport } from "../contracts/transport.ts";
 import type { MemberAddress, MemberId } from "../core/types.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
 import type { DnsMembers, ListedMember } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor } from "../host/raft_group.ts";
 import type { HostUse } from "../host/raft_host.ts";
 import { resolveMembers } from "../host/settings.ts";
 import type {
@@ -271,7 +271,7 @@ type Settings = z.output<typeof OPTIONS>;
  */
 export async function startMember<C, R, Q = void, A = unknown, E = C>(
   options: ServerMemberOptions<C, R, Q, A, E>,
-): Promise<RaftGroup<C, R, Q, A, E>> {
+): Promise<GroupFor<C, R, Q, A, E>> {
   const settings = parseOptions(ACTION, OPTIONS, options, {
     owner: "the option `tcp`",
     names: ["insecure", "listen", "memberNames", "tls"],

@@ -8,7 +8,7 @@ import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
-import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
+import type { GroupFor, GroupHost } from "../host/raft_group.ts";
 import { type HostUse, LocalHost } from "../host/raft_host.ts";
 import {
   type CheckedGroupOptions,
@@ -99,7 +99,7 @@ const OPTIONS = z.strictObject(MEMBER_OPTIONS);
  */
 export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
   options: MemberOptions<C, R, Q, A, E>,
-): Promise<RaftGroup<C, R, Q, A, E>> {
+): Promise<GroupFor<C, R, Q, A, E>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options);
   return await startWithParts(settings, options.machine);
 }
@@ -128,7 +128,7 @@ export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
   machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   { open, serve }: StartHooks = {},
-): Promise<RaftGroup<C, R, Q, A, E>> {
+): Promise<GroupFor<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
   // Validate first, so that conflicting options create no files.
   const onlyGroup = groupSettings(options, hostSettings);

@@ -33,7 +33,7 @@
  */
 import { type Context, Hono } from "hono";
 import { RaftError } from "../contracts/errors.ts";
-import type { AnyGroup } from "../host/raft_group.ts";
+import type { AnyGroup, DefinedGroup } from "../host/raft_group.ts";
 import { respondToError } from "./bodies.ts";
 import { NodeConnections } from "./node_connections.ts";
 import { describeRoutes } from "./openapi.ts";
@@ -98,7 +98,10 @@ type HonoApp = Hono;
  * ```
  */
 export function rpcApp<
-  Member extends Pick<AnyGroup, "commands" | "queries" | "status">,
+  Member extends Pick<
+    DefinedGroup<unknown, unknown, unknown, unknown>,
+    "commands" | "queries" | "status"
+  >,
   App extends { fetch(request: Request): unknown } = HonoApp,
 >(
   member: Member,

@@ -63,7 +63,7 @@ import type {
   WaitOptions,
   WatchOptions,
 } from "../host/options.ts";
-import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
+import type { DefinedGroup, GroupHost } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { isObject } from "../util/is_object.ts";
@@ -121,7 +121,7 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 ]);
 
 export class RemoteGroup<C, R, Q, A, E>
-  implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
+  implements DefinedGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
   readonly #closing = withResolvers<StopReason>();
   readonly closed: Promise<StopReason> = this.#closing.promise;
   readonly commands: Methods<C, CommandOptions>;

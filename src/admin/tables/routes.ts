@@ -18,7 +18,7 @@ import {
   unwrapReply,
 } from "../../contracts/named_calls.ts";
 import type { SqlOutput } from "../../contracts/sql_access.ts";
-import type { AnyGroup } from "../../host/raft_group.ts";
+import type { AnyDefinedGroup, AnyGroup } from "../../host/raft_group.ts";
 import {
   LIST_TABLES,
   SCAN_TABLE,
@@ -82,7 +82,7 @@ export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   addSqlRoute(app, parts);
 }
 
-function findMember(context: Context, view: HostView): AnyGroup {
+function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const member = view.get(resolveGroup(context, view));
   if (hasTables(member)) return member;
   const message =
@@ -111,7 +111,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     summary: "Lists the tables, indexes, commands and queries of a group",
     responses: returns(tablesSchema),
   }, async (c) => {
-    const member = view.get(resolveGroup(c, view));
+    const member = view.get(resolveGroup(c, view)) as AnyDefinedGroup;
     return c.json({
       tables: await openReader(c).list(),
       commands: Object.keys(member.commands),
@@ -253,7 +253,7 @@ function refuseSql(error: Error & { code?: string }): never {
 }
 
 function findMethods(
-  { commands, queries }: AnyGroup,
+  { commands, queries }: AnyDefinedGroup,
   { kind, name }: z.infer<typeof callSchema>,
 ): object {
   const all = kind

@@ -20,7 +20,7 @@ import {
   type MemberId,
   type Term,
 } from "../../core/types.ts";
-import type { RaftGroup } from "../../host/raft_group.ts";
+import type { DefinedGroup } from "../../host/raft_group.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
@@ -33,7 +33,7 @@ import type { MemberView } from "./member_view.ts";
 import type { Oracle } from "./oracle.ts";
 
 /** The public API of a group, as clients use it. */
-export type GroupHandle = RaftGroup<unknown, unknown, TrackedQuery, unknown>;
+export type GroupHandle = DefinedGroup<unknown, unknown, TrackedQuery, unknown>;
 
 /** A member with everything that the checks of this file look at. */
 export interface CheckedMember extends MemberView {

@@ -485,7 +485,7 @@ export class SimHost {
     const options = program.prepareStart(member);
     let handle: GroupHandle;
     try {
-      handle = await raft.startGroup(options);
+      handle = await raft.startGroup(options) as GroupHandle;
     } catch (error) {
       const handler = program.divergenceHandler;
       if (!isRaftError(error, "diverged") || !handler) throw error;

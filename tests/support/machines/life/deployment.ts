@@ -11,6 +11,7 @@ import { shutDownOnSignal } from "@balsa/raft/member";
 import { rpcApp } from "@balsa/raft/rpc";
 import { startTestCluster, type TestCluster } from "@balsa/raft/testing";
 import type { Hono } from "hono";
+import type { AnyDefinedGroup } from "../../../../src/host/raft_group.ts";
 import { present } from "../../present.ts";
 import { eventually, skipTurns } from "./event_loop.ts";
 import type { Journal } from "./journal.ts";
@@ -36,7 +37,7 @@ export interface CallOptions {
 
 /** What a member and a remote client have in common. */
 export type Api<Machine> = Pick<
-  GroupOf<Machine>,
+  GroupOf<Machine> & AnyDefinedGroup,
   "commands" | "queries" | "live" | "watch"
 >;
 
@@ -141,7 +142,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
       .catch((error) => this.journal.check("work() goes on", false, error));
     let app: Hono | undefined;
     this.#apps.set(id, () =>
-      app ??= rpcApp(member, {
+      app ??= rpcApp(member as AnyDefinedGroup, {
         expose: this.#program.expose(newMachine) as never[],
         authorize: ({ request }) => request.headers.get("caller") ?? undefined,
       }));
@@ -159,7 +160,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
     if (this.route > 0) {
       const { serving } = this;
       const member = present(serving[this.route % serving.length]);
-      return [member as GroupOf<Machine>, { caller }, member];
+      return [member as unknown as Api<Machine>, { caller }, member];
     }
     const client = this.#clients.get(caller) ??
       connect(IDS.map((id) => `http://member-${id}`), {

@@ -12,8 +12,11 @@ import {
   type DefinedMachine,
   defineMachine,
   type GroupOf,
+  type RaftHost,
   Table,
 } from "../../../../mod.ts";
+import { startMember } from "../../../../src/member/mod.ts";
+import { Journal } from "../../../support/host/machines.ts";
 import { present } from "../../../support/present.ts";
 import {
   assertCode,
@@ -278,4 +281,33 @@ function _handlers(): void {
   defineMachine({ state: {}, commands: { wait: { async run() {} } } });
   // @ts-expect-error: an async query
   defineMachine({ state: {}, commands: {}, queries: { async wait() {} } });
+}
+
+/** Those of the properties for named calls that a member's type has. */
+function namedCallsOf<Member>(
+  _member: Member,
+): keyof Member & ("commands" | "queries" | "live" | "work") {
+  throw new Error("Only the type checker calls this function");
+}
+
+export async function onlyDefinedMachinesOfferNamedCalls(
+  host: RaftHost,
+  ofClass: GroupOf<() => Journal>,
+): Promise<void> {
+  const ofJournal = { machine: new Journal() };
+  const members = [
+    ofClass,
+    await startMember(ofJournal),
+    await host.startGroup({ group: 1, ...ofJournal }),
+  ];
+  typeOf(members.map((member) => [namedCallsOf(member)])).is<never[][]>(true);
+  // @ts-expect-error A class has no named commands.
+  void members[0]?.commands;
+
+  const machine = defineMachine({
+    state: {},
+    commands: { one: { run: () => 1 } },
+  })();
+  typeOf(namedCallsOf(await startMember({ machine })))
+    .is<"commands" | "queries" | "live" | "work">(true);
 }
