@@ -98,9 +98,9 @@ export interface SnapshotSource {
  * 5. Commands and results are plain data: `null`, `undefined`, booleans,
  *    numbers, bigints, text, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s
  *    and plain objects of these. The machine and the callers get them unchanged.
- *    A command with any other value, such as a class instance, is refused
- *    with `invalidCommand` before it enters the log. If a result contains such
- *    a value, the group does not store the result. If a session later retries
+ *    A command with any other value, such as a `Buffer`, is refused with
+ *    `invalidCommand` before it enters the log. If a result cannot be
+ *    encoded, the group does not store the result. If a session later retries
  *    the command, the group refuses the retried command. Later commands must
  *    not change a returned result, so return a copy of data in the state.
  *

@@ -20,7 +20,12 @@
  * @module
  */
 import { type Batch, encodeBatch } from "../codec/batch.ts";
-import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
+import {
+  DEFAULT_RULES,
+  describePlace,
+  NotPlainError,
+  type ValueRules,
+} from "../codec/cbor_writer.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import {
   describeRefusal,
@@ -58,6 +63,7 @@ import {
   type SessionRef,
   sessionToTuple,
 } from "./session_ref.ts";
+import { findLoss } from "../codec/value_loss.ts";
 import {
   checkSize,
   MAX_VALUE_BYTES,
@@ -95,6 +101,12 @@ const LOG_SLABS: SlabSizes = {
   maxBytes: 64 * 1024,
   maxShared: 4 * 1024,
 };
+
+/**
+ * `apply` gets the decoded command under the type of the schema's output, so a
+ * `Buffer` must not arrive as a `Uint8Array`.
+ */
+const LOSSLESS: ValueRules = { ...DEFAULT_RULES, findFault: findLoss };
 
 export class CommandCodec<C> {
   readonly #parse: (input: unknown) => C;
@@ -135,7 +147,9 @@ export class CommandCodec<C> {
       if (!this.#limitsInput) checkSize(command, maxBytes, MAX_VALUES);
       const checked = this.#parse(command);
       checkSize(checked, maxBytes, MAX_VALUES);
-      data = this.#encoded.copy(encodeCborBorrowed([checked], Infinity));
+      // Only the built-in machines share bytes, and they expect no subclass.
+      const rules = this.#isSharing ? DEFAULT_RULES : LOSSLESS;
+      data = this.#encoded.copy(encodeCborBorrowed([checked], Infinity, rules));
     } catch (cause) {
       throw toCommandError(cause);
     }

@@ -103,6 +103,30 @@ const SUSPECTS: readonly unknown[] = [
   new Uint8Array(70_000).fill(3),
 ];
 
+class Digest extends Uint8Array {}
+
+/** Values that the encoder could write, but only as something else. */
+const lossy: fc.Arbitrary<object> = fc.oneof(
+  fc.uint8Array().map((bytes) => Buffer.from(bytes)),
+  fc.uint8Array().map((bytes) => new Digest(bytes)),
+  fc.string().map((text) => /(?<all>.*)/s.exec(text) ?? []),
+  fc.oneof(
+    fc.uint8Array({ maxLength: 200, size: "max" }),
+    fc.array(plainData),
+    fc.date({ min: new Date(0), max: new Date(4e12), noInvalidDate: true }),
+    fc.array(plainData).map((items) => new Set(items)),
+    fc.array(fc.tuple(plainData, plainData)).map((pairs) => new Map(pairs)),
+  ).map((value) => Object.assign(value, { unit: "kg" })),
+);
+
+const WRAPPERS: readonly ((inner: unknown) => unknown)[] = [
+  (inner) => [1, inner],
+  (inner) => ({ inner }),
+  (inner) => new Set([inner]),
+  (inner) => new Map([["key", inner]]),
+  (inner) => new Map([[inner, "value"]]),
+];
+
 /** Proposes a value. Returns true if the machine received it. */
 async function arrives(
   value: unknown,
@@ -170,15 +194,10 @@ describe("commands, queries and results", () => {
       }
     }));
 
-  it("turn Buffers into Uint8Arrays, and keep a null prototype", () =>
+  it("keep a null prototype", () =>
     withEcho(new Echo(), async (group) => {
       const value = Object.assign(Object.create(null), { a: 1 });
       assertSameData((await group.propose(value)).result, value);
-      const bytes = Buffer.from([1, 2]);
-      assertSameData(
-        (await group.propose(bytes)).result,
-        new Uint8Array([1, 2]),
-      );
     }));
 });
 
@@ -193,6 +212,40 @@ describe("values that a schema has changed", () => {
       assertEquals((await group.propose("6")).result, 6n);
       assertEquals(machine.applied, [5n, 6n]);
     });
+  });
+
+  it("are refused with the reason if they contain a Buffer", () => {
+    const toBuffer = (input: unknown) => Buffer.from(input as Uint8Array);
+    const machine = new Echo(
+      z.object({ key: z.unknown().transform(toBuffer) }),
+    );
+    return withEcho(machine, async (group) => {
+      const error = await assertRejects(
+        () => group.propose({ key: "abc" }),
+        RaftError,
+      );
+      assertRefused(error);
+      assertMentions(error.message, "key", "Buffer", "new Uint8Array(");
+    });
+  });
+
+  it("are refused if any part would lose its class or its properties", () => {
+    const nested = fc.tuple(
+      lossy,
+      fc.array(fc.constantFrom(...WRAPPERS), { maxLength: 3 }),
+    ).map(([part, wrappers]) =>
+      wrappers.reduce<unknown>((inner, wrap) => wrap(inner), part)
+    );
+    let output: unknown;
+    const machine = new Echo({ parse: () => output });
+    return withEcho(machine, (group) =>
+      fc.assert(
+        fc.asyncProperty(nested, async (value) => {
+          output = value;
+          assertRefused(await assertRejects(() => group.propose(null)));
+        }),
+        RUNS,
+      ));
   });
 });
 

@@ -50,7 +50,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a stored array loses its extra properties",
     tests: ["tests/integration/machines/define/round_trip_test.ts"],
     patches: [{
-      file: "src/machines/define/store/values.ts",
+      file: "src/codec/value_loss.ts",
       find: `.length > itemCount`,
       replace: `.length < 0`,
     }],
