@@ -229,10 +229,10 @@ export interface MachineHooks<Command, Event = Command> {
    * command may be applied late, twice or never, and other commands may be
    * applied before it, so `apply` must check that it is still valid.
    *
-   * Do not store times in the replicated state, because each member has its own
-   * clock. Keep them in local fields, outside the snapshot. Restart every
-   * timeout when `term` changes, because another member may have been the
-   * leader.
+   * Keep `now` out of the replicated state, because each member has its own
+   * monotonic clock. Restart every timeout when `term` changes, because another
+   * member may have been the leader. A fixed deadline is different: put its
+   * timestamp in the command, store it, and compare it with `Date.now()` here.
    *
    * @param now Milliseconds on this member's monotonic clock.
    * @param term The current term.
@@ -256,6 +256,9 @@ export interface MachineHooks<Command, Event = Command> {
    * members except witnesses have declared it, it appears as
    * `status().versions.stored`, and the new commands are safe to propose. From
    * then on, a member with a lower number stops with `unsupportedFormat`.
+   *
+   * It does not guard the format of snapshots. During an upgrade and after a
+   * rollback, the previous release has to restore those of the new one.
    *
    * @default {1}
    */

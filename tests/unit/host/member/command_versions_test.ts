@@ -1,6 +1,9 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import type { DueCommands } from "../../../../src/contracts/state_machine.ts";
+import type {
+  DueCommands,
+  SnapshotSource,
+} from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   addressOf,
@@ -30,6 +33,30 @@ class Sorting extends Journal {
 
 function newer(): Journal {
   return Object.assign(new Journal(), { commandVersion: 2 });
+}
+
+/** Rejects the snapshots of a later release, which begin with their format. */
+class FirstFormat extends Journal {
+  override async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await super.restore(chunks);
+    if (this.lines[0] === "format 2") throw new Error("unknown format");
+  }
+}
+
+/** Reads both formats, and writes the first. */
+class BothFormats extends Journal {
+  override async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await super.restore(chunks);
+    if (this.lines[0] === "format 2") this.lines.shift();
+  }
+}
+
+class SecondFormat extends BothFormats {
+  override snapshot(): SnapshotSource {
+    const copy = new Journal();
+    copy.lines.push("format 2", ...this.lines);
+    return copy.snapshot();
+  }
 }
 
 function countOfSort({ lines }: Journal): number {
@@ -213,5 +240,35 @@ describe("the command version of a new release", () => {
       // The next release continues with the data of the earlier one.
       await upgrade.start(4, 2);
       assertEquals((await upgrade.active())[3], 2);
+    }));
+});
+
+describe("a release that writes a new snapshot format", () => {
+  it("can be rolled back only to a release that reads the format", () =>
+    withMembers(1, async (upgrade) => {
+      const { members, world } = upgrade;
+      await upgrade.start(3, 1, new SecondFormat());
+      assertEquals(await upgrade.active(), [1, 1, 1]);
+      for (const member of members) await world.value(member.snapshot());
+      const error = await upgrade.start(3, 1, new FirstFormat())
+        .catch((error) => error);
+      assertEquals(error?.code, "machineFailed");
+      const machine = new BothFormats();
+      await upgrade.start(3, 1, machine);
+      assertEquals(machine.lines, ["a"]);
+    }));
+
+  it("stops a member of the old release that catches up from its snapshot", () =>
+    withMembers(1, async (upgrade) => {
+      const { members, world } = upgrade;
+      for (const id of [1, 2]) await upgrade.start(id, 1, new SecondFormat());
+      await upgrade.stop(3);
+      await upgrade.active();
+      for (const member of members.slice(0, 2)) {
+        await world.value(member.snapshot());
+      }
+      await upgrade.start(3, 1, new FirstFormat());
+      await world.advance(WHILE_MS);
+      assertEquals(members[2]?.status().stopped?.code, "machineFailed");
     }));
 });
