@@ -153,7 +153,7 @@ export type RaftErrorCode =
   | "groupRunning"
   /**
    * The group has removed this member, which has stopped permanently. Delete
-   * its data.
+   * its data if the group is healthy.
    */
   | "removed"
   /**

@@ -232,7 +232,7 @@ export function explainAddress(
   if (given === address || !isRaftError(error, "listenFailed")) return error;
   return new RaftError(
     "listenFailed",
-    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, start it with an empty one instead`,
+    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, move it aside and start with an empty one`,
     { cause: error },
   );
 }
@@ -315,7 +315,7 @@ export function checkMachineIndex<C, R, Q, A>(
   if (appliedIndex <= lastIndex) return;
   throw new RaftError(
     "identityMismatch",
-    `Cannot start group ${group}: the state machine has applied entry ${appliedIndex}, but the log ends at entry ${lastIndex}. The log was repaired or is new. Delete the data of the state machine. The member then restores the state machine from the snapshot and the log`,
+    `Cannot start group ${group}: the state machine has applied entry ${appliedIndex}, but the log ends at entry ${lastIndex}. The log was repaired or is new, so the files of the state machine may be the only copy of the data. Do not delete them. If the storage is the right one, and the other members, this log or a backup have the data, move the files aside so that the member rebuilds them`,
   );
 }
 

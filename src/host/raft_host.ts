@@ -369,7 +369,7 @@ export class LocalHost implements RaftHost, LogOwner {
     );
     if (address !== (options.address ?? address)) {
       const line =
-        `${log.subject} ignores the option \`address\`, which is "${options.address}", because its data belongs to this address. If the host has moved, start it with \`recovery.moved\`. If the data is a copy from another host, delete it`;
+        `${log.subject} ignores the option \`address\`, which is "${options.address}", because its data belongs to this address. If the host has moved, start it with \`recovery.moved\`. If the data is a copy from another host, move it aside`;
       log.write("warn", "address", line);
     }
     const engine = new HostEngine({

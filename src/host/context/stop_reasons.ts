@@ -51,7 +51,7 @@ export function removalReason(
   return {
     code: reason,
     message: reason === "removed"
-      ? `It was removed from group ${group} by version ${version} of the configuration. To use this server again, start a new member with an empty directory and run "balsa add ADDRESS"`
+      ? `It was removed from group ${group} by version ${version} of the configuration. To use this server again, move its data aside, start a new member with an empty directory and run "balsa add ADDRESS"`
       : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
   };
 }

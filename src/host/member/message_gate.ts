@@ -166,6 +166,6 @@ function otherClusterError(
 ): RaftError {
   return new RaftError(
     "identityMismatch",
-    `Member ${leader} at "${address}" leads a group with the number ${group} that contains this member, but the data here belongs to a separate group. To join the group of member ${leader}, start this member with \`join\` and an empty storage. If the data is an old copy, replace this member`,
+    `Member ${leader} at "${address}" leads a group with the number ${group} that contains this member, but the data here belongs to a separate group. To join the group of member ${leader}, move this data aside, since it may be the only copy, and start this member with \`join\` and an empty storage. If the data is an old copy, replace this member`,
   );
 }

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
@@ -8,6 +9,7 @@ import {
   type World,
   write,
 } from "../../../support/host/world.ts";
+import { assertMentions } from "../../../support/messages.ts";
 
 /** A journal that survives restarts. Each line begins with its index. */
 class OnDisk extends Journal {
@@ -85,5 +87,18 @@ describe("a snapshot whose last entry is not a command", () => {
       machine.lines.pop();
       const member = await world.restart(1, machine);
       assertEquals(await world.value(member.read(null)), lines);
+    }));
+});
+
+describe("a machine whose own disk has outlived the log", () => {
+  it("does not start, and warns that its files may be the only copy", () =>
+    withWorld(1, async (world) => {
+      const machine = Object.assign(new OnDisk(), { appliedIndex: 7 });
+      const error = await assertRejects(
+        () => world.member(1, machine),
+        RaftError,
+      );
+      assertEquals(error.code, "identityMismatch");
+      assertMentions(error.message, "entry 7", "only copy", "aside");
     }));
 });
