@@ -208,10 +208,11 @@ function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const group = resolveGroup(c, view);
     if (group !== view.first && view.catalog !== undefined) {
+      const name = view.nameOf(group);
       throw new HttpError(
         409,
         "notFirstGroup",
-        `Cannot back up only group ${group}: /backup contains all groups`,
+        `Cannot back up only group ${name}: /backup contains all groups`,
       );
     }
     if (c.req.method === "HEAD") {
@@ -309,13 +310,15 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   }
   const [behind] = needsAll ? view.unready() : [];
   if (behind !== undefined) {
-    const message = `Cannot serve group ${behind.group}: it is not ready`;
+    const { group, name = group } = behind;
+    const message = `Cannot serve group ${name}: it is not ready`;
     throw new HttpError(503, "notReady", message);
   }
   if (isWitness(member)) throw refuse("witness", "a witness keeps no data");
   const unjoined = group === view.first ? view.unjoined() : undefined;
   if (unjoined !== undefined) {
-    throw refuse("notReady", `this host has not joined group ${unjoined} yet`);
+    const name = view.nameOf(unjoined);
+    throw refuse("notReady", `this host has not joined group ${name} yet`);
   }
 }
 

@@ -118,10 +118,11 @@ export class Operations {
     const { catalog, first } = this.#view;
     const own = this.#view.get(group);
     if (catalog?.list().some((entry) => entry.group === own.group)) {
+      const name = this.#view.nameOf(group);
       throw new HttpError(
         409,
         "notFirstGroup",
-        `Cannot change the members of group ${group}: change the members of group ${first}, and the other groups follow`,
+        `Cannot change the members of group ${name}: change the members of group ${first}, and the other groups follow`,
       );
     }
     // A witness cannot confirm that it knows the newest configuration.
@@ -184,7 +185,8 @@ export class Operations {
     const own = this.#view.get(group);
     await Promise.all([own.id, ...memberIds(own)].map(visit));
     if (failures.length === 0) return [...visited].sort((a, b) => a - b);
-    const message = `Cannot purge all members of group ${group}: ${
+    const name = this.#view.nameOf(group);
+    const message = `Cannot purge all members of group ${name}: ${
       failures.join("; ")
     }`;
     throw unavailable("notPurged", message);

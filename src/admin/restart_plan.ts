@@ -18,6 +18,7 @@ export type MemberState = Omit<PlannedMember, "permanent" | "reason">;
 /** The state of a group, as reported by a ready member. */
 export interface GroupState {
   readonly group: number;
+  readonly name?: string | undefined;
   /**
    * The non-witness voters, identified by their host's id in the first group,
    * or by address if the host has no such id.
@@ -138,7 +139,7 @@ async function runsMember(
  */
 function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
   const hosts = first.status().members;
-  const groups = view.list().map(({ group, member }) => {
+  const groups = view.list().map(({ group, member, name }) => {
     const { members = [] } = member?.status() ?? {};
     const voters = members
       .filter(({ role }) => role === "voter")
@@ -148,7 +149,7 @@ function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
       );
     voters.sort((a, b) => Number(a) - Number(b) || 0);
     const hasWitness = members.some(({ role }) => role === "witness");
-    return { group, voters, hasWitness };
+    return { group, name, voters, hasWitness };
   });
   const expected = groups[0]?.voters.join();
   const unusual = [
@@ -221,9 +222,9 @@ function describeChange(
   groups: readonly GroupState[],
 ): string | null {
   const expected = dataVoters.map(({ id }) => id).join(", ");
-  for (const { group, voters } of groups) {
+  for (const { group, name = group, voters } of groups) {
     const found = voters.join(", ");
-    if (found !== expected) return `group ${group} still has voters ${found}`;
+    if (found !== expected) return `group ${name} still has voters ${found}`;
   }
   return null;
 }

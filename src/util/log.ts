@@ -109,12 +109,16 @@ export class Log {
     return this.#sink !== undefined;
   }
 
+  /** Returns the name of a group of this host, or else its number. */
+  nameOf(group: number): string | number {
+    return this.groupNames.get(group) ?? group;
+  }
+
   /**
    * Returns a member's log, which shares its rate limits with the whole host.
    */
   ofMember(group: number, member: number): Log {
-    const name = this.groupNames.get(group) ?? group;
-    const suffix = group === 1 ? "" : ` of group ${name}`;
+    const suffix = group === 1 ? "" : ` of group ${this.nameOf(group)}`;
     const log = new Log(this.#sink, `member ${member}${suffix}`);
     log.#fields = { group, member };
     log.#throttles = this.#throttles;

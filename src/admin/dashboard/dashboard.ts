@@ -174,9 +174,10 @@ export class Dashboard {
     const withData = listed.find(({ member }) =>
       member && (hasTables(member) || findDatabase(member))
     );
-    const groups = listed.flatMap(({ group, member }) =>
+    const groups = listed.flatMap(({ group, member, name }) =>
       member === undefined ? [] : {
         group,
+        name,
         leader: member.status().leader,
       }
     );

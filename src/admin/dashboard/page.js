@@ -330,8 +330,8 @@ function show(state) {
   showHealth(verdict.health, verdict.title, { ...verdict, links });
   showMembers();
   showCharts();
-  const rows = groups.map(({ group, leader }) => [
-    `Group ${group}`,
+  const rows = groups.map(({ group, leader, name = group }) => [
+    `Group ${name}`,
     leader === null ? "No leader: writes wait" : `Leader: member ${leader}`,
   ]);
   const rest = groupCount - groups.length;

@@ -61,7 +61,11 @@ export const reportSchema = z.object({
   /** True if the member's release cannot use the state of the `unready` group. */
   isIncompatible: z.boolean().optional(),
   /** The first group in which the member is not ready, and the reasons. */
-  unready: z.object({ group: number, reasons: z.array(text) }).nullable(),
+  unready: z.object({
+    group: number,
+    name: text.optional(),
+    reasons: z.array(text),
+  }).nullable(),
   /** The snapshots that the member takes, sends, receives or restores. */
   transfers: z.array(z.object({
     kind: z.enum(["taking", "sending", "receiving", "restoring"]),
@@ -134,6 +138,7 @@ export class Reporter {
         : false,
       unready: unready === undefined ? null : {
         group: unready.group,
+        name: unready.name,
         reasons: unready.member?.explain().reasons.map(withoutFolders) ?? [],
       },
     };

@@ -32,6 +32,7 @@ export type Reports = ReadonlyMap<number, LastReport>;
 /** What a dashboard shows of a group. */
 export interface GroupView {
   readonly group: number;
+  readonly name?: string | undefined;
   readonly leader: number | null;
 }
 
@@ -437,9 +438,9 @@ function checkReadiness(
     }
     for (const { id, unready } of members) {
       if (!ids.includes(id) || !unready?.reasons.length) continue;
-      const { group, reasons } = unready;
+      const { group, name = group, reasons } = unready;
       advice.push(
-        `Member ${id} says about group ${group}: ${reasons.join("; ")}.`,
+        `Member ${id} says about group ${name}: ${reasons.join("; ")}.`,
       );
     }
   }
@@ -464,7 +465,7 @@ function checkGroups(
     const { length, 0: first } = waiting;
     found.push(
       length === 1
-        ? `group ${first?.group} has no leader`
+        ? `group ${first?.name ?? first?.group} has no leader`
         : `${length} groups have no leader`,
     );
     advice.push(

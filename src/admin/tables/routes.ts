@@ -85,8 +85,9 @@ export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
 function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const member = view.get(resolveGroup(context, view));
   if (hasTables(member)) return member;
+  const name = view.nameOf(member.group);
   const message =
-    `Cannot use group ${member.group}: its machine is not from defineMachine(). If there are other groups, choose one`;
+    `Cannot use group ${name}: its machine is not from defineMachine(). If there are other groups, choose one`;
   throw new HttpError(404, "noTables", message);
 }
 
@@ -223,8 +224,9 @@ function addSqlRoute(
     const member = view.get(resolveGroup(c, view));
     const db = findDatabase(member);
     if (db === undefined) {
+      const name = view.nameOf(member.group);
       const message =
-        `Cannot run SQL: group ${member.group} is not from openDatabase()`;
+        `Cannot run SQL: group ${name} is not from openDatabase()`;
       throw new HttpError(404, "noTables", message);
     }
     const sql = await readText(bodies, c.req.raw, MAX_SQL_BYTES);

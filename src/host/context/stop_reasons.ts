@@ -23,7 +23,7 @@ export function toStopReason(error: unknown): StopReason {
 
 /** Returns the error for calls to a member that is stopping or has stopped. */
 export function stopError(
-  { group, id }: { readonly group: GroupId; readonly id: MemberId },
+  { group, id }: { readonly group: string | GroupId; readonly id: MemberId },
   reason: StopReason | null,
   outcome: ProposalOutcome | undefined,
 ): RaftError {
@@ -45,7 +45,7 @@ export function stopError(
 
 /** Returns the stop reason for a member that the group no longer accepts. */
 export function removalReason(
-  group: GroupId,
+  group: string | GroupId,
   { reason, version }: Removal,
 ): StopReason {
   return {

@@ -75,8 +75,9 @@ export class HostEventLog {
         // The other members need a moment to notice that a member has stopped,
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
-        const text =
-          `ignored a message of member ${from} of group ${group} at ${address}: ${reason}`;
+        const text = `ignored a message of member ${from} of group ${
+          this.#log.nameOf(group)
+        } at ${address}: ${reason}`;
         // A host with a new disk still gets the messages for its former members.
         if (reason === "wrongReceiver") return this.#info(event.type, text);
         return this.#warn(event.type, text);
@@ -87,7 +88,7 @@ export class HostEventLog {
         return this.#warn(event.type, `found damage: ${event.damage.reason}`);
       case "waiting":
         this.#waitTimer ??= this.#remindAfter(GRACE_MS);
-        return this.#info(event.type, describeWaiting(event));
+        return this.#info(event.type, describeWaiting(this.#log, event));
       case "stopped":
         return logStop(this.#log.ofMember(event.group, event.id), event.reason);
       case "dropped":
@@ -154,7 +155,7 @@ export class HostEventLog {
       this.#waitTimer = this.#remindAfter(REMINDER_MS);
       const { size } = this.#waiting;
       const total = size === 1 ? "" : ` (${size} groups are waiting)`;
-      this.#warn("waiting", describeWaiting(oldest) + total);
+      this.#warn("waiting", describeWaiting(this.#log, oldest) + total);
     }, delayMs);
   }
 
@@ -197,8 +198,8 @@ export function logStop(log: Log, { cause, code, message }: StopReason): void {
   });
 }
 
-function describeWaiting({ group, reason }: Waiting): string {
-  return `group ${group} cannot start yet: ${reason}`;
+function describeWaiting(log: Log, { group, reason }: Waiting): string {
+  return `group ${log.nameOf(group)} cannot start yet: ${reason}`;
 }
 
 function describeRepair({ bytes, file, type }: StorageRepair): string {

@@ -56,7 +56,8 @@ export function defaultQuota(
 
 /** What the host knows of one member's state. */
 interface Usage {
-  readonly group: GroupId;
+  /** The name of the group, or else its number. */
+  readonly group: string | GroupId;
   readonly isSharer: boolean;
   bytes: number;
 }
@@ -195,7 +196,7 @@ export class StateQuota {
     measure: () => number,
     fixedBytes: number | undefined,
     { group, reservedBytes, stateParts }:
-      & { group: GroupId }
+      & Pick<Usage, "group">
       & Pick<MachineInternals, "reservedBytes" | "stateParts">,
   ) {
     this.#memory = memory;

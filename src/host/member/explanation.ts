@@ -349,7 +349,7 @@ function hasQuorumWithout(
  * A follower describes only its connection to the leader.
  */
 function describeConnections(
-  { conf, group, leader, members, id: self }: GroupStatus,
+  { conf, leader, members, id: self }: GroupStatus,
   context: MemberContext,
   problems: readonly Problem[] = [],
 ): string[] {
@@ -388,7 +388,7 @@ function describeConnections(
       return [];
     }
     return [
-      `member ${id} does not respond, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
+      `member ${id} does not respond, although its host at "${address}" is connected: check that group ${context.name} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
     ];
   });
 }

@@ -3,6 +3,8 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
+import { setInternals } from "../../../src/contracts/machine_internals.ts";
+import { assertMentions } from "../../support/messages.ts";
 import { until } from "../../support/waiting.ts";
 import {
   has,
@@ -17,6 +19,7 @@ import {
   call,
   InMemoryCluster,
   TOKEN,
+  untilShown,
 } from "../../support/admin/cluster.ts";
 
 const OPTIONS = { token: TOKEN, timeoutMs: 60_000 };
@@ -84,6 +87,30 @@ it("operators can address a group by name, and names never shadow numbers", () =
     const { text } = await call(app, "GET /metrics");
     for (const label of ["a/b", 1, ...numbers]) {
       assertStringIncludes(text, `balsa_raft_ready{group="${label}"} 1`);
+    }
+  }));
+
+it("the dashboard, problems and errors call a group by its name", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog } = await hosts.start(1, {
+      newMachine: () =>
+        setInternals(new KvMachine(), { stateBytes: () => 2 ** 50 }),
+    });
+    const app = adminApp(catalog, OPTIONS);
+    const shop = await catalog.create("shop");
+    await untilShown(app, /"groups":.*"name":"shop"/);
+    const texts = [
+      JSON.stringify(shop.problems()),
+      (await call(app, "POST /groups/shop/members", { remove: [1] })).text,
+      (await call(app, "GET /groups/shop/backup")).text,
+      (await call(app, "GET /groups/shop/data")).text,
+    ];
+    assertMentions(`${texts[0]}`, "storeFull", "stateNearQuota");
+    await shop.stop();
+    texts.push(await shop.barrier().then(String, String));
+    for (const text of texts) {
+      assertMentions(text, "group shop");
+      assert(!text.includes(`${shop.group}`), text);
     }
   }));
 

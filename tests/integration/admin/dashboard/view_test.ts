@@ -263,6 +263,15 @@ describe("the dashboard's health summary", () => {
       ["Member 2", "group 7", "why"],
     ],
     [
+      "a follower that is not ready in a named group",
+      [
+        leading(),
+        following(2, { unready: { group: 7, name: "shop", reasons: ["why"] } }),
+      ],
+      [WORKS, "member 2", "not ready"],
+      ["Member 2", "group shop", "why"],
+    ],
+    [
       "a follower that stores nothing, without its own report",
       [leading({ members: [member(1), member(2), member(3, lagging)] })],
       [WORKS, "member 3", "not ready"],
@@ -356,10 +365,10 @@ describe("the dashboard's health summary", () => {
     const own = leading();
     const groups = [
       { group: 1, leader: 1 },
-      { group: 7, leader: null },
+      { group: 7, name: "shop", leader: null },
     ];
     const { verdict } = describeCluster(fresh(own), own, groups);
-    assertMentions(verdict.title, WORKS, "group 7", "no leader");
+    assertMentions(verdict.title, WORKS, "group shop", "no leader");
     assertEquals(verdict.health, "warning");
   });
 });

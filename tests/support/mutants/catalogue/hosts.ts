@@ -268,8 +268,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/calls/membership_test.ts"],
     patches: [{
       file: MEMBER,
-      find: `this.#finish(removalReason(this.group, removal));`,
-      replace: `removalReason(this.group, removal);`,
+      find: `this.#finish(removalReason(this.context.name, removal));`,
+      replace: `removalReason(this.context.name, removal);`,
     }],
   },
 ];
