@@ -56,11 +56,23 @@ interface Started {
 }
 
 /**
+ * Returns the dialler of a started transport, or `undefined` if it does not use
+ * the link layer. The contract suite needs it to send invalid frames. As a
+ * method, it would become public through the subclasses.
+ */
+export let diallerOf: (transport: Transport) => Dialler | undefined;
+
+/**
  * The common part of all network transports. It works with any socket factory.
  *
  * @internal
  */
 export class LinkTransport implements Transport {
+  static {
+    diallerOf = (transport) =>
+      #started in transport ? transport.#started?.context : undefined;
+  }
+
   /** Missing if addresses are not `host:port`, so that DNS cannot list them. */
   readonly resolve?: NonNullable<Transport["resolve"]>;
   readonly #sockets: SocketFactory;

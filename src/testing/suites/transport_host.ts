@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { openChannel } from "../../../transports/link/handshake.ts";
+import { diallerOf } from "../../../transports/link/link_transport.ts";
 import type {
   Envelope,
   PeerState,
@@ -44,9 +46,10 @@ export interface TransportSuiteOptions {
   freeAddress(): Promise<string>;
   /**
    * Connects as `peer` and sends its bytes. Resolves when the transport under
-   * test has closed the connection.
+   * test has closed the connection. Omit it if `create` returns a built-in
+   * network transport or the result of `createTransport`.
    */
-  actRaw(peer: RawPeer): Promise<void>;
+  actRaw?(peer: RawPeer): Promise<void>;
   /**
    * Whether the transport can detect a refused connection. It must report
    * `refused` if and only if this is true.
@@ -277,6 +280,49 @@ export class TransportFixture {
 
   async pair(): Promise<readonly [Host, Host]> {
     return [await this.host(), await this.host()];
+  }
+
+  /**
+   * Sends `bytes` to `target` from a new peer, after a correct handshake. Returns
+   * the peer's address once `target` has closed the connection.
+   */
+  async sendRaw(target: string, bytes: Uint8Array): Promise<string> {
+    if (this.options.actRaw !== undefined) {
+      const from = await this.options.freeAddress();
+      await this.options.actRaw({
+        target,
+        from,
+        deployment: DEPLOYMENT,
+        bytes,
+      });
+      return from;
+    }
+    const { address, transport } = await this.host();
+    const dialler = diallerOf(transport);
+    if (dialler === undefined) {
+      throw new TypeError(
+        "Cannot send an invalid frame: `create` returned a transport with an unknown handshake, expected the result of `createTransport` or the option `actRaw`",
+      );
+    }
+    const { channel, reader } = await openChannel(dialler, target, {
+      purpose: "messages",
+      signal: new AbortController().signal,
+    });
+    try {
+      // The receiver may close the connection before the write has settled.
+      await channel.write(bytes).catch(() => {});
+      let isClosed = false;
+      const onClose = () => isClosed = true;
+      const drain = async () => {
+        while (await reader.next() !== null);
+      };
+      drain().then(onClose, onClose);
+      await eventually("the connection is closed", () => isClosed);
+      return address;
+    } finally {
+      reader.dispose();
+      channel.destroy();
+    }
   }
 
   async close(): Promise<void> {

@@ -27,7 +27,8 @@ const RESTART_FRAMES = 5;
 
 /**
  * Returns test cases for your own transport. They check the contract in
- * `src/contracts/transport.ts`. Run them one after the other.
+ * `src/contracts/transport.ts`. Run them one after the other. For sockets of your
+ * own, see `docs/guides/transports.md`.
  *
  * @example Run all cases
  * ```ts
@@ -264,10 +265,7 @@ async function closesOn(
 ): Promise<void> {
   const [a, b] = await fixture.pair();
   await a.connect(b);
-  const from = await fixture.options.freeAddress();
-  const deployment = DEPLOYMENT;
-  const peer = { target: b.address, from, deployment, bytes };
-  await fixture.options.actRaw(peer);
+  const from = await fixture.sendRaw(b.address, bytes);
   await eventually(
     "the invalid frame is reported",
     () => b.refusals.length > 0,

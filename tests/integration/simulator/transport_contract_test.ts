@@ -111,8 +111,6 @@ function casesIn(time: VirtualTime, isReal: boolean): TestCase[] {
   return transportCases({
     create: () => new Readdressed(hosts, newProcess(time)),
     freeAddress: () => Promise.resolve(addressOf(++last)),
-    actRaw: () =>
-      Promise.reject(new Error("Unsupported: this network has no raw bytes")),
   });
 }
 

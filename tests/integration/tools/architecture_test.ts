@@ -150,7 +150,7 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  testing: { code: [...inMemory, "storage/kv"] },
+  testing: { code: [...inMemory, "storage/kv", "transports/link"] },
   simulator: { code: [...inMemory, "testing"] },
   "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },

@@ -59,11 +59,22 @@ describe("transportCases()", () => {
     const cases = transportCases({
       create: () => resending(network.transport()),
       freeAddress: () => Promise.resolve(`host:${++last}`),
-      actRaw: () => Promise.resolve(),
     });
     const restart = cases.find(({ name }) => name.includes("restarts"));
     assert(restart !== undefined);
     await assertRejects(() => restart.run(), Error, "a second time");
+  });
+
+  it("asks for actRaw if it does not know the transport's handshake", async () => {
+    const network = new MemoryNetwork();
+    let last = 0;
+    const cases = transportCases({
+      create: () => network.transport(),
+      freeAddress: () => Promise.resolve(`host:${++last}`),
+    });
+    const malformed = cases.find(({ name }) => name.includes("malformed"));
+    assert(malformed !== undefined);
+    await assertRejects(() => malformed.run(), TypeError, "actRaw");
   });
 });
 

@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { transportCases } from "../../../../src/testing/mod.ts";
 import { HttpTransport } from "../../../../transports/http/mod.ts";
-import { actRaw, PATH } from "../../../support/transports/http/http_peer.ts";
+import { PATH } from "../../../support/transports/http/http_peer.ts";
 import {
   denoServe,
   Mounted,
@@ -11,14 +11,11 @@ import {
   type Serve,
 } from "../../../support/transports/http/mounted.ts";
 import { freeAddress } from "../../../support/ports.ts";
-import {
-  actRawWithSecretOverHttp,
-  SECRET,
-} from "../../../support/transports/link/secret_peer.ts";
+import { SECRET } from "../../../support/transports/link/secret_peer.ts";
 
 function cases(serve: Serve): void {
   const create = (setup: object) => new Mounted(serve, setup);
-  for (const { name, run } of transportCases({ create, freeAddress, actRaw })) {
+  for (const { name, run } of transportCases({ create, freeAddress })) {
     it(name, run);
   }
 }
@@ -26,7 +23,7 @@ function cases(serve: Serve): void {
 function secretCases(serve: Serve): void {
   const secret = [SECRET];
   const create = (setup: object) => new Mounted(serve, { ...setup, secret });
-  const options = { create, freeAddress, actRaw: actRawWithSecretOverHttp };
+  const options = { create, freeAddress };
   for (const { name, run } of transportCases(options)) it(name, run);
 }
 

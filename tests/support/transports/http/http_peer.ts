@@ -5,8 +5,6 @@ import {
   connect,
 } from "node:http2";
 import type { ConnectionOptions } from "node:tls";
-import type { RawPeer } from "../../../../src/testing/suites/transport_host.ts";
-import { encodeHello } from "../tcp/tcp_peer.ts";
 
 /** Path of the transport's frame stream. */
 export const PATH = "/balsa/v1/frames";
@@ -39,24 +37,6 @@ export function openStream(address: string, tls?: ConnectionOptions): HttpPeer {
   });
   stream.resume();
   return { session, stream, status, closed };
-}
-
-/** Completes a handshake, sends bytes and waits until the host disconnects. */
-export async function actRaw(
-  peer: RawPeer,
-): Promise<void> {
-  const { session, stream, status, closed } = openStream(peer.target);
-  stream.write(encodeHello(peer));
-  const responded = await status;
-  if (responded !== 200) {
-    await leave(session);
-    throw new Error(
-      `Cannot complete the handshake: the status is ${responded}`,
-    );
-  }
-  stream.write(peer.bytes);
-  await closed;
-  await leave(session);
 }
 
 /** Destroys a session outside of its callbacks. Otherwise Deno would crash. */

@@ -3,7 +3,6 @@ import { createServer, type Http2Server } from "node:http2";
 import { getRequestListener } from "@hono/node-server";
 import { HttpTransport } from "../../../../transports/http/mod.ts";
 import type {
-  Transport,
   TransportHandler,
   TransportIdentity,
 } from "../../../../src/contracts/transport.ts";
@@ -75,42 +74,28 @@ function listenOnce(address: string, server: Http2Server): Promise<Server> {
 }
 
 /** A transport and the server on which it is mounted. */
-export class Mounted implements Transport {
-  readonly #transport: HttpTransport;
+export class Mounted extends HttpTransport {
   readonly #serve: Serve;
   #server: Server | undefined;
 
   constructor(serve: Serve, setup: object) {
-    this.#transport = new HttpTransport({
-      ...LONG_TIMEOUT,
-      ...setup,
-      mounted: true,
-      insecure: true,
-    });
+    super({ ...LONG_TIMEOUT, ...setup, mounted: true, insecure: true });
     this.#serve = serve;
   }
 
-  async start(
+  override async start(
     identity: TransportIdentity,
     handler: TransportHandler,
   ): Promise<void> {
-    await this.#transport.start(identity, handler);
+    await super.start(identity, handler);
     this.#server = await this.#serve(
       identity.address,
-      (request) => this.#transport.fetch(request),
+      (request) => this.fetch(request),
     );
   }
 
-  send(...args: Parameters<Transport["send"]>): boolean {
-    return this.#transport.send(...args);
-  }
-
-  sendSnapshot(...args: Parameters<Transport["sendSnapshot"]>): Promise<void> {
-    return this.#transport.sendSnapshot(...args);
-  }
-
-  async close(): Promise<void> {
-    await this.#transport.close();
+  override async close(): Promise<void> {
+    await super.close();
     await this.#server?.close();
     this.#server = undefined;
   }

@@ -11,10 +11,6 @@ import {
 } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { x25519 } from "@noble/curves/ed25519.js";
-import type { RawPeer } from "../../../../src/testing/suites/transport_host.ts";
-import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../../../src/codec/wire.ts";
-import { leave, openStream } from "../http/http_peer.ts";
-import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawSocket } from "../../raw_sockets.ts";
 import type { ConnectionOptions } from "node:tls";
 
@@ -121,44 +117,4 @@ export async function connectWithSecret(
   socket.write(dialler.proof);
   dialler.finish(await socket.read(RESPONSE_BYTES));
   return { socket, dialler };
-}
-
-/**
- * Completes a handshake over TCP, sends bytes in a record and waits until the
- * host disconnects.
- */
-export async function actRawWithSecret(
-  peer: RawPeer,
-  tls?: ConnectionOptions,
-): Promise<void> {
-  const { socket, dialler } = await connectWithSecret(peer.target, tls);
-  socket.write(dialler.record(encodeHello(peer)));
-  const answer = await socket.read(RESPONSE_BYTES + 2 * FRAME_HEADER_BYTES);
-  if (dialler.peekKind(answer.subarray(RESPONSE_BYTES)) !== FRAME_KIND.accept) {
-    await socket.destroy();
-    throw new Error("Cannot complete the handshake: it was refused");
-  }
-  socket.write(dialler.record(peer.bytes));
-  await socket.closed();
-}
-
-/** Does the same as {@linkcode actRawWithSecret} over HTTP/2. */
-export async function actRawWithSecretOverHttp(
-  peer: RawPeer,
-  tls?: ConnectionOptions,
-): Promise<void> {
-  const { session, stream, closed } = openStream(peer.target, tls);
-  const dialler = new SecretDialler();
-  let received = Buffer.alloc(0);
-  stream.on("data", (chunk: Uint8Array) => {
-    const isProven = received.length >= RESPONSE_BYTES;
-    received = Buffer.concat([received, chunk]);
-    if (isProven || received.length < RESPONSE_BYTES) return;
-    dialler.finish(received.subarray(0, RESPONSE_BYTES));
-    stream.write(dialler.record(encodeHello(peer)));
-    stream.write(dialler.record(peer.bytes));
-  });
-  stream.write(dialler.proof);
-  await closed;
-  await leave(session);
 }

@@ -36,12 +36,3 @@ export async function completeHandshake(
     }`,
   );
 }
-
-/** Completes a handshake, sends bytes and waits until the host disconnects. */
-export async function actRaw(
-  peer: RawPeer,
-): Promise<void> {
-  const socket = await completeHandshake(peer);
-  socket.write(peer.bytes);
-  await socket.closed();
-}

@@ -16,8 +16,6 @@ import type {
   WebSocketTransportOptions,
 } from "../../../../transports/websocket/mod.ts";
 import { withToken } from "../../../../transports/websocket/token.ts";
-import { WebSockets } from "../../../../transports/websocket/sockets.ts";
-import { actRawOver } from "../link/raw_peer.ts";
 import { mergeOptions } from "../options.ts";
 import { checkTap } from "../tap.ts";
 
@@ -49,14 +47,6 @@ export function webSocketCases(
     ...platform,
     create: (setup) =>
       platform.create(mergeOptions(COMMON, mergeOptions(options, setup))),
-    actRaw: actRawOver(
-      new WebSockets(
-        (url, signal) =>
-          platform.connect(withToken(url, COMMON.secret), signal),
-        0,
-      ),
-      COMMON,
-    ),
   };
   const own = Object.entries(ownCases(platform)).map(([name, body]) => ({
     name,
