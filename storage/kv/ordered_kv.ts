@@ -1,29 +1,6 @@
 /**
  * Defines the interface that a key-value engine must implement for a storage.
  *
- * Every engine must follow these rules:
- *
- * 1. `commit` is atomic: after any crash, either all of its operations are
- *    applied or none. When the promise resolves, they are on stable storage. If
- *    two operations have the same key, the later one wins.
- * 2. Commits take effect in the order of the calls. A later commit is never
- *    durable without all earlier ones.
- * 3. A commit with a guard takes effect only if the guard's key has the guard's
- *    value at that moment. Otherwise it changes nothing and rejects with
- *    `new RaftError("locked", message)`.
- * 4. `get` and `list` see every commit that has resolved, also in another
- *    process that has the same data open.
- * 5. Keys are sorted by their unsigned bytes. A prefix sorts before longer
- *    keys.
- * 6. `list` yields complete rows in order. If a row changes while `list` runs,
- *    `list` may yield the old or the new value.
- * 7. The caller does not modify arguments until the call settles, and the
- *    engine does not keep them longer. The engine never modifies arrays that it
- *    has returned.
- * 8. After `close`, every call rejects and the data can be opened again.
- *
- * `storageCases({ engine })` from `@balsa/raft/testing` checks these rules.
- *
  * @module
  */
 import type { Problem } from "../../src/contracts/problems.ts";
@@ -95,8 +72,33 @@ export interface KvLimits {
 }
 
 /**
- * An open engine. If the engine has a lock, opening takes it. See the module
- * documentation for the rules.
+ * An open engine. It must follow these rules, which `storageCases({ engine })`
+ * from `@balsa/raft/testing` checks:
+ *
+ * 1. `commit` is atomic: after any crash, either all of its operations are
+ *    applied or none. When the promise resolves, they are on stable storage. If
+ *    two operations have the same key, the later one wins.
+ * 2. Commits take effect in the order of the calls, even if they overlap. A
+ *    later commit is never durable without all earlier ones.
+ * 3. A commit with a guard takes effect only if the guard holds after all
+ *    earlier commits. Otherwise it changes nothing and rejects with
+ *    `new RaftError("locked", message)`.
+ * 4. If the engine has a lock, a second `open` of the same data throws `locked`
+ *    too, even in the same process, and the first engine keeps working.
+ *    Otherwise `isExclusive` is not set, and both engines share the rows.
+ * 5. `get`, `list` and guards see every commit that has resolved, also those of
+ *    another engine that has the same data open.
+ * 6. `list` yields complete rows, sorted by the unsigned bytes of their keys. A
+ *    prefix sorts before longer keys. With `reverse`, the bounds stay the same
+ *    and `limit` counts from the last row. If a row changes while `list` runs,
+ *    `list` may yield the old or the new value.
+ * 7. Keys, values and commits can be as large as `limits` says.
+ * 8. Arguments may be views into larger buffers. The caller does not modify them
+ *    until the call settles, and the engine does not keep them longer. The
+ *    engine never modifies arrays that it has returned.
+ * 9. `purge` keeps all current rows, even if it rejects with `unsupported`.
+ * 10. After `close`, every call rejects except another `close`. The data can be
+ *     opened again after `close` or a crash.
  */
 export interface OrderedKv {
   /** Names the database in error messages, for example by its path. */
