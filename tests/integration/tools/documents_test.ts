@@ -131,6 +131,9 @@ describe("the documents", () => {
       "docs/guides/multi-raft.md",
       "docs/guides/multi-raft.md",
       "docs/guides/tenants.md",
+      "docs/guides/transports.md", // transports_test.ts
+      "docs/guides/transports.md",
+      "docs/guides/transports.md",
       "docs/getting-started/service.md",
       "docs/getting-started/service.md",
       "examples/kv/README.md",

@@ -24,7 +24,7 @@ const GUIDE = readFileSync(
   "utf8",
 );
 const CONFIG = present(/```nginx\n([^`]*grpc_pass[^`]*)```/.exec(GUIDE)?.[1]);
-const LISTEN = present(/HttpTransport\({ listen: "(.+?)"/.exec(GUIDE)?.[1]);
+const LISTEN = present(/`listen: "(.+?)"/.exec(GUIDE)?.[1]);
 /** About twice nginx's default limit. */
 const LARGE = 2_000_000;
 
