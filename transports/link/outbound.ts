@@ -52,6 +52,11 @@ const PROVEN_AFTER_MS = 1_000;
  * connection stays open, because the peer may only be busy.
  */
 const LATE_PINGS = 3;
+/**
+ * The share of `maxMissedPings` after which a connection may be replaced early.
+ * With very frequent pings, being late can still be mere jitter.
+ */
+const SILENT_SHARE = 1 / 8;
 /** Without `idleMs`, a connection counts as unused after this long. */
 export const UNUSED_MS = 10_000;
 
@@ -71,7 +76,7 @@ export interface ConnectionEvents {
   onEnd(): void;
   /** While this returns true, the connection stays open although it is idle. */
   isNeeded?(): boolean;
-  /** Called at each ping while the connection is open, but not responding. */
+  /** Called at each ping once an open connection has been silent for a while. */
   onSilence?(): void;
 }
 
@@ -470,14 +475,17 @@ export class OutboundConnection {
    * lost, the operating system keeps accepting data for many minutes.
    */
   #ping(): void {
-    if (this.#missedPings >= this.#context.config.maxMissedPings) {
+    const { maxMissedPings } = this.#context.config;
+    if (this.#missedPings >= maxMissedPings) {
       this.#channel?.destroy();
       return;
     }
     if (this.#missedPings === LATE_PINGS) {
       this.suspect("late responses to pings");
     }
-    if (!this.isResponding) this.#events.onSilence?.();
+    const isSilent = !this.isResponding &&
+      this.#missedPings >= SILENT_SHARE * maxMissedPings;
+    if (isSilent) this.#events.onSilence?.();
     this.#missedPings++;
     this.#isPingDue = true;
     this.#flush();

@@ -262,6 +262,7 @@ const privateRegistries: readonly string[] = [
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
   "src/util/aborts.ts watches",
+  "src/util/proxy.ts directClients",
   "storage/kv/durable_object.ts inUse",
   "transports/http/http2/frames.ts anonymousTurns",
   "src/util/realm.ts names",
