@@ -9,7 +9,7 @@ import type { MemberAddress } from "../core/types.ts";
 import { databaseStorage } from "../recovery/database_file.ts";
 import { exportSqlite } from "../recovery/export_sqlite.ts";
 import { fetchBackup } from "../recovery/fetch_backup.ts";
-import { asOwnerOf } from "../recovery/file_owner.ts";
+import { rememberOwner } from "../recovery/file_owner.ts";
 import {
   type CheckedBackup,
   restore,
@@ -124,14 +124,26 @@ export async function runRestore(call: Call): Promise<ExitCode> {
     sameDeployment: flags.has("same-deployment"),
     skipRevisions: call.number("skip-revisions"),
   };
+  const giveToOwner = rememberOwner(path);
+  let hasBegun = false;
   const outcome = await withBar(
     io,
     { what: "restore", total: fileSize(file) },
-    (progress) => asOwnerOf(path, () => restore({ ...options, progress })),
+    (showProgress) =>
+      restore({
+        ...options,
+        progress(bytes) {
+          // After an interruption, the next attempt must find the right owner.
+          if (!hasBegun) giveToOwner();
+          hasBegun = true;
+          showProgress?.(bytes);
+        },
+      }),
   );
+  giveToOwner();
   call.print({ ...outcome, directory: path }, [
     ...describeBackup(outcome),
-    `restored to ${path} for member ${id} at ${address}, voters ${
+    `restored to ${path}, a ${kind} storage, for member ${id} at ${address}, voters ${
       outcome.conf.voters.join(",")
     }`,
     `start every server with deployment "${options.deployment}" and the join option, so that a wrong path cannot bootstrap an empty cluster`,

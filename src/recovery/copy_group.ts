@@ -22,10 +22,7 @@ import {
   type MemberId,
 } from "../core/types.ts";
 import { createGroup, installSnapshot } from "../rsm/restore_group.ts";
-import { type Source, streamEntries } from "./source.ts";
-
-/** Approximate size of a batch of entries. */
-const BATCH_BYTES = 4 << 20;
+import { BATCH_BYTES, type Source, streamEntries } from "./source.ts";
 
 /** Reports progress in bytes read or written. */
 export type ProgressListener = (doneBytes: number) => void;

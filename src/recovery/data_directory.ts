@@ -3,10 +3,12 @@
  *
  * @module
  */
-import fs from "node:fs";
 import { resolve } from "node:path";
 import { corruption, errorCode, failed } from "../../storage/common/errors.ts";
-import { findDatabaseKind } from "../../storage/node/database_kind.ts";
+import {
+  findDatabaseKind,
+  listDatabases,
+} from "../../storage/node/database_kind.ts";
 import {
   nodeFileSystem,
   resolveLinks,
@@ -16,7 +18,6 @@ import { lockHolder } from "../../storage/node/lock.ts";
 import {
   describeSwap,
   holdsLog,
-  listDatabases,
   unfinishedSwap,
 } from "../../storage/wal/directory.ts";
 import { readIfExists } from "../../storage/wal/durable_file.ts";
@@ -171,11 +172,10 @@ async function refuseDatabase(path: string): Promise<void> {
       `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. balsa dump reads and checks its entries. If it is damaged, replace the member or restore a backup`,
     );
   }
-  if (!fs.statSync(path, { throwIfNoEntry: false })?.isDirectory()) return;
   const [database] = await listDatabases(fileSystem, path);
   if (database === undefined || holdsLog(fileSystem, path)) return;
   throw new RangeError(
-    `Cannot use "${path}": its data is in the key-value storage "${database}", expected the path of that file`,
+    `Cannot use "${path}": its data is in the key-value storage "${database.path}", expected the path of that file`,
   );
 }
 

@@ -55,8 +55,10 @@ export async function openPath(given: string): Promise<Source> {
   const path = resolve(given);
   const kind = await findDatabaseKind(nodeFileSystem(), path);
   if (kind === undefined) return await openReadOnly(path);
-  const kv = await ENGINES[kind].open(path);
+  const file = resolveLinks(path);
+  const kv = await ENGINES[kind].open(file);
   try {
+    giveToOwner(`${file}.lock`, file);
     const deployment = await readDeployment(kv);
     if (deployment === undefined) {
       throw new RangeError(`Cannot use "${path}": no member has used it`);

@@ -8,28 +8,30 @@ import { dirname, join } from "node:path";
 import process from "node:process";
 import { resolveLinks } from "../../storage/node/file_system.ts";
 
-/** Gives `made` and everything in it to the owner of `model`. */
+/**
+ * Gives `made` and everything in it to the owner of `model`. Follows no links,
+ * because that user may have planted them.
+ */
 export function giveToOwner(made: string, model: string): void {
-  if (process.getuid?.() !== 0 || !fs.existsSync(made)) return;
+  if (process.getuid?.() !== 0) return;
+  const stats = fs.lstatSync(made, { throwIfNoEntry: false });
+  if (stats === undefined || stats.isFile() && stats.nlink > 1) return;
+  const names = stats.isDirectory() ? fs.readdirSync(made) : [];
+  for (const name of names) giveToOwner(join(made, name), model);
   const { gid, uid } = fs.statSync(model);
-  const names = fs.lstatSync(made).isDirectory()
-    ? fs.readdirSync(made, { encoding: "utf8", recursive: true })
-    : [];
-  for (const name of ["", ...names]) fs.lchownSync(join(made, name), uid, gid);
+  fs.lchownSync(made, uid, gid);
 }
 
 /**
- * Runs `create`, which makes a storage at `path`. The new files get the owner of
- * that path or, if it is missing, of the nearest folder.
+ * Call this before a storage is created at `path`. Returns a function that gives it
+ * to the owner of that path or, if it is missing, of the nearest folder.
  */
-export async function asOwnerOf<T>(
-  path: string,
-  create: () => Promise<T>,
-): Promise<T> {
-  let made = resolveLinks(path);
+export function rememberOwner(path: string): () => void {
+  const target = resolveLinks(path);
+  let made = target;
   while (!fs.existsSync(dirname(made))) made = dirname(made);
   const model = fs.existsSync(made) ? made : dirname(made);
-  const result = await create();
-  for (const one of [made, `${path}.lock`]) giveToOwner(one, model);
-  return result;
+  return () => {
+    for (const one of [made, `${target}.lock`]) giveToOwner(one, model);
+  };
 }

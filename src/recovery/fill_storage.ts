@@ -10,18 +10,15 @@
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type { OpenedStorage, Storage } from "../contracts/storage.ts";
+import type { Storage } from "../contracts/storage.ts";
 import { appendHostRecord, readHostRecords } from "./copy_group.ts";
+import type { Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Writes the groups of a new cluster. */
 export type Fill = (storage: Storage, storageId: string) => Promise<void>;
 
-/** A storage with the result of its `open`. */
-export interface OpenStorage {
-  readonly storage: Storage;
-  readonly opened: OpenedStorage;
-}
+type OpenStorage = Pick<Source, "opened" | "storage">;
 
 /** Returns true if an interrupted recovery has left a part of its data. */
 export async function isIncomplete(open: OpenStorage): Promise<boolean> {

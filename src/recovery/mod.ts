@@ -1,6 +1,6 @@
 /**
- * Downloads, verifies and restores backups. To inspect or repair a data
- * directory, use the command line; see `docs/runbooks/index.md`.
+ * Downloads, verifies and restores backups, and recovers from a lost quorum. To
+ * inspect or repair a data directory, use the command line; see `docs/runbooks/index.md`.
  *
  * This entry point is **experimental**: its API may change in any release.
  *
@@ -30,6 +30,7 @@
  */
 export type { ProgressListener } from "./copy_group.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
+export { type ForceFromOptions, forceNewClusterFrom } from "./force_from.ts";
 export {
   type CheckedBackup,
   restore,

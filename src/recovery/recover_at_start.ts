@@ -15,11 +15,11 @@ import {
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import type { OpenedStorage, Storage } from "../contracts/storage.ts";
 import type { GroupId, MemberAddress, MemberId } from "../core/types.ts";
-import { STORAGE } from "../codec/storage_option.ts";
 import { MAX_SKIP } from "../rsm/restore_group.ts";
 import { readOwner } from "./data_directory.ts";
 import { type Fill, fillStorage, hasData } from "./fill_storage.ts";
-import { createFill, forceNewCluster, planFor } from "./force_new_cluster.ts";
+import { FROM, withSurvivor } from "./force_from.ts";
+import { forceNewCluster } from "./force_new_cluster.ts";
 import {
   keptDirectories,
   removeParts,
@@ -30,7 +30,6 @@ import {
   requireLogOrEmpty,
   type RestoreOptions,
 } from "./restore.ts";
-import { openSource } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Selects the backup from which a member starts. */
@@ -76,9 +75,7 @@ const OPTIONS = z.object({
     )),
     forceNewCluster: z.optional(z.strictObject(
       {
-        from: z.optional(
-          z.strictObject({ storage: STORAGE, deployment: text() }),
-        ),
+        from: z.optional(FROM),
         storageId: z.optional(z.string()),
         others: z.optional(z.array(text())),
         skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
@@ -115,10 +112,9 @@ export function recoverAtStart(
   const { deployment, directory, forceNewCluster: force, storage } = options;
   const { from, storageId } = force ?? {};
   const isInPlace = storageId !== undefined && directory !== undefined;
-  const isCopy = from !== undefined && from.storage !== storage;
-  if (force && !(from ? isCopy && storageId === undefined : isInPlace)) {
+  if (force && (from === undefined ? !isInPlace : storageId !== undefined)) {
     throw new RangeError(
-      "Cannot start a member with `recovery.forceNewCluster`: expected either `from` with the old storage and a new one for the member, or `storageId` with the option `directory`",
+      "Cannot start a member with `recovery.forceNewCluster`: expected either `from` with the old storage, or `storageId` with the option `directory`",
     );
   }
   return async () => {
@@ -142,10 +138,13 @@ async function recover(
 ): Promise<OpenedStorage> {
   const { group, storage } = options;
   if (!await hasData({ storage, opened })) {
-    await withFill(options, (fill) => fillStorage({ storage, opened }, fill));
+    const ids = await withFill(
+      options,
+      (fill) => fillStorage({ storage, opened }, fill),
+    );
     // A storage is opened only once, so read what `open` would return now.
     const groups = await Promise.all(
-      [group, TOMBSTONE_GROUP].map((id) => storage.readGroup(id)),
+      [...ids, TOMBSTONE_GROUP].map((id) => storage.readGroup(id)),
     );
     opened = {
       ...opened,
@@ -159,28 +158,29 @@ async function recover(
   );
 }
 
-/** Calls `use` with the function that writes the recovered groups. */
+/** Calls `use` with the function that writes the groups, and returns their ids. */
 async function withFill(
-  options: RecoveryOptions,
+  {
+    address,
+    deployment,
+    forceNewCluster,
+    group,
+    id,
+    members,
+    restore,
+    storage,
+  }: RecoveryOptions,
   use: (fill: Fill) => Promise<void>,
-): Promise<void> {
-  const { address, deployment, group, id, members, restore } = options;
-  const { from, others, skipRevisions } = options.forceNewCluster ?? {};
+): Promise<readonly GroupId[]> {
   if (restore !== undefined) {
-    const all = { ...restore, deployment, group, id, members };
-    await use((await prepareRestore(all)).fill);
-  } else if (from !== undefined) {
-    const old = await openSource(from, "forceNewCluster.from");
-    try {
-      const groups = [{ group, id, address }];
-      const all = { groups, deployment, others, skipRevisions };
-      await use(createFill(old, await planFor(old, all)));
-    } finally {
-      await old.storage.close();
-    }
-  } else {throw new ToolError(
-      `Cannot start from "${options.directory}": it is empty`,
-    );}
+    const options = { ...restore, deployment, group, id, members };
+    await use((await prepareRestore(options)).fill);
+    return [group];
+  }
+  const { from, others, skipRevisions } = forceNewCluster ?? {};
+  if (from === undefined) return [];
+  const options = { address, deployment, from, id, others, skipRevisions };
+  return await withSurvivor({ ...options, storage }, use);
 }
 
 /**

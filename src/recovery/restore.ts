@@ -4,7 +4,7 @@
  * @module
  */
 import fs from "node:fs";
-import { basename, dirname, join } from "node:path";
+import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
 import { nodeFileSystem } from "../../storage/node/file_system.ts";
 import { holdsLog } from "../../storage/wal/directory.ts";
@@ -258,9 +258,7 @@ export function requireLogOrEmpty(directory: string): void {
   if (isDirectory && (!other || holdsLog(nodeFileSystem(), directory))) return;
   throw new ToolError(
     `Cannot use "${directory}": it ${
-      isDirectory
-        ? `contains ${join(basename(directory), other ?? "")}`
-        : "is a file"
+      isDirectory ? `contains "${other}"` : "is a file"
     }, expected an empty directory or none`,
   );
 }

@@ -8,7 +8,7 @@
 import type { GroupState } from "../../storage/wal/groups.ts";
 import { readEntries, type ReadSource } from "../../storage/wal/reader.ts";
 import { SnapshotStore } from "../../storage/wal/snapshots/store.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { parseHostRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../contracts/storage.ts";
 import {
@@ -102,7 +102,8 @@ function toReadSource(
 
 /**
  * Returns the host's own log, if any of it is intact. Its entries are
- * independent, so all intact ones are kept and renumbered.
+ * independent, so all intact ones are kept and renumbered. The exception is the
+ * pair around a recovery: the first alone would let a restore overwrite the data.
  */
 async function hostRecords(
   log: ReadSource,
@@ -116,8 +117,9 @@ async function hostRecords(
     const from = Math.max(next, state.firstIndex);
     const range = { from, through: state.lastIndex, maxBytes: Infinity };
     for (const entry of await readEntries(log, state, range)) {
-      entries.push({ ...entry, index: entries.length + 1 });
       next = entry.index + 1;
+      if ("isRecovering" in (parseHostRecord(entry) ?? {})) continue;
+      entries.push({ ...entry, index: entries.length + 1 });
     }
   }
   if (entries.length === 0) return [];

@@ -10,8 +10,8 @@ import type {
 } from "../contracts/storage.ts";
 import type { Entry, LogIndex } from "../core/types.ts";
 
-/** Approximate number of bytes per read. */
-const BATCH_BYTES = 4 << 20;
+/** Approximate number of bytes per read or write of entries. */
+export const BATCH_BYTES: number = 4 << 20;
 
 /** An open storage and its owner. The reader closes it. */
 export interface Source {

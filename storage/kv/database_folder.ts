@@ -4,11 +4,15 @@
  *
  * @module
  */
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
-import { type DatabaseKind, findDatabaseKind } from "../node/database_kind.ts";
+import {
+  type DatabaseKind,
+  findDatabaseKind,
+  listDatabases,
+} from "../node/database_kind.ts";
 import {
   checkPermissions,
   nodeFileSystem,
@@ -18,19 +22,46 @@ import {
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
+export { resolveLinks };
+
 /**
  * Creates a missing file and its folder, and makes the folder durable. A power
  * loss could otherwise remove it with all commits in it (H51).
  *
  * @throws {RaftError} `storageFailed`, or `identityMismatch` if the member's data
- * is probably in a write-ahead log.
+ * is probably in another kind of storage.
  */
-export async function createDatabaseFile(file: string): Promise<void> {
-  const log = existsSync(file) ? file : dirname(resolve(file));
-  if (holdsLog(log)) throw wrongKind(file, `"${log}" holds a write-ahead log`);
+export async function createDatabaseFile(
+  file: string,
+  kind: DatabaseKind,
+): Promise<void> {
   const fileSystem = nodeFileSystem();
+  // For an existing file, this finds only a log that was restored in its place.
+  const place = existsSync(file) ? file : dirname(resolve(file));
+  if (holdsLog(place)) {
+    throw wrongKind(file, `"${place}" holds a write-ahead log`);
+  }
+  const other = (await listDatabases(fileSystem, place))
+    .find((database) => database.kind !== kind);
+  if (other) {
+    throw wrongKind(file, `"${other.path}" is a ${other.kind} storage`);
+  }
   try {
     const directory = dirname(resolve(file));
+    if (isFolder(directory) === false) {
+      throw new Error(
+        `"${directory}" is a file, expected the database's folder`,
+      );
+    }
+    if (isFolder(file)) throw new Error("It is a folder, expected a file");
+    // The lock of SQLite is a folder, and that of Deno KV a file.
+    if (isFolder(`${file}.lock`) === (kind !== "sqlite")) {
+      const other = kind === "sqlite" ? "deno-kv" : "sqlite";
+      throw wrongKind(
+        file,
+        `it and "${file}.lock" belong to a ${other} storage`,
+      );
+    }
     const made = fileSystem.makeDirectory(directory);
     // SQLite would let every user read the file. Its journals inherit this mode.
     if (!existsSync(file)) writeFileSync(file, "", { flag: "a", mode: 0o600 });
@@ -38,6 +69,11 @@ export async function createDatabaseFile(file: string): Promise<void> {
   } catch (error) {
     throw failed(`create "${file}"`, error);
   }
+}
+
+/** Returns `undefined` if the path does not exist. */
+function isFolder(path: string): boolean | undefined {
+  return existsSync(path) ? statSync(path).isDirectory() : undefined;
 }
 
 function holdsLog(directory: string): boolean {
@@ -61,7 +97,7 @@ export async function requireKind(
 function wrongKind(file: string, why: string): RaftError {
   return new RaftError(
     "identityMismatch",
-    `Cannot open "${file}": ${why}. Use that storage, or move it aside and run balsa restore with the --storage of this member`,
+    `Cannot open "${file}": ${why}. Use that storage or another folder. After a wrong restore, move it aside and pass the --storage of this member`,
     { file },
   );
 }
@@ -79,7 +115,7 @@ export function folderProblems(file: string): () => Problem[] {
  * database file, for example after copying it.
  */
 export async function lockDatabase(path: string): Promise<DirectoryLock> {
-  await createDatabaseFile(path);
+  await createDatabaseFile(path, "sqlite");
   const fileSystem = nodeFileSystem();
   const folder = `${path}.lock`;
   try {

@@ -123,15 +123,18 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
-  const { createDatabaseFile, folderProblems, requireKind } = await import(
-    "./database_folder.ts"
-  );
-  await createDatabaseFile(path);
-  const lock = lockDenoKv(path);
+  const { createDatabaseFile, folderProblems, requireKind, resolveLinks } =
+    await import(
+      "./database_folder.ts"
+    );
+  await createDatabaseFile(path, "deno-kv");
+  // SQLite follows a symbolic link, and keeps its journal beside the target.
+  const file = resolveLinks(path);
+  const lock = lockDenoKv(file);
   try {
     // Deno KV would add its tables to any SQLite database.
     await requireKind(path, "deno-kv");
-    closeAndCheckpoint(deno, await deno.openKv(path), path);
+    closeAndCheckpoint(deno, await deno.openKv(path), file);
     const kv = await deno.openKv(path);
     return new DenoKv(path, kv, lock, folderProblems(path));
   } catch (error) {

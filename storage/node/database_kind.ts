@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { join } from "node:path";
 import { viewOf } from "../../src/util/bytes.ts";
 import { readFully, type WalFileSystem } from "./file_system.ts";
 
@@ -39,4 +40,26 @@ export async function findDatabaseKind(
   } catch {
     return undefined;
   }
+}
+
+/** Returns the key-value storages in a directory, or none if it cannot be listed. */
+export async function listDatabases(
+  fileSystem: WalFileSystem,
+  directory: string,
+): Promise<{ readonly path: string; readonly kind: DatabaseKind }[]> {
+  let names: readonly string[];
+  try {
+    names = fileSystem.list(directory);
+  } catch {
+    return [];
+  }
+  const found = [];
+  // Only a storage has this lock. Reading one of the application's own databases
+  // would release SQLite's lock on it.
+  for (const name of names.filter((name) => names.includes(`${name}.lock`))) {
+    const path = join(directory, name);
+    const kind = await findDatabaseKind(fileSystem, path);
+    if (kind !== undefined) found.push({ path, kind });
+  }
+  return found;
 }

@@ -8,7 +8,7 @@ import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { readIfExists, removeDurably } from "./durable_file.ts";
 import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
 import { corruption } from "../common/errors.ts";
-import { findDatabaseKind } from "../node/database_kind.ts";
+import { listDatabases } from "../node/database_kind.ts";
 import {
   isDenied,
   resolveLinks,
@@ -187,24 +187,9 @@ async function requireNoDatabase(
   if (database === undefined) return;
   throw new RaftError(
     "identityMismatch",
-    `Cannot create a log in "${directory}": "${database}" is a key-value storage. Use that storage, or move it aside and run balsa restore without --storage`,
+    `Cannot create a log in "${directory}": "${database.path}" is a ${database.kind} storage. Use that storage or another directory. After a wrong restore, move it aside and leave out --storage`,
     { file: directory },
   );
-}
-
-/** Returns the paths of the key-value storages in a directory. */
-export async function listDatabases(
-  fileSystem: WalFileSystem,
-  directory: string,
-): Promise<string[]> {
-  const names = namesIn(fileSystem, directory);
-  const found = [];
-  // Only a storage has a lock. The application may have a Deno KV of its own.
-  for (const name of names.filter((name) => names.includes(`${name}.lock`))) {
-    const path = join(directory, name);
-    if (await findDatabaseKind(fileSystem, path)) found.push(path);
-  }
-  return found;
 }
 
 /**

@@ -20,11 +20,11 @@ const [, FOR_BUN, FOR_NODE] = present(
   readFileSync(PAGE, "utf8").match(/(?<=^```ts ignore\n).*?(?=^```)/gms) ??
     undefined,
 );
-const replaceLastLine = (code = "") => MAIN.replace(/^Deno\.serve.*\n$/m, code);
+const replaceServer = (code = "") => MAIN.replace(/^Deno\.serve.*\n/m, code);
 const PROGRAMS = {
   deno: MAIN,
-  bun: replaceLastLine(FOR_BUN),
-  node: replaceLastLine(FOR_NODE),
+  bun: replaceServer(FOR_BUN),
+  node: replaceServer(FOR_NODE),
 };
 
 /** Bundles `main.ts` as `main.mjs`, because Bun and Node ignore the import map. */
@@ -64,7 +64,7 @@ describe("the transport that is mounted in a Hono app", () => {
       await using stack = new AsyncDisposableStack();
       const start = (id: number) =>
         stack.use(
-          new TestProcess(commandFor(runtime, "main.mjs", `${id}`), {
+          new TestProcess(commandFor(runtime, "main.mjs", `${base + id}`), {
             cwd,
             env,
           }),

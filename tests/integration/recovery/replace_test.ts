@@ -22,6 +22,7 @@ import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { restore, ToolError } from "@balsa/raft/recovery";
+import { giveToOwner } from "../../../src/recovery/file_owner.ts";
 import {
   forceNewCluster,
   type ForceOptions,
@@ -369,6 +370,21 @@ describe("Replacing a directory", () => {
       assert(kept.startsWith(`${directory}.before-force-`));
       assertEquals((await inspect(link)).deployment, "orders-2");
     }));
+
+  it(
+    "changes no owner through a link",
+    requires("root"),
+    () =>
+      withSite(async (site) => {
+        const directory = await madeLog(site);
+        chownSync(directory, 4242, 0);
+        mkdirSync(site.path("other"));
+        writeFileSync(site.path("other/secret"), "");
+        symlinkSync(site.path("other"), join(directory, "link"));
+        giveToOwner(directory, directory);
+        assertEquals(statSync(site.path("other/secret")).uid, 0);
+      }),
+  );
 
   it(
     "preserves the directory's owner",

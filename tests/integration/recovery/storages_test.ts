@@ -1,5 +1,5 @@
 /** Tests restoring a backup and forcing a new cluster on every kind of storage. */
-import { mkdirSync, readFileSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { describe, it } from "node:test";
 import {
@@ -8,17 +8,18 @@ import {
   assertGreater,
   assertRejects,
 } from "@std/assert";
-import { RaftError, type Storage } from "@balsa/raft";
+import { RaftError, RaftHost, type Storage } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
-import { restore, ToolError } from "@balsa/raft/recovery";
+import { forceNewClusterFrom, restore, ToolError } from "@balsa/raft/recovery";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { databaseStorage } from "../../../src/recovery/database_file.ts";
 import { dump } from "../../../src/recovery/dump.ts";
 import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair } from "../../../src/recovery/repair.ts";
+import { planRepair, repair } from "../../../src/recovery/repair.ts";
 import { verify } from "../../../src/recovery/verify.ts";
+import { present } from "../../support/present.ts";
 import {
   addressOf,
   contents,
@@ -210,7 +211,7 @@ describe("A recovery at the start of a member", () => {
         await assertRejects(
           () => start(site, storage, options),
           RangeError,
-          "either `from`",
+          "`from`",
         );
       }
     }));
@@ -220,8 +221,8 @@ describe("A recovery at the start of a member", () => {
       const recovery = recoveries(site, "sqlite")["force"]?.();
       await assertRejects(
         () => start(site, storageAt(site, "wal", "new"), { recovery }),
-        RangeError,
-        "has no group 1",
+        ToolError,
+        "is empty",
       );
     }));
 });
@@ -309,17 +310,112 @@ describe("The tools", () => {
         for (const other of KINDS.filter((other) => other !== kind)) {
           const storages = [
             storageAt(site, other, "new"),
+            ...other === "wal"
+              ? []
+              : [databaseStorage(other, site.path("new/b.db"))],
             other === "wal"
               ? new WalStorage({ directory: path })
               : databaseStorage(other, path),
           ];
           for (const storage of storages) {
-            await assertRejects(() => start(site, storage), RaftError);
+            const error = await assertRejects(
+              () => start(site, storage),
+              RaftError,
+            );
+            // A log cannot be created in place of a file.
+            if (other !== "wal") assertEquals(error.code, "identityMismatch");
           }
         }
         assertEquals(await countKeys(site, storageAt(site, kind, "new")), 6);
       }));
   }
+
+  it("force a cluster from all groups of any storage", () =>
+    withSite(async (site) => {
+      const open = (name: string, deployment: string, id = 1) =>
+        RaftHost.start({
+          deployment,
+          address: addressOf(id),
+          storage: storageAt(site, "sqlite", name),
+          transport: site.network.transport(),
+          tuning: { tickMs: 10 },
+          log: false,
+        });
+      {
+        await using old = await open("old", "orders");
+        await using lost = await open("lost", "orders", 2);
+        for (const group of [1, 2]) {
+          const options = { group, members: initialMembers(2) };
+          await lost.startGroup({
+            ...options,
+            id: 2,
+            machine: new KvMachine(),
+          });
+          const machine = new KvMachine();
+          await fill(
+            await old.startGroup({ ...options, id: 1, machine }),
+            "a",
+            group,
+          );
+        }
+      }
+      await forceNewClusterFrom({
+        from: {
+          storage: storageAt(site, "sqlite", "old"),
+          deployment: "orders",
+        },
+        storage: storageAt(site, "sqlite", "new"),
+        deployment: NEW.deployment,
+        id: 4,
+      });
+      await using host = await open("new", NEW.deployment);
+      for (const group of [1, 2]) {
+        const member = await host.startGroup({
+          group,
+          machine: new KvMachine(),
+        });
+        assertEquals([member.id, (await contents(member)).size], [4, group]);
+      }
+    }));
+
+  it("do not take a repaired log for an interrupted restore", () =>
+    withSite(async (site) => {
+      await loseCluster(site, "wal");
+      const directory = site.path("new");
+      const options = { ...NEW, file: site.path("backup"), directory };
+      await restore(options);
+      await countKeys(site, storageAt(site, "wal", "new"), { more: 1 });
+      const { file } = present((await inspect(directory)).segments[0]);
+      const bytes = readFileSync(file);
+      bytes[bytes.lastIndexOf("recovery")] = 0;
+      await writeFile(file, bytes);
+      await repair(directory);
+      assertEquals((await inspect(directory)).isIncomplete, false);
+      await assertRejects(() => restore(options), ToolError, "move it aside");
+    }));
+
+  it("do not open a running Deno KV member through a link", () =>
+    withSite(async (site) => {
+      await using _running = await start(
+        site,
+        storageAt(site, "deno-kv", "new"),
+      );
+      symlinkSync(pathOf(site, "deno-kv", "new"), site.path("link"));
+      const storage = databaseStorage("deno-kv", site.path("link"));
+      const error = await assertRejects(() => storage.open(NEW), RaftError);
+      assertEquals(error.code, "locked");
+    }));
+
+  it("explain a database path that is a folder, or below a file", () =>
+    withSite(async (site) => {
+      await writeFile(site.path("file"), "");
+      for (const kind of DATABASES) {
+        const open = (name: string) =>
+          databaseStorage(kind, site.path(name)).open(NEW);
+        await assertRejects(() => open("."), RaftError, "is a folder");
+        await assertRejects(() => open("file/raft.db"), RaftError, "is a file");
+      }
+    }));
 
   it("leave a copied SQLite storage unchanged if Deno KV opens it", () =>
     withSite(async (site) => {

@@ -92,8 +92,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
       file: "storage/kv/database_folder.ts",
-      find: `if (holdsLog(log))`,
-      replace: `if (holdsLog(log) && !log)`,
+      find: `if (holdsLog(place))`,
+      replace: `if (holdsLog(place) && !place)`,
     }],
   },
   {
