@@ -6,12 +6,8 @@
  * `BALSA_UPDATE=1 deno task test tests/verify/docs/operations_test.ts` writes the
  * real output into the pages where it differs.
  */
+import { RECOVERY } from "../../support/e2e/docs/runbooks.ts";
 import { describePages } from "../../support/e2e/docs/shell_pages.ts";
-
-const [, RESTORE = "", START = ""] = Array.from(
-  Deno.readTextFileSync("docs/runbooks/restore.md").matchAll(/```sh(.*?)```/gs),
-  ([, commands]) => commands,
-);
 
 /** For each section with commands, the shell commands that set it up. */
 const SITUATIONS: Readonly<Record<string, string>> = {
@@ -57,18 +53,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
     ssh server-2 systemctl stop orders
     LC_ALL=C sed -i 0,/coffee/s//toffee/ data/server-2/0000000000000001.wal
     ssh server-2 systemctl start orders`,
-  "Lost quorum": "cluster; lose 1 2",
-  "Restore a backup": `
-    cluster
-    balsa backup orders.backup
-    lose 1 2 3`,
-  "If the servers keep waiting": `
-    cluster
-    balsa backup orders.backup
-    lose 1 2 3
-    ${RESTORE.replace("data/server-1", "data/sever-1")}
-    ${START}
-    if grep ^ready $(cat units/*); then exit 1; fi`,
+  ...RECOVERY.situations,
   "Erase deleted data": "cluster",
   "Replace a member": "cluster",
   "Add or remove a server": "cluster",
@@ -105,6 +90,7 @@ const PAGES = [
 describePages("the runbooks and deployment pages", {
   pages: PAGES,
   situations: SITUATIONS,
+  outcomes: RECOVERY.outcomes,
   shared: SHARED,
   prelude:
     `deno() { shift; "${Deno.execPath()}" run --config $ROOT/deno.json "$@"; }`,

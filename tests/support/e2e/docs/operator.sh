@@ -77,6 +77,14 @@ catch_up() {
   done
 }
 
+# Fails unless the given members have the order that `cluster` has placed.
+has_data() {
+  for id in "$@"; do test "$(fetch "127.0.0.1:800$id/orders/1")" = coffee; done
+}
+
+# Prints the first successful response. An election can fail any single request.
+fetch() { until curl --silent --fail "$@"; do sleep 0.1; done; }
+
 # Starts three members, places an order, makes member 1 the leader, and waits until
 # all members have the order.
 cluster() {

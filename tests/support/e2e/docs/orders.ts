@@ -7,6 +7,7 @@ import {
   runAutopilot,
   type SnapshotSource,
   type StateMachine,
+  type Storage,
 } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import {
@@ -14,6 +15,8 @@ import {
   shutDownOnSignal,
   startMember,
 } from "@balsa/raft/member";
+import { KvStorage, openDenoKv, openSqliteKv } from "@balsa/raft/storage/kv";
+import { WalStorage } from "@balsa/raft/storage/wal";
 import { Hono } from "hono";
 import * as z from "zod";
 
@@ -22,6 +25,7 @@ const env = z.object({
   HTTP_URL: z.url(),
   MEMBERS: z.string(),
   DATA_DIRECTORY: z.string(),
+  STORAGE: z.enum(["wal", "sqlite", "deno-kv"]).default("wal"),
   ADMIN_TOKEN: z.string(),
   DEPLOYMENT: z.string().default("orders"),
   MOVED: z.stringbool().optional(),
@@ -64,6 +68,16 @@ class Orders implements StateMachine<string, number, number, string> {
   }
 }
 
+/** Names a database as the key-value example does. */
+function openStorage(directory: string): Storage {
+  if (env.STORAGE === "wal") return new WalStorage({ directory });
+  const path = `${directory}/${env.STORAGE}.db`;
+  return new KvStorage({
+    open: () =>
+      env.STORAGE === "sqlite" ? openSqliteKv({ path }) : openDenoKv(path),
+  });
+}
+
 // Standard input closes when the test ends, even if it crashes.
 process.stdin.on("end", () => process.exit()).resume();
 
@@ -80,7 +94,9 @@ const member = await startMember({
     ? { members, join: env.JOIN }
     : { id: env.JOIN_AS, join: true },
   deployment: env.DEPLOYMENT,
-  directory: env.DATA_DIRECTORY,
+  ...env.STORAGE === "wal"
+    ? { directory: env.DATA_DIRECTORY }
+    : { storage: openStorage(env.DATA_DIRECTORY) },
   machine: new Orders(),
   recovery: { moved: env.MOVED },
   snapshots: { entries: env.SNAPSHOT_ENTRIES },

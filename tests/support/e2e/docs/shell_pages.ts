@@ -18,6 +18,10 @@ export interface PageOptions {
   readonly pages: readonly string[];
   /** For each section with commands, the shell commands that set it up. */
   readonly situations: Readonly<Record<string, string>>;
+  /** For some sections, shell commands that must succeed after the last block. */
+  readonly outcomes?: Readonly<Record<string, string>>;
+  /** Rewrites the situations and blocks for a service other than the pages'. */
+  readonly adapt?: (code: string) => string;
   /** Sections that use the same members, one section after the other. */
   readonly shared?: readonly string[];
   /** Shell code that adds to the functions of operator.sh. */
@@ -190,6 +194,13 @@ class Site {
     return [ended.code, output];
   }
 
+  /** Runs commands that must succeed. Returns their output. */
+  async succeed(commands: string): Promise<string> {
+    const [code, output] = await this.run(commands);
+    if (code !== 0) fail(`${commands}\n${output}\n${await this.logs()}`);
+    return output;
+  }
+
   /** Returns the logs of all members, without timestamps and levels. */
   async logs(): Promise<string> {
     const [, logs] = await this.run("tail -n +1 logs/*");
@@ -204,19 +215,34 @@ class Site {
   }
 }
 
+/** Calls `use` with a function that runs commands, which must succeed. */
+export async function withSite(
+  prelude: string,
+  use: (run: (commands: string) => Promise<string>) => Promise<void>,
+): Promise<void> {
+  const first = await freeRange(2 * PORT_COUNT);
+  const site = new Site(Math.ceil(first / 10) * 10, prelude);
+  try {
+    await use((commands) => site.succeed(commands));
+  } finally {
+    await site.end();
+  }
+}
+
 /** Declares a suite with one test for each site. */
 export function describePages(name: string, options: PageOptions): void {
   describe(name, () => declareTests(options));
 }
 
-function declareTests(
-  { needs = [], pages, prelude = "", shared = [], situations }: PageOptions,
-): void {
+function declareTests(options: PageOptions): void {
+  const { needs = [], pages, prelude = "", shared = [], situations } = options;
+  const { adapt = (code) => code, outcomes = {} } = options;
   const found = pages.flatMap((page) => [...sectionsOf(page)])
     // A section that only shows a manifest has no commands.
     .filter(([, blocks]) => blocks.some(({ language }) => language !== "yaml"));
   const sections = new Map(found);
-  const isUpdate = Deno.env.get("BALSA_UPDATE") === "1";
+  // The output of another service does not belong on the pages.
+  const isUpdate = Deno.env.get("BALSA_UPDATE") === "1" && !options.adapt;
   const updates: { readonly block: Block; readonly output: string }[] = [];
   /** The sections of each site. */
   const sites = [
@@ -247,9 +273,9 @@ function declareTests(
 
   /** Sets up a section, and runs its blocks in order. */
   async function runSection(site: Site, title: string): Promise<void> {
-    const [code, output] = await site.run(situations[title] ?? "");
-    assertEquals(code, 0, `The situation: ${output}\n${await site.logs()}`);
-    const blocks = sections.get(title) ?? [];
+    await site.succeed(adapt(situations[title] ?? ""));
+    const blocks = (sections.get(title) ?? [])
+      .map((block) => ({ ...block, code: adapt(block.code) }));
     for (const [at, block] of blocks.entries()) {
       const next = blocks[at + 1];
       if (block.language === "log") {
@@ -261,6 +287,7 @@ function declareTests(
         fail(`Cannot run this block:\n${block.code}`);
       }
     }
+    await site.succeed(outcomes[title] ?? "");
   }
 
   /**
