@@ -134,6 +134,7 @@ describe("the documents", () => {
       "docs/guides/transports.md", // transports_test.ts
       "docs/guides/transports.md",
       "docs/guides/transports.md",
+      "docs/runbooks/lost-quorum.md", // verify/docs/recovery_test.ts
       "docs/getting-started/service.md",
       "docs/getting-started/service.md",
       "examples/kv/README.md",
