@@ -59,7 +59,7 @@ export async function createDatabaseFile(
       const other = kind === "sqlite" ? "deno-kv" : "sqlite";
       throw wrongKind(
         file,
-        `it and "${file}.lock" belong to a ${other} storage`,
+        `"${file}.lock" belongs to a ${other} storage`,
       );
     }
     const made = fileSystem.makeDirectory(directory);
