@@ -100,6 +100,7 @@ export type {
 } from "./src/host/options.ts";
 export type {
   AnyGroup,
+  DefinedGroup,
   GroupHost,
   GroupOf,
   RaftGroup,

@@ -48,7 +48,7 @@ import type { Problem } from "../contracts/problems.ts";
  * reports events. `startMember` and `RaftHost.startGroup` create it.
  *
  * With a machine from `defineMachine`, the member also has `commands`, `queries`,
- * `live` and `work`. See {@linkcode GroupOf} and `docs/guides/machines.md`.
+ * `live` and `work`. See {@linkcode DefinedGroup} and `docs/guides/machines.md`.
  *
  * A call with an unknown option fails with a `TypeError`. A call with an
  * invalid option value fails with a `RangeError`. Both errors name the option. A
@@ -428,7 +428,11 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
  * A member whose machine comes from `defineMachine`. Write its type with
  * {@linkcode GroupOf}.
  *
- * @internal
+ * @typeParam C Commands of the machine
+ * @typeParam R Results of commands
+ * @typeParam Q Queries
+ * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
  */
 export interface DefinedGroup<C, R, Q, A, E = C>
   extends RaftGroup<C, R, Q, A, E> {

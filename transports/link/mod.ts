@@ -5,6 +5,30 @@
  *
  * This entry point is **experimental**: its API may change in any release.
  *
+ * @example A transport over Unix sockets
+ * ```ts
+ * import { once } from "node:events";
+ * import { connect, createServer } from "node:net";
+ * import { streamToChannel, createTransport } from "@balsa/raft/transports/link";
+ *
+ * const secret = crypto.randomUUID(); // the same on all hosts
+ * const transport = createTransport({
+ *   checkAddress(path) {
+ *     if (!path.startsWith("/")) throw new RangeError(`${path} is not absolute`);
+ *   },
+ *   async dial(path, signal) {
+ *     const socket = connect({ path, signal });
+ *     await once(socket, "connect");
+ *     return streamToChannel(socket, path);
+ *   },
+ *   async listen(path, { accept }) {
+ *     const server = createServer((peer) => accept(streamToChannel(peer, path)));
+ *     await once(server.listen(path), "listening");
+ *     return { close: async () => void await once(server.close(), "close") };
+ *   },
+ * }, { secret });
+ * ```
+ *
  * @experimental
  * @module
  */
