@@ -81,8 +81,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
       file: "src/recovery/fill_storage.ts",
-      find: `return isUsed || `,
-      replace: `return isUsed && `,
+      find: `return isUsed ||`,
+      replace: `return isUsed &&`,
     }],
   },
   {
