@@ -115,7 +115,15 @@ export class Probes {
     const limit = SMALL_PROBE_BYTES * GROWTH ** (losses.count - 2);
     const fullBytes = losses.bytes + MARGIN_BYTES;
     const bytes = isRecent ? Math.min(limit, fullBytes) : 0;
-    await this.send(address, options, bytes);
+    try {
+      await this.send(address, options, bytes);
+    } catch (error) {
+      // A peer that is down explains the losses, unless a probe has failed too.
+      const isDown = !options.signal.aborted &&
+        !this.#stalls.has(`to ${address}`);
+      if (isDown) this.#losses.delete(address);
+      throw error;
+    }
     losses.isProbed = true;
     if (Math.max(bytes, SMALL_PROBE_BYTES) < fullBytes) return;
     this.#losses.delete(address);

@@ -109,6 +109,17 @@ describe("A working link", () => {
     assertEquals([count(2), network.dials.length], [5, 2 * 5]);
   });
 
+  it("needs no probe after its peer was unreachable", async () => {
+    const { isUp, network, run } = await start();
+    network.condition = "lost";
+    for (const end of network.dials) end.condition = "lost";
+    await run(8_000);
+    network.condition = "clear";
+    network.limit = { maxBytes: 1_450, how: "lost" };
+    await run(3_000);
+    assert(isUp());
+  });
+
   it("stays up while a leader halves its appends until they pass", async () => {
     const { count, from, isUp, network, run, to } = await start();
     network.limit = { maxBytes: 100_000, how: "reset" };
