@@ -64,6 +64,7 @@ import {
 
 export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitWithError } from "./exit.ts";
+export { drainable } from "./drainable.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
   ForceAtStart,

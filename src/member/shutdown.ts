@@ -27,6 +27,7 @@ import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
+import { beginDrain } from "./drainable.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
 import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
 import { startWatchdog } from "./watchdog.ts";
@@ -34,17 +35,19 @@ import { startWatchdog } from "./watchdog.ts";
 /** Options of {@linkcode shutDownOnSignal}. */
 export interface ShutdownOptions {
   /**
-   * Your server of `node:http`, such as the result of `serve` from
-   * `@hono/node-server`. Its responses get `Connection: close` as soon as the
-   * shutdown begins, and it is closed after `drainMs`.
+   * Your HTTP server, which is closed after `drainMs`. Until then, its responses
+   * get `Connection: close`. It can come from `node:http` or
+   * `@hono/node-server`, or from `Deno.serve` or `Bun.serve` with a
+   * {@linkcode drainable} handler.
    */
-  readonly server?: { close(): unknown } | undefined;
+  readonly server?:
+    | { close(): unknown }
+    | { shutdown(): unknown }
+    | { stop(): unknown }
+    | undefined;
   /**
-   * Closes anything else after `drainMs`, such as another kind of server. It
-   * returns a promise that resolves when the running requests have finished:
-   *
-   * - `Deno.serve`: `() => server.shutdown()`
-   * - `Bun.serve`: `() => server.stop()`
+   * Closes anything else after `drainMs`. If it returns a promise, the shutdown
+   * waits for it as it does for running requests.
    */
   readonly close?: (() => unknown) | undefined;
   /**
@@ -97,6 +100,10 @@ export type StoppableHost = Pick<
 
 type Target = AnyGroup | StoppableHost;
 
+/** A server of `Deno.serve` or `Bun.serve`. */
+type NativeServer = { shutdown(): unknown } | { stop(): unknown };
+type Server = NativeServer | NodeServer;
+
 /** How long a leader tries to transfer the leadership. */
 const HAND_OVER_MS = 2_000;
 /** How long a former leader keeps answering forwarded writes. */
@@ -114,9 +121,10 @@ const ACTION = "Cannot prepare the shutdown";
 
 const OPTIONS = z.strictObject(
   {
-    server: z.optional(
-      withMethods<NodeServer>("close", "once", "prependListener"),
-    ),
+    server: z.optional(z.custom<Server>(
+      (value) => isNodeServer(value) || isNativeServer(value),
+      "a server of Deno.serve, Bun.serve or node:http",
+    )),
     close: z.optional(callback<() => unknown>()),
     drainMs: z._default(wholeNumber(0, MAX_MS), 1_000),
     graceMs: z._default(wholeNumber(0, MAX_MS), 5_000),
@@ -154,7 +162,7 @@ type Settings = z.output<typeof OPTIONS>;
  * before its catalog has started. A host that was removed from the catalog
  * waits until no group needs it, but gives up after a minute if its groups have
  * no leader.
- * @param options Set `server` or `close`, so that your HTTP server closes.
+ * @param options Set `server`, so that your HTTP server drains and closes.
  * @returns The exit code, if the process keeps running. The promise never
  * rejects, so you need not await it.
  * @throws {TypeError | RangeError} Synchronously, if an argument is invalid.
@@ -210,7 +218,8 @@ class Shutdown {
     this.#target = target;
     this.#settings = settings;
     this.#log = logOf(target);
-    this.#drain = settings.server && new ServerDrain(settings.server);
+    const { server } = settings;
+    this.#drain = isNodeServer(server) ? new ServerDrain(server) : undefined;
     this.#ignoreSignals = onStopRequest(this.#begun.resolve);
   }
 
@@ -222,6 +231,7 @@ class Shutdown {
     void this.#watch();
     void this.#watchCatalog();
     const reason = await this.#begun.promise;
+    const endDrain = beginDrain();
     if (reason !== null) {
       const line = `${this.#log.subject} is stopping: ${reason}`;
       this.#log.write("info", "shutdown", line);
@@ -248,6 +258,7 @@ class Shutdown {
       this.#log.write("warn", "shutdown", line);
     }
     if (signal !== undefined) removeOnAbort(signal, aborted);
+    endDrain();
     this.#done.abort();
     // Until the exit, a repeated signal must not replace the exit code.
     if (exit && reason !== null) await exitAfterLog(this.#code);
@@ -320,8 +331,13 @@ class Shutdown {
   }
 
   async #closeServer(): Promise<void> {
-    this.#settings.server?.close();
-    await this.#drain?.closed(this.#done.signal);
+    const { server } = this.#settings;
+    if (isNodeServer(server)) {
+      server.close();
+      await this.#drain?.closed(this.#done.signal);
+    } else if (server !== undefined) {
+      await ("shutdown" in server ? server.shutdown() : server.stop());
+    }
   }
 
   async #close(): Promise<void> {
@@ -355,6 +371,11 @@ class Shutdown {
     this.#log.write("error", "shutdown", `${this.#log.subject} ${problem}`);
     this.#code ||= 1;
   }
+}
+
+function isNativeServer(value: unknown): value is NativeServer {
+  return isObject(value) &&
+    typeof (value.shutdown ?? value.stop) === "function";
 }
 
 function listMembers(target: Target): AnyGroup[] {

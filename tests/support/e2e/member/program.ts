@@ -6,6 +6,7 @@ import process from "node:process";
 import { serve } from "@hono/node-server";
 import { isRaftError } from "@balsa/raft";
 import {
+  drainable,
   exitWithError,
   shutDownOnSignal,
   startMember,
@@ -69,28 +70,19 @@ function feed(): ReadableStream<Uint8Array> {
   });
 }
 
-/** Starts the server, and returns the function that closes it. */
-function listen(): () => unknown {
-  const at = { hostname: "127.0.0.1", port };
+function listen() {
+  const options = { hostname: "127.0.0.1", port, fetch: drainable(fetch) };
   if ("Deno" in globalThis) {
-    const server = Deno.serve({ ...at, onListen() {} }, fetch);
-    return () => server.shutdown();
+    return Deno.serve({ ...options, onListen() {} }, options.fetch);
   }
-  if ("Bun" in globalThis) {
-    const server = Reflect.get(globalThis, "Bun").serve({ ...at, fetch });
-    return () => server.stop();
-  }
-  const server = serve({ ...at, fetch });
-  return () => server.close();
+  if ("Bun" in globalThis) return Reflect.get(globalThis, "Bun").serve(options);
+  return serve({ ...options, fetch });
 }
 
-const close = listen();
 shutDownOnSignal(member, {
   ...shutdown,
-  close() {
-    isClosing = true;
-    return close();
-  },
+  server: listen(),
+  close: () => isClosing = true,
 });
 await member.ready;
 console.log("ready");

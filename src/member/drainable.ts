@@ -1,0 +1,56 @@
+/**
+ * Connection draining for servers that expose no connections, but only call a
+ * `fetch` handler.
+ *
+ * @module
+ */
+
+/** Process-wide, like the signals that begin a shutdown. */
+let runningDrains = 0;
+
+/** Affects every {@linkcode drainable} handler until the result is called. */
+export function beginDrain(): () => void {
+  runningDrains++;
+  return () => runningDrains--;
+}
+
+/**
+ * Wraps the handler of `Deno.serve` or `Bun.serve`, so that its responses get
+ * `Connection: close` while {@linkcode shutDownOnSignal} is draining.
+ *
+ * Closing a keep-alive connection unannounced fails any request that is on its
+ * way, and the client cannot tell whether a write took effect. The header makes
+ * clients reconnect, or move to another member, before the server closes.
+ *
+ * @param handler Gets the server's arguments unchanged, as `app.fetch` of Hono
+ * expects.
+ *
+ * @example Drain the connections of a Hono app
+ * ```ts
+ * import { drainable } from "@balsa/raft/member";
+ * import { Hono } from "hono";
+ *
+ * const app = new Hono().get("/", (c) => c.text("Hello"));
+ * const fetch = drainable(app.fetch);
+ * // Deno: shutDownOnSignal(member, { server: Deno.serve(fetch) });
+ * // Bun:  shutDownOnSignal(member, { server: Bun.serve({ fetch }) });
+ * ```
+ */
+export function drainable<
+  Rest extends unknown[],
+  Result extends Response | undefined,
+>(
+  handler: (request: Request, ...rest: Rest) => Result | Promise<Result>,
+): (request: Request, ...rest: Rest) => Promise<Result> {
+  return async (request, ...rest) => {
+    const response = await handler(request, ...rest);
+    // An upgrade needs its own `Connection` header. On Bun, it has no response.
+    if (runningDrains === 0 || !response || response.status === 101) {
+      return response;
+    }
+    // The headers of a redirect or a proxied response are immutable.
+    const closing = new Response(response.body, response);
+    closing.headers.set("connection", "close");
+    return closing as Result;
+  };
+}
