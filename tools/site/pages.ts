@@ -39,7 +39,7 @@ const CODE_OR_LINK = /(`+).*?\1|\[((?:[^[\]]|\[[^[\]]*\])*)\]\(([^)\s]+)\)/gs;
  * Adjacent code blocks with labels, such as `sh [Bun]`, which become tabs. GitHub
  * would show VitePress's own markers as text.
  */
-const TABS = /(?:^```\w+ \[.+\]\n[^`]*```\n+){2,}/gm;
+const TABS = /(?:^```\w+ (?:ignore )?\[.+\]\n[^`]*```\n+){2,}/gm;
 /** Files that the package lacks, so its documents name them without a link. */
 const UNPUBLISHED = /(?<=\()`((?:contrib|tests)\/[\w/]+\.(?:md|json))`(?=\))/g;
 const IMAGE = /\.(?:png|svg|gif|jpg|webp)$/;

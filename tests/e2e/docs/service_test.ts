@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { bundle } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { requires } from "../../support/requires.ts";
@@ -20,6 +21,7 @@ import {
   callTutorial,
   tutorialClient,
   tutorialFile,
+  tutorialService,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
 
@@ -33,6 +35,13 @@ const FIRST_RELEASE = tutorialFile("machine.ts");
 const SECOND_RELEASE = tutorialFile("machine.ts", UPGRADES);
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
+const ON_DENO = commandFor(
+  "deno",
+  "--config",
+  CONFIG,
+  "--env-file=.env",
+  "service.ts",
+);
 
 /** Retries `attempt` until it returns true. */
 async function repeat(
@@ -52,10 +61,10 @@ describe(`the program in ${TUTORIAL}`, () => {
   const save = (name: string, text: string) =>
     Deno.writeTextFile(`${directory}/${name}`, text);
 
-  function start(id: number): void {
+  function start(id: number, program = ON_DENO): void {
     const command = [
-      ...commandFor("deno", "--config", CONFIG, "--env-file=.env"),
-      ...["service.ts", "127.0.0.1", raftPort(id), `${ports[id - 1]}`],
+      ...program,
+      ...["127.0.0.1", raftPort(id), `${ports[id - 1]}`],
     ];
     running.set(id, new TestProcess(command, { cwd: directory }));
   }
@@ -105,6 +114,18 @@ describe(`the program in ${TUTORIAL}`, () => {
     assertStringIncludes(out, "leads to https://hono.dev", err);
   }
 
+  /** Stops the member, to see its connections drain. */
+  async function assertWorksBehindProxy(id: number): Promise<void> {
+    const admin = `${origin(id)}/admin`;
+    await assertAnswersProbe(`${admin}/readyz`);
+    await assertNotCached(`${admin}/readyz`);
+    const code = await assertDrains(
+      `${admin}/livez`,
+      () => stop(id, "SIGTERM"),
+    );
+    assertEquals(code, 0);
+  }
+
   async function statusOf(id: number) {
     const [, text] = await ask(id, "/admin/status", { headers: OPERATOR });
     return JSON.parse(text);
@@ -130,12 +151,13 @@ describe(`the program in ${TUTORIAL}`, () => {
 
   before(async () => {
     directory = temporaryDirectory();
-    await save("service.ts", tutorialFile("service.ts"));
+    await save("service.ts", tutorialService("deno"));
+    await save("node.ts", tutorialService("node"));
     await save("machine.ts", FIRST_RELEASE);
     ports = await freePorts(6);
     await save("client.ts", tutorialClient(ports));
     const check = await new Deno.Command(Deno.execPath(), {
-      args: ["check", "--config", CONFIG, "service.ts", "client.ts"],
+      args: ["check", "--config", CONFIG, "service.ts", "node.ts", "client.ts"],
       cwd: directory,
     }).output();
     assert(check.success, new TextDecoder().decode(check.stderr));
@@ -170,10 +192,16 @@ describe(`the program in ${TUTORIAL}`, () => {
     await ready(leader);
   });
 
-  it("works behind a proxy", async () => {
-    await assertAnswersProbe(`${origin(1)}/admin/readyz`);
-    await assertNotCached(`${origin(1)}/admin/readyz`);
-    await assertDrains(`${origin(1)}/admin/livez`, () => stop(1, "SIGTERM"));
+  // bun_executables_test.ts runs the variant for Bun.
+  it("works behind a proxy, on Deno and on Node", async () => {
+    await assertWorksBehindProxy(1);
+    // Node ignores the import map.
+    bundle("-o", `${directory}/node.mjs`, `${directory}/node.ts`);
+    start(1, commandFor("node", "--env-file=.env", "node.mjs"));
+    await ready(1);
+    assertEquals(await create(1, "node", LINK.url), {});
+    assertEquals(await get(1, "node"), { value: LINK });
+    await assertWorksBehindProxy(1);
     start(1);
     await ready(1);
   });

@@ -1,12 +1,12 @@
 /** Runs the programs in docs/guides/transports.md on each runtime. */
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { bundle } from "../../../tools/programs.ts";
-import { tutorialFile } from "../../support/e2e/docs/tutorial.ts";
+import { tutorialFile, variantFor } from "../../support/e2e/docs/tutorial.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { freeRange } from "../../support/ports.ts";
@@ -16,15 +16,11 @@ import { until } from "../../support/waiting.ts";
 
 const PAGE = "docs/guides/transports.md";
 const MAIN = tutorialFile("main.ts", PAGE);
-const [, FOR_BUN, FOR_NODE] = present(
-  readFileSync(PAGE, "utf8").match(/(?<=^```ts ignore\n).*?(?=^```)/gms) ??
-    undefined,
-);
-const replaceServer = (code = "") => MAIN.replace(/^Deno\.serve.*\n/m, code);
+const replaceServer = (code: string) => MAIN.replace(/^Deno\.serve.*\n/m, code);
 const PROGRAMS = {
   deno: MAIN,
-  bun: replaceServer(FOR_BUN),
-  node: replaceServer(FOR_NODE),
+  bun: replaceServer(variantFor("bun", PAGE)),
+  node: replaceServer(variantFor("node", PAGE)),
 };
 
 /** Bundles `main.ts` as `main.mjs`, because Bun and Node ignore the import map. */

@@ -11,6 +11,7 @@ import {
   callTutorial,
   tutorialClient,
   tutorialFile,
+  tutorialService,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
 import { startRegistry } from "../../support/e2e/jsr_registry.ts";
@@ -134,7 +135,7 @@ describe("The JSR package", () => {
       const withBug = tutorialFile("machine.ts")
         .replace("links.set(", 'while (slug === "endless");\n$&');
       save("machine.ts", withBug);
-      save("service.ts", tutorialFile("service.ts"));
+      save("service.ts", tutorialService("deno"));
       save("client.ts", tutorialClient(httpPorts));
       save(".env", withPorts(tutorialSettings(), raftPorts));
       const flags =

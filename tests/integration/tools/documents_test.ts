@@ -137,6 +137,9 @@ describe("the documents", () => {
       "docs/runbooks/lost-quorum.md", // verify/docs/recovery_test.ts
       "docs/getting-started/service.md",
       "docs/getting-started/service.md",
+      "docs/getting-started/service.md",
+      "docs/getting-started/service.md", // bun_executables_test.ts
+      "docs/getting-started/service.md",
       "examples/kv/README.md",
     ];
     const ignored: string[] = [];
@@ -162,7 +165,9 @@ describe("the code in the guides", () => {
           .flatMap((block) => block.split(/\s/))
           .map((word) => word.replace(/.*balsa-(\w+)-.*\.tgz/, "@balsa/$1"))
           .map((word) => word.replace(/^(?:npm|jsr):|@[\d.]+$/g, ""));
-        const code = read(page).match(/^```[jt]s\b.*?^```/gms)?.join("");
+        const code = read(page).match(/^```[jt]s\b.*?^```/gms)
+          ?.filter((block) => tab === "npm" || !/^.* \[Node\]\n/.test(block))
+          .join("");
         return (code?.match(imports) ?? [])
           .filter((name) => !installed.includes(name))
           .map((name) => `${page}: ${name}`);
@@ -170,6 +175,12 @@ describe("the code in the guides", () => {
       assertEquals(missing, []);
     });
   }
+
+  it("needs no Node adapter on Deno or Bun", () => {
+    const pages = globSync("docs/*/*.md")
+      .filter((page) => /^(?:deno|bun) add .*node-server/m.test(read(page)));
+    assertEquals(pages, []);
+  });
 });
 
 describe("the published package", () => {

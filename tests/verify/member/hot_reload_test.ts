@@ -5,6 +5,7 @@ import { bundle } from "../../../tools/programs.ts";
 import {
   callTutorial,
   tutorialFile,
+  tutorialService,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
@@ -71,19 +72,18 @@ describe("bun --hot", () => {
       export * from "@balsa/raft/admin";
       export * from "@balsa/raft/member";
       export * from "@balsa/raft/rpc";
-      export { serve } from "@hono/node-server";
       export { Hono } from "hono";
       export * as z from "zod";`,
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
-    const sourceOf = (name: string) =>
-      tutorialFile(name)
+    const sourceOf = (code: string) =>
+      code
         .replace("* as z", "{ z }")
         .replaceAll(/from "(?!node:|\.)[^"]+"/g, 'from "balsa"');
     const save = (version: string) =>
       Deno.writeTextFile(
         `${cwd}/service.ts`,
-        sourceOf("service.ts").replace(
+        sourceOf(tutorialService("bun")).replace(
           "new Hono()",
           `$&.get("/version", (c) => c.text(isReady ? "${version}" : ""))`,
         ).replace(
@@ -92,7 +92,10 @@ describe("bun --hot", () => {
         ),
       );
     const [port, raftPort] = await freePorts(2);
-    await Deno.writeTextFile(`${cwd}/machine.ts`, sourceOf("machine.ts"));
+    await Deno.writeTextFile(
+      `${cwd}/machine.ts`,
+      sourceOf(tutorialFile("machine.ts")),
+    );
     await Deno.writeTextFile(
       `${cwd}/.env`,
       tutorialSettings().replace(/:7001.*/, `:${raftPort}`),

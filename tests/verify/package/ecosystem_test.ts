@@ -15,13 +15,15 @@ import {
   callTutorial,
   tutorialClient,
   tutorialFile,
+  tutorialService,
   tutorialSettings,
 } from "../../support/e2e/docs/tutorial.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
+import { RUNTIMES } from "../../support/e2e/runtimes.ts";
 
 const LINK = "https://raft.github.io";
 const MACHINE = tutorialFile("machine.ts");
-const RUNTIMES = ["deno run -A", "bun", "node"];
+const COMMANDS = { deno: "deno run -A", bun: "bun", node: "node" };
 const POLLING = { limitMs: 60_000, everyMs: 200 };
 
 const runtimes = temporaryDirectory();
@@ -108,15 +110,18 @@ describe("the tutorial", () => {
 
   for (const hono of ["hono@latest", `hono@${OLDEST_HONO}`]) {
     it(`compiles and runs on Deno, Bun and Node with ${hono}`, async () => {
-      const cwd = createProject("typescript @types/node");
+      const cwd = createProject("typescript @types/node @types/bun");
       run(cwd, setup.replace(" hono ", ` ${hono} `));
-      save(cwd, "service.ts", tutorialFile("service.ts"));
+      for (const runtime of RUNTIMES) {
+        save(cwd, `${runtime}.ts`, tutorialService(runtime));
+      }
       const ports = await freePorts(6);
       save(cwd, "client.ts", tutorialClient(ports.slice(3)));
-      run(
-        cwd,
-        "tsc --noEmit --strict --skipLibCheck --module nodenext --types node --allowImportingTsExtensions service.ts client.ts",
-      );
+      const tsc =
+        "tsc --noEmit --strict --skipLibCheck --module nodenext --allowImportingTsExtensions";
+      run(cwd, `${tsc} --types node node.ts client.ts`);
+      run(cwd, `${tsc} --types bun bun.ts`);
+      run(cwd, "deno check deno.ts");
 
       const settings = tutorialSettings()
         .replace(/700(\d)/g, (_, id) => `${ports[id - 1]}`);
@@ -125,7 +130,10 @@ describe("the tutorial", () => {
       const urls = RUNTIMES.map((runtime, at) => {
         const args = `127.0.0.1 ${ports[at]} ${ports[at + 3]}`;
         members.use(
-          start(cwd, `${runtime} --env-file=.env service.ts ${args}`),
+          start(
+            cwd,
+            `${COMMANDS[runtime]} --env-file=.env ${runtime}.ts ${args}`,
+          ),
         );
         return `http://127.0.0.1:${ports[at + 3]}`;
       });
@@ -133,7 +141,9 @@ describe("the tutorial", () => {
         await waitForResponse(`${url}/admin/readyz`, /^200/);
       }
 
-      for (const runtime of RUNTIMES) run(cwd, `${runtime} client.ts`);
+      for (const runtime of RUNTIMES) {
+        run(cwd, `${COMMANDS[runtime]} client.ts`);
+      }
       const create = (url: string) =>
         callTutorial(url, "create", { slug: "raft", url: LINK });
       assertEquals(await create(present(urls[0])), {});

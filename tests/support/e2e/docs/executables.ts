@@ -16,7 +16,13 @@ import { temporaryDirectory } from "../../temporary_directory.ts";
 import { until, untilOk } from "../../waiting.ts";
 import { NEEDS_BROWSER, useBrowser, verdict } from "../browser.ts";
 import { TestProcess } from "../process.ts";
-import { callTutorial, tutorialFile, tutorialSettings } from "./tutorial.ts";
+import { assertDrains } from "../proxy_requests.ts";
+import {
+  callTutorial,
+  tutorialFile,
+  tutorialService,
+  tutorialSettings,
+} from "./tutorial.ts";
 
 const QUICK_START = "docs/getting-started/quick-start.md";
 const TUTORIAL = "docs/getting-started/service.md";
@@ -144,7 +150,7 @@ export function testExecutables(
   async function build(): Promise<void> {
     const project = temporaryDirectory();
     await run(project, setupCommands(runtime));
-    writeFileSync(`${project}/service.ts`, tutorialFile("service.ts"));
+    writeFileSync(`${project}/service.ts`, tutorialService(runtime));
     for (const [release, machine] of Object.entries(RELEASES)) {
       writeFileSync(`${project}/machine.ts`, machine);
       await run(project, findCommands(TUTORIAL, BUILD_COMMANDS[runtime]));
@@ -194,24 +200,32 @@ export function testExecutables(
     await assertAllServe(["first", "failover"], LINK);
   });
 
-  it("migrate their data in a rolling upgrade", options, async () => {
-    await operate(findCommands(UPGRADES, "balsa backup"));
-    // The file that this replaces is being executed, so `cp` would fail.
-    const install = findCommands(UPGRADES, "install links");
-    await shell(`${root}/second`, relocate(install));
-    const leader = await findLeader();
-    const slugs = ["first", "failover"];
-    for (const server of [...SERVERS.filter((s) => s !== leader), leader]) {
-      await operate(`balsa restart-plan ${address(server)}`);
-      assertEquals((await present(running[server]).signal("SIGTERM")).code, 0);
-      await start(server);
-      await create(`upgrade-${server}`);
-      slugs.push(`upgrade-${server}`);
-    }
-    await assertAllServe(slugs, { ...LINK, host: "raft.github.io" });
-    const { own, stored } = (await statusOf(leader)).versions;
-    assertEquals([own, stored], [2, 2]);
-  });
+  it(
+    "drain, and migrate their data in a rolling upgrade",
+    options,
+    async () => {
+      await operate(findCommands(UPGRADES, "balsa backup"));
+      // The file that this replaces is being executed, so `cp` would fail.
+      const install = findCommands(UPGRADES, "install links");
+      await shell(`${root}/second`, relocate(install));
+      const leader = await findLeader();
+      const slugs = ["first", "failover"];
+      for (const server of [...SERVERS.filter((s) => s !== leader), leader]) {
+        await operate(`balsa restart-plan ${address(server)}`);
+        const { code } = await assertDrains(
+          `${adminUrl(server)}/livez`,
+          () => present(running[server]).signal("SIGTERM"),
+        );
+        assertEquals(code, 0);
+        await start(server);
+        await create(`upgrade-${server}`);
+        slugs.push(`upgrade-${server}`);
+      }
+      await assertAllServe(slugs, { ...LINK, host: "raft.github.io" });
+      const { own, stored } = (await statusOf(leader)).versions;
+      assertEquals([own, stored], [2, 2]);
+    },
+  );
 
   it("contain the watchdog", options, async () => {
     const call = assertRejects(() => operate("balsa call spin", [0]));

@@ -2,16 +2,35 @@
 import { readFileSync } from "node:fs";
 import { assertExists } from "@std/assert";
 
+const TUTORIAL = "docs/getting-started/service.md";
+const LABELS = { deno: "Deno", bun: "Bun", node: "Node" };
+
 /** Returns the code block whose first line is a comment with the file's name. */
 export function tutorialFile(
   name: string,
-  page = "docs/getting-started/service.md",
+  page = TUTORIAL,
 ): string {
   const blocks = readFileSync(page, "utf8")
     .matchAll(/^```[\w ]+\n((?:\/\/|#) (\S+)\n.*?)^```/gms);
   const code = [...blocks].find((block) => block[2] === name)?.[1];
   assertExists(code, `${page} has no block for ${name}`);
   return code;
+}
+
+/** Returns the first TypeScript block that is labeled with the runtime. */
+export function variantFor(
+  runtime: keyof typeof LABELS,
+  page = TUTORIAL,
+): string {
+  const fence = "```ts ignore " + `[${LABELS[runtime]}]\n`;
+  const code = readFileSync(page, "utf8").split(fence)[1]?.split("```")[0];
+  assertExists(code, `${page} has no variant for ${runtime}`);
+  return code;
+}
+
+/** Returns `service.ts` with the server of the runtime. */
+export function tutorialService(runtime: keyof typeof LABELS): string {
+  return tutorialFile("service.ts") + variantFor(runtime);
 }
 
 /** Returns `.env` with the credentials that the reader generates. */
