@@ -56,7 +56,7 @@ export class Content {
   write(sortKey: string, value: Uint8Array, lease: KvLeaseId): void {
     const before = this.store.put(sortKey, value, lease);
     this.leases.move(sortKey, before?.lease ?? 0, lease);
-    this.waiters.wake(sortKey);
+    this.waiters.wakeKey(sortKey);
   }
 
   /** Removes a key. Returns its data, or `undefined` if it does not exist. */
@@ -64,7 +64,7 @@ export class Content {
     const before = this.store.delete(sortKey);
     if (before !== undefined) {
       this.leases.move(sortKey, before.lease, 0);
-      this.waiters.wake(sortKey);
+      this.waiters.wakeKey(sortKey);
     }
     return before;
   }

@@ -25,8 +25,11 @@ const ESCAPE = 0xdc00;
  * never occurs in ordinary keys.
  */
 const RESERVED = "\udc00";
-const RESERVED_SORT_KEY = "\u0100";
+export const RESERVED_SORT_KEY = "\u0100";
 const AFTER_RESERVED = "\u0101";
+
+/** Not a key itself. Waiting for it means waiting for any reserved key. */
+export const ANY_RESERVED_KEY = RESERVED;
 
 const NOT_ASCII = /[\x80-\uffff]/;
 /** The lowest code point for each UTF-8 sequence length. */

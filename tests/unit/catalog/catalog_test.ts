@@ -41,6 +41,22 @@ describe("a catalog", () => {
       assertEquals(await has(await catalog.create("orders"), "a"), false);
     }));
 
+  it("is not woken by writes to the application's keys", () =>
+    withHosts(1, async (hosts) => {
+      const machine = new KvMachine();
+      const [{ catalog }] = await hosts.startAll(() => ({ machine }));
+      const changed = machine.changed.bind(machine);
+      let wakeUps = 0;
+      machine.changed = (...args) =>
+        changed(...args).then(() => void wakeUps++);
+      await catalog.create("before");
+      await sleep(100);
+      wakeUps = 0;
+      for (let n = 0; n < 50; n++) await put(catalog.member, `key-${n}`);
+      assert(wakeUps < 5, `${wakeUps} wake-ups`);
+      assert(await catalog.create("after"));
+    }));
+
   it("lets all its groups quiesce, unless their options turn that off", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll(() => ({
