@@ -81,7 +81,8 @@ export interface ShutdownOptions {
    * Whether to start a thread that kills the process when a handler, schema or
    * migration of `defineMachine` has run for 5 s, and the process has computed for
    * that long. It first prints the name to standard error. The thread needs about
-   * 15 MiB, and is idle while an inspector is open.
+   * 15 MiB, so it starts only once `defineMachine` has been called. It is idle
+   * while an inspector is open.
    *
    * @default {true}
    */

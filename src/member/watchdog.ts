@@ -7,7 +7,11 @@
 import { messageOf } from "../contracts/errors.ts";
 import { isInspectorOpen } from "../util/inspector.ts";
 import type { Log } from "../util/log.ts";
-import { createCallSlot, getCallSlots } from "../util/running_call.ts";
+import {
+  createCallSlot,
+  getCallSlots,
+  onceWatchable,
+} from "../util/running_call.ts";
 
 /** Reached through `process`, so that a bundle needs no `node:` module. */
 interface Builtins {
@@ -70,8 +74,15 @@ function exit(codes) {
   else write(2, line, kill);
 }`;
 
-/** Watches this thread and those of its `WorkerHost`s. Later calls do nothing. */
+/**
+ * Watches this thread and those of its `WorkerHost`s, once one of them has a
+ * machine from `defineMachine`. Later calls do nothing.
+ */
 export function startWatchdog(log: Log): void {
+  onceWatchable(() => startThread(log));
+}
+
+function startThread(log: Log): void {
   const slots = getCallSlots();
   if (slots.own !== undefined) return;
   const warn = (error: unknown) =>

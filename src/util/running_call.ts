@@ -17,6 +17,9 @@ interface CallSlots {
   /** Set if this thread is watched. */
   own?: CallSlot | undefined;
   readonly workers: Set<CallSlot>;
+  /** True once the process has code that {@linkcode runWatched} will run. */
+  isWatchable?: boolean;
+  onWatchable?: () => void;
 }
 
 const MAX_NAME_LENGTH = 256;
@@ -34,6 +37,21 @@ export function createCallSlot(): CallSlot {
     busyMs: new Int32Array(new SharedArrayBuffer(4)),
     name: new Uint16Array(new SharedArrayBuffer(2 * MAX_NAME_LENGTH)),
   };
+}
+
+/** Call this early: a thread cannot start a watchdog while it is stuck. */
+export function expectWatchedCalls(): void {
+  const slots = getCallSlots();
+  if (slots.isWatchable) return;
+  slots.isWatchable = true;
+  slots.onWatchable?.();
+}
+
+/** Replaces any earlier listener that is still waiting. */
+export function onceWatchable(listener: () => void): void {
+  const slots = getCallSlots();
+  if (slots.isWatchable) listener();
+  else slots.onWatchable = listener;
 }
 
 /** Runs application code. Nested calls count as part of the outermost one. */

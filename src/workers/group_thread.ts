@@ -17,7 +17,11 @@ import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { createCallSlot, getCallSlots } from "../util/running_call.ts";
+import {
+  createCallSlot,
+  expectWatchedCalls,
+  getCallSlots,
+} from "../util/running_call.ts";
 import { type CallContext, clone, RpcChannel } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";
@@ -108,6 +112,8 @@ export class GroupThread {
         this.#status = status;
         return this.#clock.now();
       },
+      /** Called by the worker, because the watchdog belongs to this thread. */
+      expectWatchedCalls,
       /**
        * Called by the worker, which has already rate-limited and escaped the
        * line.

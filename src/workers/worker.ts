@@ -28,7 +28,11 @@ import type {
   Transport,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { type CallSlot, getCallSlots } from "../util/running_call.ts";
+import {
+  type CallSlot,
+  getCallSlots,
+  onceWatchable,
+} from "../util/running_call.ts";
 import { type CallContext, type Port, RpcChannel } from "./rpc_channel.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
@@ -163,6 +167,9 @@ class GroupRunner<D> {
     callSlot: CallSlot,
   ): Promise<WorkerStarted> {
     getCallSlots().own = callSlot;
+    onceWatchable(() =>
+      this.#rpc.call("expectWatchedCalls", []).catch(() => {})
+    );
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;

@@ -259,7 +259,6 @@ export async function serve(
     drainMs: typeof reason === "string" ? config.drain : 0,
     graceMs,
     exit: false,
-    watchdog: false,
     async close() {
       await etcd.close();
       await server.close(graceMs);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { expectWatchedCalls } from "../../util/running_call.ts";
 import { TableMachine } from "./machine.ts";
 import { parseDefinition } from "./releases/release.ts";
 import type {
@@ -107,6 +108,7 @@ export function defineMachine<
   TaskSignatures<Tasks, Inputs>
 > {
   const release = parseDefinition(definition);
+  expectWatchedCalls();
   // The machine checks its values at run time, with the definition's schemas.
   return () => new TableMachine(release) as never;
 }

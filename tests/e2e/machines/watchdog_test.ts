@@ -70,6 +70,14 @@ describe("the watchdog", () => {
     await child.line(/^returned/);
   });
 
+  it("starts its thread only when there is a machine that it can watch", async () => {
+    const program = bundleOf("tests/e2e/machines/late_machine.ts");
+    for (const runtime of RUNTIMES) {
+      await using child = await start("", commandFor(runtime, program));
+      assertEquals((await child.end()).out.trim(), "threads: 0, then 1");
+    }
+  });
+
   it("can be turned off", async () => {
     await using child = await start("off");
     await child.line(/^returned/);
