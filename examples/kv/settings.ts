@@ -32,6 +32,7 @@ const schema = z.object({
   id: count.optional().describe("id of this member (chosen by the cluster)"),
   http: address.default("127.0.0.1:8001").describe("address for clients"),
   advertise: address.optional().describe("--http as clients reach it"),
+  nodeHttp: toggle.describe("serve clients with node:http on Deno or Bun"),
   raft: z.string().default("127.0.0.1:9001").describe("address for peers"),
   raftListen: address.optional().describe("where to listen, if not at --raft"),
   members: members.optional().describe("all Raft addresses: [ID=]ADDRESS,…"),

@@ -1,9 +1,14 @@
 /** Tests what proxies, caches and load balancers need from the example. */
 import { assertEquals, assertMatch } from "@std/assert";
 import { after, before, describe, it } from "node:test";
+import fc from "fast-check";
+import { Buffer } from "node:buffer";
 import { balsa } from "../../../support/cli/run.ts";
 import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
-import { buildProgram } from "../../../support/e2e/examples/kv/program.ts";
+import {
+  buildProgram,
+  LISTENERS,
+} from "../../../support/e2e/examples/kv/program.ts";
 import {
   assertAnswersProbe,
   assertDrains,
@@ -11,11 +16,10 @@ import {
   CLOSE,
   targetOf,
 } from "../../../support/e2e/proxy_requests.ts";
-import { RUNTIMES } from "../../../support/e2e/runtimes.ts";
-import { RawClient } from "../../../support/raw_client.ts";
+import { exchange, RawClient } from "../../../support/raw_client.ts";
 
-for (const runtime of RUNTIMES) {
-  describe(`examples/kv behind a proxy, on ${runtime}`, () => {
+for (const { flags, name, runtime } of LISTENERS) {
+  describe(`examples/kv behind a proxy, with ${name}`, () => {
     let cluster: KvCluster;
 
     async function ask(id: number, path: string, init?: RequestInit) {
@@ -28,7 +32,7 @@ for (const runtime of RUNTIMES) {
     // Both members listen on all interfaces, but only member 2 has --advertise.
     before(async () => {
       const programs = [buildProgram(runtime)];
-      cluster = await KvCluster.create({ programs, size: 2 });
+      cluster = await KvCluster.create({ flags, programs, size: 2 });
       await Promise.all(cluster.ids.map((id) =>
         cluster.launch(id, [
           ...cluster.serveArguments(id),
@@ -49,6 +53,66 @@ for (const runtime of RUNTIMES) {
       }
       assertEquals((await ask(1, "/kv/a")).text, "foobar");
     });
+
+    /** Returns the key that a PUT has written, or `undefined` if it was refused. */
+    async function putRaw(target: string | Buffer, headers: string) {
+      const value = crypto.randomUUID();
+      const response = await exchange(
+        targetOf(cluster.url(1)),
+        ...["PUT ", target, ` HTTP/1.0\r\n${headers}`],
+        `Content-Length: ${value.length}\r\n\r\n${value}`,
+      );
+      const { items } = JSON.parse((await ask(1, "/kv?limit=1000")).text);
+      const key = items.find((item: { value: string }) =>
+        item.value === btoa(value)
+      )?.key;
+      assertEquals(/^HTTP\S+ 200 /.test(response), key !== undefined, response);
+      return key;
+    }
+
+    it("resolves every spelling of a path as the URL standard does", async () => {
+      const part = fc.constantFrom(
+        ...["a", "b", "/", "/", "\\", ".", "..", "%2e", "%2E", "%2f", "%5c"],
+        ...["%25", "%252e", "%C3%A9", "?", "+", ";"],
+      );
+      const key = fc.array(part, { maxLength: 6 }).map((all) => all.join(""));
+      const host = fc.constantFrom("", "Host: localhost\r\n");
+      const examples = ["a/%2e%2e/b", "a\\b", "a/../b"]
+        .map((key): [string, string] => [key, "Host: localhost\r\n"]);
+      const property = fc.asyncProperty(key, host, async (key, host) => {
+        const { pathname } = new URL(`http://localhost/kv/${key}`);
+        const expected = /^\/kv\/(.+)/.exec(decodeURIComponent(pathname))?.[1];
+        assertEquals(await putRaw(`/kv/${key}`, host), expected);
+      });
+      await fc.assert(property, { examples, numRuns: 60 });
+    });
+
+    it("takes a key neither from the Host header nor from invalid UTF-8", async () => {
+      for (const host of ["localhost/kv/evil?", "127.0.0.1\\kv", "a/kv/x#"]) {
+        const key = await putRaw("/kv/own", `Host: ${host}\r\n`);
+        assertEquals(key ?? "own", "own");
+      }
+      for (const path of ["/kv/é", "/kv/%E9", "/kv/\xc3\xa9"]) {
+        const target = Buffer.from(path, "latin1");
+        const key = await putRaw(target, "Host: localhost\r\n");
+        assertEquals(key ?? "é", "é", path);
+        if (key !== undefined) assertEquals(path, "/kv/\xc3\xa9");
+      }
+    });
+
+    // `Deno.serve` refuses this, which is why there is a flag.
+    if (name !== "Deno.serve") {
+      it("ignores an upgrade to HTTP/2 that Java's client offers", async () => {
+        const headers = "Host: localhost\r\nUpgrade: h2c\r\n" +
+          "Connection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: AAEAAEAA\r\n";
+        const response = await exchange(
+          targetOf(cluster.url(1)),
+          `PUT /kv/java HTTP/1.1\r\n${headers}Content-Length: 2\r\n\r\nhi`,
+        );
+        assertMatch(response, /^HTTP\/1\.1 200 /);
+        assertEquals((await ask(1, "/kv/java")).text, "hi");
+      });
+    }
 
     it("lets no cache store a value, its absence or a health check", async () => {
       const reads = ["/kv/a", "/kv/missing", "/kv", "/cluster/1?key=a"];

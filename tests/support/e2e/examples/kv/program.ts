@@ -22,6 +22,14 @@ import { commandFor, type Runtime, RUNTIMES } from "../../runtimes.ts";
 /** The server runs as a bundle on a runtime, or as a compiled executable. */
 export type Form = typeof RUNTIMES[number] | "exe";
 
+/** The HTTP servers that the example can use. */
+export const LISTENERS = [
+  { name: "Deno.serve", runtime: "deno", flags: [] },
+  { name: "Bun.serve", runtime: "bun", flags: [] },
+  { name: "node:http", runtime: "node", flags: [] },
+  { name: "--node-http on Deno", runtime: "deno", flags: ["--node-http"] },
+] as const;
+
 const SOURCE = "examples/kv/main.ts";
 const bundles = new Map<string, string>();
 
