@@ -35,8 +35,10 @@ export function admitBy(find: () => object | undefined): Admit {
  *
  * Its methods reject with a `RaftError`: `tooLarge` beyond a limit,
  * `invalidCommand` for malformed JSON or UTF-8, `timeout` if the body is cut
- * short, and `overloaded` for the oldest of too many incomplete bodies. Limiting
- * the duration of a request is up to your HTTP server.
+ * short or stalls, and `overloaded` for the oldest of too many incomplete bodies.
+ * A body gets 10 s, plus 1 s for every 250 bytes. One of more than 16 KiB, or of
+ * unknown length, also fails after 10 s of silence. On `Deno.serve`, a body that
+ * arrives over HTTP/2 without a `Content-Length` is an `invalidCommand`.
  *
  * @param member Any member of the host.
  * @param maxBytes The largest body.
@@ -44,15 +46,14 @@ export function admitBy(find: () => object | undefined): Admit {
 export function limitBodies(member: object, maxBytes: number): LimitedBodies {
   const admit = admitBy(() => member);
   const reader = new BodyReader(systemClock(), admit, 32 * maxBytes);
-  const limits = { maxBytes, timeoutMs: Infinity };
   return {
     async bytes(request) {
       const chunks: Uint8Array[] = [];
-      await reader.read(request, limits, (chunk) => chunks.push(chunk));
+      await reader.read(request, maxBytes, (chunk) => chunks.push(chunk));
       return joinBytes(chunks);
     },
     async json(request, parse) {
-      const text = await reader.text(request, limits);
+      const text = await reader.text(request, maxBytes);
       return await admit(() => parseJson(text, parse));
     },
   };

@@ -16,6 +16,9 @@ import { type ErrorBody, errorSchema } from "./schemas.ts";
 /** About twice the size of the largest valid membership change. */
 export const MAX_BODY_BYTES = 128 << 10;
 
+/** The longest that `Bun.serve` allows, and more than a purge may take. */
+const MAX_IDLE_SECONDS = 255;
+
 /** A JSON body in the definition of a route. */
 interface JsonContent<Schema> {
   readonly description: string;
@@ -78,6 +81,7 @@ export function route<const Method extends string, const Path extends string>(
     request: NO_PARAMETERS,
     async middleware(context, next) {
       await guard.enter(context.req, access);
+      if (access === "inspect" || access === "operate") allowSlow(context);
       context.header("cache-control", NOT_CACHED);
       await next();
       const { headers } = context.res;
@@ -87,6 +91,20 @@ export function route<const Method extends string, const Path extends string>(
       context.res.headers.set("content-length", `${byteLength}`);
     },
   };
+}
+
+/**
+ * `Bun.serve` closes the connection if a request without a body gets no response
+ * for 10 s. Disabling that timeout would keep the connection forever, because the
+ * setting outlasts the request.
+ */
+function allowSlow({ env, req }: Context): void {
+  const server = env?.server ?? env;
+  // The timeout must still release the connection of a body that stalls.
+  const hasBody = Number(req.header("content-length")) > 0 ||
+    req.header("transfer-encoding") !== undefined;
+  if (hasBody || typeof server?.timeout !== "function") return;
+  server.timeout(req.raw, MAX_IDLE_SECONDS);
 }
 
 /**
@@ -119,13 +137,10 @@ export function readText(
   request: Request,
   maxBytes: number,
 ): Promise<string> {
-  // The listener evicts a client whose body stalls when it needs the room.
-  return bodies.text(request, { maxBytes, timeoutMs: Infinity }).catch(
-    (error) => {
-      if (!isRaftError(error, "invalidCommand")) throw error;
-      throw new HttpError(400, "badRequest", error.message);
-    },
-  );
+  return bodies.text(request, maxBytes).catch((error) => {
+    if (!isRaftError(error, "invalidCommand")) throw error;
+    throw new HttpError(400, "badRequest", error.message);
+  });
 }
 
 /** What an error message calls the parts of a request and their items. */

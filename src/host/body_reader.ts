@@ -18,6 +18,8 @@ import { sleep, within } from "../util/timers.ts";
 const ACTION = "Cannot read the request";
 /** A connection can hold as much in its headers. */
 const UNCOUNTED_BYTES = 16 << 10;
+/** Limits silence. A body that keeps up the minimum rate may take longer. */
+const SILENCE_MS = 10_000;
 /** Low, because many uploads of one client may share a slow link. */
 export const MIN_BYTES_PER_MS = 0.25;
 /** Less than the smallest TCP segment that networks use. */
@@ -31,12 +33,6 @@ const MAX_WAIT_MS = 1_000;
 const MAX_WAITING_CHUNKS = 2_500;
 /** `Bun.serve` has no backpressure, so a body counts in full from its start. */
 const BUFFERS_UNREAD = "Bun" in globalThis;
-
-interface BodyLimits {
-  readonly maxBytes: number;
-  /** Limits silence. A body that keeps up a minimum rate may take longer. */
-  readonly timeoutMs: number;
-}
 
 /** Runs work when the host's budget admits it. */
 export type Admit = <T>(work: () => T) => Promise<Awaited<T>>;
@@ -57,10 +53,10 @@ export class BodyReader {
   }
 
   /** @throws {RaftError} Like {@linkcode read}, or if the body is not UTF-8. */
-  async text(request: Request, limits: BodyLimits): Promise<string> {
+  async text(request: Request, maxBytes: number): Promise<string> {
     const decoder = new TextDecoder("utf-8", { fatal: true });
     let text = "";
-    await this.read(request, limits, (chunk, { isLast }) => {
+    await this.read(request, maxBytes, (chunk, { isLast }) => {
       try {
         // Streaming is several times slower, and most bodies are one chunk.
         text += decoder.decode(chunk, { stream: !isLast });
@@ -71,10 +67,10 @@ export class BodyReader {
     return text;
   }
 
-  /** @throws {RaftError} If the body is too large or too slow. */
+  /** @throws {RaftError} If the body is too large, too slow or cut short. */
   async read(
     request: Request,
-    limits: BodyLimits,
+    maxBytes: number,
     take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     const { bodyUsed, headers } = request;
@@ -82,15 +78,16 @@ export class BodyReader {
       throw new TypeError(`${ACTION}: a middleware has consumed its body`);
     }
     const length = Number(headers.get("content-length") ?? NaN);
-    checkLength(length, limits);
+    checkLength(length, maxBytes);
     try {
-      // The HTTP server enforces a declared length, and streams are slow.
+      // The HTTP server reads no more than a declared length, and streams are slow.
       if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
         const whole = request.arrayBuffer();
-        const ms = limits.timeoutMs + length / MIN_BYTES_PER_MS;
+        const ms = SILENCE_MS + length / MIN_BYTES_PER_MS;
         const buffer = await within(whole, ms, { clock: this.#clock });
+        checkComplete(buffer.byteLength, length);
         take(new Uint8Array(buffer), { isLast: true });
-      } else await this.#readChunks(request, limits, take);
+      } else await this.#readChunks(request, length, maxBytes, take);
     } catch (cause) {
       if (isRaftError(cause)) throw cause;
       throw new RaftError("timeout", ACTION, { cause, outcome: "notAppended" });
@@ -99,7 +96,8 @@ export class BodyReader {
 
   async #readChunks(
     { body, headers }: Request,
-    limits: BodyLimits,
+    length: number,
+    maxBytes: number,
     take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     if (body === null) return;
@@ -107,7 +105,7 @@ export class BodyReader {
     const reader = body.getReader();
     const upload = new AbortController();
     const wait = { clock: this.#clock, signal: upload.signal };
-    let deadline = this.#clock.now() + limits.timeoutMs;
+    let deadline = this.#clock.now() + SILENCE_MS;
     let credit = FREE_CHUNKS;
     const next = async () => {
       if (credit >= 1) credit--;
@@ -116,19 +114,21 @@ export class BodyReader {
     };
     let size = 0;
     try {
-      if (BUFFERS_UNREAD) {
-        this.#hold(upload, Number(headers.get("content-length")) || 0);
-      }
+      if (BUFFERS_UNREAD) this.#hold(upload, length || 0);
       for (;;) {
         const leftMs = deadline - this.#clock.now();
         if (leftMs <= 0) throw refusal("timeout", "it arrives too slowly");
-        const silenceMs = Math.min(leftMs, limits.timeoutMs);
+        const silenceMs = Math.min(leftMs, SILENCE_MS);
         const { done, value } = await within(next(), silenceMs, wait);
-        if (done) return take(new Uint8Array(0), { isLast: true });
+        if (done) {
+          checkComplete(size, length);
+          if (Number.isNaN(length)) checkEndIsKnown(headers, size);
+          return take(new Uint8Array(0), { isLast: true });
+        }
         const isTiny = value.length < BYTES_PER_CHUNK;
         if (!isTiny) deadline += value.length / MIN_BYTES_PER_MS;
         credit += value.length / BYTES_PER_CHUNK;
-        checkLength(size += value.length, limits);
+        checkLength(size += value.length, maxBytes);
         this.#hold(upload, size);
         take(value, { isLast: false });
       }
@@ -248,9 +248,27 @@ export function checkValueCount(json: string): void {
   );
 }
 
-function checkLength(bytes: number, { maxBytes }: BodyLimits): void {
+function checkLength(bytes: number, maxBytes: number): void {
   if (bytes > maxBytes) {
     throw refusal("tooLarge", `it has more than ${formatBytes(maxBytes)}`);
+  }
+}
+
+/** `Deno.serve` reports an HTTP/2 stream that is reset as the end of its body. */
+function checkComplete(bytes: number, declared: number): void {
+  if (bytes < declared) throw refusal("timeout", "it is cut short");
+}
+
+/** Without a length, nothing tells such a reset from the real end. */
+function checkEndIsKnown(headers: Headers, bytes: number): void {
+  if (!("Deno" in globalThis) || headers.has("transfer-encoding")) return;
+  // This is HTTP/1.1 without a body.
+  if (bytes === 0 && headers.has("host")) return;
+  try {
+    // Only a request that comes from `Deno.serve` has immutable headers.
+    headers.delete("content-length");
+  } catch {
+    throw refusal("invalidCommand", "over HTTP/2, it needs a Content-Length");
   }
 }
 

@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { limitBodies } from "../../../src/admin/mod.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { startTargets } from "../../support/hostile/targets.ts";
 import { placesIn } from "../../support/hostile/values.ts";
@@ -63,6 +64,21 @@ describe("The routes of rpcApp, adminApp and the KV example", () => {
 });
 
 describe("limitBodies", () => {
+  it("ends a body that stalls", () =>
+    withVirtualTime(async () => {
+      for (const headers of [{}, { "content-length": "2" }]) {
+        const body = new ReadableStream({
+          start: (stream) => stream.enqueue(Uint8Array.of(1)),
+        });
+        const init = { method: "POST", headers, body, duplex: "half" };
+        const request = new Request("http://host", init);
+        const error = await assertRejects(() =>
+          limitBodies({}, 9).bytes(request)
+        );
+        assert(isRaftError(error, "timeout"));
+      }
+    }));
+
   it("does not blame the caller for a bug in `parse`, whose text may be secret", async () => {
     for (const type of [TypeError, RangeError, SyntaxError]) {
       const request = new Request("http://host", { method: "POST", body: "1" });
