@@ -10,6 +10,7 @@ import type { Catalog } from "../catalog/types.ts";
 import {
   abortSignal,
   callback,
+  ofType,
   type OptionShape,
   parseOptions,
   wholeNumber,
@@ -122,9 +123,9 @@ const ACTION = "Cannot prepare the shutdown";
 
 const OPTIONS = z.strictObject(
   {
-    server: z.optional(z.custom<Server>(
-      (value) => isNodeServer(value) || isNativeServer(value),
+    server: z.optional(ofType<Server>(
       "a server of Deno.serve, Bun.serve or node:http",
+      (value) => isNodeServer(value) || isNativeServer(value),
     )),
     close: z.optional(callback<() => unknown>()),
     drainMs: z._default(wholeNumber(0, MAX_MS), 1_000),
@@ -374,9 +375,11 @@ class Shutdown {
   }
 }
 
+/** A method alone proves nothing: a member has `stop` too. */
 function isNativeServer(value: unknown): value is NativeServer {
   return isObject(value) &&
-    typeof (value.shutdown ?? value.stop) === "function";
+    ("shutdown" in value && "finished" in value ||
+      "stop" in value && "pendingRequests" in value);
 }
 
 function listMembers(target: Target): AnyGroup[] {
