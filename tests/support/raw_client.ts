@@ -91,6 +91,17 @@ export class RawClient {
     }
   }
 
+  /** Stops reading, so that the server's buffers fill up. */
+  pause(): this {
+    this.#socket.pause();
+    return this;
+  }
+
+  resume(): this {
+    this.#socket.resume();
+    return this;
+  }
+
   /** Half-closes the connection. */
   finish(): this {
     this.#socket.end();

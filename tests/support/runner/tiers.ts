@@ -53,6 +53,7 @@ export const RUNTIME_DEPENDENT: readonly string[] = [
     "rpc/protocol",
     "rpc/sockets",
     "member",
+    "servers",
     "sqlite/async_context",
     "sqlite/connection",
     "sqlite/existing",
@@ -96,7 +97,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/storage\/file_modes_test/,
   /^tests\/integration\/verify\/conformance\/main_test/,
   /^tests\/e2e\/simulator\//,
-  /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|explore\/|hostile\/|machines\/threads_test|simulator\/)/,
+  /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|explore\/|hostile\/|machines\/threads_test|servers\/|simulator\/)/,
   /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example|proxy))_test/,
   /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|http\/|server\/))/,
 ];
