@@ -51,16 +51,16 @@ export function refuseForeignPages(hostNames: readonly string[] = []): (
   },
   next: () => Promise<void>,
 ) => Promise<Response | void> {
-  return async ({ req }, next) => {
+  return ({ req }, next) => {
     const header = (name: string) => req.header(name);
     try {
       refuseUnknownHost(header, hostNames);
       if (!SAFE_METHODS.has(req.method)) refuseCrossOrigin(header);
     } catch (error) {
       const { body, status } = describeFailure(error, req.method);
-      return Response.json(body, { status });
+      return Promise.resolve(Response.json(body, { status }));
     }
-    await next();
+    return next();
   };
 }
 

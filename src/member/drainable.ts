@@ -7,11 +7,18 @@
 
 /** Process-wide, like the signals that begin a shutdown. */
 let runningDrains = 0;
+/** The pending responses to requests whose body may still be arriving. */
+const uploads = new Set<unknown>();
 
 /** Affects every {@linkcode drainable} handler until the result is called. */
 export function beginDrain(): () => void {
   runningDrains++;
   return () => runningDrains--;
+}
+
+/** Ignores later uploads, which could otherwise delay the caller forever. */
+export function untilUploadsEnd(): Promise<unknown> {
+  return Promise.allSettled(uploads);
 }
 
 /**
@@ -43,7 +50,14 @@ export function drainable<
   handler: (request: Request, ...rest: Rest) => Result | Promise<Result>,
 ): (request: Request, ...rest: Rest) => Promise<Result> {
   return async (request, ...rest) => {
-    const response = await handler(request, ...rest);
+    const pending = handler(request, ...rest);
+    if (request.method !== "GET") uploads.add(pending);
+    let response;
+    try {
+      response = await pending;
+    } finally {
+      uploads.delete(pending);
+    }
     // An upgrade needs its own `Connection` header. On Bun, it has no response.
     if (runningDrains === 0 || !response || response.status === 101) {
       return response;

@@ -28,7 +28,7 @@ import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { beginDrain } from "./drainable.ts";
+import { beginDrain, untilUploadsEnd } from "./drainable.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
 import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
 import { startWatchdog } from "./watchdog.ts";
@@ -337,9 +337,11 @@ class Shutdown {
     if (isNodeServer(server)) {
       server.close();
       await this.#drain?.closed(this.#done.signal);
-    } else if (server !== undefined) {
-      await ("shutdown" in server ? server.shutdown() : server.stop());
-    }
+    } else if (server !== undefined && "shutdown" in server) {
+      // Unlike the other servers, Deno's would cut them off.
+      await this.#within(this.#settings.graceMs, untilUploadsEnd());
+      await server.shutdown();
+    } else await server?.stop();
   }
 
   async #close(): Promise<void> {

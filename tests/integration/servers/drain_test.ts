@@ -78,13 +78,10 @@ describe("shutDownOnSignal() with the runtime's server", () => {
       await until(() => service.countRequests() === clients.length);
       assertEquals(await shutDown(), 0);
       for (const { text } of clients) {
-        // `Deno.serve` stops reading bodies when it closes.
-        const isRefused = "Deno" in globalThis && statusOf(text) === 503;
-        assert(isRefused || statusOf(text) === 200, text);
+        assertEquals(statusOf(text), 200, text);
         assertMatch(text, CLOSE);
       }
-      const accepted = clients.filter(({ text }) => statusOf(text) === 200);
-      assertEquals(stored.length, accepted.length);
+      assertEquals(stored.length, clients.length);
     }));
 
   it("closes the port and the idle connections", () =>

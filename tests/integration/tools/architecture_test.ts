@@ -259,6 +259,7 @@ const privateRegistries: readonly string[] = [
   "src/host/settings.ts usedMachines",
   "src/machines/define/state/table.ts bindings",
   "src/machines/define/state/table.ts declaredSchemas",
+  "src/member/drainable.ts uploads",
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
   "src/util/aborts.ts watches",

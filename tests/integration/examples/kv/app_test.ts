@@ -147,7 +147,7 @@ describe("The example's keys", () => {
       const awkward = fc.constantFrom(..."/%\n\r\0 +?#\\.\u2028", "%25", "%2F");
       const keys = fc.string({
         unit: fc.oneof(awkward, fc.string({ unit: "binary", maxLength: 1 })),
-      }).filter((key) => !["", ".", ".."].includes(key));
+      }).filter((key) => !/^\.{0,2}$|\ufffd/.test(key));
       await fc.assert(
         fc.asyncProperty(keys, fc.uint8Array(), async (key, body) => {
           const encoded = encodeURIComponent(key);
