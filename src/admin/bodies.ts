@@ -50,7 +50,8 @@ export function limitBodies(member: object, maxBytes: number): LimitedBodies {
     async bytes(request) {
       const chunks: Uint8Array[] = [];
       await reader.read(request, maxBytes, (chunk) => chunks.push(chunk));
-      return joinBytes(chunks);
+      // A small body is a single chunk, with a buffer of its own.
+      return chunks.length === 1 && chunks[0] || joinBytes(chunks);
     },
     async json(request, parse) {
       const text = await reader.text(request, maxBytes);

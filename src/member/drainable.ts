@@ -52,7 +52,7 @@ export function drainable<
   return async (request, ...rest) => {
     const pending = handler(request, ...rest);
     if (request.method !== "GET") uploads.add(pending);
-    let response;
+    let response: Result;
     try {
       response = await pending;
     } finally {
