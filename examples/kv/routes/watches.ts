@@ -7,11 +7,11 @@ import { Hono } from "hono";
 import { streamSSE } from "hono/streaming";
 import * as z from "zod";
 import { Refusal } from "../errors.ts";
-import { decimal, key, toJson } from "../schemas.ts";
+import { decimal, toJson, urlKey } from "../schemas.ts";
 import type { Store } from "../store.ts";
 
 const watchQuery = z.object({
-  key: key.optional(),
+  key: urlKey.optional(),
   prefix: z.string().optional(),
   from: decimal.optional(),
 });

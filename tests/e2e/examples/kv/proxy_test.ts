@@ -100,6 +100,32 @@ for (const { flags, name, runtime } of LISTENERS) {
       }
     });
 
+    it("refuses a URL that is malformed or not HTTP", async () => {
+      const requests = [
+        ...["a:99999", "[", "1.2.3.4.5"].map((host) => ["/kv/a", host]),
+        ["foo://localhost/kv/a\\b", "localhost"],
+      ];
+      for (const [target, host] of requests) {
+        const response = await exchange(
+          targetOf(cluster.url(1)),
+          `DELETE ${target} HTTP/1.0\r\nHost: ${host}\r\n\r\n`,
+        );
+        assertMatch(response, /^HTTP\S+ 400 /);
+      }
+    });
+
+    it("reports the length of a value to HEAD", async () => {
+      await ask(1, "/kv/head", { method: "PUT", body: "four" });
+      const { headers } = await ask(1, "/kv/head", { method: "HEAD" });
+      assertEquals(headers.get("content-length"), "4");
+    });
+
+    it("accepts U+FFFD in the key of a transaction", async () => {
+      const body = JSON.stringify({ then: [{ delete: "caf\ufffd" }] });
+      const { text } = await ask(1, "/txn", { method: "POST", body });
+      assertMatch(text, /"succeeded":true/);
+    });
+
     // `Deno.serve` refuses this, which is why there is a flag.
     if (name !== "Deno.serve") {
       it("ignores an upgrade to HTTP/2 that Java's client offers", async () => {
