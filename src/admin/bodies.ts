@@ -51,7 +51,8 @@ export function limitBodies(member: object, maxBytes: number): LimitedBodies {
       const chunks: Uint8Array[] = [];
       await reader.read(request, maxBytes, (chunk) => chunks.push(chunk));
       // A small body is a single chunk, with a buffer of its own.
-      return chunks.length === 1 && chunks[0] || joinBytes(chunks);
+      const [first] = chunks;
+      return first && chunks.length === 1 ? first : joinBytes(chunks);
     },
     async json(request, parse) {
       const text = await reader.text(request, maxBytes);
