@@ -5,7 +5,7 @@
  * @module
  */
 import { viewOf } from "../util/bytes.ts";
-import { LONG_BIGINT_TAG, RAW_TEXT_TAG } from "./cbor_writer.ts";
+import { LONG_BIGINT_TAG, RAW_TEXT_TAG, TAG_OF } from "./cbor_writer.ts";
 import { MAX_VALUES } from "./value_size.ts";
 
 /** Limits for an untrusted CBOR item. */
@@ -132,6 +132,26 @@ export function weighCbor(bytes: Uint8Array): number {
     tag = major === 6 ? value : 0;
   }
   return weight;
+}
+
+/** Counts the values in CBOR that Balsa has encoded, as `SizeMeter` would. */
+export function countValues(bytes: Uint8Array): number {
+  let count = 0;
+  let tag = 0;
+  for (let at = 0; at < bytes.length;) {
+    const head = bytes[at] ?? 0;
+    const major = head >> 5;
+    const width = headBytes(head) || 1;
+    const value = width === 1 ? head & 31 : argument(bytes, at, width);
+    at += major === 2 || major === 3 ? width + value : width;
+    if (major !== 6) count++;
+    // The names of properties are not values, unlike the keys of a `Map`.
+    if (major === 5 && tag !== TAG_OF.map) count -= value;
+    const isBigint = major === 2 && tag > 0 && tag !== RAW_TEXT_TAG;
+    if (isBigint) count += value >> 1;
+    tag = major === 6 ? value : 0;
+  }
+  return count;
 }
 
 /**

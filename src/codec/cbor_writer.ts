@@ -30,7 +30,7 @@ const MAX_HEAD_BYTES = 9;
  * Registered tags. `map` marks a CBOR map as a `Map`, and `set` marks an array
  * as a `Set`.
  */
-const TAG_OF = {
+export const TAG_OF = {
   date: 1,
   bigint: 2,
   negativeBigint: 3,
@@ -100,11 +100,35 @@ export interface ValueRules {
   readonly findFault?: (value: object) => string | undefined;
 }
 
+/** Measures a value while it is written, and throws once it is too large. */
+export interface Meter {
+  count(value: unknown): void;
+  addValues(count: number): void;
+  addBytes(count: number): void;
+}
+
+/** The hidden property of an object that has a {@linkcode LazyProperty}. */
+export const LAZY = Symbol("lazy");
+
+/** A property whose value may still exist as CBOR. */
+export interface LazyProperty {
+  readonly key: string;
+  /** Returns false, and writes nothing, if the property must be read instead. */
+  write(owner: object, writer: CborWriter, path: Path): boolean;
+}
+
+/** Nothing checks the depth of existing CBOR, so it must begin near the top. */
+const MAX_LAZY_DEPTH = 16;
+
+/** The keys that lead from a value to one of its parts. */
+export type Path = readonly (string | number)[];
+
 export const DEFAULT_RULES: ValueRules = { maxDepth: MAX_DEPTH };
 
 /** Appends CBOR items to a buffer that grows by doubling. */
 export class CborWriter {
   rules: ValueRules = DEFAULT_RULES;
+  meter: Meter | undefined;
   /** The bytes in `[0, #length)` are written. */
   #buffer: Uint8Array;
   #length = 0;
@@ -139,6 +163,11 @@ export class CborWriter {
   /** Writes a byte string. */
   bytes(value: Uint8Array): void {
     this.#head(BYTES, value.length);
+    this.encoded(value);
+  }
+
+  /** Appends bytes as they are. */
+  encoded(value: Uint8Array): void {
     this.#ensure(value.length);
     this.#buffer.set(value, this.#length);
     this.#length += value.length;
@@ -150,11 +179,13 @@ export class CborWriter {
    * back an equal value of the same type, except that a `Buffer` becomes a
    * `Uint8Array`, and only plain objects keep their named properties.
    *
+   * @param path Where `value` is, if it is a part of a larger one.
    * @throws {NotPlainError} If `value` is or contains anything else. The bytes
    * written so far stay, and the caller must truncate them.
    */
-  value(value: unknown): void {
-    this.#value(value, 0);
+  value(value: unknown, path?: Path): void {
+    path?.forEach((key, depth) => this.#path[depth] = key);
+    this.#value(value, path?.length ?? 0);
   }
 
   /**
@@ -170,6 +201,7 @@ export class CborWriter {
   }
 
   #value(value: unknown, depth: number): void {
+    this.meter?.count(value);
     switch (typeof value) {
       case "string":
         return this.#text(value);
@@ -199,6 +231,7 @@ export class CborWriter {
     } else if (prototype === Array.prototype && Array.isArray(value)) {
       this.#list(value, depth);
     } else if (isInstance(value, Uint8Array)) {
+      this.meter?.addBytes(value.length);
       this.bytes(value);
     } else if (prototype === Date.prototype && isInstance(value, Date)) {
       this.#date(value, depth);
@@ -213,7 +246,11 @@ export class CborWriter {
   }
 
   #record(value: Readonly<Record<string, unknown>>, depth: number): void {
+    let lazy: LazyProperty | undefined;
     for (const symbol of Object.getOwnPropertySymbols(value)) {
+      if (symbol === LAZY && depth < MAX_LAZY_DEPTH) {
+        lazy = Reflect.get(value, LAZY);
+      }
       // Hidden properties are not data, such as the state's hook for `console.log`.
       if (!Object.prototype.propertyIsEnumerable.call(value, symbol)) continue;
       throw this.#notPlain(depth, "an object with symbols as keys");
@@ -227,7 +264,11 @@ export class CborWriter {
         throw this.#notPlain(depth, `an object with the key "__proto__"`);
       }
       this.#path[depth] = key;
+      this.meter?.addBytes(key.length);
       this.#text(key);
+      if (
+        key === lazy?.key && lazy.write(value, this, this.#path.slice(0, depth))
+      ) continue;
       this.#value(value[key], depth + 1);
     }
   }
@@ -299,12 +340,11 @@ export class CborWriter {
 
   #date(value: Date, depth: number): void {
     const milliseconds = value.getTime();
-    const seconds = milliseconds / 1000;
-    if (Math.round(seconds * 1000) !== milliseconds) {
+    if (!isExactTime(milliseconds)) {
       throw this.#notPlain(depth, "an invalid date, or too far from 1970");
     }
     this.#head(TAG, TAG_OF.date);
-    this.#number(seconds);
+    this.#number(milliseconds / 1000);
   }
 
   #text(value: string): void {
@@ -375,6 +415,11 @@ export class CborWriter {
     grown.set(this.#buffer.subarray(0, this.#length));
     this.#buffer = grown;
   }
+}
+
+/** Returns true if a time survives being written in seconds. */
+export function isExactTime(milliseconds: number): boolean {
+  return Math.round(milliseconds / 1000 * 1000) === milliseconds;
 }
 
 /** Returns the length of the shortest head for a text of `bytes` bytes. */

@@ -72,18 +72,30 @@ export class SizeMeter {
 
   /** @throws See {@linkcode checkSize}. */
   add(value: unknown, depth = 0): void {
-    this.bytes += 1;
+    this.count(value);
+    if (typeof value !== "object" || value === null) return;
+    const known = this.#sizes?.get(value);
+    if (known === undefined) this.#addContent(value, depth + 1);
+    this.addBytes(known ?? 0);
+  }
+
+  /** Adds a value without its content, for a caller that walks it anyway. */
+  count(value: unknown): void {
     this.values += 1;
-    if (typeof value === "string") this.bytes += value.length;
-    else if (typeof value === "bigint") {
+    if (typeof value === "bigint") {
       const bytes = value.toString(16).length >> 1;
-      this.bytes += bytes;
       this.values += bytes >> 1;
-    } else if (typeof value === "object" && value !== null) {
-      const known = this.#sizes?.get(value);
-      if (known === undefined) this.#addContent(value, depth + 1);
-      else this.bytes += known;
-    }
+      this.addBytes(1 + bytes);
+    } else this.addBytes(typeof value === "string" ? 1 + value.length : 1);
+  }
+
+  addValues(count: number): void {
+    this.values += count;
+    this.addBytes(0);
+  }
+
+  addBytes(count: number): void {
+    this.bytes += count;
     if (this.bytes > this.#maxBytes) {
       throw new TooLargeError(this.bytes, this.#maxBytes);
     }

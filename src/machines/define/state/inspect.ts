@@ -9,6 +9,8 @@ import type { Rows } from "./transaction.ts";
 /** As many as the runtimes show of an array. */
 const MAX_ROWS = 100;
 
+export const INSPECT = Symbol.for("nodejs.util.inspect.custom");
+
 type Format = (value: unknown) => string;
 type Inspect = (value: unknown, options: object) => string;
 
@@ -17,7 +19,7 @@ export function showAs(
   target: object,
   show: (format: Format) => unknown,
 ): void {
-  Object.defineProperty(target, Symbol.for("nodejs.util.inspect.custom"), {
+  Object.defineProperty(target, INSPECT, {
     value: (depth: number, options: object, inspect: Inspect = String) =>
       show((value) => inspect(value, { ...options, depth })),
   });

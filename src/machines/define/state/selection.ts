@@ -12,7 +12,8 @@ import {
 } from "../../../codec/options.ts";
 import { Cursor, type RecordTree } from "../../tree/record_tree.ts";
 import { type Index, isMissing, rowKeyOf } from "../store/indexes.ts";
-import type { AnyRange, Bounds } from "../store/keys.ts";
+import { type AnyRange, type Bounds, decodeKey } from "../store/keys.ts";
+import { createLazyPage, type Page } from "./page.ts";
 import type { Rows } from "./transaction.ts";
 
 const ROW_COUNT = numberWhere(
@@ -58,9 +59,7 @@ export class Selection {
     encode: () => Bounds[],
     index?: Index,
   ) {
-    const action = index
-      ? `Cannot use the index ${index.id}`
-      : "Cannot select rows";
+    const action = describeAction(index);
     checkOptions(action, range, OPTIONS);
     this.#rows = rows;
     this.#index = index;
@@ -107,9 +106,49 @@ export class Selection {
     for (const bounds of this.#narrow(rows, tree).toReversed()) {
       const cursor = new Cursor(bounds, !this.#reverse);
       const entry = rows.advance(cursor, this.#index?.id, tree);
-      if (entry !== undefined) return read(this.#keyOf(entry), rows, entry);
+      if (entry !== undefined) return read(this.#keyOf(entry), rows);
     }
     return undefined;
+  }
+
+  /** @param toAfter Turns the last entry of a page into the `after` of the next. */
+  page<Key, Row, After>(
+    toAfter: (entry: string) => After,
+  ): Page<Key, Row, After> {
+    const index = this.#index;
+    if (this.#limit === 0) {
+      throw new RangeError(
+        `${
+          describeAction(index)
+        }: the limit of a page is 0, expected at least 1`,
+      );
+    }
+    const rows = this.#rows();
+    const { keys, last } = this.#findPage(rows);
+    const stored = rows.getStored(keys);
+    const page: Page<Key, Row, After> = stored
+      ? createLazyPage(stored) as Page<Key, Row, After>
+      : { entries: keys.map((key) => readEntry<Key, Row>(key, rows)) };
+    if (last !== undefined) page.next = toAfter(last);
+    return page;
+  }
+
+  /** Returns the last entry too if more follow. */
+  #findPage(rows: Rows): { keys: string[]; last?: string } {
+    // No handler runs during this scan, so the index need not be frozen.
+    const tree = this.#lookUp(rows, 1);
+    const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
+    const keys: string[] = [];
+    let last = "";
+    for (const bounds of rest) {
+      const cursor = new Cursor(bounds, this.#reverse);
+      for (let entry; (entry = rows.advance(cursor, this.#index?.id, tree));) {
+        if (keys.length === this.#limit) return { keys, last };
+        this.#rows(); // Charges for the row, as in `scan`.
+        keys.push(this.#keyOf(last = entry));
+      }
+    }
+    return { keys };
   }
 
   *scan<T>(read: Reader<T>, limit: number = this.#limit): Generator<T, void> {
@@ -130,7 +169,7 @@ export class Selection {
           continue;
         }
         count++;
-        yield read(key, rows, entry);
+        yield read(key, rows);
       }
     }
   }
@@ -175,8 +214,20 @@ export class Selection {
   }
 }
 
-/** Gets the sort keys of a row and of its entry, which differ in an index. */
-type Reader<T> = (key: string, rows: Rows, entry: string) => T;
+/** Gets the sort key of a row. */
+type Reader<T> = (key: string, rows: Rows) => T;
+
+export function readRow<Row>(key: string, rows: Rows): Row {
+  return rows.get(key) as Row;
+}
+
+export function readEntry<Key, Row>(key: string, rows: Rows): [Key, Row] {
+  return [decodeKey(key) as Key, rows.get(key) as Row];
+}
+
+function describeAction(index: Index | undefined): string {
+  return index ? `Cannot use the index ${index.id}` : "Cannot select rows";
+}
 
 /**
  * `{ to: [tenant, date] }` would include all earlier tenants. `after` does not

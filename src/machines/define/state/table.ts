@@ -21,8 +21,9 @@ import {
   type TableKey,
   toBounds,
 } from "../store/keys.ts";
+import type { Page } from "./page.ts";
 import type { TableSchemas } from "./row_schema.ts";
-import { hasMissingPart, Selection } from "./selection.ts";
+import { hasMissingPart, readEntry, readRow, Selection } from "./selection.ts";
 import {
   type IndexDefinition,
   type IndexValues,
@@ -280,12 +281,12 @@ export class Table<
 
   /** Returns the first result of {@linkcode Table.entries}. */
   first(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    return this.#select(range).first((key) => this.#entry(key));
+    return this.#select(range).first(readEntry<Key, Row>);
   }
 
   /** Returns the last result of {@linkcode Table.entries}, in O(log n). */
   last(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    return this.#select(range).last((key) => this.#entry(key));
+    return this.#select(range).last(readEntry<Key, Row>);
   }
 
   /**
@@ -293,7 +294,35 @@ export class Table<
    * meantime: each step continues after the previous key.
    */
   entries(range: KeyRange<Key> = {}): Generator<[key: Key, row: Row], void> {
-    return this.#select(range).scan((key) => this.#entry(key));
+    return this.#select(range).scan(readEntry<Key, Row>);
+  }
+
+  /**
+   * Returns up to `limit` entries of a range. If more follow, `next` is the last
+   * key of the page: pass it as `after`, with the same range, to continue. Compare
+   * it with `undefined`, because `0` and `""` are keys too.
+   *
+   * @throws {RangeError} If `limit` is 0.
+   *
+   * @example A query that lists all users, 50 at a time
+   * ```ts
+   * import { defineMachine, Table } from "@balsa/raft";
+   * import * as z from "zod";
+   *
+   * const newDirectory = defineMachine({
+   *   state: { users: new Table({ key: z.int(), row: z.string() }) },
+   *   commands: {},
+   *   queries: {
+   *     list: {
+   *       input: z.object({ after: z.int().optional() }),
+   *       run: ({ users }, { after }) => users.page({ after, limit: 50 }),
+   *     },
+   *   },
+   * });
+   * ```
+   */
+  page(range: KeyRange<Key> = {}): Page<Key, Row> {
+    return this.#select(range).page((key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode Table.entries}, but does not read the rows. */
@@ -303,7 +332,7 @@ export class Table<
 
   /** Like {@linkcode Table.entries}, but yields only the rows. */
   values(range: KeyRange<Key> = {}): Generator<Row, void> {
-    return this.#select(range).scan((key, rows) => rows.get(key) as Row);
+    return this.#select(range).scan(readRow<Row>);
   }
 
   /** Iterates over all keys and rows. */
@@ -314,10 +343,6 @@ export class Table<
   #select(range: AnyRange, access: "read" | "write" = "read"): Selection {
     const rows = () => this.#rows(access);
     return new Selection(rows, range, () => [toBounds(range)]);
-  }
-
-  #entry(key: string): [key: Key, row: Row] {
-    return [decodeKey(key) as Key, this.#rows("read").get(key) as Row];
   }
 
   #rows(access: "read" | "write"): Rows {

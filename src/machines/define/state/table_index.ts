@@ -19,7 +19,8 @@ import {
   MAX_KEY_LENGTH,
   narrowBounds,
 } from "../store/keys.ts";
-import { Selection } from "./selection.ts";
+import type { Page } from "./page.ts";
+import { readEntry, readRow, Selection } from "./selection.ts";
 import type { Rows } from "./transaction.ts";
 
 /** @internal */
@@ -111,14 +112,14 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   /** Returns the first result of {@linkcode TableIndex.entries}. */
   first(
     range: KeyRange<Present<Values>, string> = {},
-  ): [key: Key, row: Row, position: string] | undefined {
+  ): [key: Key, row: Row] | undefined {
     return this.#select(range).first(readEntry<Key, Row>);
   }
 
   /** Returns the last result of {@linkcode TableIndex.entries}, without scanning. */
   last(
     range: KeyRange<Present<Values>, string> = {},
-  ): [key: Key, row: Row, position: string] | undefined {
+  ): [key: Key, row: Row] | undefined {
     return this.#select(range).last(readEntry<Key, Row>);
   }
 
@@ -128,16 +129,26 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   }
 
   /**
-   * Iterates over the keys and rows of a range. The position is URL-safe text:
-   * pass that of a page's last row as `after` to get the next page.
+   * Iterates over the keys and rows of a range.
    *
    * The order is fixed when the iteration begins, so the loop may change indexed
    * values. Rows that have left the range by their turn are skipped.
    */
   entries(
     range: KeyRange<Present<Values>, string> = {},
-  ): Generator<[key: Key, row: Row, position: string], void> {
+  ): Generator<[key: Key, row: Row], void> {
     return this.#select(range).scan(readEntry<Key, Row>);
+  }
+
+  /**
+   * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
+   * text: pass it as `after`, with the same range, to continue. It stays valid
+   * when its row is changed or deleted.
+   *
+   * @throws {RangeError} If `limit` is 0.
+   */
+  page(range: KeyRange<Present<Values>, string> = {}): Page<Key, Row, string> {
+    return this.#select(range).page(formatPosition);
   }
 
   /** Like {@linkcode TableIndex.entries}, but yields only the keys, and reads no rows. */
@@ -155,18 +166,6 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     const encode = () => toIntervals(index, range);
     return new Selection(this.#rows, range, encode, index);
   }
-}
-
-function readRow<Row>(key: string, rows: Rows): Row {
-  return rows.get(key) as Row;
-}
-
-function readEntry<Key, Row>(
-  key: string,
-  rows: Rows,
-  entry: string,
-): [Key, Row, string] {
-  return [decodeKey(key) as Key, rows.get(key) as Row, formatPosition(entry)];
 }
 
 /**
@@ -218,25 +217,12 @@ export function toIndexBounds(
   });
 }
 
-function escapeUnit(code: number): string {
-  const unit = String.fromCharCode(code);
-  return /[\w.-]/.test(unit) ? unit : `~${code.toString(36)}~`;
-}
-
-/** Each row of a scan gets a position, and most digits of a number need escaping. */
-const ESCAPED_ASCII = Array.from(
-  { length: 128 },
-  (_, code) => escapeUnit(code),
-);
-
 /** Escapes an entry, so that it is safe in a URL or a header. */
 function formatPosition(entry: string): string {
-  let position = "";
-  for (let at = 0; at < entry.length; at++) {
-    const code = entry.charCodeAt(at);
-    position += ESCAPED_ASCII[code] ?? escapeUnit(code);
-  }
-  return position;
+  return entry.replace(
+    /[^\w.-]/g,
+    (unit) => `~${unit.charCodeAt(0).toString(36)}~`,
+  );
 }
 
 /** An entry holds the values and a key, and an escape has up to six characters. */
@@ -248,7 +234,7 @@ function parsePosition(action: string, position: unknown): string {
     typeof position !== "string" || position.length > MAX_POSITION_LENGTH ||
     !/^t[\w.~-]+$/.test(position)
   ) {
-    const message = `${action}: after is not a position from entries()`;
+    const message = `${action}: after is not the next of a page`;
     throw new HandlerError("invalidPosition", message);
   }
   const unescape = (_: string, code: string) =>

@@ -53,8 +53,8 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
   /** The highest key, exclusive. */
   readonly to?: KeyStart<Key> | undefined;
   /**
-   * Continues after the last row of a page, in the direction of the scan. Pass its
-   * key to a table, and its position from `entries` to an index, where other text
+   * Continues after the last row of a page, in the direction of the scan. Pass the
+   * page's `next`. A table takes any key, but on an index, other text
    * fails with the `HandlerError` `invalidPosition`.
    */
   readonly after?: After | undefined;

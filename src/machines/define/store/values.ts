@@ -4,7 +4,11 @@
  * @module
  */
 import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
-import { NotPlainError, type ValueRules } from "../../../codec/cbor_writer.ts";
+import {
+  isExactTime,
+  NotPlainError,
+  type ValueRules,
+} from "../../../codec/cbor_writer.ts";
 import { findLoss, hasExtraProperties } from "../../../codec/value_loss.ts";
 import {
   MAX_VALUES,
@@ -37,21 +41,24 @@ export function encodeBorrowed(
   limit: SizeLimit,
 ): Uint8Array {
   try {
-    toMeter(limit).add(value);
-    return encodeCborBorrowed(value, Infinity, RULES);
+    return encodeCborBorrowed(value, Infinity, RULES, toMeter(limit));
   } catch (cause) {
-    if (cause instanceof TooLargeError) {
-      cause.subject = describe();
-      cause.message = `${cause.subject} has ${cause.excess}`;
-    }
-    if (!(cause instanceof NotPlainError)) throw cause;
-    const { path, what } = cause;
-    const place = path.length === 0 ? "it" : path.join(".");
-    throw new TypeError(
-      `Cannot encode ${describe()}: ${place} is ${what}, expected plain data`,
-      { cause },
-    );
+    throw explain(cause, describe);
   }
+}
+
+function explain(cause: unknown, describe: () => string): unknown {
+  if (cause instanceof TooLargeError) {
+    cause.subject = describe();
+    cause.message = `${cause.subject} has ${cause.excess}`;
+  }
+  if (!(cause instanceof NotPlainError)) return cause;
+  const { path, what } = cause;
+  const place = path.length === 0 ? "it" : path.join(".");
+  return new TypeError(
+    `Cannot encode ${describe()}: ${place} is ${what}, expected plain data`,
+    { cause },
+  );
 }
 
 /**
@@ -65,12 +72,77 @@ export function copyValue(
   name: string,
   limit: SizeLimit,
 ): unknown {
-  const type = typeof value;
-  if (type !== "object" && type !== "function" && type !== "symbol") {
-    if (type === "string" || type === "bigint") toMeter(limit).add(value);
+  if (isPrimitive(value)) {
+    const hasSize = typeof value === "string" || typeof value === "bigint";
+    if (hasSize) toMeter(limit).count(value);
     return value;
   }
-  return decodeOwnCbor(encodeBorrowed(value, () => name, limit));
+  try {
+    return copyPart(value, toMeter(limit), [], 0);
+  } catch (cause) {
+    throw explain(cause, () => name);
+  }
+}
+
+/**
+ * Checks, measures and copies in one pass. The encoder gets every part that is not
+ * obviously plain, so it alone decides what is refused.
+ */
+function copyPart(
+  value: unknown,
+  meter: SizeMeter,
+  path: (string | number)[],
+  depth: number,
+): unknown {
+  const kind = classify(value, depth);
+  if (kind === undefined) {
+    const at = path.slice(0, depth);
+    return decodeOwnCbor(encodeCborBorrowed(value, Infinity, RULES, meter, at));
+  }
+  meter.count(value);
+  if (kind === "primitive") return value;
+  if (kind === "date") return new Date((value as Date).getTime());
+  if (kind === "array") {
+    const copy = [];
+    for (const item of value as unknown[]) {
+      path[depth] = copy.length;
+      copy.push(copyPart(item, meter, path, depth + 1));
+    }
+    return copy;
+  }
+  // Spreading keeps the shape, which is faster than adding each property.
+  const copy: Record<string, unknown> = { ...value as object };
+  for (const key of Object.keys(copy)) {
+    path[depth] = key;
+    meter.addBytes(key.length);
+    const item = copy[key];
+    if (isPrimitive(item)) meter.count(item);
+    else copy[key] = copyPart(item, meter, path, depth + 1);
+  }
+  return copy;
+}
+
+function classify(value: unknown, depth: number) {
+  if (isPrimitive(value)) return "primitive";
+  if (depth === RULES.maxDepth || findLoss(value as object)) return undefined;
+  switch (Object.getPrototypeOf(value)) {
+    case Object.prototype:
+      return Object.hasOwn(value as object, "__proto__") ||
+          Object.getOwnPropertySymbols(value).length > 0
+        ? undefined
+        : "object";
+    case Array.prototype:
+      // `undefined` may be a hole.
+      return (value as unknown[]).includes(undefined) ? undefined : "array";
+    case Date.prototype:
+      return isExactTime((value as Date).getTime()) ? "date" : undefined;
+  }
+}
+
+function isPrimitive(value: unknown): boolean {
+  const type = typeof value;
+  return value === null ||
+    type !== "object" && type !== "function" && type !== "symbol";
 }
 
 /** Like {@linkcode copyValue}, but leaves the decoding to the receiver. */

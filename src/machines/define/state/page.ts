@@ -1,0 +1,94 @@
+/**
+ * A page whose rows are decoded only when a handler reads them. If a query returns
+ * it unread, the answer gets their stored bytes, which were checked when written.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { countValues } from "../../../codec/cbor_scan.ts";
+import {
+  type CborWriter,
+  LAZY,
+  type LazyProperty,
+  type Path,
+} from "../../../codec/cbor_writer.ts";
+import { decodeKey } from "../store/keys.ts";
+import { INSPECT } from "./inspect.ts";
+
+/** The result of `page` on a table or an index. */
+export interface Page<Key, Row, After = Key> {
+  /** At most `limit` keys and rows, in the order of the scan. */
+  entries: [key: Key, row: Row][];
+  /** The `after` of the next page. Absent if no more rows are in the range. */
+  next?: After;
+}
+
+/** A sort key and the bytes of its row, which the store never overwrites. */
+export type StoredEntry = readonly [key: string, row: Uint8Array];
+
+class LazyEntries implements LazyProperty {
+  readonly key = "entries";
+  /** Dropped once the handler has used `entries`, because it may edit them. */
+  #stored: readonly StoredEntry[] | undefined;
+  #value: unknown;
+
+  constructor(stored: readonly StoredEntry[]) {
+    this.#stored = stored;
+  }
+
+  get(): unknown {
+    const decode = (
+      [key, row]: StoredEntry,
+    ) => [decodeKey(key), decodeOwnCbor(row)];
+    if (this.#stored) this.set(this.#stored.map(decode));
+    return this.#value;
+  }
+
+  set(value: unknown): void {
+    this.#stored = undefined;
+    this.#value = value;
+  }
+
+  write(page: object, writer: CborWriter, path: Path): boolean {
+    const { get } = Object.getOwnPropertyDescriptor(page, this.key) ?? {};
+    if (this.#stored === undefined || get !== ENTRIES.get) return false;
+    writer.meter?.addValues(1 + this.#stored.length);
+    writer.array(this.#stored.length);
+    for (const [key, row] of this.#stored) {
+      writer.array(2);
+      writer.value(decodeKey(key), path);
+      writer.meter?.addValues(countValues(row));
+      writer.meter?.addBytes(row.length);
+      writer.encoded(row);
+    }
+    return true;
+  }
+}
+
+type LazyPage = { readonly [LAZY]: LazyEntries };
+
+/** Shared, because V8 keeps an object's own getter alive until a full collection. */
+const ENTRIES = {
+  configurable: true,
+  enumerable: true,
+  get(this: LazyPage) {
+    return this[LAZY].get();
+  },
+  set(this: LazyPage, value: unknown) {
+    if (Object.isFrozen(this)) throw new TypeError("Cannot edit a frozen page");
+    this[LAZY].set(value);
+  },
+};
+
+/** Makes `console.log` print the entries instead of `[Getter]`. */
+const SHOW = {
+  value(this: object) {
+    return { ...this };
+  },
+};
+
+export function createLazyPage(stored: readonly StoredEntry[]): object {
+  const page = Object.defineProperty({}, "entries", ENTRIES);
+  Object.defineProperty(page, LAZY, { value: new LazyEntries(stored) });
+  return Object.defineProperty(page, INSPECT, SHOW);
+}
