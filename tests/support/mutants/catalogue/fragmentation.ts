@@ -9,25 +9,13 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
   {
     id: "example-stores-the-first-chunk",
     hazard: "–",
-    // On Node, `read()` returns all buffered chunks. On Deno, it returns one.
-    what: "a PUT whose body is complete takes a single read() for all of it",
+    what: "a PUT takes the first chunk of its body for all of it",
     tests: ["tests/e2e/examples/kv/fragmentation_test.ts"],
     patches: [{
-      file: "examples/kv/serve.ts",
-      find: `(request) => app.fetch(request),`,
-      replace: `(request, env) => app.fetch(request, env),`,
-    }, {
       file: "examples/kv/routes/keys.ts",
       find: `await bodies.bytes(c.req.raw)`,
-      replace: `await (async ({ incoming }) => {
-        if (Number(c.req.header("content-length")) <= 65_536) {
-          await Promise.resolve();
-          if (incoming.complete && !incoming.destroyed) {
-            return new Uint8Array(incoming.read() ?? 0);
-          }
-        }
-        return new Uint8Array(await c.req.arrayBuffer());
-      })(c.env as { incoming: import("node:http").IncomingMessage })`,
+      replace: `(await c.req.raw.body?.getReader().read())?.value ??
+        new Uint8Array()`,
     }],
   },
   {

@@ -33,7 +33,7 @@ process.stdin.on("end", () => process.exit(0)).resume();
 const host = await RaftHost.start({
   deployment: settings.deployment,
   address: settings.raft,
-  storage: createStorage(settings),
+  storage: await createStorage(settings),
   transport: new TcpTransport({ insecure: true, idleMs }),
 });
 const machine = new KvMachine({ history: settings.history });
