@@ -48,6 +48,7 @@ export const RUNTIME_DEPENDENT: readonly string[] = [
     "host/snapshots/sockets",
     "machines/define/large_calls",
     "machines/define/round_trip",
+    "machines/define/state/pages",
     "rpc/fragmentation",
     "rpc/live",
     "rpc/protocol",

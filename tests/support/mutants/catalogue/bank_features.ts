@@ -17,6 +17,7 @@ const LIVE_TESTS = [
   "tests/integration/rpc/live_test.ts",
   BANK_TEST,
 ];
+const PAGE_TESTS = ["tests/integration/machines/define/state/pages_test.ts"];
 const TASK_TESTS = [
   "tests/unit/machines/define/leader/tasks_test.ts",
   BANK_TEST,
@@ -133,6 +134,40 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
       file: `${DEFINE}/timers/timers.ts`,
       find: `this.#postpone(fail(timer, count, error), timer.failures);`,
       replace: `this.#table.remove(id);`,
+    }],
+  },
+  {
+    id: "page-skips-migrations",
+    hazard: "–",
+    what: "an unread page returns rows that still need a migration",
+    tests: PAGE_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/transaction.ts`,
+      find: `if (records.some(isOld)) return undefined;`,
+      replace: `if (records.some(isOld) && keys.length < 0) return undefined;`,
+    }],
+  },
+  {
+    id: "page-hides-its-rows-from-live-queries",
+    hazard: "–",
+    what: "a live query misses a change of a row in its page",
+    tests: PAGE_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/transaction.ts`,
+      find: `this.#noteRead(key);
+      this.#call?.budget?.spendRead(value);`,
+      replace: `this.#call?.budget?.spendRead(value);`,
+    }],
+  },
+  {
+    id: "unread-page-is-free",
+    hazard: "–",
+    what: "the values of an unread page do not count toward the limit",
+    tests: PAGE_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/page.ts`,
+      find: `writer.meter?.addValues(countValues(row));`,
+      replace: `countValues(row);`,
     }],
   },
 ];

@@ -77,7 +77,7 @@ describe("A range", () => {
         // @ts-expect-error The page would run on into bolt
         () => users.keys({ after: users.first()?.[0] }),
         // @ts-expect-error The page would run on into bolt
-        () => index.keys({ after: index.first()?.[2] }),
+        () => index.keys({ after: index.page({ limit: 1 }).next }),
       ];
       for (const mistake of mistakes) {
         assertThrows(mistake, TypeError, "prefix: []");
@@ -197,8 +197,12 @@ function viewOf(given: State, name: typeof VIEWS[number]): View {
 }
 
 function resolve(view: View, drawn: Drawn): KeyRange<Key> {
-  const row = [...view.entries()][drawn.after ?? Infinity];
-  const options = Object.entries({ ...drawn, after: row?.at(2) ?? row?.[0] });
+  const limit = 1 + (drawn.after ?? Infinity);
+  // The last row is no page's `next`, unless the scan is reversed.
+  const after = limit <= view.count()
+    ? view.page({ limit }).next ?? view.page({ limit: 1, reverse: true }).next
+    : undefined;
+  const options = Object.entries({ ...drawn, after });
   return Object.fromEntries(options.filter(([, value]) => value !== undefined));
 }
 
@@ -208,12 +212,13 @@ const READS: [
   (rows: Entry[]) => unknown,
 ][] = [
   [(it, range) => it.count(range), (rows) => rows.length],
-  [(it, range) => it.first(range)?.slice(0, 2), (rows) => rows[0]],
-  [(it, range) => it.last(range)?.slice(0, 2), (rows) => rows.at(-1)],
+  [(it, range) => it.first(range), (rows) => rows[0]],
+  [(it, range) => it.last(range), (rows) => rows.at(-1)],
   [(it, range) => [...it.keys(range)], (rows) => rows.map(([key]) => key)],
   [(it, range) => [...it.values(range)], (rows) => rows.map(([, row]) => row)],
+  [(it, range) => [...it.entries(range)], (rows) => rows],
   [
-    (it, range) => Array.from(it.entries(range), (one) => one.slice(0, 2)),
+    (it, range) => range.limit === 0 ? [] : it.page(range).entries,
     (rows) => rows,
   ],
 ];

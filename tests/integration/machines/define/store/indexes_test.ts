@@ -211,16 +211,14 @@ describe("An index", () => {
         const ids: number[] = [];
         let after: string | undefined;
         do {
-          const page = [
-            ...index.entries({ ...range, after, limit: 2, reverse }),
-          ];
-          ids.push(...page.map(([[, id]]) => id));
-          after = page.at(-1)?.[2];
+          const page = index.page({ ...range, after, limit: 2, reverse });
+          ids.push(...page.entries.map(([[, id]]) => id));
+          after = page.next;
         } while (after !== undefined);
         assertEquals(ids, reverse ? [6, 5, 4, 3, 2] : [2, 3, 4, 5, 6]);
       }
       assertEquals(index.count({ prefix: ["ne"] }), 0);
-      const [, , position] = present(index.first());
+      const position = present(index.page({ limit: 1 }).next);
       assertEquals(encodeURIComponent(position), position);
       assertEquals(mails.index("byTo").get("a", "x".repeat(1_900)), undefined);
       // A position comes from a caller, who must not reach another tenant with it.
@@ -242,11 +240,12 @@ describe("An index", () => {
     );
     read(leader, (mails) => {
       const index = mails.index("byTo");
-      const next = Array.from(index.entries(), ([, , after]) => {
+      const next = texts.slice(1).map((_, at) => {
+        const after = present(index.page({ limit: at + 1 }).next);
         assertEquals(encodeURIComponent(after), after);
         return index.first({ prefix: [], after })?.[1].to;
       });
-      assertEquals(next, [...texts.slice(1), undefined]);
+      assertEquals(next, texts.slice(1));
     });
   });
 
