@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../../codec/options.ts";
+import { unshare } from "../../../codec/unshare.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
 import { checkCopy } from "../../../util/copies.ts";
@@ -280,9 +281,10 @@ function createInputParser(
   schema: Schema<unknown> | undefined,
 ): Handler<never>["parse"] {
   if (schema === undefined) return refuseInput;
+  if (schema === ANYTHING) return (input) => input;
   const parse = toParser(schema);
   const schemaName = `the input schema of ${name}`;
-  return (input) => runWatched(schemaName, () => parse(input));
+  return (input) => runWatched(schemaName, () => unshare(parse(input)));
 }
 
 /**
