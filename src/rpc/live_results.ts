@@ -54,7 +54,9 @@ export function streamResults(
     const ping = unanswered.size === admitted.size ? PING : "";
     const isFirst = unanswered.delete(at);
     // The client needs to know that its result still holds.
-    if (digest === seen[at]) return isFirst ? [formatResult(at)] : [];
+    if (digest === seen[at]) {
+      return isFirst ? [utf8.encode(formatResult(at))] : [];
+    }
     seen[at] = digest;
     const head = `${ping}data: {"at":${at},"digest":"${digest}","result":`;
     const parts = [utf8.encode(head), json, utf8.encode("}\n\n")];
@@ -82,10 +84,8 @@ export function streamResults(
     // A read barrier for every ping would keep the group from quiescing.
     isCurrent: () => live.isCurrent,
     async send(write, signal) {
-      for (const [at, admission] of admissions.entries()) {
-        if (admission === null || isAdmitted(admission)) continue;
-        await write([formatResult(at, `,"result":${encodeBody(admission)}`)]);
-      }
+      const refusals = formatRefusals(admissions);
+      if (refusals !== "") await write([utf8.encode(refusals)]);
       for await (const body of live.follow(admitted, signal, format)) {
         await write(body);
       }
@@ -93,7 +93,16 @@ export function streamResults(
   };
 }
 
+/** Returns an event for each query that is not admitted. */
+export function formatRefusals(admissions: readonly Admission[]): string {
+  return admissions.map((admission, at) =>
+    admission === null || isAdmitted(admission)
+      ? ""
+      : formatResult(at, `,"result":${encodeBody(admission)}`)
+  ).join("");
+}
+
 /** See `LiveMessage`. */
-function formatResult(at: number, fields = ""): Uint8Array {
-  return utf8.encode(`data: {"at":${at}${fields}}\n\n`);
+function formatResult(at: number, fields = ""): string {
+  return `data: {"at":${at}${fields}}\n\n`;
 }

@@ -296,15 +296,31 @@ describe("The calls of a turn", () => {
       [{ calls: [{ name: "$batch" }, { name: "$repair" }], once }, 404],
       [{ calls: [null], once }, 422],
       [{ calls: [null, call], once }, 200],
-      // The session has no outcome at these positions.
+      // The session has omitted position 0, which runs only alone, and only once.
       [{ calls: [call, null, call], once }, 200],
-      [{ calls: [call], once }, 422],
+      [{ calls: [call], once }, 200],
+      [{ calls: [call], once }, 200],
+      // It has no outcome at this position.
+      [{ calls: [null, null, call], once }, 200],
     ];
     for (const [body, status] of bodies) {
       assertEquals((await post({ type: "command", ...body })).status, status);
     }
-    assertEquals((await post({ name: "total" })).value, 1);
+    assertEquals((await post({ name: "total" })).value, 2);
   });
+
+  test(
+    "that a session has omitted cannot multiply a response",
+    async ({ post }) => {
+      const once = { nonce: "n", afterIndex: 1 };
+      const send = (calls: unknown[]) => post({ type: "command", calls, once });
+      await send([{ name: "pad", input: 0 }, ...Array(9).fill(null)]);
+      const body = await send(Array(10).fill({ name: "pad", input: 50_000 }));
+      assertEquals(body.results.length, 10);
+      assert(JSON.stringify(body).length < 64 << 10);
+    },
+    { sessions: {} },
+  );
 });
 
 describe("A keyed command", () => {

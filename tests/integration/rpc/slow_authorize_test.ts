@@ -1,0 +1,140 @@
+/** A slow `authorize` for one call neither delays another, nor fails its own. */
+import { describe } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { Hono } from "hono";
+import { rpcApp, type RpcOptions } from "../../../src/rpc/mod.ts";
+import { seededRandom } from "../../../src/util/random.ts";
+import { scaled } from "../../support/effort.ts";
+import { OPTIONS } from "../../support/rpc/machine.ts";
+import { test, type World } from "../../support/rpc/world.ts";
+import { sleep } from "../../support/waiting.ts";
+
+type Client = ReturnType<World["sharing"]>;
+
+/** The input says how many milliseconds `authorize` takes. It denies odd ones. */
+async function authorize({ input }: { input: unknown }) {
+  if (input) await sleep(input as number);
+  return (input as number) % 2 !== 1 && "ada";
+}
+
+function serve({ apps, members }: World, given: RpcOptions["authorize"]): void {
+  members.forEach((member, at) => {
+    const rpc = rpcApp(member, { ...OPTIONS, authorize: given });
+    apps[at] = new Hono().route("/rpc", rpc);
+  });
+}
+
+const KINDS: Record<string, (client: Client, ms: number) => Promise<unknown>> =
+  {
+    command: ({ commands }, ms) => commands.pad(ms),
+    "keyed command": ({ commands }, ms) =>
+      commands.pad(ms, { idempotencyKey: crypto.randomUUID() }),
+    query: ({ queries }, ms) => queries.page(ms),
+    async "live query"({ live }, ms) {
+      for await (const page of live.page(ms)) return page;
+    },
+  };
+
+for (const [kind, call] of Object.entries(KINDS)) {
+  describe(`A ${kind} that shares a request`, () => {
+    /** Each call must end as it would alone, at most `slackMs` later in virtual time. */
+    const check = (client: Client, delays: number[], slackMs: number) =>
+      Promise.all(delays.map(async (ms) => {
+        const calling = call(client, ms).then(
+          (text) => `${text}`.length,
+          (error) => error.code,
+        );
+        const late = new AbortController();
+        const limit = new Promise((resolve) => {
+          const timer = setTimeout(resolve, ms + slackMs, "late");
+          late.signal.onabort = () => clearTimeout(timer);
+        });
+        const outcome = await Promise.race([calling, limit]);
+        late.abort();
+        assertEquals(outcome, ms % 2 ? "forbidden" : ms, `${ms} of ${delays}`);
+      }));
+    const start = async (world: World) => {
+      serve(world, authorize);
+      const client = world.sharing();
+      await client.commands.pad(0);
+      return client;
+    };
+
+    test("is independent of one whose authorization is slow", async (world) => {
+      await check(await start(world), [4_000, 0], 200);
+    }, { sessions: {} });
+
+    test("is independent of any mix of authorizations", async (world) => {
+      const client = await start(world);
+      for (let seed = 1; seed <= scaled(12); seed++) {
+        const random = seededRandom(seed);
+        // From half of the seeds, no call is authorized early.
+        const min = seed % 2 * 1_000;
+        const delays = Array.from(
+          { length: 2 + seed % 4 },
+          () => min + Math.floor(6_000 ** random()),
+        );
+        await client.commands.pad(0);
+        await check(client, delays, 750);
+      }
+    }, { sessions: {} });
+
+    test("keeps sharing it if all are about equally slow", async (world) => {
+      const client = await start(world);
+      world.asked.length = 0;
+      await check(client, [200, 210, 230], 200);
+      assertEquals(world.asked.length, 1);
+    }, { sessions: {} });
+  });
+}
+
+describe("A call whose authorization is slow", () => {
+  test("delays no command of a client that has been idle", async (world) => {
+    serve(world, authorize);
+    const { pad } = world.sharing().commands;
+    const [slow, fast] = [pad(6_000), pad(0)];
+    assertEquals(await Promise.race([fast, sleep(200)]), "");
+    assertEquals((await slow).length, 6_000);
+  }, { sessions: {} });
+
+  test("gets an answer that is too large to share", async (world) => {
+    serve(world, ({ input }) => authorize({ input: input && 6_000 }));
+    const { page } = world.sharing().queries;
+    const [large] = await Promise.all([page(100_000), page(0)]);
+    assertEquals(large.length, 100_000);
+  });
+
+  test(
+    "runs once, even if it is fast in a copy of its request",
+    async (world) => {
+      let random = seededRandom(0);
+      serve(world, async () => {
+        if (random() < 0.4) await sleep(random() * 1_000);
+        return "ada";
+      });
+      const copies: Promise<unknown>[] = [];
+      const { add } = world.sharing({
+        async fetch(url, init) {
+          const other = url.replace(/\/\/./, `//${"abc"[random() * 3 | 0]}`);
+          const copy = () => world.fetch(other, { ...init, signal: null });
+          if (random() < 0.5) copies.push(sleep(random() * 200).then(copy));
+          const response = await world.fetch(url, init);
+          return random() < 0.2
+            ? new Response(null, { status: 502 })
+            : response;
+        },
+      }).commands;
+      const totals: number[] = [];
+      for (let seed = 1; seed <= scaled(40); seed++) {
+        random = seededRandom(seed);
+        const wait = { timeoutMs: 60_000 };
+        const calls = Array.from({ length: 5 }, () => add(1, wait));
+        totals.push(...await Promise.all(calls));
+      }
+      assert((await Promise.all(copies)).length > 0);
+      assertEquals(new Set(totals), new Set(totals.map((_, at) => at + 1)));
+      assertEquals(await world.member.queries.total(), totals.length);
+    },
+    { sessions: {} },
+  );
+});
