@@ -96,7 +96,6 @@ export class RemoteTraffic {
       return;
     }
     if (command.wasCut) this.#marks.hit("remoteCutAndResent");
-    else if (command.nonce) this.#marks.hit("remoteOmittedAndResent");
     command.nonce = nonce;
     command.wasCut = false;
   }
@@ -104,7 +103,10 @@ export class RemoteTraffic {
   /** For a response that has served at least one call. */
   #countRefusals(results: readonly (Result | null)[]): void {
     const marks = this.#marks;
-    const codes = results.map((it) => it?.error?.code);
+    const codes = results.map((it) =>
+      it?.error?.isDeferred ? "deferred" : it?.error?.code
+    );
+    if (codes.includes("deferred")) marks.hit("remoteOmittedAndResent");
     if (codes.includes("forbidden")) marks.hit("remoteDeniedBesideAdmitted");
     if (codes.includes("unreachable")) {
       marks.hit("remoteAuthorizeFailedBesideAdmitted");
