@@ -18,15 +18,31 @@ export function measureData(store: Store): number {
   return store.bytes + store.indexBytes - store.bytesOf(META);
 }
 
-/** The sums of one scan. The trial measures the rest, such as fields. */
+/** A sum, and the highest value that it has had. */
+class Course {
+  total = 0;
+  peak = 0;
+
+  add(bytes: number): void {
+    this.total += bytes;
+    this.peak = Math.max(this.peak, this.total);
+  }
+}
+
+/**
+ * The sums of one scan, which must follow the order of the rewrite. The trial
+ * measures the rest, such as fields.
+ */
 export class Forecast {
   /** What the rewrite will add. The store has the new indexes already. */
-  rewriteBytes = 0;
+  readonly rewrite = new Course();
   /**
-   * Additional bytes of rows and indexes, compared with the current release. A
-   * migration which that release has begun does not count, or it would block a fix.
+   * The same without a migration that the current release has begun, which must
+   * not block a fix.
    */
-  growth = 0;
+  readonly ownRewrite = new Course();
+  /** Additional bytes of indexes, compared with the current release. */
+  indexGrowth = 0;
   /** How the current release sees each table whose size may change. */
   readonly #before = new Map<
     string,
@@ -47,7 +63,7 @@ export class Forecast {
       if (!mayChange) continue;
       const rows = new Rows(table, store, { migrations, version });
       this.#before.set(name, { rows, indexes });
-      this.growth += own?.bytes ?? 0;
+      this.indexGrowth += own?.bytes ?? 0;
     }
   }
 
@@ -62,16 +78,17 @@ export class Forecast {
     const { indexes, rows } = before;
     let oldBytes = measureRecord(key, row.value);
     const bytes = newBytes ?? oldBytes;
-    this.rewriteBytes += bytes - oldBytes;
+    this.rewrite.add(bytes - oldBytes);
     const begun = rows.pendingMigrations(row);
     let old = begun.length + indexes.length > 0 && decodeOwnCbor(row.value);
     if (begun.length > 0) {
       old = rows.migrate(key, old, begun);
       oldBytes = measureRecord(key, encodeCborBorrowed(old, Infinity));
     }
+    this.ownRewrite.add(bytes - oldBytes);
     for (const values of listRow(indexes, key, old)) {
-      if (values !== undefined) oldBytes += measureKeyOnly(values + key);
+      if (values === undefined) continue;
+      this.indexGrowth -= measureKeyOnly(values + key);
     }
-    this.growth += bytes - oldBytes;
   }
 }

@@ -7,14 +7,18 @@
  * cannot, because an older release may still lead, so it *pins* its value in
  * `META`, where the release finds it when it stores the field.
  *
+ * Pins are numbered, and a release takes the first one that it accepts. They cannot
+ * be named after the schema, because the source of a refinement varies among builds.
+ *
  * @module
  */
 import * as z from "zod/mini";
+import { decodeOwnCbor, encodeCbor } from "../../../codec/cbor.ts";
 import { parseOptions } from "../../../codec/options.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
-import { copyBytes } from "../../../util/bytes.ts";
+import { copyBytes, isSameBytes } from "../../../util/bytes.ts";
 import { bindToCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
@@ -25,6 +29,7 @@ import { encodeBorrowed } from "../store/values.ts";
 import type { OutputOf } from "../types.ts";
 import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import { assertValid, RowError } from "./row_schema.ts";
+import type { Rows } from "./transaction.ts";
 
 /**
  * The type of a value, or the shapes of its properties. `null` allows anything, and
@@ -39,11 +44,17 @@ export interface Field {
   readonly initial: Uint8Array;
   /** The schema, or the shape of the initial value. */
   readonly constraint: unknown;
-  /** Returns the key in `META` of the pinned initial value. */
-  pinKey(): string;
+  /** Returns the pinned initial value, or else the key in `META` that is free for it. */
+  findPin(meta: Pick<Rows, "get" | "has">): {
+    readonly key: string;
+    readonly pinned?: { readonly value: unknown };
+  };
   /** @throws {RowError} With the field's name and the reason. */
   validate(value: unknown): void;
 }
+
+/** An encoded initial value, and the key in `META` under which to pin it. */
+export type Pin = readonly [key: string, value: Uint8Array];
 
 class FieldDeclaration {
   static {
@@ -135,16 +146,27 @@ export function parseField(
     }
   };
   validate(initial);
-  let pin: string | undefined;
-  // A value that another release has pinned may have another type or unit.
-  const pinKey = () =>
-    pin ??= encodeKey([
-      "initial",
-      name,
-      version,
-      idOfRelease(fingerprint(constraint)),
-    ]);
-  return { key, initial: bytes, constraint, pinKey, validate };
+  const accepts = (value: unknown) => {
+    try {
+      validate(value);
+      return true;
+    } catch {
+      // A schema that reads the clock may come to reject its own initial value,
+      // which would then be pinned again and again.
+      return isSameBytes(encodeCbor(value), encodeCbor(decodeOwnCbor(bytes)));
+    }
+  };
+  const findPin: Field["findPin"] = (meta) => {
+    // A value that another release has pinned may have another type or unit.
+    const type = schema ? "" : idOfRelease(fingerprint(shape));
+    for (let number = 0;; number++) {
+      const key = encodeKey(["initial", name, version, type, number]);
+      if (!meta.has(key)) return { key };
+      const value = meta.get(key);
+      if (accepts(value)) return { key, pinned: { value } };
+    }
+  };
+  return { key, initial: bytes, constraint, findPin, validate };
 }
 
 /** Returns the keys in `META` of the values that any release has pinned. */

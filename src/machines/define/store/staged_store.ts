@@ -47,6 +47,11 @@ export class StagedStore implements Tables {
     return this.#bytes >= bytes;
   }
 
+  /** What `Store.bytes` will be once all is applied. O(staged writes). */
+  get bytes(): number {
+    return this.#isExact ? this.#bytes : this.#measure();
+  }
+
   get names(): string[] {
     const written = [...this.#staged.keys(), ...this.#forkedNames];
     return [...new Set([...this.#applied.names, ...written])]

@@ -37,7 +37,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/releases/room_test.ts"],
     patches: [{
       file: "src/machines/define/releases/room_check.ts",
-      find: `forecast.rewriteBytes + upgradeBytes`,
+      find: `rewrite.peak + upgradeBytes`,
       replace: `upgradeBytes`,
     }],
   },
@@ -48,7 +48,7 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/releases/room_test.ts"],
     patches: [{
       file: "src/machines/define/releases/forecast.ts",
-      find: `oldBytes += measureKeyOnly(values + key)`,
+      find: `this.indexGrowth -= measureKeyOnly(values + key)`,
       replace: `continue`,
     }],
   },
@@ -70,7 +70,62 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/integration/machines/define/releases/room_test.ts"],
     patches: [{
       file: "src/machines/define/releases/room_check.ts",
-      find: `growth <= 0 || `,
+      find: `growth === 0 || isSmall || `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "forecast-omits-peak",
+    hazard: "–",
+    what: "only the final size of a rewrite is checked",
+    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/forecast.ts",
+      find: `Math.max(this.peak, this.total)`,
+      replace: `Math.max(0, this.total)`,
+    }],
+  },
+  {
+    id: "forecast-ignores-renames",
+    hazard: "–",
+    what: "the peak is predicted for another order of the tables",
+    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/release_check.ts",
+      find: `rename(a) < rename(b)`,
+      replace: `a < b`,
+    }],
+  },
+  {
+    id: "full-store-refuses-small-release",
+    hazard: "–",
+    what: "one full group stops a rollout",
+    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/room_check.ts",
+      find: ` || isSmall`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "small-releases-are-unbounded",
+    hazard: "–",
+    what: "small releases grow the state past the reserve",
+    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/room_check.ts",
+      find: `this.#room.endOfReserve()`,
+      replace: `Infinity`,
+    }],
+  },
+  {
+    id: "rewrite-forgets-its-ceiling",
+    hazard: "–",
+    what: "each step of a rewrite gets a new allowance",
+    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    patches: [{
+      file: "src/machines/define/releases/migrations.ts",
+      find: `if (!meta.has(CEILING_KEY)) `,
       replace: ``,
     }],
   },
@@ -247,8 +302,30 @@ export const REPAIRS: readonly Mutant[] = [
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
       file: "src/machines/define/releases/migrations.ts",
-      find: `const isPinned = meta.has(pinKey());`,
-      replace: `const isPinned = meta.has(key);`,
+      find: `pinned ? pinned.value : `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "rejected-pin-adopted",
+    hazard: "–",
+    what: "a release reads an initial value that its schema rejects",
+    tests: ["tests/unit/machines/define/state/fields_test.ts"],
+    patches: [{
+      file: "src/machines/define/state/field.ts",
+      find: `if (accepts(value)) `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "pin-depends-on-build",
+    hazard: "–",
+    what: "two builds of a release pin different values",
+    tests: ["tests/unit/machines/define/state/fields_test.ts"],
+    patches: [{
+      file: "src/machines/define/state/field.ts",
+      find: `schema ? "" : idOfRelease(fingerprint(shape))`,
+      replace: `idOfRelease(fingerprint(constraint))`,
     }],
   },
   {

@@ -225,6 +225,42 @@ describe("a random initial value", () => {
       assertEquals(read().type, "resolved");
     }));
 
+  for (const [when, [first, rest]] of Object.entries(upgrades).slice(1)) {
+    it(`is the same for all builds that accept it ${when}`, () =>
+      withTrio(first(), async ({ leader, trio, world }) => {
+        await world.value(leader.commands.assign({}));
+        const [a = 0, b = 0] = [1, 2, 3].filter((id) => id !== leader.id);
+        const read = async (id: number, accepts: (salt: string) => boolean) => {
+          const salt = [`${id}`, `${id}!`].find(accepts) ?? "";
+          const state = { salt: field(z.string().refine(accepts), salt) };
+          const member = await trio.restart(id, release(state, rest));
+          return (await world.value(member.queries.all())).salt;
+        };
+        // A minifier renames the parameter.
+        assertEquals(await read(a, (salt) => salt !== ""), `${a}`);
+        assertEquals(await read(b, (s) => s !== ""), `${a}`);
+        // These builds reject the first value, so they agree on a second one.
+        assertEquals(await read(b, (salt) => salt.endsWith("!")), `${b}!`);
+        assertEquals(await read(a, (s) => s.endsWith("!")), `${b}!`);
+        assertEquals(await read(leader.id, (t) => t.endsWith("!")), `${b}!`);
+        await world.advance(5_000);
+        assertEquals(await read(a, (s) => s.endsWith("!")), `${b}!`);
+      }));
+  }
+
+  it("is pinned only once although its schema has come to reject it", () => {
+    let isValid = true;
+    const salt = field(z.string().refine(() => isValid), "first");
+    const leader = new Leader(release({ salt }));
+    const findPin = () =>
+      hooksOf(leader.machine)
+        .prerequisiteOf(leader.machine.query({ name: "all" }));
+    isValid = false;
+    leader.execute(findPin() as never);
+    leader.apply();
+    assertEquals(findPin(), undefined);
+  });
+
   it("is not taken over by a release with another type or version", async () => {
     for (
       const next of [release({ it: 7 }), release({ it: "7" }, { version: 2 })]
