@@ -71,6 +71,9 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
   route = 0;
   /** A fault that occurs this many turns into the next command. */
   ambush: Fault & { readonly turns: number } | undefined;
+  /** Brings members back after a fault. The operator may watch over that. */
+  recover = (_ids: readonly number[], restart: () => Promise<unknown>) =>
+    restart();
   readonly #program: Program<Machine>;
   readonly #apps = new Map<number, () => Hono>();
   readonly #clients = new Map<string, unknown>();
@@ -344,8 +347,9 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
     const { cluster, missing } = this;
     if (missing === undefined) return;
     cluster.network.heal();
-    if (cluster.member(missing).status().stopped) await this.restart(missing);
-    else await cluster.advance(0);
+    if (cluster.member(missing).status().stopped) {
+      await this.recover([missing], () => this.restart(missing));
+    } else await cluster.advance(0);
     this.missing = undefined;
   }
 
@@ -387,8 +391,10 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
     }
     cluster.network.heal();
     await cluster.advance(ms);
-    await Promise.all(
-      IDS.map((id) => this.restart(id, undefined, appliedIndex)),
+    await this.recover(
+      IDS,
+      () =>
+        Promise.all(IDS.map((id) => this.restart(id, undefined, appliedIndex))),
     );
     this.missing = undefined;
     await this.#awaitService();

@@ -84,7 +84,6 @@ export async function live(
       journal.count(`${Class.name}.${name}`);
       service.site.route = route;
       await present(actions[name]).run(service, input);
-      await service.endStep();
     }
     journal.note("the faults end");
     await service.finish();

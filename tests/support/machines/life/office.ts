@@ -206,10 +206,6 @@ export class Office extends Service {
     await this.readers.checkViews();
   }
 
-  override endStep(): Promise<void> {
-    return this.releases.completeIfTight();
-  }
-
   override stabilize(): Promise<void> {
     return this.releases.complete();
   }

@@ -1,10 +1,10 @@
 /** What the office's tenants and operators do. */
 import fc from "fast-check";
-import { FAULTS } from "./deployment.ts";
+import { FAULTS, QUOTA } from "./deployment.ts";
 import { sleep } from "./event_loop.ts";
 import { BEHAVIORS } from "./jobs.ts";
 import type { Office } from "./office.ts";
-import { FEATURES, JOB_NAMES } from "./office_machine.ts";
+import { FEATURES, JOB_NAMES, LARGE_TEXT } from "./office_machine.ts";
 import { SOURCES } from "./ranges.ts";
 import {
   type Action,
@@ -27,10 +27,10 @@ const DOC = fc.record({
   text: fc.nat(300).map((length) => "x".repeat(length)),
 }, { requiredKeys: ["id", "rank", "text"] });
 
-async function fill(it: Office, tenant: string): Promise<void> {
-  const doc = { rank: 0, text: "x".repeat(3_000) };
+async function fill(it: Office, tenant: string, share = 1.1): Promise<void> {
+  const doc = { rank: 0, text: "x".repeat(LARGE_TEXT) };
   while (
-    !it.site.isExhausted &&
+    it.site.bytes < share * QUOTA &&
     await it.put(tenant, [{ ...doc, id: 100 + it.site.nextSerial() }])
   );
 }
@@ -121,6 +121,12 @@ const JOB_ACTIONS = {
   collect: action(10, {}, (it) => it.jobs.collect()),
 };
 
+/** The first member is the first to get a release. */
+const restartOfFirst = fc.record({
+  kind: fc.constantFrom("shutdown", "stop", "crash"),
+  target: fc.constant(1),
+});
+
 const RELEASE_ACTIONS = {
   deploy: action(3, {
     changes: fc.shuffledSubarray([...FEATURES], { minLength: 1 }),
@@ -140,15 +146,35 @@ const RELEASE_ACTIONS = {
     await it.jobs.schedule({ ...order, name: "fax", ms: 1_000 });
     await it.releases.rollBack();
   }),
+  deployToFullStore: action(1, {
+    tenant,
+    change: fc.constantFrom("field", "field", "index", "uniqueIndex"),
+    fault: restartOfFirst,
+  }, async (it, { change, fault, tenant }) => {
+    await it.stabilize();
+    await fill(it, tenant);
+    await it.releases.change([change]);
+    await it.site.injectFault(fault);
+  }),
   migrate: action(
-    1,
-    { tenant, doc: DOC, fills: fc.boolean(), purges: fc.boolean() },
-    async (it, { doc, fills, purges, tenant }) => {
+    2,
+    {
+      tenant,
+      doc: DOC,
+      share: fc.constantFrom(0, 0, 0.7, 0.9),
+      fault: maybe(restartOfFirst),
+      fills: fc.boolean(),
+      purges: fc.boolean(),
+    },
+    async (it, { doc, fault, fills, purges, share, tenant }) => {
+      await fill(it, "acme", share / 2);
+      await fill(it, "core", share);
       await it.releases.migrate(async (isLast) => {
         await it.put(tenant, [doc]);
         await it.count(tenant);
         // Only a store that fills after the check can hold up a migration.
-        if (fills && isLast) await fill(it, tenant);
+        if (fills && isLast) await fill(it, "acme");
+        if (fault) await it.site.injectFault(fault);
       });
       if (purges) await it.purge();
     },

@@ -8,7 +8,7 @@ import {
   Table,
 } from "@balsa/raft";
 import * as z from "zod";
-import { DOC, type Doc, RANGE_QUERY, toRange } from "./ranges.ts";
+import { DOC, type Doc, type Entry, RANGE_QUERY, toRange } from "./ranges.ts";
 
 /** The declarations that a release may have or lack. */
 export const FEATURES = [
@@ -59,9 +59,25 @@ type Context = CommandContext<
 /** How often the handler of `promote` has run. */
 export const runs = { promote: 0 };
 
-/** Grows the row, so that a full store holds up the migration. */
-export function migrateDoc({ secret: _, ...doc }: Doc): Doc {
-  return { ...doc, text: doc.text + "x".repeat(30) };
+/** The length of the documents that fill the store. */
+export const LARGE_TEXT = 3_000;
+
+/**
+ * Grows most rows. The large ones of the first tenant grow more, and those of the
+ * last one shrink, so the rewrite may need more room than its result.
+ */
+function migrateDoc({ secret: _, ...doc }: Doc, [tenant]: Entry[0]): Doc {
+  const { length } = doc.text;
+  const resized = length < LARGE_TEXT || tenant === "bolt"
+    ? length + 30
+    : tenant === "acme"
+    ? 4_500
+    : 500;
+  return { ...doc, text: "x".repeat(resized) };
+}
+
+export function migrateEntry([key, doc]: Entry): Entry {
+  return [key, migrateDoc(doc, key)];
 }
 
 /** All releases get the type of the one with every feature. */
@@ -69,21 +85,29 @@ function only<T extends object>(isDeclared: boolean, declarations: T): T {
   return isDeclared ? declarations : {} as T;
 }
 
+export function indexesOf(has: Has): { on: readonly (string | number)[] }[] {
+  return Object.values(declareIndexes(has));
+}
+
+function declareIndexes(has: Has) {
+  return {
+    byRank: { on: [0, "rank"] },
+    byToken: { on: [0, "token"], unique: true },
+    byDate: { on: ["dueAt"] },
+    ...only(has("index"), { byId: { on: ["id"] } } as const),
+    ...only(
+      has("uniqueIndex"),
+      { bySecret: { on: [0, "secret"], unique: true } } as const,
+    ),
+  } as const;
+}
+
 function declareState(has: Has, version: number) {
   return {
     docs: new Table({
       key: KEY,
       row: DOC,
-      indexes: {
-        byRank: { on: [0, "rank"] },
-        byToken: { on: [0, "token"], unique: true },
-        byDate: { on: ["dueAt"] },
-        ...only(has("index"), { byId: { on: ["id"] } } as const),
-        ...only(
-          has("uniqueIndex"),
-          { bySecret: { on: [0, "secret"], unique: true } } as const,
-        ),
-      },
+      indexes: declareIndexes(has),
     }),
     receipts: new Table({ key: KEY, row: RECEIPT }),
     salt: crypto.randomUUID(),

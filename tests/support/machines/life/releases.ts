@@ -8,11 +8,12 @@ import {
   defineOffice,
   type Feature,
   FEATURES,
-  migrateDoc,
+  migrateEntry,
   type NewOffice,
   type Release,
 } from "./office_machine.ts";
 import type { Entry } from "./ranges.ts";
+import { type Prediction, predictRoom, type Reading } from "./room.ts";
 
 /** The part of the office that this module uses. */
 interface Office {
@@ -39,6 +40,7 @@ export class Releases {
   constructor(office: Office) {
     this.#office = office;
     this.#current = present(office.site.releases.get(1));
+    office.site.recover = (ids, restart) => this.#recover(ids, restart);
   }
 
   /** As the guide to upgrades asks, nothing schedules a name that is being removed. */
@@ -76,8 +78,17 @@ export class Releases {
     if (this.#next === undefined) return;
     await meanwhile(true);
     site.journal.reach(site.isFull ? "migration in a full store" : "migration");
-    await this.proceed();
-    for (const entry of model.docs) entry[1] = migrateDoc(entry[1]);
+    await site.heal();
+    const prediction = this.#predict(this.#next, this.#readLatest());
+    const { oldest } = site.status.versions ?? {};
+    await this.complete();
+    if (this.#current.version === version) return;
+    const isRewritten = () => site.status.versions?.oldest === version + 1;
+    if (prediction.fits && oldest === version) {
+      const rule = "1: a migration that fits finishes";
+      site.journal.check(rule, await eventually(isRewritten), prediction);
+    }
+    model.docs = model.docs.map(migrateEntry);
     model.migrations++;
     this.#previous = undefined;
   }
@@ -113,7 +124,7 @@ export class Releases {
     const rule = "1: a release is refused only for its own faults";
     site.journal.check(
       rule,
-      this.#lacksRoom(next, problem) || seemsRenamed || strandsJobs,
+      lacksRoom(problem) || seemsRenamed || strandsJobs,
       problem,
     );
     site.journal.reach("release refused");
@@ -121,44 +132,102 @@ export class Releases {
     return false;
   }
 
-  #grows(next: NewOffice): boolean {
-    const { has, version } = this.#current;
-    return next.version > version ||
-      TAKE_ROOM.some((it) => next.has(it) && !has(it));
+  #read(id: number): Reading {
+    const { cluster, releases } = this.#office.site;
+    const bytes = cluster.member(id).status().stateBytes ?? 0;
+    return { bytes, release: present(releases.get(id)) };
   }
 
-  /** Returns true if the release may not fit. It errs on the high side. */
-  #isTight(next: NewOffice): boolean {
+  /** Reads the member that has applied the most. */
+  #readLatest(): Reading {
+    return this.#read(this.#office.site.status.id);
+  }
+
+  #predict(next: NewOffice, ...readings: Reading[]): Prediction {
     const { model, site } = this.#office;
-    // Two index entries per document, and a margin for tasks in progress.
-    const growth = 200 * model.docs.length + 0.1 * QUOTA;
-    return this.#grows(next) && site.bytes + growth >= QUOTA;
+    const { oldest = 0 } = site.status.versions ?? {};
+    const isPaused = oldest < this.#current.version;
+    return predictRoom(model.docs, [this.#current, next], readings, isPaused);
   }
 
-  #lacksRoom(next: NewOffice, problem: string): boolean {
-    const lacksRoom = problem.includes("would grow") && this.#isTight(next);
-    this.#office.site.journal.reach("release refused for its size", lacksRoom);
-    return lacksRoom;
+  /**
+   * Waits for a member's release check, and compares its result with the model.
+   *
+   * @param before The state before the member restarted.
+   * @returns The reason if the member refuses its release.
+   */
+  async #awaitCheck(id: number, before: Reading): Promise<string | undefined> {
+    const { model, site, site: { journal } } = this.#office;
+    const member = site.cluster.member(id);
+    const versions = () => member.status().versions;
+    const hasResult = () => member.status().ready || !!versions()?.problem;
+    if (!await eventually(hasResult)) {
+      throw new Error(`A member stays unready: ${member.explain().reasons}`);
+    }
+    const { problem, stored = 0 } = versions() ?? {};
+    const next = present(site.releases.get(id));
+    const isRefused = lacksRoom(problem);
+    if (problem !== undefined && !isRefused) return problem;
+    const prediction = this.#predict(next, before, this.#read(id));
+    const { final, fits, growth, peak } = prediction;
+    const details = { id, problem, ...prediction };
+    journal.check(
+      "1: a release that fits passes",
+      !fits || !isRefused,
+      details,
+    );
+    // A release that has led, or that the current one has replaced, needs no room.
+    const isUntried = next.version > stored ||
+      this.#next === undefined && next !== this.#current &&
+        describeDemands(next) !== model.replaced;
+    journal.check(
+      "1: a release that does not fit is refused",
+      fits !== false || isRefused || !isUntried,
+      details,
+    );
+    journal.reach("release refused for its size", isRefused);
+    journal.reach("release refused for its peak", isRefused && final < QUOTA);
+    const isSmall = fits === true && growth > 0 && peak > QUOTA;
+    journal.reach("small release in a full store", isSmall && isUntried);
+    return problem;
   }
 
-  /** Ends a rollout whose members might not pass again after a fault. */
-  async completeIfTight(): Promise<void> {
-    if (this.#next && this.#isTight(this.#next)) await this.complete();
+  /** A member checks its release again, and is rolled back if that no longer fits. */
+  async #recover(
+    ids: readonly number[],
+    restart: () => Promise<unknown>,
+  ): Promise<void> {
+    const { jobs, site, site: { journal } } = this.#office;
+    const next = this.#next;
+    const upgraded = ids.filter((id) => site.releases.get(id) === next);
+    const before = this.#readLatest();
+    await restart();
+    if (next === undefined || upgraded.length === 0) return;
+    const { growth, peak } = this.#predict(next, before);
+    const isTight = growth > 0 && peak > 0.9 * QUOTA;
+    journal.reach("restart during a tight rollout", isTight);
+    for (const id of upgraded) {
+      const problem = await this.#awaitCheck(id, before);
+      if (problem === undefined) continue;
+      if (!lacksRoom(problem)) {
+        throw new Error(`A running release is refused: ${problem}`);
+      }
+      journal.reach("release refused after a restart");
+      jobs.noteReleases();
+      await site.restart(id, this.#current);
+      jobs.noteReleases();
+    }
   }
 
   /** Returns the reason if the member refuses the release. */
   async #install(id: number, release: NewOffice): Promise<string | undefined> {
     const { jobs, site } = this.#office;
     await site.heal();
+    const before = this.#readLatest();
     jobs.noteReleases();
     await site.restart(id, release);
     jobs.noteReleases();
-    const member = site.cluster.member(id);
-    const problem = () => member.status().versions?.problem;
-    if (await eventually(() => member.status().ready || !!problem())) {
-      return problem();
-    }
-    throw new Error(`A member stays unready: ${member.explain().reasons}`);
+    return await this.#awaitCheck(id, before);
   }
 
   async #require(id: number, release: NewOffice): Promise<void> {
@@ -171,11 +240,13 @@ export class Releases {
     const { model, site } = this.#office;
     const next = this.#next;
     if (next === undefined) return;
+    // This may roll a member back.
+    await site.heal();
     const [id, ...rest] = IDS.filter((id) => site.releases.get(id) !== next);
     const problem = await this.#install(present(id), next);
     const isReady = () => site.cluster.member(present(id)).status().ready;
     if (problem !== undefined) {
-      if (next === this.#previous || !this.#lacksRoom(next, problem)) {
+      if (next === this.#previous || !lacksRoom(problem)) {
         throw new Error(`A running release is refused: ${problem}`);
       }
       if (rest.length > 0) return await this.rollBack();
@@ -207,6 +278,10 @@ export class Releases {
     const { journal } = this.#office.site;
     journal.reach(isAbandoned ? "rollout abandoned" : "rollback");
   }
+}
+
+function lacksRoom(problem: string | undefined): boolean {
+  return problem?.includes("would grow") === true;
 }
 
 /** Queries and events demand nothing of the stored data. */

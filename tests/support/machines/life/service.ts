@@ -28,9 +28,6 @@ export abstract class Service<Model = unknown> {
   /** Lets the users do their part of the accepted work, and returns the rest. */
   abstract drain(): Promise<unknown[]>;
 
-  /** Lets the operator react to what a step has done. */
-  async endStep(): Promise<void> {}
-
   /** Brings all members back, with the same release. */
   async stabilize(): Promise<void> {
     await this.site.heal();
