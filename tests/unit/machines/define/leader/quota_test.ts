@@ -354,7 +354,7 @@ describe("the quota of a defined machine", () => {
   });
 
   it("pauses a migration that grows the rows, and finishes one that shrinks them", async () => {
-    for (const padding of [10, -10]) {
+    for (const padding of [100, -10]) {
       const leader = fullLeader();
       await leader.restart(release(padding));
       setQuota(leader, bytesOf(leader) / 2);
@@ -363,7 +363,7 @@ describe("the quota of a defined machine", () => {
       if (padding > 0) {
         assertCode(assertThrows(() => leader.runDue()), "storeFull");
         assertEquals([leader.runDue(), versions().oldest], [0, 1]);
-        assertEquals([leader.ask("length", 1), leader.problems], [110, []]);
+        assertEquals([leader.ask("length", 1), leader.problems], [200, []]);
         const bytes = bytesOf(leader);
         leader.call("edit", [["read", 1]]);
         assertEquals(bytesOf(leader), bytes);
