@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { Page } from "@balsa/raft";
 import * as z from "zod";
 import { type LoadFigures, measureCalls } from "./load.ts";
 import type { Actions } from "./member_process.ts";
@@ -28,8 +29,13 @@ export interface Booking extends Transfer {
 /** A way to call a database. */
 export interface Bank {
   transfer(transfer: Transfer): Promise<unknown>;
-  /** Returns the latest transfers from an account, newest first. */
-  page(source: number): Promise<readonly Booking[]>;
+  /**
+   * Returns the latest transfers from an account, newest first. Each database
+   * answers in its own shape, so that neither pays for a conversion.
+   */
+  page(
+    source: number,
+  ): Promise<Booking[] | Page<number, Omit<Booking, "id">, string>>;
 }
 
 /** The state of a bank, or a change to it. */
@@ -90,12 +96,19 @@ export function callerActions(
 }
 
 async function readPage(bank: Bank, source: number): Promise<void> {
-  const rows = await bank.page(source);
-  const isRight = (row: Booking, at: number) =>
-    row.source === source && row.at instanceof Date &&
-    row.id < (rows[at - 1]?.id ?? Infinity);
-  if (rows.length === PAGE_ROWS && rows.every(isRight)) return;
-  throw new Error(`Wrong page of account ${source}: ${JSON.stringify(rows)}`);
+  const page = await bank.page(source);
+  let previous = Infinity;
+  const isRight = (id: number, row: Omit<Booking, "id">) => {
+    const isOlder = id < previous;
+    previous = id;
+    return isOlder && row.source === source && row.at instanceof Date;
+  };
+  const isComplete = Array.isArray(page)
+    ? page.length === PAGE_ROWS && page.every((row) => isRight(row.id, row))
+    : page.entries.length === PAGE_ROWS &&
+      page.entries.every(([id, row]) => isRight(id, row));
+  if (isComplete) return;
+  throw new Error(`Wrong page of account ${source}: ${JSON.stringify(page)}`);
 }
 
 function below(limit: number): number {

@@ -54,11 +54,9 @@ const newBank = defineMachine({
   queries: {
     page: {
       input: z.int(),
-      run({ history }, source) {
-        const rows = history.index("bySource")
-          .entries({ prefix: [source], reverse: true, limit: PAGE_ROWS });
-        return Array.from(rows, ([id, row]) => ({ id, ...row }));
-      },
+      run: ({ history }, source) =>
+        history.index("bySource")
+          .page({ prefix: [source], reverse: true, limit: PAGE_ROWS }),
     },
     balance: {
       input: z.int(),
