@@ -240,7 +240,8 @@ const QUERIES = {
       // Only for one tenant, or a drifting input would hide the missed updates.
       const day = caller === "acme" ? input : new Date(input);
       day.setUTCDate(day.getUTCDate() + 1);
-      const first = [...docs.values({ prefix: [caller], limit: 3 })];
+      const first = docs.page({ prefix: [caller], limit: 3 }).entries
+        .map(([, doc]) => doc);
       return {
         until: day,
         low: docs.index("byRank").count({ prefix: [caller], to: [caller, 5] }),

@@ -243,11 +243,7 @@ function defineBank(release: number, added: object | false): () => AnyMachine {
         input: ACCOUNT,
         run: (state, account) => [
           Date.now(),
-          ...state.ledger.values({
-            prefix: [account],
-            reverse: true,
-            limit: 3,
-          }),
+          state.ledger.page({ prefix: [account], reverse: true, limit: 3 }),
         ],
       },
     },

@@ -246,11 +246,9 @@ export const CARD_QUERIES = {
   topCards: {
     input: z.int(),
     run: (state: Readonly<CardState>, account: number): unknown =>
-      Array.from(
-        cardsOf(state).index("byLimit")
-          .values({ prefix: [account], reverse: true, limit: PAGE_SIZE }),
-        (card) => inUnits(card, state.unit),
-      ),
+      cardsOf(state).index("byLimit")
+        .page({ prefix: [account], reverse: true, limit: PAGE_SIZE })
+        .entries.map(([, card]) => inUnits(card, state.unit)),
   },
   findCard: {
     input: z.string(),
