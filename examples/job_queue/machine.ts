@@ -103,13 +103,11 @@ export const newQueue = defineMachine({
     list: {
       input: z.object({
         status: JOB.shape.status.exclude(["claimed"]), // Those hold tokens.
-        from: z.int().default(0),
+        after: z.string().optional(), // The `next` of the previous page
         limit: z.int().min(1).max(100).default(100),
       }),
-      run: ({ jobs }, { from, limit, status }) => [
-        ...jobs.index("byStatus")
-          .values({ prefix: [status], from: [status, from], limit }),
-      ],
+      run: ({ jobs }, { after, limit, status }) =>
+        jobs.index("byStatus").page({ prefix: [status], after, limit }),
     },
     cursor: (_state, _input, { cursor }) => cursor, // For readers of the feed
   },

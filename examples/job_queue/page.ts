@@ -47,6 +47,8 @@ follow(queue.live.stats(), (counts) => {
   for (const [status, n] of Object.entries(counts)) $(status).value = `${n}`;
   $("outage").textContent = "";
 });
-follow(queue.live.list({ status: "ready", limit: 10 }), (jobs) => {
-  $("jobs").innerText = jobs.map((job) => `${job.id}: ${job.body}`).join("\n");
+follow(queue.live.list({ status: "ready", limit: 10 }), ({ entries }) => {
+  $("jobs").innerText = entries.map(([id, job]) => `${id}: ${job.body}`).join(
+    "\n",
+  );
 });

@@ -8,9 +8,9 @@ export async function claimNext(
   options: { visibilityMs?: number } = {},
 ): Promise<Claim> {
   // A count would not do: it can be the same after a claim and a new job.
-  for await (const [next] of queue.live.list({ status: "ready", limit: 1 })) {
+  for await (const page of queue.live.list({ status: "ready", limit: 1 })) {
     // The result is null if another worker was faster.
-    const job = next && await queue.commands.claim(options);
+    const job = page.entries.length > 0 && await queue.commands.claim(options);
     if (job) return job;
   }
   throw new Error("The live query has ended");

@@ -29,7 +29,7 @@ import { useDeliveries } from "./client.ts";
 
 function Sent() {
   const { error, value } = useDeliveries("sent");
-  return createElement("p", {}, error?.code ?? value?.map((it) => it.body).join());
+  return createElement("p", {}, error?.code ?? value?.entries.map(([, it]) => it.body).join());
 }
 render(createElement(Sent, {}), document.body);`;
 
@@ -147,7 +147,7 @@ describe(`the program in ${PAGE}`, () => {
       async () => (await follow("--caller acme/ada")).includes("order 17"),
       { what: "list the delivery", ...POLLING },
     );
-    assertEquals(JSON.parse(await follow("--caller bolt/bo")), []);
+    assertEquals(JSON.parse(await follow("--caller bolt/bo")), { entries: [] });
   });
 
   it(

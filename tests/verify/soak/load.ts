@@ -84,15 +84,17 @@ export class Load {
       const stats = await this.readStats();
       return stats.ready + stats.claimed === 0 && stats;
     }, { what: "empty the queue", limitMs: 300_000, everyMs: 20 });
-    for (const dead: Job[] = [];;) {
-      const from = (dead.at(-1)?.id ?? 0) + 1;
+    const dead: Job[] = [];
+    let after: string | undefined;
+    do {
       const page = await queue.queries.list(
-        { status: "dead", from },
+        { status: "dead", after },
         LONG_TIMEOUT,
       );
-      if (page.length === 0) return { stats, dead };
-      dead.push(...page);
-    }
+      dead.push(...page.entries.map(([, job]) => job));
+      after = page.next;
+    } while (after !== undefined);
+    return { stats, dead };
   }
 
   async finishLiveQueries({ stats }: Drained): Promise<void> {

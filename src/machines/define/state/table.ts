@@ -117,9 +117,8 @@ export type ReadonlyTable<Key extends TableKey, Row, Indexes = unknown> = Omit<
  *     },
  *   },
  *   queries: {
- *     newest: (state, room: string) => [
- *       ...state.messages.values({ prefix: [room], reverse: true, limit: 20 }),
- *     ],
+ *     newest: (state, room: string) =>
+ *       state.messages.page({ prefix: [room], reverse: true, limit: 20 }),
  *   },
  * });
  * ```

@@ -95,10 +95,25 @@ describe("the job queue", () => {
     assert(token !== first.token);
     await assertLost(one.commands.ack(first));
     const status = "dead";
-    assertEquals(await one.queries.list({ status }), [{ ...job, status }]);
-    assertEquals(await one.queries.list({ status, from: job.id + 1 }), []);
+    assertEquals(await one.queries.list({ status }), {
+      entries: [[job.id, { ...job, status }]],
+    });
     assertEquals(job.attempts, 2);
     assertEquals(alerts, [`Job ${job.id} is a dead letter`]);
+  });
+
+  it("lists jobs a page at a time", async () => {
+    const { one, two } = await startService();
+    for (const body of ["a", "b", "c"]) await one.commands.add({ body });
+    const range = { status: "ready", limit: 2 } as const;
+
+    const first = await one.queries.list(range);
+    const last = await two.queries.list({ ...range, after: first.next });
+
+    const bodies = [first, last]
+      .map(({ entries }) => entries.map(([, job]) => job.body));
+    assertEquals(bodies, [["a", "b"], ["c"]]);
+    assertEquals(last.next, undefined);
   });
 
   it("cancels the timer of an acknowledged job", async () => {

@@ -94,9 +94,9 @@ export class Webhooks extends Service {
 
   async list(tenant: string, status: string): Promise<number[]> {
     const { journal } = this.site;
-    const rows = await this.site
+    const { entries } = await this.site
       .query(`${tenant}/ada`, (it, options) => it.deliveries(status, options));
-    return rows.map(({ body }) => {
+    return entries.map(([, { body }]) => {
       const serial = Number.parseInt(body);
       const it = this.model.deliveries.get(serial);
       journal.equal("a tenant sees only its rows", it?.tenant, tenant);

@@ -5,6 +5,7 @@
  *
  * @module
  */
+import type { Page } from "@balsa/raft";
 import type { Claim } from "../../../../../examples/job_queue/machine.ts";
 import { Random } from "../../../random.ts";
 import { sleep } from "../../../waiting.ts";
@@ -95,12 +96,17 @@ export class Clients {
       const stats = await this.#stats();
       return stats?.ready === 0 && stats.claimed === 0;
     });
-    for (const dead: SeenJob[] = [];;) {
-      const from = (dead.at(-1)?.id ?? 0) + 1;
-      const page = await this.read<SeenJob[]>("list", { status: "dead", from });
-      if (page.length === 0) return dead;
-      dead.push(...page);
-    }
+    const dead: SeenJob[] = [];
+    let after: string | undefined;
+    do {
+      const page: Page<number, SeenJob, string> = await this.read("list", {
+        status: "dead",
+        after,
+      });
+      dead.push(...page.entries.map(([, job]) => job));
+      after = page.next;
+    } while (after !== undefined);
+    return dead;
   }
 
   async #run(): Promise<void> {
