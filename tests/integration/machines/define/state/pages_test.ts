@@ -234,7 +234,7 @@ describe("A page", () => {
     }),
     (page) => new Proxy(page, {}),
     (page) => structuredClone(page),
-    (page) => [page.entries === page.entries, Object.keys(page)],
+    (page) => [Object.is(page.entries, page.entries), Object.keys(page)],
     (page) => show({ page }).replace(/\s/g, ""),
     (page) => Object.freeze(page),
     (page) => Reflect.set(Object.seal(page), "next", 0) ? page : null,
@@ -307,7 +307,7 @@ describe("A page", () => {
     const extras = [Array(20_000).fill(0), "x".repeat(500_000)];
     for (const extra of extras) {
       const leader = startWith([[1, { rank: 1, extra }]]);
-      work = (rows) => Array(1_000).fill(rows.page());
+      work = (rows) => Array(200).fill(rows.page());
       for (const call of [CALLS.local, CALLS.remote]) {
         assert.throws(() => call(leader), { code: "tooLarge" });
       }
