@@ -13,6 +13,7 @@ import {
   type Path,
 } from "../../../codec/cbor_writer.ts";
 import { decodeKey } from "../store/keys.ts";
+import type { StoredEntry } from "../store/records.ts";
 import { INSPECT } from "./inspect.ts";
 
 /** The result of `page` on a table or an index. */
@@ -22,9 +23,6 @@ export interface Page<Key, Row, After = Key> {
   /** The `after` of the next page. Absent if no more rows are in the range. */
   next?: After;
 }
-
-/** A sort key and the bytes of its row, which the store never overwrites. */
-export type StoredEntry = readonly [key: string, row: Uint8Array];
 
 class LazyEntries implements LazyProperty {
   readonly key = "entries";
