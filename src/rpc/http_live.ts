@@ -67,6 +67,8 @@ interface Ending {
 
 /** The length of a call's `seen` in the request. */
 const SEEN_LENGTH = 50;
+/** How long after a request further queries wait for its answers, to share the next. */
+const MAX_WAIT_MS = 500;
 
 /** The live queries of a client. */
 export class LiveClient {
@@ -148,6 +150,8 @@ class SharedStream {
   readonly #closing = new AbortController();
   /** The queries of the current request. */
   #sent: readonly Query[] = [];
+  /** True while the current request is late with an answer. */
+  #isLate = false;
   #onChange = noop;
 
   constructor(http: HttpContext, failover: Failover, headers: HeaderRecord) {
@@ -159,7 +163,7 @@ class SharedStream {
   accepts({ length }: Query): boolean {
     for (const other of this.#queries.keys()) length += other.length;
     return !this.#closing.signal.aborted && length <= MAX_SHARED_LENGTH &&
-      this.#queries.size < MAX_SHARED_CALLS;
+      this.#queries.size < MAX_SHARED_CALLS && !this.#isLate;
   }
 
   /** Rejects if the signal aborts. */
@@ -208,6 +212,7 @@ class SharedStream {
 
   /** Sends one request. Returns true if another must replace it. */
   async #listen(turn: Turn, onMessage: () => void): Promise<boolean> {
+    const { clock } = this.#http;
     const sent = this.#sent = [...this.#queries.keys()];
     const unanswered = new Set(sent);
     const outdated = new AbortController();
@@ -218,10 +223,15 @@ class SharedStream {
     const messages = openStream(this.#http, this.#failover, {
       body: JSON.stringify({ type: "live", calls, hints: { isExact: true } }),
       headers: () => Promise.resolve(this.#headers),
-      deadline: this.#http.clock.now() + TIMEOUT_MS,
+      deadline: clock.now() + TIMEOUT_MS,
       signal,
       turn,
     });
+    // Nor must a slow `authorize` keep the later ones from theirs.
+    const timer = clock.setTimer(() => {
+      this.#isLate = unanswered.size > 0;
+      if (this.#isLate) this.#releaseUnsent();
+    }, MAX_WAIT_MS);
     try {
       for await (const { data, event } of messages) {
         onMessage();
@@ -232,17 +242,29 @@ class SharedStream {
           this.#receive(query, message);
         }
         turn.isBusy = unanswered.size > 0;
+        this.#isLate &&= unanswered.size > 0;
         // So a query that has ended is served until the next ping at most.
         const isCurrent = sent.length === this.#queries.size &&
           sent.every((query) => this.#queries.has(query));
         if (!isCurrent) this.#onChange();
       }
     } finally {
+      clock.clearTimer(timer);
       release();
     }
     // Only a new query shows that the headers are still current.
     return outdated.signal.aborted && !turn.signal.aborted &&
       [...this.#queries.keys()].some((query) => !sent.includes(query));
+  }
+
+  /** Lets the queries that wait for the next request find another connection. */
+  #releaseUnsent(): void {
+    for (const query of this.#queries.keys()) {
+      if (this.#sent.includes(query)) continue;
+      // It has lost no connection.
+      query.missCount--;
+      this.#remove(query, { retry: "shared" });
+    }
   }
 
   #receive(query: Query, { digest, result }: LiveMessage): void {

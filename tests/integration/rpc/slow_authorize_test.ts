@@ -6,7 +6,7 @@ import { rpcApp, type RpcOptions } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
 import { OPTIONS } from "../../support/rpc/machine.ts";
-import { test, type World } from "../../support/rpc/world.ts";
+import { failure, test, type World } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
 type Client = ReturnType<World["sharing"]>;
@@ -95,6 +95,41 @@ describe("A call whose authorization is slow", () => {
     const [slow, fast] = [pad(6_000), pad(0)];
     assertEquals(await Promise.race([fast, sleep(200)]), "");
     assertEquals((await slow).length, 6_000);
+  }, { sessions: {} });
+
+  test("holds up no live query that starts after it", async (world) => {
+    serve(world, authorize);
+    const client = world.sharing();
+    const first = (ms: number) => KINDS["live query"]?.(client, ms);
+    const slow = first(2_000);
+    await sleep(100);
+    const early = Promise.all([first(0), first(2)]);
+    assertEquals(await Promise.race([early, sleep(700)]), ["", "éé"]);
+    assertEquals(await Promise.race([first(0), sleep(100)]), "");
+    assertEquals(await slow, "é".repeat(2_000));
+    // The slow one is sent once, and the early ones share a request.
+    assertEquals(world.asked.length, 3);
+  });
+
+  test("may have run if it is deferred and then denied", async (world) => {
+    let count = 0;
+    // The token expires after the request and a proxy's copy of it.
+    serve(world, async ({ name }) => {
+      if (name !== "add") return "ada";
+      if (++count === 2) await sleep(1_000);
+      return count <= 2 && "ada";
+    });
+    const { add, pad } = world.sharing({
+      async fetch(url, init) {
+        const isFirst = count === 0 && `${init.body}`.includes('"add"');
+        if (isFirst) await world.fetch(url, init);
+        return await world.fetch(url, init);
+      },
+    }).commands;
+    await pad(0);
+    const [outcome] = await Promise.all([failure(add(1)), pad(0)]);
+    assertEquals(outcome, "forbidden unknown");
+    assertEquals(await world.member.queries.total(), 1);
   }, { sessions: {} });
 
   test("gets an answer that is too large to share", async (world) => {
