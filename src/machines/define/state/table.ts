@@ -298,7 +298,7 @@ export class Table<
 
   /**
    * Returns up to `limit` entries of a range. If more follow, `next` is the last
-   * key of the page: pass it as `after`, with the same range, to continue. Compare
+   * key of the page: pass it as `after`, with the same bounds and no `offset`, to continue. Compare
    * it with `undefined`, because `0` and `""` are keys too.
    *
    * @throws {RangeError} If `limit` is 0.

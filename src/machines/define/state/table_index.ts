@@ -142,7 +142,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
 
   /**
    * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
-   * text: pass it as `after`, with the same range, to continue. It stays valid
+   * text: pass it as `after`, with the same bounds and no `offset`, to continue. It stays valid
    * when its row is changed or deleted.
    *
    * @throws {RangeError} If `limit` is 0.

@@ -119,14 +119,14 @@ export const REPAIRS: readonly Mutant[] = [
     }],
   },
   {
-    id: "rewrite-forgets-its-ceiling",
+    id: "rewrite-forgets-what-it-has-spent",
     hazard: "–",
     what: "each step of a rewrite gets a new allowance",
     tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
     patches: [{
       file: "src/machines/define/releases/migrations.ts",
-      find: `if (!meta.has(CEILING_KEY)) `,
-      replace: ``,
+      find: `encodeCbor(spent)`,
+      replace: `encodeCbor(0)`,
     }],
   },
   {

@@ -183,6 +183,23 @@ describe("a release for a state that is at its quota", () => {
       assertEquals(oldestOf(cluster), [2, 2, 2]);
     }));
 
+  it("finishes although callers use the reserve during the rewrite", () =>
+    withCluster(1.02, async (cluster) => {
+      let extended: Promise<unknown> | undefined;
+      const onVisit = () => {
+        const leader = cluster.members.find((it) =>
+          it.status().role === "leader" && it.status().versions?.stored === 2
+        );
+        extended ??= leader &&
+          Promise.resolve(60).then(leader.commands.extend);
+      };
+      assertEquals(await deploy(cluster, { growth: [8, 8], onVisit }), "");
+      assert(extended);
+      await extended;
+      assert(shareOf(cluster) > 1);
+      assertEquals(oldestOf(cluster), [2, 2, 2]);
+    }));
+
   it("is refused if it grows the state by more than 1% of the quota", () =>
     withCluster(1, async (cluster) => {
       const fields = { motto: "x".repeat(2_100) };
