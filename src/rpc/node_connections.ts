@@ -6,10 +6,19 @@
  */
 import { limitChunks, type NodeRequest } from "../host/body_reader.ts";
 import { addCount } from "../util/maps.ts";
+import { type PausableSocket, ReadPause } from "../util/read_pause.ts";
+import { sleep } from "../util/timers.ts";
 
 export const MAX_PIPELINED = 100;
 
+/** The `server` of an accepted socket. */
+interface SocketServer {
+  on(event: "connection", listener: (socket: PausableSocket) => void): unknown;
+}
+
 export class NodeConnections {
+  readonly #servers = new WeakSet<SocketServer>();
+  readonly #pause = new ReadPause(sleep);
   readonly #activeCounts = new Map<NodeRequest["socket"], number>();
 
   /** Closes the connection instead if it has too many requests in progress. */
@@ -18,10 +27,12 @@ export class NodeConnections {
     respond: () => Promise<Response>,
   ): Promise<Response> {
     const { socket } = request;
+    this.#track(Reflect.get(socket, "server"));
     if ((this.#activeCounts.get(socket) ?? 0) >= MAX_PIPELINED) {
       socket.destroy();
       // Otherwise, `node:http` destroys it later with a costly stack trace.
       request.destroy();
+      void this.#pause.begin();
       return new Response(null, { status: 503 });
     }
     limitChunks(request);
@@ -31,5 +42,12 @@ export class NodeConnections {
     } finally {
       addCount(this.#activeCounts, socket, -1);
     }
+  }
+
+  /** A pause must also reach the connections that have yet to send a request. */
+  #track(server: SocketServer | undefined): void {
+    if (!server || this.#servers.has(server)) return;
+    this.#servers.add(server);
+    server.on("connection", (socket) => this.#pause.add(socket));
   }
 }

@@ -1,4 +1,6 @@
 /** The time per turn and the memory of requests do not grow with their number. */
+import { EventEmitter } from "node:events";
+import { PassThrough } from "node:stream";
 import { describe, it } from "node:test";
 import { assertEquals, assertLessOrEqual, assertRejects } from "@std/assert";
 import { Hono } from "hono";
@@ -13,6 +15,7 @@ import { withResolvers } from "../../../src/util/tasks.ts";
 import { busiestTurn } from "../../support/host/turns.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";
+import { until } from "../../support/waiting.ts";
 import { times } from "../../support/shapes.ts";
 
 const TOKEN = "operator-token";
@@ -187,4 +190,21 @@ it("A connection of node:http is closed if it pipelines too many requests", () =
       ]));
     }
     assertEquals([...closed], ["eve"]);
+  }));
+
+it("The other connections of node:http wait after one is closed for pipelining", () =>
+  withWorld(1, async (world) => {
+    const { app } = await start(world);
+    const server = new EventEmitter();
+    const socket = { server, destroy() {} };
+    const request = async () => {
+      const incoming = { socket, headers: {}, push() {}, destroy() {} };
+      return await app.request("/rpc/openapi.json", {}, { incoming });
+    };
+    await world.value(request());
+    const other = new PassThrough().resume();
+    server.emit("connection", other);
+    const responses = Promise.all(times(MAX_PIPELINED + 1, request));
+    assertEquals(other.isPaused(), true);
+    await Promise.all([until(() => !other.isPaused()), world.value(responses)]);
   }));
