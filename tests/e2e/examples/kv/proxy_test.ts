@@ -77,7 +77,14 @@ for (const { flags, name, runtime } of LISTENERS) {
       );
       const key = fc.array(part, { maxLength: 6 }).map((all) => all.join(""));
       const host = fc.constantFrom("", "Host: localhost\r\n");
-      const examples = ["a/%2e%2e/b", "a\\b", "a/../b"]
+      const examples = [
+        "a/%2e%2e/b",
+        "a\\b",
+        "a/../b",
+        ".a/.",
+        ".a/../b",
+        ".a/./b",
+      ]
         .map((key): [string, string] => [key, "Host: localhost\r\n"]);
       const property = fc.asyncProperty(key, host, async (key, host) => {
         const { pathname } = new URL(`http://localhost/kv/${key}`);
