@@ -91,7 +91,7 @@ for (const { flags, name, runtime } of LISTENERS) {
         const expected = /^\/kv\/(.+)/.exec(decodeURIComponent(pathname))?.[1];
         assertEquals(await putRaw(`/kv/${key}`, host), expected);
       });
-      await fc.assert(property, { examples, numRuns: 60 });
+      await fc.assert(property, { examples, numRuns: 60, seed: 1 });
     });
 
     it("takes a key neither from the Host header nor from invalid UTF-8", async () => {
