@@ -84,9 +84,7 @@ export class BodyReader {
       if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
         const whole = request.arrayBuffer();
         const ms = SILENCE_MS + length / MIN_BYTES_PER_MS;
-        // A body that has arrived with its headers needs no costly timer.
-        const buffer = await ifReady(whole) ??
-          await within(whole, ms, { clock: this.#clock });
+        const buffer = await within(whole, ms, { clock: this.#clock });
         checkComplete(buffer.byteLength, length);
         take(new Uint8Array(buffer), { isLast: true });
       } else await this.#readChunks(request, length, maxBytes, take);
@@ -248,12 +246,6 @@ export function checkValueCount(json: string): void {
     "tooLarge",
     `it has more than ${MAX_INPUT_VALUES} values. Split it, or encode a large document as a string`,
   );
-}
-
-/** Resolves with `undefined` if `work` needs more than a few microtasks. */
-function ifReady<T>(work: Promise<T>): Promise<T | undefined> {
-  const later = Promise.resolve(undefined).then().then().then();
-  return Promise.race([work, later]);
 }
 
 function checkLength(bytes: number, maxBytes: number): void {

@@ -13,7 +13,7 @@ import {
 import { adminApp, limitBodies } from "@balsa/raft/admin";
 import { connect } from "@balsa/raft/client";
 import { KvMachine, withLock } from "@balsa/raft/machines/kv";
-import { startMember } from "@balsa/raft/member";
+import { drainable, startMember } from "@balsa/raft/member";
 import { rpcApp } from "@balsa/raft/rpc";
 import { machineCases, startTestCluster } from "@balsa/raft/testing";
 import { honoHandler } from "@balsa/raft/transports/websocket";
@@ -75,6 +75,7 @@ export const locked = withLock(kv, machine, anything, (...args) => args);
 
 declare const error: unknown;
 export const timeout = isRaftError(error, "timeout") ? error : undefined;
+export const handler = drainable(() => new Response());
 export const body = limitBodies(anything, anything).json(anything, String);
 export const cases = machineCases(anything);
 export const events = honoHandler(anything, anything);
