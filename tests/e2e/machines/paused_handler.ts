@@ -30,7 +30,7 @@ const newShop = defineMachine({
         if (prices.size > 0) return prices.size;
         for (let item = 0; item < 100; item++) {
           prices.set(item, state.total++);
-          // The backstop would forgive a single pause.
+          // The watchdog would forgive a single pause.
           if (item !== 30 && item !== 60) continue;
           // deno-lint-ignore no-debugger
           if (isDebugged) debugger;

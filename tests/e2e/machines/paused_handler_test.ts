@@ -34,8 +34,9 @@ async function attachDebugger(url: string, seen: unknown[]): Promise<void> {
     }
     await sleep(PAUSE_MS);
     const [{ callFrameId }] = params.callFrames;
-    // Evaluating an expression uses CPU time, which the backstop would blame.
-    const expression = "for (let n = 0; n < 3e7; n++); item";
+    // Evaluating an expression uses CPU time, which the watchdog would blame.
+    const expression =
+      "for (const end = performance.now() + 500; performance.now() < end;); item";
     seen.push(
       await send("Debugger.evaluateOnCallFrame", { callFrameId, expression }),
     );
