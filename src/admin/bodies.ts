@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { type Admit, BodyReader, parseJson } from "../host/body_reader.ts";
+import { type Admit, BodyReader, parseJson } from "../http/body_reader.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import { joinBytes } from "../util/bytes.ts";
 import { systemClock } from "../util/clock.ts";

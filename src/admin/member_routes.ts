@@ -28,9 +28,9 @@ import {
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
-import type { BodyReader } from "../host/body_reader.ts";
+import type { BodyReader } from "../http/body_reader.ts";
 import { LocalGroup } from "../host/local_group.ts";
-import { isJoining } from "../host/member/status.ts";
+import { isJoining } from "../host/health/status.ts";
 import { HttpError, noSuchGroup } from "./http_error.ts";
 import {
   changedSchema,

@@ -8,7 +8,7 @@ import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
-import { type BodyReader, checkValueCount } from "../host/body_reader.ts";
+import { type BodyReader, checkValueCount } from "../http/body_reader.ts";
 import type { Access, Guard } from "./guard.ts";
 import { describeFailure, HttpError, NOT_CACHED } from "./http_error.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";

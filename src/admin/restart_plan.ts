@@ -6,7 +6,7 @@
 import * as z from "zod";
 import { hasVote } from "../catalog/members.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { PROBE, PROBED } from "../host/discovery/protocol.ts";
+import { PROBE, PROBED } from "../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { HostView } from "./host_view.ts";
 import { shareOperation } from "./peers.ts";

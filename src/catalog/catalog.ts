@@ -17,7 +17,7 @@ import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { refuseUndefined } from "../contracts/named_calls.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
-import type { Session } from "../host/calls/session.ts";
+import type { Session } from "../host/writes/session.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
 import type { GroupFor } from "../host/raft_group.ts";

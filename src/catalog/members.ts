@@ -5,7 +5,7 @@
  */
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import type { MemberId } from "../core/types.ts";
-import type { MembershipChange } from "../host/calls/membership_change.ts";
+import type { MembershipChange } from "../host/membership/membership_change.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";

@@ -21,9 +21,9 @@ import {
 import type { GroupStatus } from "../contracts/status.ts";
 import type { LogIndex } from "../core/types.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
-import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
+import { bindMethods, type Methods } from "../host/defined/named_calls.ts";
 import type { Wait } from "../host/calls/pending_call.ts";
-import { refusedByLeader } from "../host/calls/proposal_errors.ts";
+import { refusedByLeader } from "../host/writes/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { Operation } from "../rpc/calls.ts";
 import {

@@ -15,7 +15,7 @@ import {
   wholeNumber,
 } from "../codec/options.ts";
 import type { GroupStatus } from "../contracts/status.ts";
-import type { MembershipChange } from "./calls/membership_change.ts";
+import type { MembershipChange } from "./membership/membership_change.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";
 import { CLOCK } from "./settings.ts";

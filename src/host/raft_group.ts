@@ -13,20 +13,20 @@ import type {
   HostStatus,
   StopReason,
 } from "../contracts/status.ts";
-import type { Admission, Newcomer } from "./calls/admission.ts";
+import type { Admission, Newcomer } from "./membership/admission.ts";
 import type {
   MembershipChange,
   MembershipOptions,
-} from "./calls/membership_change.ts";
-import type { MembershipOutcome } from "./calls/memberships.ts";
+} from "./membership/membership_change.ts";
+import type { MembershipOutcome } from "./membership/memberships.ts";
 import type {
   CommandOptions,
   LiveMethods,
   LiveOptions,
   Methods,
   NamedQueryOptions,
-} from "./calls/named_calls.ts";
-import type { Session } from "./calls/session.ts";
+} from "./defined/named_calls.ts";
+import type { Session } from "./writes/session.ts";
 import type { LeaderWork } from "./calls/while_leading.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import type {

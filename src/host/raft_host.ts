@@ -45,11 +45,11 @@ import {
   isSuperseded,
   locateMembers,
   withUncommitted,
-} from "./first_start.ts";
-import { assertAddress } from "./calls/membership_change.ts";
+} from "./startup/first_start.ts";
+import { assertAddress } from "./membership/membership_change.ts";
 import { EVENT_OPTIONS, WAIT_OPTIONS } from "./calls/call_options.ts";
-import type { Transfers } from "./calls/transfers.ts";
-import { Discovery } from "./discovery/discovery.ts";
+import type { Transfers } from "./membership/transfers.ts";
+import { Discovery } from "./startup/discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
 import { StateMemory } from "./engine/state_memory.ts";
@@ -60,8 +60,8 @@ import {
   closeMachine,
   waitForMachine,
 } from "./member/shutdown.ts";
-import { ReceivedRequests } from "./context/received_requests.ts";
-import { absentMachine, assertNeedsNoMachine } from "./member/witness.ts";
+import { ReceivedRequests } from "./peers/received_requests.ts";
+import { absentMachine, assertNeedsNoMachine } from "./membership/witness.ts";
 import type {
   GroupOptions,
   GroupSettings,
@@ -82,11 +82,11 @@ import {
   withNewMachine,
 } from "./settings.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
-import { LeaderBalance } from "./leader_balance.ts";
+import { LeaderBalance } from "./membership/leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupFor, GroupHost } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
-import { Tombstones } from "./tombstones.ts";
+import { Tombstones } from "./startup/tombstones.ts";
 
 /** Default timeout of a request to another host, in milliseconds. */
 const REQUEST_MS = 5_000;

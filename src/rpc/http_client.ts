@@ -17,7 +17,7 @@ import type {
   LiveMethods,
   LiveOptions,
   Methods,
-} from "../host/calls/named_calls.ts";
+} from "../host/defined/named_calls.ts";
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
 import { reiterable, unlessAborted } from "../util/aborts.ts";
 import { captureContext } from "../util/async_context.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { limitChunks, type NodeRequest } from "../host/body_reader.ts";
+import { limitChunks, type NodeRequest } from "../http/body_reader.ts";
 import { addCount } from "../util/maps.ts";
 import { type PausableSocket, ReadPause } from "../util/read_pause.ts";
 import { sleep } from "../util/timers.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { RETURN_MS } from "../host/leader_balance.ts";
+import { RETURN_MS } from "../host/membership/leader_balance.ts";
 import { resolveConfig } from "../core/config.ts";
 import type { MemberId } from "../core/types.ts";
 import { MAX_STALL_FACTOR } from "../host/context/machine_watch.ts";

@@ -12,8 +12,8 @@
 import { encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { LoadShedder } from "../host/calls/load_shedder.ts";
-import { withOutcome } from "../host/calls/proposal_errors.ts";
-import type { Session } from "../host/calls/session.ts";
+import { withOutcome } from "../host/writes/proposal_errors.ts";
+import type { Session } from "../host/writes/session.ts";
 import type { TurnBudget } from "../host/engine/turn_budget.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";

@@ -21,12 +21,12 @@ import {
   RaftError,
 } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
-import type { Admission, Newcomer } from "../host/calls/admission.ts";
+import type { Admission, Newcomer } from "../host/membership/admission.ts";
 import type {
   MembershipChange,
   MembershipOptions,
-} from "../host/calls/membership_change.ts";
-import type { MembershipOutcome } from "../host/calls/memberships.ts";
+} from "../host/membership/membership_change.ts";
+import type { MembershipOutcome } from "../host/membership/memberships.ts";
 import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
 import {
   bindCommands,
@@ -37,14 +37,14 @@ import {
   type LiveOptions,
   type Methods,
   type NamedQueryOptions,
-} from "../host/calls/named_calls.ts";
-import { AppendNotices } from "../host/calls/proposal.ts";
-import { proposeAll } from "../host/calls/propose_all.ts";
+} from "../host/defined/named_calls.ts";
+import { AppendNotices } from "../host/writes/proposal.ts";
+import { proposeAll } from "../host/writes/propose_all.ts";
 import {
   newClientName,
   parseClientName,
   type Session,
-} from "../host/calls/session.ts";
+} from "../host/writes/session.ts";
 import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
@@ -52,8 +52,8 @@ import { EventStream } from "../host/engine/event_stream.ts";
 import { watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/context/announcer.ts";
 import { stopError } from "../host/context/stop_reasons.ts";
-import { explainDraining, explainStop } from "../host/member/explanation.ts";
-import { drained } from "../host/member/status.ts";
+import { explainDraining, explainStop } from "../host/health/explanation.ts";
+import { drained } from "../host/health/status.ts";
 import type {
   BackupOptions,
   Committed,

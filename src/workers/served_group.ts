@@ -4,7 +4,7 @@
  * @module
  */
 import type { LogIndex } from "../core/types.ts";
-import type { Session } from "../host/calls/session.ts";
+import type { Session } from "../host/writes/session.ts";
 import type { FeedPosition } from "../host/feed/watch.ts";
 import type { LocalGroup } from "../host/local_group.ts";
 import type { BackupOptions } from "../host/options.ts";

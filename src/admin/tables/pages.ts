@@ -7,7 +7,7 @@ import { Buffer } from "node:buffer";
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { fromJson, toExactJson } from "../../codec/json.ts";
 import { messageOf } from "../../contracts/errors.ts";
-import type { Admit } from "../../host/body_reader.ts";
+import type { Admit } from "../../http/body_reader.ts";
 import {
   MAX_PAGE_ROWS,
   type PageRange,

@@ -16,7 +16,7 @@ import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId, Term } from "../../core/types.ts";
 import { isIncompatible } from "../../rsm/versions.ts";
-import type { Peers } from "./peers.ts";
+import type { Peers } from "../peers/peers.ts";
 
 /**
  * Election timeouts after which a leader gives up handing over to an older

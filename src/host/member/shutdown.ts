@@ -6,7 +6,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { Transfers } from "../calls/transfers.ts";
+import type { Transfers } from "../membership/transfers.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /**

@@ -7,7 +7,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import type { DueCommands } from "../../contracts/state_machine.ts";
-import type { Proposals } from "../calls/proposals.ts";
+import type { Proposals } from "../writes/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /** Limits the due commands in flight. */

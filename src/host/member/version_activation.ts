@@ -6,7 +6,7 @@
  */
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import { EXEMPT } from "../calls/load_shedder.ts";
-import type { Proposals } from "../calls/proposals.ts";
+import type { Proposals } from "../writes/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /** Does nothing for a machine with `fork`, whose effects raise its version. */

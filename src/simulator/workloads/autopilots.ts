@@ -12,7 +12,7 @@ import {
   type MembershipChange,
   toConfChange,
   toSteps,
-} from "../../host/calls/membership_change.ts";
+} from "../../host/membership/membership_change.ts";
 import type { Clock } from "../../util/clock.ts";
 import { Violation } from "../base/violation.ts";
 import { rolesAfter } from "../checks/conf_model.ts";

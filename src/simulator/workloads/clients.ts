@@ -7,7 +7,7 @@
 import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
-import type { Session } from "../../host/calls/session.ts";
+import type { Session } from "../../host/writes/session.ts";
 import type { Committed, ReadConsistency } from "../../host/options.ts";
 import type { Reply as HandlerReply } from "../../contracts/named_calls.ts";
 import { parseCall } from "../../machines/define/calls.ts";

@@ -11,8 +11,8 @@ import {
   HandlerError,
   type NamedCall,
 } from "../../contracts/named_calls.ts";
-import type { CommandOptions } from "../../host/calls/named_calls.ts";
-import { MAX_LEADERS } from "../../host/calls/proposal.ts";
+import type { CommandOptions } from "../../host/defined/named_calls.ts";
+import { MAX_LEADERS } from "../../host/writes/proposal.ts";
 import { TURN_MS } from "../../host/engine/turn_budget.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { ReadOptions } from "../../host/options.ts";

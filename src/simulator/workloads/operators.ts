@@ -12,8 +12,8 @@ import {
   type NewMember,
   toConfChange,
   toSteps,
-} from "../../host/calls/membership_change.ts";
-import type { MembershipOutcome } from "../../host/calls/memberships.ts";
+} from "../../host/membership/membership_change.ts";
+import type { MembershipOutcome } from "../../host/membership/memberships.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";

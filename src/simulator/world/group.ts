@@ -19,10 +19,10 @@ import {
 import {
   type MembershipChange,
   toSteps,
-} from "../../host/calls/membership_change.ts";
-import type { MembershipOutcome } from "../../host/calls/memberships.ts";
+} from "../../host/membership/membership_change.ts";
+import type { MembershipOutcome } from "../../host/membership/memberships.ts";
 import { toInitialMembers } from "../../host/initial_members.ts";
-import { tally } from "../../host/member/tally.ts";
+import { tally } from "../../host/health/tally.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";

@@ -7,7 +7,7 @@ import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import { LocalGroup } from "../../host/local_group.ts";
-import type { FailedCheck } from "../../host/member/divergence.ts";
+import type { FailedCheck } from "../../host/health/divergence.ts";
 import { MACHINE_LIMIT_MS } from "../../host/member/shutdown.ts";
 import type { GroupOptions } from "../../host/options.ts";
 import { LocalHost, type RaftHost } from "../../host/raft_host.ts";

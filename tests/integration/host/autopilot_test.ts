@@ -7,7 +7,7 @@ import {
   type AutopilotOptions,
   runAutopilot,
 } from "../../../src/host/autopilot.ts";
-import type { NewMember } from "../../../src/host/calls/membership_change.ts";
+import type { NewMember } from "../../../src/host/membership/membership_change.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { Journal } from "../../support/host/machines.ts";
 import {

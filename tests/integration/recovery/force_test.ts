@@ -11,7 +11,7 @@ import { isRaftError } from "@balsa/raft";
 import type { ConfChange, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { Tombstones } from "../../../src/host/tombstones.ts";
+import { Tombstones } from "../../../src/host/startup/tombstones.ts";
 import {
   addressOf,
   contents,

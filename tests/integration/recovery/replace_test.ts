@@ -33,7 +33,7 @@ import { planRepair, repair } from "../../../src/recovery/repair.ts";
 import { replaceDirectory } from "../../../src/recovery/replace_directory.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
-import { Tombstones } from "../../../src/host/tombstones.ts";
+import { Tombstones } from "../../../src/host/startup/tombstones.ts";
 import { flip, makeLog, openLog } from "../../support/recovery/logs.ts";
 import {
   fingerprint,

@@ -67,6 +67,7 @@ const walls: Readonly<Record<string, Wall>> = {
     code: ["util", "contracts", "npm:zod", "npm:cbor-x", "npm:@noble/hashes"],
     types: ["core"],
   },
+  http: { code: common },
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
   member: {
@@ -83,7 +84,14 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   rpc: {
-    code: [...common, "host", "npm:eventsource-parser", "npm:hono", "npm:zod"],
+    code: [
+      ...common,
+      "host",
+      "http",
+      "npm:eventsource-parser",
+      "npm:hono",
+      "npm:zod",
+    ],
     types: ["core"],
   },
   "durable_object": {
@@ -124,6 +132,7 @@ const walls: Readonly<Record<string, Wall>> = {
       ...common,
       "metrics",
       "host",
+      "http",
       "recovery",
       "transports/node",
       "catalog",
@@ -212,20 +221,19 @@ const walls: Readonly<Record<string, Wall>> = {
  */
 const hostOrder: readonly (readonly string[])[] = [
   ["raft_host.ts"],
-  [
-    "autopilot.ts",
-    "discovery/",
-    "first_start.ts",
-    "leader_balance.ts",
-    "local_group.ts",
-    "tombstones.ts",
-  ],
+  ["autopilot.ts", "local_group.ts", "startup/"],
   ["raft_group.ts"],
   ["member/"],
+  ["health/"],
+  ["defined/"],
+  ["membership/"],
+  ["reads/"],
+  ["writes/"],
   ["feed/", "snapshots/"],
-  ["calls/"],
   ["context/"],
-  ["options.ts", "settings.ts", "initial_members.ts", "body_reader.ts"],
+  ["calls/"],
+  ["peers/"],
+  ["options.ts", "settings.ts", "initial_members.ts"],
   ["engine/"],
 ];
 
@@ -500,7 +508,7 @@ describe("A program", () => {
       /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource|cbor-x)/;
     assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
       "src/host/calls/call_options.ts",
-      "src/host/calls/proposal_errors.ts",
+      "src/host/writes/proposal_errors.ts",
       "src/rpc/call_queue.ts",
       "src/rpc/client.ts",
       "src/rpc/client_calls.ts",

@@ -16,7 +16,7 @@ type Value = number | string | boolean;
 const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
   "src/admin/options.ts": ["src/admin/app.ts"],
   "src/contracts/state_machine.ts": ["src/rsm/machine_runner.ts"],
-  "src/host/options.ts": ["src/host/settings.ts", "src/host/calls/reads.ts"],
+  "src/host/options.ts": ["src/host/settings.ts", "src/host/reads/reads.ts"],
   "src/machines/define/store/keys.ts": [
     "src/machines/define/state/selection.ts",
   ],
@@ -124,7 +124,7 @@ describe("the defaults", () => {
       Number(appliedDefaults(name, file)[0]);
     const long = evaluate("LONG_TIMEOUT_MS", "src/sqlite/database.ts");
     const expected = {
-      "src/host/calls/named_calls.ts": [
+      "src/host/defined/named_calls.ts": [
         option("retentionMs", "src/machines/define/releases/release.ts"),
       ],
       "src/host/raft_group.ts": [

@@ -8,10 +8,10 @@ import { RawNode } from "../../../src/core/raw_node.ts";
 import { HostEngine } from "../../../src/host/engine/turns.ts";
 import { StateMemory } from "../../../src/host/engine/state_memory.ts";
 import { Log } from "../../../src/util/log.ts";
-import { firstState } from "../../../src/host/first_start.ts";
+import { firstState } from "../../../src/host/startup/first_start.ts";
 import type { MemberContext } from "../../../src/host/context/context.ts";
 import { Member } from "../../../src/host/member/member.ts";
-import { ReceivedRequests } from "../../../src/host/context/received_requests.ts";
+import { ReceivedRequests } from "../../../src/host/peers/received_requests.ts";
 import type { GroupSettings } from "../../../src/host/options.ts";
 import {
   groupSettings,

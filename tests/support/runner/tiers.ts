@@ -40,8 +40,8 @@ export const RUNTIME_DEPENDENT: readonly string[] = [
     "cli/https",
     "golden",
     "host/calls/async_context",
-    "host/calls/live_queries",
     "host/calls/values",
+    "host/defined/live_queries",
     "host/engine/clock_sockets",
     "host/engine/failing_disks",
     "host/snapshots/files",
@@ -105,13 +105,13 @@ const DENO_ONLY: readonly RegExp[] = [
 
 /** A folder below a tier that runs in process, or a part of a large one. */
 const BATCH_FOLDER =
-  /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/(?:calls|engine|snapshots))|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
+  /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/(?:calls|engine|reads|snapshots|writes))|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
 
 /** Small batches that run the same code, and so compile it only once together. */
 const JOINED_BATCHES = [
   ["catalog", "durable_object", "rpc", "member"],
   ["codec", "contracts", "core", "util"],
-  ["host/calls", "host/engine", "host/snapshots"],
+  ["host/calls", "host/engine", "host/reads", "host/snapshots", "host/writes"],
   ["machines/kv", "machines/tree", "rsm"],
   ["storage/common", "storage/kv", "storage/memory_test.ts"],
 ];

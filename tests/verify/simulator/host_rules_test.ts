@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
-import { Tombstones } from "../../../src/host/tombstones.ts";
+import { Tombstones } from "../../../src/host/startup/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
 import { replace } from "../../support/simulator/bugs.ts";

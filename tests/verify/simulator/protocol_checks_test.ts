@@ -6,7 +6,7 @@ import { RawNode } from "../../../src/core/raw_node.ts";
 import { Tracker } from "../../../src/core/tracker.ts";
 import type { Entry, MemberId } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
-import { Peers } from "../../../src/host/context/peers.ts";
+import { Peers } from "../../../src/host/peers/peers.ts";
 import { simulate, type SimulateOptions } from "../../../src/simulator/mod.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";

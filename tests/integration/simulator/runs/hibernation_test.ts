@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RETURN_MS } from "../../../../src/host/leader_balance.ts";
+import { RETURN_MS } from "../../../../src/host/membership/leader_balance.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
 import { runLiveness } from "../../../../src/simulator/liveness.ts";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";

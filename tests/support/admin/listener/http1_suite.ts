@@ -11,7 +11,7 @@ import { after, before, describe, it } from "node:test";
 import { Hono } from "hono";
 import type { HttpServer } from "../../../../src/admin/listener/listen.ts";
 import { admitBy } from "../../../../src/admin/bodies.ts";
-import { BodyReader } from "../../../../src/host/body_reader.ts";
+import { BodyReader } from "../../../../src/http/body_reader.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
 import { readText, respondToError } from "../../../../src/admin/middleware.ts";
 import { HttpError } from "../../../../src/admin/http_error.ts";

@@ -13,7 +13,7 @@ const INDEX_TESTS = [
 ];
 const LIVE_TESTS = [
   "tests/unit/machines/define/store/subscriptions_test.ts",
-  "tests/integration/host/calls/live_queries_test.ts",
+  "tests/integration/host/defined/live_queries_test.ts",
   "tests/integration/rpc/live_test.ts",
   BANK_TEST,
 ];
@@ -76,7 +76,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query looks current on a member that its leader cannot dial",
     tests: ["tests/unit/transports/link/group_test.ts"],
     patches: [{
-      file: "src/host/calls/live_queries.ts",
+      file: "src/host/defined/live_queries.ts",
       find: `if (this.keepsAwake) this.#context.core.wake();`,
       replace: ``,
     }],
@@ -87,7 +87,7 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query begins with the state of a member that is behind",
     tests: LIVE_TESTS,
     patches: [{
-      file: "src/host/calls/live_queries.ts",
+      file: "src/host/defined/live_queries.ts",
       find: `await this.#group.barrier({ signal });`,
       replace: ``,
     }],

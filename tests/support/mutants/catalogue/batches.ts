@@ -5,9 +5,9 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const BATCHES = "src/host/calls/batches.ts";
+const BATCHES = "src/host/defined/batches.ts";
 const RUNNER = "src/machines/define/leader/command_runner.ts";
-const SIZER = "src/host/calls/batch_sizer.ts";
+const SIZER = "src/host/defined/batch_sizer.ts";
 const STAGED = "src/machines/define/store/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];
 
@@ -115,7 +115,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "stop() rejects the calls that wait for their batch",
     tests,
     patches: [{
-      file: "src/host/calls/calls.ts",
+      file: "src/host/member/calls.ts",
       find: `this.proposals.pendingCount + this.batches.pendingCount`,
       replace: `this.proposals.pendingCount`,
     }],

@@ -6,18 +6,18 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const CHANGES = "src/host/calls/memberships.ts";
-const ERRORS = "src/host/calls/proposal_errors.ts";
-const FORWARDING = "src/host/calls/forwarding.ts";
-const NAMED_CALLS = "src/host/calls/named_calls.ts";
-const PROPOSALS = "src/host/calls/proposals.ts";
-const READS = "src/host/calls/reads.ts";
-const SESSION = "src/host/calls/session.ts";
+const CHANGES = "src/host/membership/memberships.ts";
+const ERRORS = "src/host/writes/proposal_errors.ts";
+const FORWARDING = "src/host/writes/forwarding.ts";
+const NAMED_CALLS = "src/host/defined/named_calls.ts";
+const PROPOSALS = "src/host/writes/proposals.ts";
+const READS = "src/host/reads/reads.ts";
+const SESSION = "src/host/writes/session.ts";
 
 const BANK_TESTS = ["tests/integration/simulator/runs/bank_test.ts"];
 const PROPOSAL_TESTS: readonly string[] = [
-  "tests/unit/host/calls/proposals_test.ts",
-  "tests/unit/host/calls/outcomes_test.ts",
+  "tests/unit/host/writes/proposals_test.ts",
+  "tests/unit/host/writes/outcomes_test.ts",
 ];
 
 /** Proposals and their outcomes. */
@@ -118,7 +118,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     hazard: "H71",
     what: "a proposal is not settled when a snapshot replaces its entry",
     tests: [
-      "tests/unit/host/calls/batches_test.ts",
+      "tests/unit/host/writes/batches_test.ts",
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
@@ -133,7 +133,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     hazard: "H71, H104",
     what: "a proposal whose entry a snapshot replaced counts as not appended",
     tests: [
-      "tests/unit/host/calls/batches_test.ts",
+      "tests/unit/host/writes/batches_test.ts",
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
@@ -217,7 +217,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "request-header-of-another-member",
     hazard: "H105",
     what: "a leader appends an entry with the request header of a third member",
-    tests: ["tests/unit/host/member/faulty_member_test.ts"],
+    tests: ["tests/unit/host/health/faulty_member_test.ts"],
     patches: [{
       file: "src/rsm/command_codec.ts",
       find:
@@ -229,9 +229,9 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "request-ids-start-at-zero",
     hazard: "H96, H105",
     what: "a restarted member reuses the request ids of its earlier proposals",
-    tests: ["tests/unit/host/calls/request_ids_test.ts"],
+    tests: ["tests/unit/host/writes/request_ids_test.ts"],
     patches: [{
-      file: "src/host/calls/proposals.ts",
+      file: "src/host/writes/proposals.ts",
       find: `this.#lastRequestId = requestNumberBase(clock);`,
       replace: `this.#lastRequestId = 0 * requestNumberBase(clock);`,
     }],
@@ -255,7 +255,7 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     id: "sequence-given-twice",
     hazard: "H102",
     what: "a session gives the same sequence to two concurrent commands",
-    tests: ["tests/unit/host/calls/sessions_test.ts"],
+    tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
       file: SESSION,
       find: `    this.#nextSequence += 1;
@@ -267,7 +267,7 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     id: "sessions-share-their-sequences",
     hazard: "H102, H105",
     what: "two sessions with one name take each other's commands for retries",
-    tests: ["tests/unit/host/calls/sessions_test.ts"],
+    tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
       file: SESSION,
       find: `nonce: this.#nonce,`,
@@ -278,7 +278,7 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     id: "anchored-before-catching-up",
     hazard: "H103",
     what: "a member that is behind anchors a command at its old commit index",
-    tests: ["tests/unit/host/calls/sessions_test.ts"],
+    tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
       file: SESSION,
       find: `if (!status().ready) await`,
@@ -294,7 +294,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     hazard: "H95",
     what: "a read is answered although the lease ended during the query",
     tests: [
-      "tests/unit/host/calls/lease_test.ts",
+      "tests/unit/host/reads/lease_test.ts",
       "tests/unit/host/engine/lease_guard_test.ts",
     ],
     patches: [{
@@ -308,7 +308,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     id: "lease-read-not-applied",
     hazard: "H101",
     what: "a lease read does not wait until the committed entries are applied",
-    tests: ["tests/unit/host/calls/lease_test.ts"],
+    tests: ["tests/unit/host/reads/lease_test.ts"],
     patches: [{
       file: READS,
       find: `this.#addConfirmed(read, commitIndex)`,
@@ -319,7 +319,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     id: "read-before-its-index",
     hazard: "H101",
     what: "a read is answered although its last entry is not applied yet",
-    tests: ["tests/unit/host/calls/reads_test.ts"],
+    tests: ["tests/unit/host/reads/reads_test.ts"],
     patches: [{
       file: READS,
       find: `if (index > appliedIndex) return true;`,
@@ -330,9 +330,9 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     id: "read-contexts-start-at-zero",
     hazard: "H96",
     what: "a restarted member reuses the context numbers of its earlier reads",
-    tests: ["tests/unit/host/calls/request_ids_test.ts"],
+    tests: ["tests/unit/host/writes/request_ids_test.ts"],
     patches: [{
-      file: "src/host/calls/reads.ts",
+      file: "src/host/reads/reads.ts",
       find: `this.#lastContext = requestNumberBase(context.clock);`,
       replace: `this.#lastContext = 0 * requestNumberBase(context.clock);`,
     }],
@@ -341,7 +341,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     id: "lost-read-not-repeated",
     hazard: "H98",
     what: "a read request without a response is not sent again",
-    tests: ["tests/unit/host/calls/reads_test.ts"],
+    tests: ["tests/unit/host/reads/reads_test.ts"],
     patches: [{
       file: READS,
       find: `else this.#requestIndex(round, now);`,
@@ -356,7 +356,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "voter-not-waited-for",
     hazard: "H81",
     what: "a new member becomes a voter before it has caught up",
-    tests: ["tests/unit/host/calls/membership_test.ts"],
+    tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
       file: CHANGES,
       find: `this.#lagging(running).length > 0;`,
@@ -367,7 +367,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "forwarded-voter-not-waited-for",
     hazard: "H81",
     what: "a change from a follower adds a voter before it has caught up",
-    tests: ["tests/unit/host/calls/membership_test.ts"],
+    tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
       file: "src/core/membership.ts",
       find: `if (!mayCheck || late.length === 0) return`,
@@ -378,7 +378,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "change-forwarded-twice",
     hazard: "H104",
     what: "a membership change can take effect twice if its response is lost",
-    tests: ["tests/unit/host/calls/membership_test.ts"],
+    tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
       file: CHANGES,
       find: `const guard = { expect: version, force };`,
@@ -389,7 +389,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "corrected-address-comes-back",
     hazard: "H88",
     what: "a waiting change restores an address that another caller corrected",
-    tests: ["tests/unit/host/calls/membership_callers_test.ts"],
+    tests: ["tests/unit/host/membership/membership_callers_test.ts"],
     patches: [{
       file: CHANGES,
       find: `if (stage === "catchingUp" && isCorrected) {`,
@@ -412,7 +412,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     hazard: "H82",
     what:
       "a change is reported as done while its joint configuration is active",
-    tests: ["tests/unit/host/calls/membership_test.ts"],
+    tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
       file: CHANGES,
       find: `isJoint && plan.options.leave !== "explicit"`,
@@ -423,7 +423,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "replaced-change-called-done",
     hazard: "H91, H105",
     what: "a change is reported as done although another change replaced it",
-    tests: ["tests/unit/host/calls/membership_misuse_test.ts"],
+    tests: ["tests/unit/host/membership/membership_misuse_test.ts"],
     patches: [{
       file: CHANGES,
       find: `proposed === null || !isSameChange(change, proposed.change)`,
@@ -432,8 +432,8 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
 ];
 
-const NOTICES = "src/host/member/commit_notices.ts";
-const NOTICE_TESTS = ["tests/unit/host/member/commit_notices_test.ts"];
+const NOTICES = "src/host/writes/commit_notices.ts";
+const NOTICE_TESTS = ["tests/unit/host/writes/commit_notices_test.ts"];
 
 /** Commit notices that the leader holds back. */
 const NOTICE_MUTANTS: readonly Mutant[] = [

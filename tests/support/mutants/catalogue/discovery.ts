@@ -6,10 +6,10 @@
 import type { Mutant } from "../mutant.ts";
 
 const CONF_CHANGE = "src/core/conf_change.ts";
-const DECISION = "src/host/discovery/decision.ts";
-const DISCOVERY = "src/host/discovery/discovery.ts";
-const RESPONSES = "src/host/discovery/responses.ts";
-const SEARCH = "src/host/discovery/search.ts";
+const DECISION = "src/host/startup/discovery/decision.ts";
+const DISCOVERY = "src/host/startup/discovery/discovery.ts";
+const RESPONSES = "src/host/startup/discovery/responses.ts";
+const SEARCH = "src/host/startup/discovery/search.ts";
 
 const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   {
@@ -304,7 +304,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "a member that has neither voted nor stored entries does not search again",
     patches: [{
-      file: "src/host/first_start.ts",
+      file: "src/host/startup/first_start.ts",
       find: `stored !== undefined && !isBlank(stored)) return stored.id`,
       replace: `stored !== undefined) return stored.id`,
     }],
@@ -343,5 +343,5 @@ export const DISCOVERY_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
   ...bug,
   hazard: "H80",
   scenario: "discovery",
-  tests: ["tests/unit/host/discovery/discovery_test.ts"],
+  tests: ["tests/unit/host/startup/discovery_test.ts"],
 }));

@@ -27,7 +27,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
       "tests/integration/admin/fragmentation_test.ts",
     ],
     patches: [{
-      file: "src/host/body_reader.ts",
+      file: "src/http/body_reader.ts",
       find: `{ stream: !isLast }`,
       replace: `{ stream: false }`,
     }],

@@ -6,16 +6,16 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const FIRST_START = "src/host/first_start.ts";
+const FIRST_START = "src/host/startup/first_start.ts";
 const APPLIER = "src/host/context/applier.ts";
 const PIPELINE = "src/host/engine/write_pipeline.ts";
 const MEMBER = "src/host/member/member.ts";
-const PEERS = "src/host/context/peers.ts";
+const PEERS = "src/host/peers/peers.ts";
 const RECEIVER = "src/host/snapshots/receiver.ts";
 const SENDER = "src/host/snapshots/sender.ts";
 const SNAPSHOTS = "src/host/snapshots/snapshots.ts";
 const TAKER = "src/host/snapshots/taker.ts";
-const TOMBSTONES = "src/host/tombstones.ts";
+const TOMBSTONES = "src/host/startup/tombstones.ts";
 const TURN_BUDGET = "src/host/engine/turn_budget.ts";
 const TURNS = "src/host/engine/turns.ts";
 
@@ -60,7 +60,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "messages wait only for the previous write, not for their own",
     tests: ["tests/unit/host/engine/failing_storage_test.ts"],
     patches: [{
-      file: "src/host/member/durability.ts",
+      file: "src/host/writes/durability.ts",
       find: `if (written && number > this.#durableNumber) break;`,
       replace: `if (written && number > this.#durableNumber + 1) break;`,
     }],
@@ -131,8 +131,8 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     hazard: "H69, H88",
     what: "a member does not store a configuration that it has applied",
     tests: [
-      "tests/unit/host/member/applied_changes_test.ts",
-      "tests/unit/host/member/moving_test.ts",
+      "tests/unit/host/membership/applied_changes_test.ts",
+      "tests/unit/host/peers/moving_test.ts",
     ],
     patches: [{
       file: MEMBER,
@@ -160,7 +160,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "members keep their leases after the clock was suspended",
     tests: [
       "tests/unit/host/engine/lease_guard_test.ts",
-      "tests/unit/host/calls/lease_test.ts",
+      "tests/unit/host/reads/lease_test.ts",
     ],
     patches: [{
       file: TURNS,
@@ -191,9 +191,9 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "repeated-proposal-appended",
     hazard: "H102, H104",
     what: "a leader appends a proposal twice if the network delivers it twice",
-    tests: ["tests/unit/host/calls/outcomes_test.ts"],
+    tests: ["tests/unit/host/writes/outcomes_test.ts"],
     patches: [{
-      file: "src/host/context/received_requests.ts",
+      file: "src/host/peers/received_requests.ts",
       find: `return countIds(run.missing) < countIds(missing);`,
       replace: `return true;`,
     }],
@@ -202,9 +202,9 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "earlier-run-forgotten",
     hazard: "H102",
     what: "a leader appends a duplicate from before a restart of its sender",
-    tests: ["tests/unit/host/calls/outcomes_test.ts"],
+    tests: ["tests/unit/host/writes/outcomes_test.ts"],
     patches: [{
-      file: "src/host/context/received_requests.ts",
+      file: "src/host/peers/received_requests.ts",
       find: `const MAX_RUNS = 8;`,
       replace: `const MAX_RUNS = 1;`,
     }],
@@ -214,8 +214,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     hazard: "H58, H131",
     what: "a host accepts messages of a member from any address",
     tests: [
-      "tests/unit/host/member/message_gate_test.ts",
-      "tests/unit/host/member/moving_test.ts",
+      "tests/unit/host/health/message_gate_test.ts",
+      "tests/unit/host/peers/moving_test.ts",
     ],
     patches: [{
       file: PEERS,
@@ -239,7 +239,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "other-group-believed",
     hazard: "H87",
     what: "a member accepts messages of another group with the same id",
-    tests: ["tests/unit/host/bootstrap_mistakes_test.ts"],
+    tests: ["tests/unit/host/startup/bootstrap_mistakes_test.ts"],
     patches: [{
       file: PEERS,
       find: `if (this.#isOtherCluster(clusterId)) return "otherGroup";`,
@@ -251,8 +251,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     hazard: "H58",
     what: "two copies of a moved member both get a vote in the same term",
     tests: [
-      "tests/unit/host/member/moving_test.ts",
-      "tests/integration/host/member/moved_elections_test.ts",
+      "tests/unit/host/peers/moving_test.ts",
+      "tests/integration/host/peers/moved_elections_test.ts",
     ],
     patches: [{
       file: PEERS,
@@ -265,7 +265,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "removed-member-stays",
     hazard: "H79, H09",
     what: "a member does not stop after it learned of its removal",
-    tests: ["tests/unit/host/calls/membership_test.ts"],
+    tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
       file: MEMBER,
       find: `this.#finish(removalReason(this.context.name, removal));`,
@@ -450,7 +450,7 @@ const START_MUTANTS: readonly Mutant[] = [
     id: "tombstones-lost",
     hazard: "H80",
     what: "the ids of destroyed members are lost when their log is rewritten",
-    tests: ["tests/unit/host/tombstones_test.ts"],
+    tests: ["tests/unit/host/startup/tombstones_test.ts"],
     patches: [{
       file: TOMBSTONES,
       find: `const kept = isVoid ? this.#all() : [];`,
@@ -475,7 +475,7 @@ const START_MUTANTS: readonly Mutant[] = [
     what:
       "initial members with differently ordered member lists create two groups",
     tests: [
-      "tests/unit/host/bootstrap_mistakes_test.ts",
+      "tests/unit/host/startup/bootstrap_mistakes_test.ts",
       "tests/unit/host/raft_host/starting_test.ts",
     ],
     patches: [{
@@ -493,7 +493,7 @@ const DIVERGENCE_MUTANTS: readonly Mutant[] = [
     hazard: "H127",
     what:
       "a state from another member's snapshot votes like an independent one",
-    tests: ["tests/unit/host/member/diverged_test.ts"],
+    tests: ["tests/unit/host/health/diverged_test.ts"],
     patches: [{
       file: "src/rsm/machine_runner.ts",
       find: `this.computedBy = restored.computedBy;`,
@@ -504,7 +504,7 @@ const DIVERGENCE_MUTANTS: readonly Mutant[] = [
     id: "divergence-forgotten-at-restart",
     hazard: "H127",
     what: "a new process starts a member that has stopped with a wrong state",
-    tests: ["tests/unit/host/member/diverged_test.ts"],
+    tests: ["tests/unit/host/health/diverged_test.ts"],
     patches: [{
       file: TOMBSTONES,
       find: `if (record === undefined) throw unreadable(entry.index);`,

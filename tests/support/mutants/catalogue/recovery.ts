@@ -58,7 +58,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a member starts from the data of an interrupted recovery",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/host/tombstones.ts",
+      file: "src/host/startup/tombstones.ts",
       find: `if (!this.#isRecovering) return;`,
       replace: `if (this.#lastIndex !== null) return;`,
     }],

@@ -227,7 +227,7 @@ export const TABLES: readonly Mutant[] = [
     what: "a command that deposes leaders is resent until its deadline",
     tests: HARM_TESTS,
     patches: [{
-      file: `src/host/calls/proposal.ts`,
+      file: `src/host/writes/proposal.ts`,
       find: `MAX_LEADERS = 3`,
       replace: `MAX_LEADERS = Infinity`,
     }],

@@ -88,7 +88,7 @@ const LEASES: readonly Mutant[] = [
     id: "earlier-lease-ignored",
     hazard: "H95",
     what: "a restart that disables leases ends a lease grant",
-    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
       file: RAFT,
       find: `restored.grantedTicks ?? 0,`,
@@ -99,7 +99,7 @@ const LEASES: readonly Mutant[] = [
     id: "earlier-lease-shortened",
     hazard: "H95",
     what: "a short lease grant replaces a longer one from before the restart",
-    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
       file: READS,
       find: `raft.lease.ignoreCandidateTicks < electionTicks`,
@@ -110,9 +110,9 @@ const LEASES: readonly Mutant[] = [
     id: "earlier-lease-forgotten",
     hazard: "H95",
     what: "a shorter lease duration is stored before the earlier lease ends",
-    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
-      file: "src/host/tombstones.ts",
+      file: "src/host/startup/tombstones.ts",
       find: `if (storedMs > leaseMs) {`,
       replace: `if (storedMs > leaseMs) { await save();`,
     }],

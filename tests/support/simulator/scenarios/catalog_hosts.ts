@@ -17,7 +17,7 @@ import type {
   MemberStatus,
 } from "../../../../src/contracts/status.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
-import type { MembershipChange } from "../../../../src/host/calls/membership_change.ts";
+import type { MembershipChange } from "../../../../src/host/membership/membership_change.ts";
 import type { LocalHost } from "../../../../src/host/raft_host.ts";
 import { KvMachine } from "../../../../src/machines/kv/machine.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";

@@ -7,7 +7,7 @@
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import type { RawNode } from "../../../../src/core/raw_node.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
-import { unusedId } from "../../../../src/host/calls/admission.ts";
+import { unusedId } from "../../../../src/host/membership/admission.ts";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import type { LocalHost } from "../../../../src/host/raft_host.ts";

@@ -16,7 +16,7 @@ import {
   describeDivergence,
   type FailedCheck,
   isOutvoted,
-} from "../../../../src/host/member/divergence.ts";
+} from "../../../../src/host/health/divergence.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
 import type { MachineDisk } from "../../../../src/simulator/base/workload.ts";

@@ -1,0 +1,400 @@
+/**
+ * Sends the named calls of a turn as one command of a client session, because
+ * most of a write's cost is per entry. `codec/batch.ts` describes the protocol.
+ *
+ * Deadlines, signals, limits and metrics belong to the calls. A batch is only
+ * their vehicle, and a call can travel in several before the leader runs it.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { Reply } from "../../contracts/named_calls.ts";
+import {
+  type Batch,
+  BATCH_NONCE,
+  BATCH_WINDOW,
+  type BatchReply,
+  type CallOutcome,
+  isOmitted,
+  NO_CALL,
+} from "../../codec/batch.ts";
+import type { LogIndex } from "../../core/types.ts";
+import { runDetached } from "../../util/async_context.ts";
+import { uniqueInteger } from "../../util/random.ts";
+import { noop } from "../../util/tasks.ts";
+import type { MemberContext } from "../context/context.ts";
+import type { Committed } from "../options.ts";
+import { BatchSizer } from "./batch_sizer.ts";
+import { PendingCall, PendingCalls } from "../calls/pending_call.ts";
+import {
+  type AppendListener,
+  AppendNotices,
+  NO_BYTES,
+  Proposal,
+  type ProposalWait,
+} from "../writes/proposal.ts";
+import {
+  expired,
+  refusedByLeader,
+  withOutcome,
+} from "../writes/proposal_errors.ts";
+import type { Proposals } from "../writes/proposals.ts";
+import type { Reads } from "../reads/reads.ts";
+import type { OwnSessionLimits } from "../writes/session_limits.ts";
+
+/** A single call may exceed this. */
+const MAX_BATCH_BYTES = 64 << 10;
+/** Upper bound of what a batch and its session add to the calls. */
+const ENVELOPE_BYTES = 96;
+
+/** Names the session that holds the outcomes of a batch. */
+export interface BatchSession {
+  readonly client: string;
+  readonly afterIndex: LogIndex;
+}
+
+class BatchedCall extends PendingCall<Reply> {
+  /** The encoded call. Empty after it is settled. */
+  data: Uint8Array = NO_BYTES;
+  forward = true;
+  /** Its position among all calls of the member. */
+  number = 0;
+  /** The batch in which it is travelling. */
+  proposal: Proposal<never> | undefined;
+  notices: AppendNotices | undefined;
+  listener: AppendListener | undefined;
+
+  get isNotAppended(): boolean {
+    return this.proposal?.isNotAppended ?? true;
+  }
+}
+
+interface SentBatch<R> {
+  readonly proposal: Proposal<R>;
+  readonly calls: readonly BatchedCall[];
+}
+
+interface BatchParts<R> {
+  readonly proposals: Proposals<R>;
+  readonly reads: Pick<Reads<unknown, unknown>, "barrier">;
+  readonly sessionLimits: OwnSessionLimits;
+  readonly isReady: () => boolean;
+}
+
+/** The unsettled calls of `member.commands`. */
+export class Batches<R> {
+  readonly #context: MemberContext;
+  readonly #parts: BatchParts<R>;
+  readonly #calls: PendingCalls<BatchedCall>;
+  /** Calls that are in no batch, oldest first. Some may be settled already. */
+  #queue: BatchedCall[] = [];
+  /** Calls that came back without running. They are the next to be sent. */
+  #returned: BatchedCall[] = [];
+  /** From the oldest unsettled batch to the newest. */
+  readonly #inFlight: SentBatch<R>[] = [];
+  readonly #sizer = new BatchSizer();
+  /** True if a call was aborted or has expired since the last `flush`. */
+  #hasAbandoned = false;
+  #isCatchingUp = false;
+  #sender: number | undefined;
+  #nextSequence = 0;
+  #totalCount = 0;
+
+  constructor(context: MemberContext, parts: BatchParts<R>) {
+    this.#context = context;
+    this.#parts = parts;
+    this.#calls = new PendingCalls({
+      shedder: parts.proposals.shedder,
+      onSettled: (call) => this.#release(call),
+      measured: { kind: "write", engine: context.engine },
+    });
+  }
+
+  get pendingCount(): number {
+    return this.#calls.count;
+  }
+
+  /** Queues an encoded call, unless a limit is exceeded. */
+  add(
+    data: Uint8Array,
+    wait: ProposalWait,
+    listener?: AppendListener,
+  ): Promise<Reply> {
+    const refusal = this.#parts.proposals.reserve(data.length, wait.deadline);
+    if (refusal !== null) return this.#calls.refuse(refusal);
+    const notices = wait.onAppended && new AppendNotices(wait.onAppended);
+    const replied = new Promise<Reply>((resolve, reject) => {
+      const call = new BatchedCall(wait, resolve, reject);
+      call.forward = wait.forward;
+      call.number = ++this.#totalCount;
+      call.notices = notices;
+      call.listener = listener;
+      this.#queue.push(call);
+      this.#track(call, data);
+    });
+    return notices?.settle(replied) ?? replied;
+  }
+
+  /**
+   * Proposes a remote client's calls as one batch, under the client's session. A
+   * call that this member cannot take is omitted, and like one that the leader
+   * cuts, it is the client's to resend. Rejects if no call remains.
+   */
+  addOnce(
+    encoders: readonly ((() => Uint8Array) | null)[],
+    batchSession: BatchSession,
+    wait: ProposalWait,
+    listener?: AppendListener,
+  ): Promise<Committed<CallOutcome[]>> {
+    const { proposals, sessionLimits } = this.#parts;
+    const { maxEntryBytes } = this.#context.settings.core;
+    let bytesLeft = maxEntryBytes - ENVELOPE_BYTES -
+      encoders.length * NO_CALL.length;
+    let refusal: unknown;
+    // These only count toward the limits and metrics. The batch has the results.
+    const calls = new Map<number, BatchedCall>();
+    for (const [at, encode] of encoders.entries()) {
+      try {
+        const data = encode?.();
+        if (!data || calls.size > 0 && data.length > bytesLeft) continue;
+        const error = proposals.reserve(data.length, wait.deadline);
+        if (error !== null) throw error;
+        bytesLeft -= data.length;
+        calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
+      } catch (error) {
+        refusal ??= error;
+      }
+    }
+    if (calls.size === 0) return this.#calls.refuse(refusal);
+    const data = this.#encodeBatch(batchSession, {
+      sender: 0,
+      sequence: 0,
+      isChained: false,
+      calls: encoders.map((_, at) => calls.get(at)?.data ?? NO_CALL),
+    });
+    return new Promise((resolve, reject) => {
+      const onResult = (committed: Committed<R>) => {
+        const { value = [] } = committed.result as BatchReply;
+        for (const [at, call] of calls) {
+          this.#settle(call, value[at]);
+          this.#calls.withdraw(call);
+        }
+        resolve({ ...committed, result: value });
+      };
+      const onError = (error: unknown) => {
+        for (const call of calls.values()) this.#calls.reject(call, error);
+        reject(error);
+      };
+      const retryable = { ...wait, isRetryable: true };
+      const proposal = new Proposal<R>(data, retryable, onResult, onError);
+      proposal.listener = listener;
+      for (const call of calls.values()) call.proposal = proposal;
+      sessionLimits.announce(wait);
+      proposals.addBatch(proposal, calls.size);
+    });
+  }
+
+  /** Must precede each `Proposals.flush`, or an expired call might be sent. */
+  flush(): void {
+    if (this.#hasAbandoned) this.#withdrawAbandoned();
+    this.send();
+  }
+
+  /** Proposes the queued calls, as far as their order and the window allow. */
+  send(): void {
+    if (!this.#canSend || this.#isCatchingUp) return;
+    runDetached(() => {
+      if (this.#parts.isReady()) this.#sendQueued();
+      else this.#catchUp();
+    });
+  }
+
+  expire(now: number): void {
+    this.#calls.expire(now, (call) => expired(call, this.#context));
+    // Without a leader, nothing else removes expired and aborted calls.
+    if (this.#queue.length > 2 * this.#calls.count) {
+      this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
+    }
+  }
+
+  /** Rejects all calls because the member stops. */
+  stop(): void {
+    this.#calls.stop(({ isNotAppended }) =>
+      this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
+    );
+    this.#queue = [];
+  }
+
+  /** Takes over a call whose bytes are reserved. */
+  #track(call: BatchedCall, data: Uint8Array): BatchedCall {
+    call.data = data;
+    call.ticket = this.#parts.proposals.shedder.admit(call.deadline);
+    this.#calls.add(call);
+    return call;
+  }
+
+  get #canSend(): boolean {
+    if (this.#queue.length === 0 || this.#returned.length > 0) return false;
+    const { window } = this.#parts.sessionLimits;
+    return this.#inFlight.length < Math.min(BATCH_WINDOW, window);
+  }
+
+  /** A lagging member's commit index is too old to prove that a batch is new. */
+  #catchUp(): void {
+    const first = this.#queue.find(({ isSettled }) => !isSettled);
+    if (first === undefined) return;
+    this.#isCatchingUp = true;
+    this.#parts.reads.barrier(first).then(
+      () => this.#sendQueued(),
+      (error) =>
+        this.#calls.reject(
+          first,
+          isRaftError(error) ? withOutcome(error, "notAppended") : error,
+        ),
+    ).finally(() => {
+      this.#isCatchingUp = false;
+      this.#context.wake();
+    });
+  }
+
+  #sendQueued(): void {
+    while (this.#canSend) {
+      const calls = this.#takeBatch();
+      if (calls.length > 0) this.#propose(calls);
+    }
+  }
+
+  #takeBatch(): BatchedCall[] {
+    const { maxEntryBytes } = this.#context.settings.core;
+    let bytesLeft = Math.min(MAX_BATCH_BYTES, maxEntryBytes - ENVELOPE_BYTES);
+    const { maxCalls } = this.#sizer;
+    const calls: BatchedCall[] = [];
+    let takenCount = 0;
+    for (const call of this.#queue) {
+      if (!call.isSettled) {
+        bytesLeft -= call.data.length;
+        const fits = bytesLeft >= 0 && calls.length < maxCalls &&
+          call.forward === calls[0]?.forward;
+        if (calls.length > 0 && !fits) break;
+        calls.push(call);
+      }
+      takenCount++;
+    }
+    this.#queue.splice(0, takenCount);
+    return calls;
+  }
+
+  #propose(calls: readonly BatchedCall[]): void {
+    const wait = {
+      deadline: Math.max(...calls.map(({ deadline }) => deadline)),
+      forward: calls.every(({ forward }) => forward),
+      signal: undefined,
+      isRetryable: true,
+    };
+    const proposal = new Proposal<R>(
+      this.#encode(calls),
+      wait,
+      ({ result }) => this.#replied(calls, result as BatchReply),
+      (error) => this.#failed(calls, error),
+    );
+    proposal.listener = () => {
+      for (const { isSettled, listener, notices } of calls) {
+        if (isSettled) continue;
+        notices?.send(proposal);
+        listener?.(proposal);
+      }
+    };
+    for (const call of calls) call.proposal = proposal;
+    this.#inFlight.push({ proposal, calls });
+    this.#parts.sessionLimits.announce(wait);
+    this.#parts.proposals.addBatch(proposal, calls.length);
+  }
+
+  #encode(calls: readonly BatchedCall[]): Uint8Array {
+    const { clock, core } = this.#context;
+    const sender = this.#sender ??= uniqueInteger(() => clock.random());
+    const client = sender.toString(36);
+    return this.#encodeBatch({ client, afterIndex: core.commitIndex }, {
+      sender,
+      sequence: this.#nextSequence++,
+      isChained: this.#inFlight.length > 0,
+      calls: calls.map(({ data }) => data),
+    });
+  }
+
+  #encodeBatch(
+    batchSession: BatchSession,
+    batch: Batch<Uint8Array>,
+  ): Uint8Array {
+    return this.#context.runner.codec.encodeBatch(batch, {
+      ...batchSession,
+      nonce: BATCH_NONCE,
+      sequence: batch.sequence,
+    });
+  }
+
+  #replied(
+    calls: readonly BatchedCall[],
+    { load = 0, value: outcomes = [] }: BatchReply,
+  ): void {
+    const { length } = outcomes;
+    if (length === calls.length) this.#sizer.completed(length, load);
+    else if (length > 0) this.#sizer.cutAfter(length);
+    calls.forEach((call, at) => this.#settle(call, outcomes[at]));
+    this.#finish(calls);
+  }
+
+  /** Does nothing if the call has not run. */
+  #settle(call: BatchedCall, outcome: CallOutcome | undefined): void {
+    if (outcome === undefined || isOmitted(outcome)) return;
+    const code = outcome.refused;
+    if (code === undefined) this.#calls.resolve(call, outcome);
+    else this.#calls.fail(call, refusedByLeader(code, outcome));
+  }
+
+  #failed(calls: readonly BatchedCall[], error: unknown): void {
+    // The leader has a lower limit than this member, and each call may still fit.
+    const canSplit = calls.length > 1 && isRaftError(error, "tooLarge") &&
+      error.outcome === "notAppended";
+    if (canSplit) this.#sizer.cutAfter(1);
+    else for (const call of calls) this.#calls.reject(call, error);
+    this.#finish(calls);
+  }
+
+  /** Ends a batch. Its unsettled calls have not run in it, and never will. */
+  #finish(calls: readonly BatchedCall[]): void {
+    for (const call of calls) {
+      call.proposal = undefined;
+      if (!call.isSettled) this.#returned.push(call);
+    }
+    while (this.#inFlight[0]?.proposal.isSettled) this.#inFlight.shift();
+    if (this.#inFlight.length === 0 && this.#returned.length > 0) {
+      this.#returned.sort((a, b) => a.number - b.number);
+      this.#queue = this.#returned.concat(this.#queue);
+      this.#returned = [];
+    }
+    if (this.#canSend) this.#context.wake();
+  }
+
+  /**
+   * Takes back the batches that nobody waits for, and those that are in no log,
+   * because one of their callers may have been told so.
+   */
+  #withdrawAbandoned(): void {
+    this.#hasAbandoned = false;
+    for (const { calls, proposal } of [...this.#inFlight]) {
+      const isAwaited = calls.some(({ isSettled }) => !isSettled);
+      if (proposal.isSettled || isAwaited && !proposal.isNotAppended) continue;
+      this.#parts.proposals.withdraw(proposal);
+      this.#finish(calls);
+    }
+  }
+
+  #release(call: BatchedCall): void {
+    this.#parts.proposals.unreserve(call.data.length);
+    call.data = NO_BYTES;
+    if (call.proposal?.isSettled !== false) return;
+    this.#hasAbandoned = true;
+    this.#context.wake();
+  }
+}

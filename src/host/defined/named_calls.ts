@@ -1,0 +1,176 @@
+/**
+ * Builds a group's typed `commands`, `queries` and `live`, for both
+ * local groups and groups on worker threads.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
+import { deepCopy } from "../../codec/deep_copy.ts";
+import { type CallShape, checkOptions } from "../../codec/options.ts";
+import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import {
+  type CallNames,
+  type NamedCall,
+  refuseUndefined,
+  type Reply,
+  unwrapReply,
+} from "../../contracts/named_calls.ts";
+import { reiterable } from "../../util/aborts.ts";
+import { isSameBytes } from "../../util/bytes.ts";
+import { isObject } from "../../util/is_object.ts";
+import type { ProposeOptions, ReadOptions } from "../options.ts";
+import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "../calls/call_options.ts";
+
+/** Options of a method of `member.commands`. */
+export interface CommandOptions extends ProposeOptions {
+  /**
+   * Makes the call safe to retry on any member: for 1 hour by default, a call
+   * with the same key gets the first result. `undefined` and `""` fail with
+   * `invalidCommand`, so that a missing header cannot turn the protection off.
+   */
+  readonly idempotencyKey?: string;
+  /**
+   * On whose behalf you call, in up to 256 characters. The handler sees it as
+   * `ctx.caller`, and each caller has its own idempotency keys. `undefined` and
+   * `""` fail with `invalidCommand`.
+   */
+  readonly caller?: string;
+}
+
+/** Options of a method of `member.queries`. */
+export interface NamedQueryOptions extends ReadOptions {
+  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  readonly caller?: string;
+}
+
+/** Options of a method of `member.live`. A client's methods take only `signal`. */
+export interface LiveOptions {
+  /** Ends the iteration without an error. */
+  readonly signal?: AbortSignal | undefined;
+  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  readonly caller?: string;
+}
+
+/** A method for each {@linkcode NamedCall} in the union `Call`. */
+export type Methods<Call, Options> = {
+  readonly [
+    One in Call as One extends { readonly name: infer Name extends string }
+      ? "~output" extends keyof One ? Name : never
+      : never
+  ]: One extends { readonly "~output"?: () => infer Output }
+    ? One extends { readonly input: infer Input }
+      ? (input: Input, options?: Options) => Promise<Output>
+    : (input?: One["input" & keyof One], options?: Options) => Promise<Output>
+    : never;
+};
+
+/** Like {@linkcode Methods}, but each method yields a series of results. */
+export type LiveMethods<Call, Options> = {
+  readonly [Name in keyof Methods<Call, Options>]:
+    Methods<Call, Options>[Name] extends
+      (...args: infer Args) => Promise<infer Output>
+      ? (...args: Args) => AsyncIterable<Output>
+      : never;
+};
+
+interface Group {
+  command(call: unknown, options?: ProposeOptions): Promise<Reply>;
+  read(query: unknown, options?: ReadOptions): Promise<unknown>;
+}
+
+const COMMAND_OPTIONS: CallShape<CommandOptions> = {
+  ...PROPOSE_OPTIONS,
+  idempotencyKey: z.unknown(),
+  caller: z.unknown(),
+};
+
+const LIVE_OPTIONS: CallShape<LiveOptions> = {
+  ...EVENT_OPTIONS,
+  caller: z.unknown(),
+};
+
+/**
+ * Each method proposes through a session, so that it takes effect only once.
+ */
+export function bindCommands<C>(
+  group: Group,
+  names: CallNames | undefined,
+): Methods<C, CommandOptions> {
+  return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
+    if (given === undefined) return unwrapReply(await group.command(call));
+    checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
+    refuseUndefined(call, given, "caller", "notAppended");
+    refuseUndefined(call, given, "idempotencyKey", "notAppended");
+    const { caller, idempotencyKey, ...options } = given;
+    const own = { ...call, caller, idempotencyKey };
+    return unwrapReply(await group.command(own, options));
+  });
+}
+
+export function bindQueries<Q>(
+  group: Group,
+  names: CallNames | undefined,
+): Methods<Q, NamedQueryOptions> {
+  return bindMethods(
+    names?.queries,
+    async (call, given?: NamedQueryOptions) => {
+      // The query runs later, when its caller may have reused the input.
+      if (typeof call.input === "object") {
+        call = { ...call, input: checkInput(call, MAX_VALUE_BYTES, deepCopy) };
+      }
+      if (!isObject(given) || !("caller" in given)) {
+        return unwrapReply(await group.read(call, given));
+      }
+      refuseUndefined(call, given, "caller");
+      const { caller, ...options } = given;
+      return unwrapReply(await group.read({ ...call, caller }, options));
+    },
+  );
+}
+
+/** @param follow Yields the reply of each run, until its signal aborts. */
+export function bindLive<Q>(
+  follow: (call: NamedCall, signal: AbortSignal) => AsyncIterable<Reply>,
+  names: CallNames | undefined,
+): LiveMethods<Q, LiveOptions> {
+  async function* results(call: NamedCall, signal: AbortSignal) {
+    let last: Uint8Array | undefined;
+    try {
+      for await (const reply of follow(call, signal)) {
+        if (signal.aborted) return;
+        const result = unwrapReply(reply);
+        // The order of properties counts, and the consumer may change its result.
+        const bytes = encodeCbor(result);
+        if (last !== undefined && isSameBytes(bytes, last)) continue;
+        last = bytes;
+        yield result;
+      }
+    } catch (error) {
+      // As with `watch`, a shutdown ends only a running iteration quietly.
+      const isShutdown = last !== undefined && isRaftError(error, "stopped");
+      if (!isShutdown && !signal.aborted) throw error;
+    }
+  }
+  return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
+    checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
+    refuseUndefined(call, options, "caller");
+    const copy = (input: unknown) => decodeOwnCbor(encodeCbor(input));
+    const input = checkInput(call, MAX_VALUE_BYTES, copy);
+    const own = { ...call, input, caller: options.caller };
+    return reiterable((signal) => results(own, signal), options.signal);
+  }) as never;
+}
+
+/** Creates one method per name, each delegating to `send`. */
+export function bindMethods<Call, Options>(
+  names: readonly string[] | undefined,
+  send: (call: NamedCall, options?: Options) => unknown,
+): Methods<Call, Options> {
+  const methods = (names ?? []).map((name) => [
+    name,
+    (input: unknown, options?: Options) => send({ name, input }, options),
+  ]);
+  return Object.freeze(Object.fromEntries(methods));
+}

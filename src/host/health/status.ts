@@ -1,0 +1,146 @@
+/**
+ * Builds the status of a member.
+ *
+ * @module
+ */
+import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
+import type { CoreStatus } from "../../core/status.ts";
+import type { ConfState, MemberId } from "../../core/types.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
+import type { MemberContext } from "../context/context.ts";
+import type { Freshness } from "../reads/freshness.ts";
+import type { MessageGate } from "./message_gate.ts";
+import type { StateChecks } from "./state_checks.ts";
+
+/** The components that contribute to a member's status. */
+export interface StatusSources {
+  readonly checks: StateChecks;
+  readonly freshness: Freshness;
+  readonly gate: MessageGate;
+  readonly snapshots: Snapshots;
+}
+
+/** See `ready` of `GroupStatus`. */
+export function isReady(
+  context: MemberContext,
+  { checks, freshness }: Pick<StatusSources, "checks" | "freshness">,
+  now: number,
+): boolean {
+  const { announcer } = context;
+  if (announcer.stopped !== null || checks.isSuspect) return false;
+  return isCaughtUp(context, freshness, now);
+}
+
+/** Returns true if the member has applied what its group has committed. */
+export function isCaughtUp(
+  context: MemberContext,
+  freshness: Freshness,
+  now: number,
+): boolean {
+  const { core, electionMs, runner: { appliedIndex } } = context;
+  // Under load, a healthy member is always a few entries behind.
+  const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
+  // A new leader's commit index may be too low, especially after a crash. Only an
+  // entry of its term is sure to follow all that earlier leaders had committed.
+  const hasEarlierTerms = core.termAt(appliedIndex) === core.term;
+  return core.role === "leader"
+    ? hasEarlierTerms &&
+      (isRecent || appliedIndex >= core.commitIndex)
+    : core.liveLeader !== null && !context.isLeaderUnreachable &&
+      (isRecent || hasEarlierTerms && freshness.caughtUp(appliedIndex));
+}
+
+/**
+ * Returns true if a member is about to become a voter. Until it is one, the group
+ * cannot spare another voter.
+ */
+export function isJoining(
+  { staging, voters, votersOutgoing }: ConfState,
+  id: MemberId,
+): boolean {
+  return staging.includes(id) || votersOutgoing.length > 0 &&
+      voters.includes(id) && !votersOutgoing.includes(id);
+}
+
+/**
+ * Returns the status that callers see while the member drains. The member itself
+ * continues to use the original one, because it still serves calls.
+ */
+export function drained(status: GroupStatus): GroupStatus {
+  return { ...status, ready: false, draining: true };
+}
+
+/** Builds a status object that never changes. */
+export function describeMember(
+  context: MemberContext,
+  { checks, freshness, gate, snapshots }: StatusSources,
+  now: number,
+): GroupStatus {
+  const { announcer: { stopped }, quota } = context;
+  // While a snapshot is being restored, the core has a higher applied index.
+  const { appliedIndex, versions } = context.runner;
+  const core = context.core.status();
+  return {
+    group: context.group,
+    id: core.id,
+    role: core.role,
+    term: core.term,
+    leader: context.core.liveLeader,
+    historyId: context.historyId,
+    firstIndex: core.firstIndex,
+    snapshotIndex: snapshots.index,
+    snapshotBytes: snapshots.bytes,
+    stateBytes: quota?.bytes ?? null,
+    maxStateBytes: quota?.maxBytes ?? null,
+    lastIndex: core.lastIndex,
+    stableIndex: core.stableIndex,
+    commitIndex: core.commitIndex,
+    appliedIndex,
+    logBytes: snapshots.logSize.bytes,
+    conf: core.conf,
+    transferTarget: core.transferTarget,
+    quiesced: core.quiesced,
+    members: describeMembers(context, core, gate, now),
+    staleMs: freshness.staleMs(now),
+    ready: isReady(context, { checks, freshness }, now),
+    draining: false,
+    versions,
+    stopped,
+  };
+}
+
+function describeMembers(
+  { engine, peers, runner: { versions } }: MemberContext,
+  core: CoreStatus,
+  gate: MessageGate,
+  now: number,
+): MemberStatus[] {
+  return core.conf.addresses.map(({ id, address }) => {
+    const known = core.progress.find((peer) => peer.id === id);
+    const lastContactMs = id === core.id ? 0 : peers.lastContactMs(id, now);
+    const replacedMs = now - gate.replacedAt(id);
+    return {
+      id,
+      address,
+      // The address in the configuration is outdated if the member moved.
+      clientAddress: engine.clientAddressAt(peers.addressOf(id) ?? address),
+      role: roleIn(core.conf, id),
+      matchIndex: known?.matchIndex ?? null,
+      state: known?.state ?? null,
+      lastContactMs,
+      lostLog: known !== undefined &&
+        (known.lostLog || replacedMs < (lastContactMs ?? Infinity)),
+      lagging: known?.lagging ?? false,
+      version: core.conf.witnesses.includes(id) ? null : versions &&
+        (id === core.id ? versions.own : peers.versionOf(id)),
+    };
+  });
+}
+
+function roleIn(conf: ConfState, id: MemberId): MemberStatus["role"] {
+  if (conf.witnesses.includes(id)) return "witness";
+  if (conf.staging.includes(id)) return "staging";
+  return conf.voters.includes(id) || conf.votersOutgoing.includes(id)
+    ? "voter"
+    : "learner";
+}

@@ -1,0 +1,176 @@
+/**
+ * Spreads the leaders of many groups over the hosts. Without this module, the
+ * host that restarts last in a rolling restart would lead no group, and the
+ * other hosts would do its work.
+ *
+ * @module
+ */
+import type { MemberId } from "../../core/types.ts";
+import type { Transfers } from "./transfers.ts";
+import type { Clock } from "../../util/clock.ts";
+import type { HostObserver } from "../engine/turns.ts";
+
+/** Interval between rebalancing steps. */
+const STEP_MS = 5_000;
+/** Largest share of its groups that a host hands over in one step. */
+const MAX_SHARE = 1 / 8;
+/**
+ * How long a reconnected host is offered leaderships. It may be unable to lead
+ * at first, for example while it restores snapshots.
+ */
+export const RETURN_MS = 600_000;
+/**
+ * A host that returns again within `RETURN_MS` must stay connected this long,
+ * so that a flapping link does not keep interrupting groups.
+ */
+const HOLD_DOWN_MS = 60_000;
+/** Initial backoff after a failed transfer; doubles with each failure. */
+const FIRST_PAUSE_MS = 10_000;
+
+/** The part of a member that this module needs. */
+export type BalancedGroup = Pick<
+  Transfers,
+  "leaderAddress" | "request" | "successors"
+>;
+
+export interface LeaderBalanceOptions {
+  readonly clock: Clock;
+  /** Returns the groups that run on this host. */
+  readonly groups: () => readonly BalancedGroup[];
+}
+
+/** A host that was unreachable and is connected again. */
+interface ReturnedHost {
+  /** When handovers to this host end. */
+  readonly until: number;
+  /**
+   * Groups that the host has led since its return. They are not handed over
+   * again, because an operator may have moved them away on purpose.
+   */
+  readonly led: Set<BalancedGroup>;
+  /**
+   * Number of failed transfers of each group. The host tries groups with fewer
+   * failures first.
+   */
+  readonly failures: Map<BalancedGroup, number>;
+  /** No transfer begins before this time. */
+  retryAt: number;
+  /** Length of the last pause. 0 if the last transfer was successful. */
+  pauseMs: number;
+}
+
+/**
+ * Hands some groups over to hosts that have returned, and otherwise leaves
+ * leaders in place. Each host sees only its own groups, so continuous balancing
+ * might never converge.
+ */
+export class LeaderBalance implements HostObserver {
+  readonly #options: LeaderBalanceOptions;
+  /** The hosts that have returned, by their addresses. */
+  readonly #returned = new Map<string, ReturnedHost>();
+  #timer: number | null = null;
+
+  constructor(options: LeaderBalanceOptions) {
+    this.#options = options;
+  }
+
+  peerReturned(address: string): void {
+    const now = this.#options.clock.now();
+    const earlier = this.#returned.get(address);
+    this.#returned.set(address, {
+      until: now + RETURN_MS,
+      led: new Set(),
+      failures: earlier?.failures ?? new Map(),
+      retryAt: earlier === undefined ? now : now + HOLD_DOWN_MS,
+      pauseMs: earlier?.pauseMs ?? 0,
+    });
+    this.#timer ??= this.#startTimer();
+  }
+
+  close(): void {
+    if (this.#timer !== null) this.#options.clock.clearTimer(this.#timer);
+  }
+
+  /**
+   * Uses a timer instead of ticks, because a host has no ticks while all its
+   * groups quiesce.
+   */
+  #startTimer(): number {
+    return this.#options.clock.setTimer(() => this.step(), STEP_MS);
+  }
+
+  /** Transfers the leadership of some groups to each host that has returned. */
+  step(): void {
+    // A single group never moves, and the timer would prevent hibernation.
+    if (this.#options.groups().length <= 1) this.#returned.clear();
+    const now = this.#options.clock.now();
+    for (const [address, host] of this.#returned) {
+      if (now >= host.until) this.#returned.delete(address);
+      // Just after a crash, the host is still believed to lead its groups.
+      else if (now >= host.until - RETURN_MS + STEP_MS) {
+        this.#handOver(address, host);
+      }
+    }
+    this.#timer = this.#returned.size === 0 ? null : this.#startTimer();
+  }
+
+  /**
+   * Hands groups over if this host leads at least two more than `to` has led
+   * since its return.
+   */
+  #handOver(to: string, host: ReturnedHost): void {
+    const groups = this.#options.groups();
+    const running = new Set(groups);
+    for (const group of host.led) {
+      if (!running.has(group)) host.led.delete(group);
+    }
+    const others = groups.filter(({ leaderAddress }) => leaderAddress === to);
+    for (const group of others) host.led.add(group);
+    if (this.#options.clock.now() < host.retryAt) return;
+    // A host that has given up most of its leaderships is probably stopping or
+    // being drained.
+    if (others.length < host.led.size / 2) return;
+    // Count only shared groups, so that both hosts agree on who leads more.
+    const own = groups.flatMap((group) => {
+      if (host.led.has(group)) return [];
+      const successor = group.successors().find((peer) => peer.address === to);
+      return successor === undefined ? [] : [{ group, successor }];
+    });
+    const surplus = Math.floor((own.length - host.led.size) / 2);
+    if (surplus <= 0) return;
+    // A failed transfer blocks a group's writes, so after one, try just one
+    // group at a time.
+    const most = host.pauseMs > 0
+      ? 1
+      : Math.max(1, Math.floor(own.length * MAX_SHARE));
+    const ready = own.filter(({ successor }) => successor.isReady);
+    const failures = ({ group }: typeof own[number]) =>
+      host.failures.get(group) ?? 0;
+    ready.sort((a, b) => failures(a) - failures(b));
+    for (
+      const { group, successor } of ready.slice(0, Math.min(surplus, most))
+    ) {
+      void this.#transfer(group, successor.id, host);
+    }
+  }
+
+  async #transfer(
+    group: BalancedGroup,
+    to: MemberId,
+    host: ReturnedHost,
+  ): Promise<void> {
+    const { clock } = this.#options;
+    const deadline = clock.now() + STEP_MS;
+    try {
+      await group.request(to, { deadline, signal: undefined });
+      host.led.add(group);
+      // Do not reset the pause if another transfer of the same step has failed.
+      if (clock.now() >= host.retryAt) host.pauseMs = 0;
+    } catch {
+      host.failures.set(group, (host.failures.get(group) ?? 0) + 1);
+      if (clock.now() < host.retryAt) return;
+      host.pauseMs = Math.max(2 * host.pauseMs, FIRST_PAUSE_MS);
+      host.retryAt = clock.now() + host.pauseMs;
+    }
+  }
+}

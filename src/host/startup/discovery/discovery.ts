@@ -1,0 +1,152 @@
+/**
+ * Lets all hosts of a group start with the same options, without ids.
+ *
+ * @module
+ */
+import { parseWith } from "../../../codec/parse.ts";
+import type { GroupId } from "../../../core/types.ts";
+import { RaftError } from "../../../contracts/errors.ts";
+import type { StoredGroup } from "../../../contracts/storage.ts";
+import type { HostEngine } from "../../engine/turns.ts";
+import type { Member } from "../../member/member.ts";
+import type { FirstOptions, StartSettings } from "../../options.ts";
+import { GROUP_ID } from "../../settings.ts";
+import { joinSignals, unlessAborted } from "../../../util/aborts.ts";
+import { sleep } from "../../../util/timers.ts";
+import { whyStranded } from "./decision.ts";
+import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
+import { handleJoin, probeResponse } from "./responses.ts";
+import { Search, type SearchOptions } from "./search.ts";
+
+/** Milliseconds between the probes of a member that has no entries yet. */
+const WATCH_MS = 2_000;
+
+export interface DiscoveryOptions
+  extends Pick<SearchOptions, "address" | "transport"> {
+  readonly engine: HostEngine;
+  /** Returns this host's member of a group, unless it has stopped. */
+  readonly memberOf: (group: GroupId) => Member | undefined;
+}
+
+/** Discovers groups for this host, and answers other hosts' probes. */
+export class Discovery {
+  readonly #options: DiscoveryOptions;
+  readonly #searches = new Map<GroupId, Search>();
+  readonly #closing = new AbortController();
+
+  constructor(options: DiscoveryOptions) {
+    this.#options = options;
+    const { engine, memberOf } = options;
+    engine.requests.respond(
+      PROBE,
+      (data) => this.#handleProbe(parseWith(GROUP_ID, data)),
+    );
+    engine.requests.respond(JOIN, (data, address) => {
+      const request = parseWith(JOIN_REQUEST, data);
+      engine.checkAddress(address);
+      const member = memberOf(request.group);
+      return member === undefined
+        ? { reason: "the leader has stopped" }
+        : handleJoin(member, { ...request, address });
+    });
+  }
+
+  /** See {@linkcode Search.run}. Also ends when the host stops. */
+  async find(settings: StartSettings): Promise<FirstOptions> {
+    const { group, signal } = settings;
+    try {
+      return await this.#withSearch(settings, signal, (search) => {
+        this.#searches.set(group, search);
+        return search.run();
+      });
+    } finally {
+      this.#searches.delete(group);
+    }
+  }
+
+  /**
+   * Returns true if a stored member knows a term but has no entries, and the
+   * other hosts show that it will never get any. The host then searches as if it
+   * had no data.
+   */
+  async isStranded(
+    settings: StartSettings,
+    { damage, hardState: { term }, id, lastIndex, snapshot }: StoredGroup,
+  ): Promise<boolean> {
+    const isInDoubt = term > 0 && lastIndex === 0 && damage === undefined;
+    if (settings.seeds === undefined || !isInDoubt) return false;
+    const survey = await this.#withSearch(
+      settings,
+      settings.signal,
+      (search) => search.survey(),
+    );
+    return whyStranded({ conf: snapshot.conf, id, term }, survey) !== undefined;
+  }
+
+  /**
+   * Asks the other hosts until a member has its first entry, and stops the member
+   * if it will never get one. A member cannot change its id or its initial
+   * members, so only the next start can search again.
+   */
+  watch<C, R, Q, A>(settings: StartSettings, member: Member<C, R, Q, A>): void {
+    const { core } = member;
+    if (settings.seeds === undefined || core.lastIndex > 0) return;
+    const { clock, tasks } = this.#options.engine;
+    const ending = new AbortController();
+    member.ended.then(() => ending.abort());
+    const watching = this.#withSearch(
+      settings,
+      ending.signal,
+      async (search, signal) => {
+        for (;;) {
+          await sleep(WATCH_MS, { clock, signal });
+          if (signal.aborted || core.lastIndex > 0) return;
+          const survey = await search.survey();
+          const reason = whyStranded(core, survey);
+          if (reason === undefined || core.lastIndex > 0) continue;
+          throw new RaftError(
+            "stranded",
+            `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
+          );
+        }
+      },
+    );
+    tasks.start(watching, (error) => {
+      if (member.phase === "running") member.fail(error);
+    });
+  }
+
+  /** Ends all searches. */
+  close(): void {
+    this.#closing.abort(
+      new RaftError("stopped", "Cannot start a group: the host stopped"),
+    );
+  }
+
+  /**
+   * Runs `work` with a search that is aborted by `until` or by host shutdown.
+   */
+  async #withSearch<T>(
+    { core, group, join, seeds = [] }: StartSettings,
+    until: AbortSignal | undefined,
+    work: (search: Search, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const probeMs = 2 * core.electionTicks * this.#options.engine.tickMs;
+    const { release, signal } = joinSignals(until, this.#closing.signal);
+    const options = { ...this.#options, group, join, probeMs, seeds, signal };
+    try {
+      return await unlessAborted(work(new Search(options), signal), signal);
+    } finally {
+      release();
+    }
+  }
+
+  #handleProbe(group: GroupId): Probed {
+    const member = this.#options.memberOf(group);
+    if (member !== undefined) return probeResponse(member);
+    const members = this.#searches.get(group)?.members;
+    return members === undefined
+      ? { type: "absent" }
+      : { type: "empty", members };
+  }
+}
