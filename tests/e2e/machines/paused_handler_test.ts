@@ -35,9 +35,8 @@ async function attachDebugger(url: string, seen: unknown[]): Promise<void> {
     await sleep(PAUSE_MS);
     const [{ callFrameId }] = params.callFrames;
     // Evaluating an expression uses CPU time, which the watchdog would blame.
-    // In a test cluster, `Date` and `performance` stand still during a handler.
     const expression =
-      "for (const end = process.uptime() + 0.5; process.uptime() < end;); item";
+      "for (const start = process.cpuUsage(); process.cpuUsage(start).user < 5e5;); item";
     seen.push(
       await send("Debugger.evaluateOnCallFrame", { callFrameId, expression }),
     );
