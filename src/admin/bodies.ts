@@ -4,7 +4,7 @@
  * @module
  */
 import { type Admit, BodyReader, parseJson } from "../http/body_reader.ts";
-import { LocalGroup } from "../host/local_group.ts";
+import { accessOf } from "../host/access.ts";
 import { joinBytes } from "../util/bytes.ts";
 import { systemClock } from "../util/clock.ts";
 
@@ -23,8 +23,8 @@ export interface LimitedBodies {
 /** A member in another thread needs no protection from work in this one. */
 export function admitBy(find: () => object | undefined): Admit {
   return async <T>(work: () => T): Promise<Awaited<T>> => {
-    const context = LocalGroup.memberOf(find() ?? {})?.context;
-    return await (context ? context.engine.budget.run(work) : work());
+    const budget = accessOf(find() ?? {})?.host.budget;
+    return await (budget ? budget.run(work) : work());
   };
 }
 

@@ -29,7 +29,7 @@ import {
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
 import type { BodyReader } from "../http/body_reader.ts";
-import { LocalGroup } from "../host/local_group.ts";
+import { accessOf } from "../host/access.ts";
 import { isJoining } from "../host/health/status.ts";
 import { HttpError, noSuchGroup } from "./http_error.ts";
 import {
@@ -275,8 +275,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   }
   const member = view.get(group);
   // Reconnect idle links, so that the next check notices a failed leader.
-  const context = LocalGroup.memberOf(member)?.context;
-  context?.idleLinks.probe();
+  const local = accessOf(member);
+  local?.probeIdleLinks();
   const { appliedIndex, commitIndex, conf, leader, ready, stopped } = member
     .status();
   if (stopped !== null) {
@@ -301,7 +301,7 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
       "notReady",
       leader === null
         ? "no leader is known"
-        : context?.isLeaderUnreachable
+        : local?.isLeaderUnreachable()
         ? "the leader is unreachable"
         : isJoining(conf, member.id)
         ? "the member is not a voter yet"

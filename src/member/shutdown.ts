@@ -18,7 +18,7 @@ import {
 } from "../codec/options.ts";
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { StopReason } from "../contracts/status.ts";
-import { LocalGroup } from "../host/local_group.ts";
+import { accessOf } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -391,8 +391,8 @@ function listMembers(target: Target): AnyGroup[] {
 }
 
 async function drainTasks(group: AnyGroup): Promise<void> {
-  const member = LocalGroup.memberOf(group);
-  await Promise.race([member?.runner.internals.drainTasks?.(), member?.ended]);
+  const member = accessOf(group);
+  await Promise.race([member?.hooks.drainTasks?.(), member?.ended]);
 }
 
 /**

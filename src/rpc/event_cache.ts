@@ -4,7 +4,7 @@
  * @module
  */
 import { toJson } from "../codec/json.ts";
-import type { Feed, FeedEntry } from "../host/feed/feed.ts";
+import type { FeedEntry } from "../host/feed/feed.ts";
 import { toFeedItems } from "../host/feed/watch.ts";
 import type { LogIndex } from "../core/types.ts";
 
@@ -44,7 +44,7 @@ export function formatEvent(head: string, data: unknown): string {
  * the least recently used entry is freed even if one has stalled within it.
  */
 export class EventCache {
-  readonly #byFeed = new WeakMap<Feed, Map<LogIndex, CachedEntry>>();
+  readonly #byFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
   /** The least recently used one first. */
   readonly #entries = new Set<CachedEntry>();
   #bytes = 0;
@@ -53,7 +53,7 @@ export class EventCache {
    * Returns the chunks of an entry's unread events, which may end within an
    * event. The iteration throws if the entry is evicted before it ends.
    */
-  read(feed: Feed, source: FeedEntry): Iterable<Uint8Array> {
+  read(feed: object, source: FeedEntry): Iterable<Uint8Array> {
     const { historyId, index, size, skipped } = source;
     const siblings = this.#byFeed.get(feed) ?? new Map<LogIndex, CachedEntry>();
     let entry = siblings.get(index);

@@ -5,10 +5,8 @@
  */
 import { type Cursor, formatCursor, parseCursor } from "../codec/cursor.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import type { MemberContext } from "../host/context/context.ts";
-import type { HostEngine } from "../host/engine/turns.ts";
-import type { Feed, FeedEntry } from "../host/feed/feed.ts";
-import type { AnyGroup } from "../host/raft_group.ts";
+import type { HostAccess, MemberAccess, RpcGroup } from "../host/access.ts";
+import type { FeedEntry } from "../host/feed/feed.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import { joinBytes } from "../util/bytes.ts";
 import { addCount } from "../util/maps.ts";
@@ -31,10 +29,8 @@ export interface FeedPipe {
 }
 
 /** A member, as its callers and as its host see it. */
-export interface FeedMember {
-  readonly context: MemberContext;
-  readonly feed: Feed;
-  readonly group: AnyGroup;
+export interface FeedMember extends MemberAccess {
+  readonly group: RpcGroup;
 }
 
 /** Writes whole events in chunks that may end anywhere, and waits for the reader. */
@@ -79,21 +75,21 @@ const utf8 = new TextEncoder();
  * plus the chunks that are being written to at most `MAX_READERS` sockets.
  */
 export class RemoteFeeds {
-  readonly #engine: HostEngine;
+  readonly #host: HostAccess;
   readonly #cache = new EventCache();
   readonly #readersByCaller = new Map<string, number>();
   #readerCount = 0;
   /** When the last paused reader continues. */
   #pauseEndsAt = -Infinity;
 
-  static of(engine: HostEngine): RemoteFeeds {
-    return engine.remoteFeeds instanceof RemoteFeeds
-      ? engine.remoteFeeds
-      : engine.remoteFeeds = new RemoteFeeds(engine);
+  static of(host: HostAccess): RemoteFeeds {
+    return host.remoteFeeds instanceof RemoteFeeds
+      ? host.remoteFeeds
+      : host.remoteFeeds = new RemoteFeeds(host);
   }
 
-  private constructor(engine: HostEngine) {
-    this.#engine = engine;
+  private constructor(host: HostAccess) {
+    this.#host = host;
   }
 
   /** @throws {RaftError} If the cursor is invalid, or there are too many readers. */
@@ -112,7 +108,7 @@ export class RemoteFeeds {
       weight: 1,
       isCurrent: () => false,
       start() {
-        const { historyId, stateIndex } = member.context.runner;
+        const { historyId, stateIndex } = member.runner;
         after ??= formatCursor(historyId, stateIndex);
         return `event: start\nid: ${after}`;
       },
@@ -143,7 +139,7 @@ export class RemoteFeeds {
       },
     });
     const writer = writable.getWriter();
-    const { clock } = this.#engine;
+    const { clock } = this.#host;
     this.#countReader(caller, weight);
     void this.#stream(member, writer, content)
       .then(() => within(writer.close(), PING_MS, { clock }))
@@ -165,7 +161,7 @@ export class RemoteFeeds {
     content: StreamContent,
   ): Promise<void> {
     const { budget } = feed;
-    const { clock } = this.#engine;
+    const { clock } = this.#host;
     const ending = new AbortController();
     const { signal } = ending;
     const end = () => ending.abort();
@@ -232,7 +228,7 @@ export class RemoteFeeds {
 
   /** Lets events accumulate for a reader's next write while many are busy. */
   #pause(signal: AbortSignal): Promise<void> | undefined {
-    const { clock } = this.#engine;
+    const { clock } = this.#host;
     const now = clock.now();
     this.#pauseEndsAt = Math.max(this.#pauseEndsAt, now) + WRITE_MS;
     const ms = this.#pauseEndsAt - now;

@@ -9,7 +9,7 @@ import { sha256 } from "../codec/checksum.ts";
 import { toExactJson, toJson } from "../codec/json.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
-import type { HostEngine } from "../host/engine/turns.ts";
+import type { HostAccess } from "../host/access.ts";
 import { toBase64 } from "../util/bytes.ts";
 import { noop } from "../util/tasks.ts";
 import { encodeBody, respond } from "./bodies.ts";
@@ -35,13 +35,13 @@ const utf8 = new TextEncoder();
 
 /** Small bodies are neither counted nor refused. */
 export class LargeBodies {
-  readonly #engine: HostEngine;
+  readonly #host: HostAccess;
   readonly #downloads = new Set<Download>();
   #requestBytes = 0;
   #responseBytes = 0;
 
-  constructor(engine: HostEngine) {
-    this.#engine = engine;
+  constructor(host: HostAccess) {
+    this.#host = host;
   }
 
   /**
@@ -103,7 +103,7 @@ export class LargeBodies {
     const hash = sha256.create();
     for (let at = 0; at < bytes.length; at += SMALL_BYTES) {
       const slice = bytes.subarray(at, at + SMALL_BYTES);
-      await this.#engine.budget.run(() => hash.update(slice), this);
+      await this.#host.budget.run(() => hash.update(slice), this);
     }
     if (!Array.isArray(held)) held.cancel().catch(noop);
     return toBase64(hash.digest().subarray(0, DIGEST_BYTES));
@@ -113,7 +113,7 @@ export class LargeBodies {
   #makeRoom(caller: string): boolean {
     if (this.#hasRoom(caller)) return true;
     for (const { abort, readAt } of this.#downloads) {
-      if (this.#engine.clock.now() - readAt < STALLED_MS) continue;
+      if (this.#host.clock.now() - readAt < STALLED_MS) continue;
       abort();
       if (this.#hasRoom(caller)) return true;
     }
@@ -135,7 +135,7 @@ export class LargeBodies {
     const download = {
       caller,
       bytes,
-      readAt: this.#engine.clock.now(),
+      readAt: this.#host.clock.now(),
       abort: noop,
     };
     const release = () => {
@@ -152,7 +152,7 @@ export class LargeBodies {
         };
       },
       pull: (stream) => {
-        download.readAt = this.#engine.clock.now();
+        download.readAt = this.#host.clock.now();
         // A view would keep the whole response alive in the server's buffer.
         stream.enqueue(rest.slice(0, SMALL_BYTES));
         rest = rest.subarray(SMALL_BYTES);

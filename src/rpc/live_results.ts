@@ -6,7 +6,7 @@
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 import { joinBytes } from "../util/bytes.ts";
-import type { LocalGroup } from "../host/local_group.ts";
+import type { RpcGroup } from "../host/access.ts";
 import { type Admission, isAdmitted } from "./admitted_calls.ts";
 import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
@@ -31,7 +31,7 @@ const utf8 = new TextEncoder();
 
 /** Holds one result at a time, and of the earlier ones only their digests. */
 export function streamResults(
-  member: LocalGroup,
+  member: RpcGroup,
   large: LargeBodies,
   { admissions, caller, calls, hints, length }: LiveRequest,
 ): StreamContent {

@@ -8,7 +8,7 @@ import { Buffer } from "node:buffer";
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
-import { LocalGroup } from "../host/local_group.ts";
+import { accessOf } from "../host/access.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
@@ -92,7 +92,7 @@ export class Coordinator {
         ? await this.#grant(request.member, request.turnMs)
         : await take(request).then(() => machine.summary.version);
       // The follower cannot continue until it has applied this version.
-      LocalGroup.memberOf(group)?.notices.flush(request.member);
+      accessOf(group)?.flushCommitNotice(request.member);
       return version;
     });
     this.#followLeader().then(unregister);

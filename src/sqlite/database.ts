@@ -8,7 +8,7 @@ import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
-import { LocalGroup } from "../host/local_group.ts";
+import { accessOf } from "../host/access.ts";
 import { sleep } from "../util/timers.ts";
 import type { Connection, Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
@@ -63,7 +63,7 @@ export function createDatabase(
   machine: SqliteMachine,
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
-  const budget = LocalGroup.memberOf(group)?.context.engine.budget;
+  const budget = accessOf(group)?.host.budget;
   if (budget === undefined) {
     throw new TypeError("A database must run in the thread of its member");
   }

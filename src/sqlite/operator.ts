@@ -7,7 +7,7 @@
 import { type Control, findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
-import type { TurnBudget } from "../host/engine/turn_budget.ts";
+import type { HostBudget } from "../host/access.ts";
 import type { Connection, Result } from "./connection.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE, withPlace } from "./sql_error.ts";
@@ -195,7 +195,7 @@ class Output {
 
 /** Visits each item when the turn's budget admits it. */
 async function forEach<T>(
-  budget: TurnBudget,
+  budget: HostBudget,
   items: Iterable<T>,
   visit: (item: T) => void,
 ): Promise<void> {

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { TurnBudget } from "../host/engine/turn_budget.ts";
+import type { HostBudget } from "../host/access.ts";
 import { noop } from "../util/tasks.ts";
 import type { Connection, Result, Rules } from "./connection.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
@@ -16,7 +16,7 @@ import type { Caller } from "./writer.ts";
  */
 export class Scope {
   readonly #connection: Connection;
-  readonly #budget: TurnBudget;
+  readonly #budget: HostBudget;
   readonly #caller: Caller;
   readonly #parent: Scope | undefined;
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
@@ -25,7 +25,7 @@ export class Scope {
 
   constructor(
     connection: Connection,
-    budget: TurnBudget,
+    budget: HostBudget,
     caller: Caller,
     parent?: Scope,
   ) {

@@ -14,7 +14,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { LoadShedder } from "../host/calls/load_shedder.ts";
 import { withOutcome } from "../host/writes/proposal_errors.ts";
 import type { Session } from "../host/writes/session.ts";
-import type { TurnBudget } from "../host/engine/turn_budget.ts";
+import type { HostBudget } from "../host/access.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
@@ -45,7 +45,7 @@ export interface WriterSettings {
 export interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
-  readonly budget: TurnBudget;
+  readonly budget: HostBudget;
   readonly writer: Writer;
 }
 
@@ -86,7 +86,7 @@ export class Writer {
   readonly #machine: SqliteMachine;
   readonly #settings: WriterSettings;
   readonly #clock: Clock;
-  readonly #budget: TurnBudget;
+  readonly #budget: HostBudget;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
   readonly #shedder: LoadShedder;
@@ -112,7 +112,7 @@ export class Writer {
   constructor(
     group: SqliteGroup,
     machine: SqliteMachine,
-    budget: TurnBudget,
+    budget: HostBudget,
     settings: WriterSettings,
   ) {
     this.#budget = budget;

@@ -5,7 +5,7 @@
  */
 import * as z from "zod";
 import type { GroupEvent } from "../../contracts/status.ts";
-import { LocalGroup } from "../../host/local_group.ts";
+import { accessOf } from "../../host/access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { type HostView, releaseProblem } from "../host_view.ts";
 import { SLOTS, type Traffic } from "./traffic.ts";
@@ -106,7 +106,7 @@ export class Reporter {
     // failure.
     const isQuiesced = (other: number) =>
       status.quiesced && (role === "leader" || other === leader) &&
-      LocalGroup.memberOf(group)?.context.isAlive(other);
+      accessOf(group)?.isAlive(other);
     const [unready] = this.#view.unready();
     const now = performance.now();
     return {

@@ -220,7 +220,7 @@ const walls: Readonly<Record<string, Wall>> = {
  * below it. Type-only imports count as well.
  */
 const hostOrder: readonly (readonly string[])[] = [
-  ["raft_host.ts"],
+  ["access.ts", "raft_host.ts"],
   ["autopilot.ts", "local_group.ts", "startup/"],
   ["raft_group.ts"],
   ["member/"],
@@ -236,6 +236,34 @@ const hostOrder: readonly (readonly string[])[] = [
   ["options.ts", "settings.ts", "initial_members.ts"],
   ["engine/"],
 ];
+
+/** The parts that reach a running member only through `src/host/access.ts`. */
+const hostUsers: readonly string[] = ["admin", "member", "rpc", "sqlite"];
+
+/** The files of `src/host` from which `hostUsers` may import anything. */
+const openHostFiles: readonly string[] = [
+  "access.ts",
+  "calls/call_options.ts",
+  "initial_members.ts",
+  "options.ts",
+  "raft_group.ts",
+  "settings.ts",
+];
+
+/** What else they may import: types and helpers that expose no part of a member. */
+const openHostNames: Readonly<Record<string, readonly string[]>> = {
+  "calls/load_shedder.ts": ["LoadShedder"],
+  "calls/pending_call.ts": ["Wait"],
+  "defined/named_calls.ts": ["LiveMethods", "LiveOptions", "Methods"],
+  "feed/feed.ts": ["FeedEntry"],
+  "feed/watch.ts": ["toFeedItems"],
+  "health/status.ts": ["isJoining"],
+  "raft_host.ts": ["HostUse", "RaftHost"],
+  "snapshots/backup.ts": ["combineBackups", "GroupBackup"],
+  "startup/discovery/protocol.ts": ["PROBE", "PROBED"],
+  "writes/proposal_errors.ts": ["withOutcome"],
+  "writes/session.ts": ["Session", "SessionProposeOptions"],
+};
 
 /**
  * The layers of the simulator, from the highest to the lowest. The files that
@@ -304,6 +332,17 @@ function isAllowed(edge: Import, names: readonly string[]): boolean {
   return names.some((name) =>
     edge.isLocal ? name === target : target.startsWith(name)
   );
+}
+
+/** Returns the names that an import takes, or `*` if it takes the whole module. */
+function importedNames({ from, specifier }: Import): string[] {
+  const text = sources.find(({ path }) => path === from)?.text ?? "";
+  const heads = text.split(`"${specifier}"`).slice(0, -1);
+  assert(heads.length > 0, `${from} does not contain ${specifier}`);
+  return heads.flatMap((head) => {
+    const list = /\{([^{}]*)\} from $/.exec(head)?.[1];
+    return list?.replace(/\btype | as \w+/g, "").match(/\w+/g) ?? ["*"];
+  });
 }
 
 function breaches(): string[] {
@@ -398,6 +437,20 @@ describe("Module graph", () => {
       files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
     );
     assertEquals(upward.map(describeImport), []);
+  });
+
+  it("keeps admin, member, rpc and sqlite from the internals of the host", () => {
+    const found = graph.imports.filter(({ from, to }) =>
+      hostUsers.includes(unitOf(from)) && unitOf(to) === "host"
+    ).flatMap((edge) => {
+      const file = edge.to.slice("src/host/".length);
+      if (openHostFiles.includes(file)) return [];
+      return importedNames(edge)
+        .filter((name) => !openHostNames[file]?.includes(name))
+        .map((name) => `${edge.from} ${name}`);
+    });
+    // `startMember` creates the host, with settings that it has already checked.
+    assertEquals(found, ["src/member/start_member.ts LocalHost"]);
   });
 
   it("has no import cycle between parts", () => {
@@ -613,6 +666,12 @@ describe("Hidden connections between folders", () => {
   it("do not use a module-level registry, except for these private ones", () => {
     const found = findLibrary(new RegExp(`^(?:const|let) ${registry}`, "gm"));
     assertEquals(found.filter((name) => !privateRegistries.includes(name)), []);
+  });
+
+  it("do not use the whole member, except in the test kit and the simulator", () => {
+    const found = findLibrary(/\bLocalGroup\s*\.(memberOf)\b/g)
+      .filter((name) => !/^src\/(?:simulator|testing)\//.test(name));
+    assertEquals(found, ["src/host/access.ts memberOf"]);
   });
 
   it("do not use the name of a built-in command in rsm or host", () => {

@@ -117,7 +117,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
       find: `proposeAll(run, calls, once)`,
       replace: `proposeAll(run, calls, typeof once !== "object" ? once : {
         nonce: once.nonce,
-        afterIndex: Math.max(once.afterIndex, this.#context.core.commitIndex),
+        afterIndex: Math.max(once.afterIndex, this.#access.core.commitIndex),
       })`,
     }],
   },

@@ -1,0 +1,76 @@
+/**
+ * What `admin`, `member`, `rpc` and `sqlite` may use of a running member besides
+ * its public API. The architecture test keeps them from the rest, so that the
+ * host can change without them. No entry point exports this module.
+ *
+ * @module
+ */
+import type { MachineInternals } from "../contracts/machine_internals.ts";
+import type { RawNode } from "../core/raw_node.ts";
+import type { MemberId } from "../core/types.ts";
+import type { Clock } from "../util/clock.ts";
+import type { MemberContext } from "./context/context.ts";
+import type { TurnBudget } from "./engine/turn_budget.ts";
+import type { Feed } from "./feed/feed.ts";
+import { LocalGroup } from "./local_group.ts";
+import type { AnyGroup } from "./raft_group.ts";
+
+/** Runs work when Raft can spare the time. */
+export type HostBudget = Pick<TurnBudget, "run">;
+
+/** What all members of a host share. */
+export interface HostAccess {
+  readonly budget: HostBudget;
+  readonly clock: Clock;
+  /** Kept here because the limits on readers apply to the whole host. */
+  remoteFeeds: object | undefined;
+}
+
+/** A live view of a member. Unlike `status()`, it is cheap to read in every call. */
+export interface MemberAccess {
+  readonly host: HostAccess;
+  readonly core: Pick<RawNode, "commitIndex" | "role">;
+  readonly runner: Readonly<
+    Pick<MemberContext["runner"], "historyId" | "sessionLimits" | "stateIndex">
+  >;
+  readonly lifecycle: Readonly<
+    Pick<MemberContext["announcer"], "isReady" | "stopped">
+  >;
+  readonly hooks: Pick<MachineInternals, "drainTasks" | "names" | "sqlAccess">;
+  readonly feed: Pick<Feed, "budget" | "read">;
+  /** Resolves when the member has stopped. */
+  readonly ended: Promise<void>;
+  /** Returns true if this member has recently heard from another one. */
+  isAlive(id: MemberId): boolean;
+  /** Returns true if the connection to the leader has failed. */
+  isLeaderUnreachable(): boolean;
+  /** Reopens idle connections, so that the member notices a failed leader. */
+  probeIdleLinks(): void;
+  /** Sends the commit index at once to a follower that is waiting for it. */
+  flushCommitNotice(to: MemberId): void;
+}
+
+/** A group in this thread, with the calls that it serves for remote clients. */
+export type RpcGroup =
+  & AnyGroup
+  & Pick<LocalGroup, "command" | "commandsOnce" | "liveQueries">;
+
+/** Returns `undefined` unless the group's member runs in this thread. */
+export function accessOf(group: object): MemberAccess | undefined {
+  const member = LocalGroup.memberOf(group);
+  if (member === undefined) return undefined;
+  const { context, core, ended, feed, notices, runner } = member;
+  return {
+    host: context.engine,
+    core,
+    runner,
+    lifecycle: context.announcer,
+    hooks: runner.internals,
+    feed,
+    ended,
+    isAlive: (id) => context.isAlive(id),
+    isLeaderUnreachable: () => context.isLeaderUnreachable,
+    probeIdleLinks: () => context.idleLinks.probe(),
+    flushCommitNotice: (to) => notices.flush(to),
+  };
+}
