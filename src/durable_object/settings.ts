@@ -245,7 +245,7 @@ function toWorkStarter(
   work: unknown,
   action: string,
 ): Settings["startWork"] {
-  const { taskNames = [] } = internalsOf(machine);
+  const taskNames = internalsOf(machine).tasks?.names ?? [];
   if (taskNames.length === 0 && work === undefined) return undefined;
   checkTaskFunctions(action, internalsOf(machine), work);
   return (member) => {

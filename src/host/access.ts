@@ -36,7 +36,7 @@ export interface MemberAccess {
   readonly lifecycle: Readonly<
     Pick<MemberContext["announcer"], "isReady" | "stopped">
   >;
-  readonly hooks: Pick<MachineInternals, "drainTasks" | "names" | "sqlAccess">;
+  readonly hooks: Pick<MachineInternals, "names" | "sqlAccess" | "tasks">;
   readonly feed: Pick<Feed, "budget" | "read">;
   /** Resolves when the member has stopped. */
   readonly ended: Promise<void>;

@@ -392,7 +392,7 @@ function listMembers(target: Target): AnyGroup[] {
 
 async function drainTasks(group: AnyGroup): Promise<void> {
   const member = accessOf(group);
-  await Promise.race([member?.hooks.drainTasks?.(), member?.ended]);
+  await Promise.race([member?.hooks.tasks?.drain(), member?.ended]);
 }
 
 /**

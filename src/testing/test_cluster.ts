@@ -290,7 +290,7 @@ class Cluster<NewMachine extends () => unknown>
   async stop(id?: MemberId): Promise<void> {
     if (id !== undefined) return await this.#getInstance(id).group.stop();
     const leader = this.#leader();
-    if (leader?.context.runner.internals.isWorking?.()) {
+    if (leader?.context.runner.internals.tasks?.isWorking()) {
       await this.#handBackTasks(leader);
     }
     // A leadership transfer would be futile, since the successor stops too.
@@ -381,9 +381,9 @@ class Cluster<NewMachine extends () => unknown>
 
   /** Otherwise, the next leader would count the stop as their crash. */
   async #handBackTasks(leader: Instance): Promise<void> {
-    const { handBackTasks, isWorking } = leader.context.runner.internals;
-    handBackTasks?.(leader.group.closed.then(() => {}));
-    const isDone = () => !isWorking?.() || this.#leader() !== leader;
+    const { tasks } = leader.context.runner.internals;
+    tasks?.handBack(leader.group.closed.then(() => {}));
+    const isDone = () => !tasks?.isWorking() || this.#leader() !== leader;
     // The members must stop in any case.
     await this.#until("stop", () => isDone() || undefined).catch(() => {});
   }
@@ -424,7 +424,7 @@ class Cluster<NewMachine extends () => unknown>
     // A call to a follower can resolve before the leader has applied its timer.
     if (!leader || this.#instances.some(isAheadOf(leader))) return undefined;
     const due = leader.due();
-    const isWorking = internalsOf(leader.machine).isWorking?.();
+    const isWorking = internalsOf(leader.machine).tasks?.isWorking();
     const now = this.#realClock.now();
     if (isWorking && now < tasksUntil) return undefined;
     // A call that the test has not awaited may still schedule a timer.

@@ -57,18 +57,23 @@ export function withVirtualGlobals<Machine extends object>(
   const virtual =
     <Args extends unknown[], T>(work: (...args: Args) => T) =>
     (...args: Args) => withReplaced(replacements, () => work(...args));
-  const hooks: Record<string, unknown> = { ...internals };
-  const { fork } = internals;
-  if (fork !== undefined) {
-    hooks.fork = () => {
+  const virtualHooks = (own: object) => {
+    const copy: Record<string, unknown> = { ...own };
+    for (const [name, hook] of Object.entries(copy)) {
+      if (typeof hook !== "function" || GETTERS.includes(name)) continue;
+      copy[name] = virtual(hook as Method);
+    }
+    return copy;
+  };
+  const { fork, tasks } = internals;
+  const hooks = virtualHooks({
+    ...internals,
+    fork: fork && (() => {
       const own = fork();
       return { execute: virtual(own.execute.bind(own)) };
-    };
-  }
-  for (const [name, hook] of Object.entries(hooks)) {
-    if (typeof hook !== "function" || GETTERS.includes(name)) continue;
-    hooks[name] = virtual(hook as Method);
-  }
+    }),
+    tasks: tasks && virtualHooks(tasks),
+  });
   // Proxy a stand-in, because a proxy cannot replace the methods of a frozen
   // target. Methods are bound to the machine for the sake of its private
   // fields.

@@ -200,7 +200,7 @@ class GroupRunner<D> {
     const host = await this.#running();
     const machine = this.#newMachine(name);
     checkMachine("Cannot start a group", machine);
-    if (internalsOf(machine).taskNames !== undefined) {
+    if (internalsOf(machine).tasks !== undefined) {
       throw new RaftError(
         "unsupported",
         `Cannot start a group: the machine ${name} has tasks, which cannot run on a worker thread. Start it with a RaftHost`,

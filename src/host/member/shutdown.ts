@@ -74,7 +74,7 @@ export class GracefulShutdown {
   get #hasWrites(): boolean {
     const { core, runner: { internals } } = this.#context;
     return this.#calls.pendingWriteCount > 0 ||
-      core.role === "leader" && internals.isWorking?.() === true;
+      core.role === "leader" && internals.tasks?.isWorking() === true;
   }
 
   /** Ends {@linkcode prepare} early because the member has stopped. */

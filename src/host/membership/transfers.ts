@@ -71,7 +71,7 @@ export class Transfers {
       this.#calls.add(transfer);
       this.#context.inTurn(() => this.#begin(transfer));
     });
-    runner.internals.handBackTasks?.(done);
+    runner.internals.tasks?.handBack(done);
     return done;
   }
 
@@ -83,7 +83,7 @@ export class Transfers {
     if (message.type !== "transferLeadership") return false;
     const { clock, core, electionMs, runner } = this.#context;
     const isCurrent = core.role === "leader" && message.term === core.term;
-    if (!isCurrent || !runner.internals.isWorking?.()) return false;
+    if (!isCurrent || !runner.internals.tasks?.isWorking()) return false;
     const wait = { deadline: clock.now() + 2 * electionMs, signal: undefined };
     // The follower notices a failure by itself.
     this.request(message.target, wait).catch(noop);
@@ -231,7 +231,7 @@ export class Transfers {
   #mustWait({ handBackUntil }: Transfer, target: MemberId): boolean {
     const { clock, runner: { internals } } = this.#context;
     return !this.#context.isAlive(target) ||
-      internals.isWorking?.() === true && clock.now() < handBackUntil;
+      internals.tasks?.isWorking() === true && clock.now() < handBackUntil;
   }
 
   /**

@@ -130,8 +130,7 @@ export class WatchedMachine
       // `Handlers` reports the problems. It also makes handlers slow on purpose,
       // which must not fail their calls.
       problems: undefined,
-      watchProblems: undefined,
-      limitCallTime: undefined,
+      attach: undefined,
     });
     this.#group = group;
     this.#member = member;

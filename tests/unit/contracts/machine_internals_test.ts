@@ -4,6 +4,7 @@ import {
   internalsOf,
   type MachineInternals,
   setInternals,
+  type TaskHooks,
 } from "../../../src/contracts/machine_internals.ts";
 import { startTestCluster } from "../../../src/testing/test_cluster.ts";
 import { withVirtualGlobals } from "../../../src/testing/virtual_globals.ts";
@@ -13,16 +14,13 @@ import { Journal } from "../../support/host/machines.ts";
 const HOOKS = Object.keys(
   {
     applyPurge: true,
+    attach: true,
     checkRelease: true,
     checksCommands: true,
     copiesBytes: true,
-    drainTasks: true,
     fork: true,
-    handBackTasks: true,
     isRepair: true,
     isScanning: true,
-    isWorking: true,
-    limitCallTime: true,
     names: true,
     prerequisiteOf: true,
     problems: true,
@@ -34,10 +32,8 @@ const HOOKS = Object.keys(
     reservedBytes: true,
     shareBudget: true,
     sqlAccess: true,
-    taskNames: true,
+    tasks: true,
     versions: true,
-    watchProblems: true,
-    work: true,
   } satisfies Record<keyof MachineInternals, true>,
 );
 
@@ -61,9 +57,13 @@ describe("the internals of a machine", () => {
   });
 
   it("all pass through the test kit's wrapper, and see its clock", () => {
-    const hooks = HOOKS.filter((name) => name !== "fork");
+    const hooks = HOOKS.filter((name) => name !== "fork" && name !== "tasks");
+    const taskHooks = ["drain", "handBack", "isWorking", "work"];
+    const clocks = (names: string[]): object =>
+      Object.fromEntries(names.map((name) => [name, () => Date.now()]));
     const machine = setInternals({}, {
-      ...Object.fromEntries(hooks.map((name) => [name, () => Date.now()])),
+      ...clocks(hooks),
+      tasks: clocks(taskHooks) as TaskHooks,
       fork: () => ({ execute: () => Date.now() }),
     });
     const globals = { now: () => 0, wallNow: () => 7 };
@@ -76,8 +76,10 @@ describe("the internals of a machine", () => {
       "stateParts",
       "versions",
     ];
+    const all = { ...wrapped, ...wrapped.tasks };
     assertEquals(
-      hooks.filter((name) => Reflect.get(wrapped, name)() !== 7).sort(),
+      [...hooks, ...taskHooks].filter((name) => Reflect.get(all, name)() !== 7)
+        .sort(),
       clockless,
     );
     const entry = { index: 1, term: 1, maxBytes: 1 };

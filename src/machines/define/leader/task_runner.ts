@@ -101,7 +101,7 @@ export class TaskRunner {
     return this.#runs.size > 0;
   }
 
-  /** See `MachineInternals.isWorking`. */
+  /** See `TaskHooks.isWorking`. */
   get isWorking(): boolean {
     return this.#open.size > 0;
   }
@@ -110,7 +110,7 @@ export class TaskRunner {
     return this.#transfers > 0 || this.#lead?.signal.aborted === true;
   }
 
-  /** See `MachineInternals.work`. */
+  /** See `TaskHooks.work`. */
   async work(host: TaskHost): Promise<void> {
     if (this.#host) {
       throw new TypeError("Cannot run tasks: work() is already running");
@@ -130,7 +130,7 @@ export class TaskRunner {
     }).finally(() => this.#host = this.#unattendedSince = undefined);
   }
 
-  /** See `MachineInternals.drainTasks`. */
+  /** See `TaskHooks.drain`. */
   drain(): Promise<void> {
     return new Promise((resolve) => {
       this.#onDrained.push(resolve);
@@ -138,7 +138,7 @@ export class TaskRunner {
     });
   }
 
-  /** See `MachineInternals.handBackTasks`. */
+  /** See `TaskHooks.handBack`. */
   handBack(until: Promise<void>): void {
     const count = (change: number) => {
       this.#transfers += change;

@@ -44,11 +44,11 @@ export function untyped(newMachine: () => unknown): TableMachine {
 }
 
 type DefinedHook =
+  | "attach"
   | "checkRelease"
   | "fork"
   | "isScanning"
   | "prerequisiteOf"
-  | "limitCallTime"
   | "limitState"
   | "shareBudget"
   | "stateBytes"
@@ -66,7 +66,7 @@ export function hooksOf(
 
 /** Sets the time limit of a member with this election timeout. */
 export function limitTime(machine: object, electionMs = 1_000): void {
-  hooksOf(machine).limitCallTime(electionMs);
+  hooksOf(machine).attach({ electionMs, group: 1, reviewProblems() {} });
 }
 
 export async function snapshotBytes(

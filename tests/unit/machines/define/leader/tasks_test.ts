@@ -126,7 +126,7 @@ class Worker extends Leader {
     };
     const ping = () => this.calls.push("ping");
     this.#leadership = new AbortController();
-    void internalsOf(this.machine).work?.({
+    void internalsOf(this.machine).tasks?.work({
       group: 7,
       maxEntryBytes: 8_000,
       functions: { send, ping },
