@@ -276,7 +276,7 @@ export class MemoryNetwork {
   }
 
   /** Returns the peer, or the reason why it cannot be reached. */
-  #find(from: Endpoint, to: string): Endpoint | Unavailable {
+  #find(from: Endpoint, to: string): Endpoint | UnreachableReason {
     if (this.isBlocked(from.identity.address, to)) {
       return { type: "unreachable", reason: "cut off", refused: false };
     }
@@ -372,10 +372,10 @@ export class MemoryNetwork {
 }
 
 /** The reason why a peer cannot be reached. */
-type Unavailable = Exclude<PeerState, { readonly type: "connected" }>;
+type UnreachableReason = Exclude<PeerState, { readonly type: "connected" }>;
 
 /** The part of the network that a transport uses. */
-interface Access {
+interface NetworkAccess {
   start(identity: TransportIdentity, handler: TransportHandler): Endpoint;
   detach(endpoint: Endpoint): void;
   send(
@@ -383,20 +383,20 @@ interface Access {
     to: Endpoint,
     envelopes: readonly Envelope[],
   ): boolean;
-  find(from: Endpoint, to: string): Endpoint | Unavailable;
+  find(from: Endpoint, to: string): Endpoint | UnreachableReason;
   /** Reports an event in a later task, as a real network does. */
   later(report: () => void): void;
 }
 
 /** The transport of one host. */
 class MemoryTransport implements Transport {
-  readonly #network: Access;
+  readonly #network: NetworkAccess;
   #endpoint: Endpoint | undefined;
   #isClosed = false;
   readonly #closing = new AbortController();
   readonly #transfers = new Set<Promise<void>>();
 
-  constructor(network: Access) {
+  constructor(network: NetworkAccess) {
     this.#network = network;
   }
 
@@ -512,7 +512,7 @@ class MemoryTransport implements Transport {
 }
 
 /** The sender of a frame. */
-type Sender = Pick<TransportIdentity, "address" | "storageId">;
+type FrameSender = Pick<TransportIdentity, "address" | "storageId">;
 
 function stopped(): RaftError {
   return new RaftError(
@@ -540,7 +540,7 @@ function findRefusal(
 
 function deliver(
   target: Endpoint,
-  from: Sender,
+  from: FrameSender,
   envelopes: readonly Envelope[],
 ): void {
   if (target.isClosed) return;
@@ -555,7 +555,7 @@ function deliver(
 
 function deliverFrame(
   target: Endpoint,
-  from: Sender,
+  from: FrameSender,
   frame: Uint8Array,
 ): void {
   if (target.isClosed) return;

@@ -12,7 +12,12 @@ export {
   type Program,
   variableName,
 } from "../../src/cli/command.ts";
-export { EXIT, type ExitCode, ExitError, usage } from "../../src/cli/exit.ts";
+export {
+  type CliExitCode,
+  EXIT,
+  ExitError,
+  usage,
+} from "../../src/cli/exit.ts";
 export { parseTime } from "../../src/cli/forms.ts";
 export { type CommandIo, openProcessIo } from "../../src/cli/process_io.ts";
 export { runProgram } from "../../src/cli/program.ts";

@@ -20,7 +20,7 @@ export interface AccessTokens {
 }
 
 /** Who may send a request. */
-export type Role = "client" | "admin";
+export type AccessRole = "client" | "admin";
 
 /** Leaves room for the longest token. Longer headers are refused unread. */
 const MAX_AUTHORIZATION_LENGTH = 1_024;
@@ -28,7 +28,7 @@ const BEARER = /^bearer +([\x21-\x7e]+) *$/i;
 
 export function needsToken(
   { admin, client }: AccessTokens,
-  need: Role,
+  need: AccessRole,
 ): boolean {
   return (need === "admin" ? admin ?? client : client) !== undefined;
 }
@@ -37,7 +37,7 @@ export function needsToken(
 export function hasAccess(
   tokens: AccessTokens,
   authorization: string | undefined,
-  need: Role,
+  need: AccessRole,
 ): boolean {
   if (!needsToken(tokens, need)) return true;
   if (!authorization || authorization.length > MAX_AUTHORIZATION_LENGTH) {
@@ -59,7 +59,7 @@ export function hasAccess(
 export function checkAccess(
   tokens: AccessTokens,
   authorization: string | undefined,
-  need: Role,
+  need: AccessRole,
 ): void {
   if (hasAccess(tokens, authorization, need)) return;
   const { admin, client } = tokens;

@@ -17,7 +17,7 @@ const ATTEMPTS = 20;
 const POLL_MS = 50;
 
 /** The options apply to each group. */
-type Options = BackupOptions & { readonly timeoutMs: number };
+type PerGroupOptions = BackupOptions & { readonly timeoutMs: number };
 
 /**
  * Captures the first group, and exactly the groups listed at that moment. They
@@ -28,7 +28,7 @@ type Options = BackupOptions & { readonly timeoutMs: number };
  */
 export async function backUpGroups(
   view: HostView,
-  options: Options,
+  options: PerGroupOptions,
 ): Promise<GroupBackup> {
   const captured = new Map<number, GroupBackup>();
   const listNumbers = () => view.list().map(({ group }) => group);
@@ -72,7 +72,7 @@ export async function backUpGroups(
 async function captureAll(
   view: HostView,
   groups: readonly ListedGroup[],
-  options: Options,
+  options: PerGroupOptions,
   captured: Map<number, GroupBackup>,
 ): Promise<void> {
   const errors: unknown[] = [];
@@ -89,7 +89,7 @@ async function captureAll(
 async function capture(
   view: HostView,
   { group, name }: ListedGroup,
-  options: Options,
+  options: PerGroupOptions,
 ): Promise<GroupBackup> {
   const deadline = performance.now() + options.timeoutMs;
   try {

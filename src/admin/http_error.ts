@@ -52,7 +52,7 @@ const RETRY_AFTER_SECONDS = "1";
 export const NOT_CACHED = "no-store";
 
 /** The parts of an error response. */
-export interface Failure {
+export interface HttpFailure {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: ErrorBody;
@@ -119,7 +119,7 @@ export function errorCode(error: unknown): string {
  * client whether the write may still take effect. An `HttpError` means that
  * nothing was written.
  */
-export function describeFailure(error: unknown, method: string): Failure {
+export function describeFailure(error: unknown, method: string): HttpFailure {
   const isWrite = !SAFE_METHODS.has(method);
   const text = { code: errorCode(error), message: messageOf(error) };
   if (error instanceof HttpError) {

@@ -9,7 +9,7 @@ import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import { type BodyReader, checkValueCount } from "../http/body_reader.ts";
-import type { Access, Guard } from "./guard.ts";
+import type { Guard, RouteAccess } from "./guard.ts";
 import { describeFailure, HttpError, NOT_CACHED } from "./http_error.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
 
@@ -60,7 +60,7 @@ interface Route<Method, Path> {
   middleware: MiddlewareHandler;
   request: typeof NO_PARAMETERS;
   security: Record<string, string[]>[];
-  "x-access": Access;
+  "x-access": RouteAccess;
 }
 
 /**
@@ -71,7 +71,7 @@ export function route<const Method extends string, const Path extends string>(
   method: Method,
   path: Path,
   guard: Guard,
-  access: Access,
+  access: RouteAccess,
 ): Route<Method, Path> {
   return {
     method,

@@ -10,7 +10,7 @@ import type { MemberStatus } from "../contracts/status.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "./options.ts";
-import { type Operation, shareOperation, unknownMember } from "./peers.ts";
+import { type PeerOperation, shareOperation, unknownMember } from "./peers.ts";
 import {
   errorCode,
   HttpError,
@@ -50,12 +50,12 @@ const WATCH_MS = 500;
 export class Operations {
   readonly #view: HostView;
   readonly #timeoutMs: number;
-  readonly #members: Operation<null, MembersBody>;
-  readonly #change: Operation<ChangeBody, ChangedBody>;
-  readonly #stepDown: Operation<number, number | null>;
-  readonly #snapshot: Operation<null, SnapshotBody>;
-  readonly #purge: Operation<null, number[]>;
-  readonly #isPurging: Operation<null, boolean>;
+  readonly #members: PeerOperation<null, MembersBody>;
+  readonly #change: PeerOperation<ChangeBody, ChangedBody>;
+  readonly #stepDown: PeerOperation<number, number | null>;
+  readonly #snapshot: PeerOperation<null, SnapshotBody>;
+  readonly #purge: PeerOperation<null, number[]>;
+  readonly #isPurging: PeerOperation<null, boolean>;
   /** One item for each purge that runs on this host. */
   readonly #purges = new Set<{ readonly group: number }>();
 

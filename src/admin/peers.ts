@@ -24,13 +24,13 @@ export interface Target {
  *
  * @throws {HttpError} 503 `unreachable` if the member does not respond.
  */
-export type Operation<Input, Output> = (
+export type PeerOperation<Input, Output> = (
   target: Target,
   input: Input,
 ) => Promise<Output>;
 
 /** An operation must tolerate duplicate requests. */
-interface Definition<Input, Output> {
+interface OperationSpec<Input, Output> {
   readonly input: z.ZodType<Input>;
   readonly output: z.ZodType<Output>;
   /** True for a mutation, which only members of the group may request. */
@@ -56,8 +56,8 @@ const failureSchema = z.object({
 export function shareOperation<Input, Output>(
   view: HostView,
   operation: string,
-  definition: Definition<Input, Output>,
-): Operation<Input, Output> {
+  definition: OperationSpec<Input, Output>,
+): PeerOperation<Input, Output> {
   const name = `balsa.admin.${view.first}.${operation}`;
   try {
     view.host.respond(
@@ -107,7 +107,7 @@ export function unknownMember(action: string): HttpError {
 
 async function handle<Input, Output>(
   view: HostView,
-  { changes = false, input: schema, run }: Definition<Input, Output>,
+  { changes = false, input: schema, run }: OperationSpec<Input, Output>,
   data: unknown,
   from: string,
 ): Promise<unknown> {

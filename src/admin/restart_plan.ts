@@ -13,10 +13,10 @@ import { shareOperation } from "./peers.ts";
 import { unavailable } from "./http_error.ts";
 import type { MembersBody, PlannedMember, RestartPlanBody } from "./schemas.ts";
 
-export type MemberState = Omit<PlannedMember, "permanent" | "reason">;
+export type ReportedMember = Omit<PlannedMember, "permanent" | "reason">;
 
 /** The state of a group, as reported by a ready member. */
-export interface GroupState {
+export interface ReportedGroup {
   readonly group: number;
   readonly name?: string | undefined;
   /**
@@ -63,7 +63,7 @@ export function restartPlanner(
       const message = "Cannot plan: this member has not joined a cluster";
       throw unavailable("notMember", message);
     }
-    const groups = new Map<string, GroupState>();
+    const groups = new Map<string, ReportedGroup>();
     const versions = new Map<number, number>();
     const states = await Promise.all(
       members.map(async ({ address, id, leader, role }) => {
@@ -137,7 +137,7 @@ async function runsMember(
  * the first two, one whose voters differ from the first group's, and one without
  * a witness.
  */
-function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
+function sampleGroups(view: HostView, first: AnyGroup): ReportedGroup[] {
   const hosts = first.status().members;
   const groups = view.list().map(({ group, member, name }) => {
     const { members = [] } = member?.status() ?? {};
@@ -168,8 +168,8 @@ function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
  *   first group has removed or demoted.
  */
 export function planRestart(
-  members: readonly MemberState[],
-  groups: readonly GroupState[] = [],
+  members: readonly ReportedMember[],
+  groups: readonly ReportedGroup[] = [],
 ): readonly PlannedMember[] {
   const voters = members.filter(hasVote);
   const dataVoters = voters.filter(({ role }) => role !== "witness");
@@ -177,7 +177,7 @@ export function planRestart(
   const hasOthers = new Set(groups.map(({ group }) => group)).size > 1;
   const change = describeChange(dataVoters, groups);
   /** Returns an obstacle that waiting does not remove. */
-  const findShortage = (member: MemberState): string | null => {
+  const findShortage = (member: ReportedMember): string | null => {
     if (!voters.includes(member)) return null;
     if (voters.length < MIN_VOTERS) {
       return `a cluster of ${voters.length} voters needs all of them`;
@@ -188,7 +188,7 @@ export function planRestart(
       ? `some groups have no witness and need all ${dataVoters.length} voters`
       : null;
   };
-  const findObstacle = (member: MemberState): string | null => {
+  const findObstacle = (member: ReportedMember): string | null => {
     if (!voters.includes(member)) return change;
     if (!hasLeader) return "the cluster has no leader";
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
@@ -218,8 +218,8 @@ export function planRestart(
  * Returns `null` if there is no such group.
  */
 function describeChange(
-  dataVoters: readonly MemberState[],
-  groups: readonly GroupState[],
+  dataVoters: readonly ReportedMember[],
+  groups: readonly ReportedGroup[],
 ): string | null {
   const expected = dataVoters.map(({ id }) => id).join(", ");
   for (const { group, name = group, voters } of groups) {

@@ -67,7 +67,9 @@ export function prepareServer(
       hostNames: [name, ...names],
     }, { isStandalone: true, linkToken });
     const where = { host: name, port: Number(port) };
-    const connections = new Connections({ maxConnections: MAX_CONNECTIONS });
+    const connections = new Connections({
+      maxConnections: MAX_CONNECTIONS,
+    });
     const server = await startListener(where, (request) => {
       if (host.status().draining) connections.drain();
       return app.fetch(request);

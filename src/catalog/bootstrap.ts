@@ -15,7 +15,7 @@ import type { KvCommand } from "../machines/kv/types.ts";
 import {
   activation,
   attempt,
-  type Entry,
+  type CatalogEntry,
   isEnding,
   removal,
 } from "./entries.ts";
@@ -32,7 +32,7 @@ const SILENT_MS = 2_000;
  * @param failed The initial members that cannot start the group.
  */
 export function nextStep(
-  entry: Entry,
+  entry: CatalogEntry,
   catalog: GroupStatus,
   own: GroupStatus | undefined,
   failed: readonly MemberId[] = [],

@@ -37,8 +37,8 @@ import { sleep } from "../util/timers.ts";
 import {
   abandonment,
   CATALOG_GROUP,
+  type CatalogEntry,
   deletion,
-  type Entry,
   isEnding,
   isInUse,
   ISSUED_ABOVE,
@@ -179,7 +179,7 @@ export async function startCatalog<
 }
 
 /** The deadline, abort signal and error context of one call. */
-interface Wait {
+interface CatalogWait {
   /** Prefix of the call's error messages. */
   readonly action: string;
   readonly deadline: number;
@@ -335,16 +335,16 @@ class LocalCatalog<C, R, Q, A, E, M>
     );
   }
 
-  #entries(): Entry[] {
+  #entries(): CatalogEntry[] {
     return [...this.#groups.entries.all.values()];
   }
 
-  #findEntry(name: string): Entry | undefined {
+  #findEntry(name: string): CatalogEntry | undefined {
     return this.#groups.entries.all.get(name);
   }
 
   /** Ignores a later group of this name, which a late retry must not affect. */
-  #findEntryAsOf(name: string, revision: number): Entry | undefined {
+  #findEntryAsOf(name: string, revision: number): CatalogEntry | undefined {
     const entry = this.#findEntry(name);
     return entry && entry.created <= revision ? entry : undefined;
   }
@@ -355,20 +355,22 @@ class LocalCatalog<C, R, Q, A, E, M>
     name: string,
     options: WaitOptions,
     shape: CallShape<WaitOptions>,
-  ): Wait {
+  ): CatalogWait {
     parseOptions(`Cannot ${verb} a group`, NAMED, { name });
     const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
     checkOptions(action, options, shape);
     return { action, ...this.#resolveLimits(options) };
   }
 
-  #resolveLimits({ signal, timeoutMs }: WaitOptions): Omit<Wait, "action"> {
+  #resolveLimits(
+    { signal, timeoutMs }: WaitOptions,
+  ): Omit<CatalogWait, "action"> {
     const now = this.#host.clock.now();
     return { signal, deadline: now + (timeoutMs ?? this.#timeoutMs) };
   }
 
   /** Returns the options for one step of a call. */
-  #remaining({ deadline, signal }: Wait): WaitOptions {
+  #remaining({ deadline, signal }: CatalogWait): WaitOptions {
     const leftMs = Math.ceil(deadline - this.#host.clock.now());
     return { signal, timeoutMs: Math.max(1, leftMs) };
   }
@@ -379,7 +381,7 @@ class LocalCatalog<C, R, Q, A, E, M>
    */
   async #throttle<T>(
     name: string,
-    { action, deadline, signal }: Wait,
+    { action, deadline, signal }: CatalogWait,
     create: () => Promise<T>,
   ): Promise<T> {
     if (this.#findEntry(name) !== undefined) return await create();
@@ -399,7 +401,7 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   async #request(
     name: string,
-    wait: Wait,
+    wait: CatalogWait,
     options: CreateGroupOptions,
   ): Promise<GroupFor<C, R, Q, A, E> | undefined> {
     const { revision, succeeded } = await this.#change(
@@ -422,7 +424,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   async #change(
     call: string,
     change: KvTxn,
-    { wait, options }: { wait: Wait; options: CatalogChangeOptions },
+    { wait, options }: { wait: CatalogWait; options: CatalogChangeOptions },
   ): Promise<Pick<KvTxnResult, "revision" | "succeeded">> {
     const [method = ""] = call.split(" ");
     refuseUndefined({ name: method }, options, "idempotencyKey", "notAppended");
@@ -442,7 +444,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     throw new RaftError("keyReused", message, { outcome: "notAppended" });
   }
 
-  async #propose(command: KvCommand, wait: Wait): Promise<KvResult> {
+  async #propose(command: KvCommand, wait: CatalogWait): Promise<KvResult> {
     const { result } = await this.#session.propose(
       command,
       this.#remaining(wait),
@@ -459,7 +461,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   async #untilRunning(
     name: string,
     created: number | undefined,
-    wait: Wait,
+    wait: CatalogWait,
   ): Promise<GroupFor<C, R, Q, A, E> | undefined> {
     let member: GroupFor<C, R, Q, A, E> | undefined;
     await this.#until(wait, () => {
@@ -474,13 +476,16 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /** Waits for any deletion of this name that is already in progress. */
-  async #untilFree(name: string, wait: Wait): Promise<void> {
+  async #untilFree(name: string, wait: CatalogWait): Promise<void> {
     await runStep(wait, this.#groups.catchUp(this.#remaining(wait)));
     const entry = this.#findEntry(name);
     if (isEnding(entry)) await this.#untilGone(entry, wait);
   }
 
-  async #untilGone({ created, name }: Entry, wait: Wait): Promise<void> {
+  async #untilGone(
+    { created, name }: CatalogEntry,
+    wait: CatalogWait,
+  ): Promise<void> {
     await this.#until(wait, () => {
       const entry = this.#findEntry(name);
       if (entry?.created !== created) return null;
@@ -491,7 +496,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /** Frees a name without fencing its group, once every host has deleted it. */
-  async #abandon(entry: Entry, wait: Wait): Promise<void> {
+  async #abandon(entry: CatalogEntry, wait: CatalogWait): Promise<void> {
     const propose = (command: KvCommand) =>
       runStep(wait, this.#propose(command, wait));
     if (entry.stage === "deleting") {
@@ -511,7 +516,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   async #untilFollowed(
     name: string,
     revision: number,
-    wait: Wait,
+    wait: CatalogWait,
     { needsAll = false } = {},
   ): Promise<void> {
     const { clock } = this.#host;
@@ -556,7 +561,7 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   /** @param lacking Returns what the call still waits for, or `null`. */
   async #until(
-    { action, deadline, outcome, signal }: Wait,
+    { action, deadline, outcome, signal }: CatalogWait,
     lacking: (isLate: boolean) => string | null,
   ): Promise<void> {
     const { clock } = this.#host;
@@ -579,7 +584,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /** Returns true if the group may still depend on a removed host. */
-  #needsRemoved(entry: Entry): boolean {
+  #needsRemoved(entry: CatalogEntry): boolean {
     const catalog = this.member.status();
     const hasRemoved = (members: readonly { readonly id: number }[]) =>
       members.some(({ id }) => catalog.conf.removed.includes(id));
@@ -598,7 +603,10 @@ class LocalCatalog<C, R, Q, A, E, M>
 }
 
 /** Rethrows a step's error with the action and outcome of the whole call. */
-async function runStep(wait: Wait, step: Promise<unknown>): Promise<void> {
+async function runStep(
+  wait: CatalogWait,
+  step: Promise<unknown>,
+): Promise<void> {
   const { action, outcome, signal } = wait;
   await step.catch((cause) => {
     signal?.throwIfAborted();

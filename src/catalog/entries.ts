@@ -75,7 +75,7 @@ const STAGE = z.discriminatedUnion("stage", [
 type Stage = z.infer<typeof STAGE>;
 
 /** The stages of a name that is being deleted. */
-type Ending =
+type DeletionStage =
   /**
    * The group keeps running until it commits a fence, which blocks all writes.
    */
@@ -101,10 +101,12 @@ export interface KeyedCall {
 }
 
 /** The result of the first call with an idempotency key. */
-export type Receipt = z.infer<typeof RECEIPT> & { readonly revision: number };
+export type CatalogReceipt = z.infer<typeof RECEIPT> & {
+  readonly revision: number;
+};
 
 /** A name in the catalog. */
-export type Entry = (Stage | Ending) & {
+export type CatalogEntry = (Stage | DeletionStage) & {
   readonly name: string;
   /**
    * The revision of the create request. Distinguishes groups that reuse a name.
@@ -118,7 +120,7 @@ export type Entry = (Stage | Ending) & {
 export class Entries {
   readonly #machine: KvMachine;
   readonly #deployment: string;
-  #all: ReadonlyMap<string, Entry> = new Map();
+  #all: ReadonlyMap<string, CatalogEntry> = new Map();
   #revision = 0;
 
   constructor(machine: KvMachine, deployment: string) {
@@ -132,7 +134,7 @@ export class Entries {
   }
 
   /** The entries by name. A change replaces the map. */
-  get all(): ReadonlyMap<string, Entry> {
+  get all(): ReadonlyMap<string, CatalogEntry> {
     const machine = this.#machine;
     if (machine.revision === this.#revision) return this.#all;
     const prefix = CATALOG_PREFIX;
@@ -156,7 +158,7 @@ export class Entries {
   }
 
   /** Returns the receipt of a call. Its change must have been applied. */
-  receiptOf(call: KeyedCall): Receipt {
+  receiptOf(call: KeyedCall): CatalogReceipt {
     const item = receiptKeys(call).map((key) => this.#itemAt(key))
       .find((item) => item !== null);
     if (!item) throw new Error("Cannot find the receipt of a change");
@@ -179,7 +181,7 @@ export class Entries {
     return answer.type === "get" ? answer.item : null;
   }
 
-  #parseEntry(item: KvItem): Entry | undefined {
+  #parseEntry(item: KvItem): CatalogEntry | undefined {
     const name = item.key.slice(NAMES.length);
     const deletion = this.#itemAt(DELETIONS + name);
     const { revision } = deletion ?? item;
@@ -208,12 +210,14 @@ export class Entries {
 }
 
 /** Returns the number of an entry's group, if it has one. */
-export function groupOf(entry: Entry | undefined): GroupId | undefined {
+export function groupOf(entry: CatalogEntry | undefined): GroupId | undefined {
   return entry !== undefined && "group" in entry ? entry.group : undefined;
 }
 
 /** Returns true while a name's deletion is in progress. */
-export function isEnding(entry: Entry | undefined): entry is Entry & Ending {
+export function isEnding(
+  entry: CatalogEntry | undefined,
+): entry is CatalogEntry & DeletionStage {
   const stage = entry?.stage;
   return stage === "deleting" || stage === "abandoned" || stage === "deleted";
 }
@@ -222,8 +226,8 @@ export function isEnding(entry: Entry | undefined): entry is Entry & Ending {
  * Returns true if an application on any host may be using the entry's group.
  */
 export function isInUse(
-  entry: Entry,
-): entry is Entry & { readonly stage: "active" | "deleting" } {
+  entry: CatalogEntry,
+): entry is CatalogEntry & { readonly stage: "active" | "deleting" } {
   return entry.stage === "active" || entry.stage === "deleting";
 }
 
@@ -266,7 +270,7 @@ export function once(
 ): KvTxn {
   const { call } = keyed;
   const keys = receiptKeys(keyed);
-  const receipt = ({ succeeded }: Pick<Receipt, "succeeded">) => {
+  const receipt = ({ succeeded }: Pick<CatalogReceipt, "succeeded">) => {
     const value = encodeCbor({ call, succeeded });
     return { type: "put", key: keys[0] ?? "", value } as const;
   };
@@ -293,7 +297,10 @@ function dayPrefix(now: number, days: number): string {
 }
 
 /** Moves an entry from `deleting` to `abandoned`. */
-export function abandonment(entry: Entry, deployment: string): KvCommand {
+export function abandonment(
+  entry: CatalogEntry,
+  deployment: string,
+): KvCommand {
   return {
     ...putDeletion(entry.name, { deployment, isForced: true }),
     expect: { type: "revision", revision: entry.revision },
@@ -301,7 +308,7 @@ export function abandonment(entry: Entry, deployment: string): KvCommand {
 }
 
 /** Ends a deletion, and frees the name. */
-export function removal({ name, revision }: Entry): KvCommand {
+export function removal({ name, revision }: CatalogEntry): KvCommand {
   return {
     type: "txn",
     if: [{ key: DELETIONS + name, revision }],
@@ -316,7 +323,10 @@ export function removal({ name, revision }: Entry): KvCommand {
  * Issues a new group number. Deriving it from a revision keeps it unique across
  * a restore, which skips any revisions that the lost log tail used.
  */
-export function attempt(entry: Entry, members: InitialMember[]): KvCommand {
+export function attempt(
+  entry: CatalogEntry,
+  members: InitialMember[],
+): KvCommand {
   const group = ISSUED_ABOVE + entry.revision;
   return {
     type: "txn",
@@ -328,7 +338,7 @@ export function attempt(entry: Entry, members: InitialMember[]): KvCommand {
   };
 }
 
-export function activation(entry: Entry, group: GroupId): KvCommand {
+export function activation(entry: CatalogEntry, group: GroupId): KvCommand {
   const { name, revision } = entry;
   return {
     type: "txn",

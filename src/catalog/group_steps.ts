@@ -15,7 +15,7 @@ const MAX_PARALLEL = 16;
 const SLOT_MS = 1_000;
 
 /** The start or the deletion of this host's member of a group. */
-export interface Step {
+export interface GroupStep {
   readonly action: "start" | "delete";
   readonly group: GroupId;
   /** Unknown if the group was deleted while this host was down. */
@@ -33,9 +33,9 @@ export class GroupSteps {
    * Includes the finished steps until {@linkcode dropFinished}, so that a group
    * does not appear settled between two steps.
    */
-  readonly all = new Map<GroupId, Step>();
+  readonly all = new Map<GroupId, GroupStep>();
   readonly #timing: { clock: TimerClock; signal: AbortSignal };
-  readonly #onChange: (step: Step) => void;
+  readonly #onChange: (step: GroupStep) => void;
 
   /**
    * @param signal Cancels the steps that have not begun.
@@ -44,7 +44,7 @@ export class GroupSteps {
   constructor(
     clock: TimerClock,
     signal: AbortSignal,
-    onChange: (step: Step) => void,
+    onChange: (step: GroupStep) => void,
   ) {
     this.#timing = { clock, signal };
     this.#onChange = onChange;
@@ -65,13 +65,13 @@ export class GroupSteps {
   }
 
   /** Runs the steps, except for those whose group has one already. */
-  begin(plan: readonly Step[]): void {
+  begin(plan: readonly GroupStep[]): void {
     const steps = plan.filter(({ group }) => !this.all.has(group));
     for (const step of steps) this.all.set(step.group, step);
     void inParallel(steps, MAX_PARALLEL, (step) => this.#run(step));
   }
 
-  async #run(step: Step): Promise<void> {
+  async #run(step: GroupStep): Promise<void> {
     const { signal } = this.#timing;
     if (signal.aborted) return;
     const enter = (state: "overdue" | "done") => {

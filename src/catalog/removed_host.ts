@@ -13,7 +13,7 @@ import type { GroupStatus } from "../contracts/status.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
-import type { Entry } from "./entries.ts";
+import type { CatalogEntry } from "./entries.ts";
 import type { WantedMembers } from "./members.ts";
 
 /** Name of the request. */
@@ -42,7 +42,7 @@ const SCHEMA: z.ZodMiniType<Overview> = z.object({
 /** Returns `null` if this host is not ready or is a witness. */
 export function toOverview(
   { conf, id, members, ready }: GroupStatus,
-  entries: readonly Entry[],
+  entries: readonly CatalogEntry[],
 ): Overview | null {
   if (!ready || conf.witnesses.includes(id)) return null;
   const groups = entries.filter((entry) => "group" in entry)

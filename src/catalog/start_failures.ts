@@ -8,7 +8,7 @@ import type { Problem } from "../contracts/problems.ts";
 import type { MemberId } from "../core/types.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
-import { CATALOG_GROUP, type Entry } from "./entries.ts";
+import { CATALOG_GROUP, type CatalogEntry } from "./entries.ts";
 
 /** Asks a host whether its latest start of a group has failed or is overdue. */
 export const START_FAILED = "balsa.catalog.startFailed";
@@ -19,7 +19,7 @@ const ASK_MS = 1_000;
 export class StartFailures {
   readonly #host: LocalHost;
   readonly #catalog: Pick<AnyGroup, "status">;
-  readonly #askedAt = new WeakMap<Entry, number>();
+  readonly #askedAt = new WeakMap<CatalogEntry, number>();
   /** Whether each witness that has responded runs the catalog. */
   readonly #witnesses = new Map<MemberId, boolean>();
 
@@ -29,7 +29,7 @@ export class StartFailures {
   }
 
   /** Returns the initial members that cannot start, if it is time to ask them. */
-  async find(entry: Entry): Promise<MemberId[]> {
+  async find(entry: CatalogEntry): Promise<MemberId[]> {
     if (entry.stage !== "bootstrapping") return [];
     const { clock } = this.#host;
     const askedAt = this.#askedAt.get(entry) ?? clock.now();

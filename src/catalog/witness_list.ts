@@ -12,7 +12,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { type Entry, INITIAL_MEMBERS } from "./entries.ts";
+import { type CatalogEntry, INITIAL_MEMBERS } from "./entries.ts";
 
 /** Name of the request. */
 export const LIST = "balsa.catalog.list";
@@ -46,7 +46,7 @@ const PAGE = z.object({
 
 /** The catalog's entries, or one page of them. */
 export interface GroupList {
-  readonly entries: readonly Entry[];
+  readonly entries: readonly CatalogEntry[];
   /** True if the list was read linearizably. */
   readonly isCurrent: boolean;
   /** Identifies the content. Missing if it changed between two pages. */

@@ -16,12 +16,12 @@ import {
   verifyBackup,
 } from "../recovery/restore.ts";
 import { formatBytes } from "../util/format_bytes.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { withBar } from "./output.ts";
 
 /** `backup FILE` */
-export async function runBackup(call: Call): Promise<ExitCode> {
+export async function runBackup(call: Invocation): Promise<CliExitCode> {
   const { args: [file = ""], io, servers } = call;
   if (file === "-") {
     throw usage(
@@ -58,7 +58,7 @@ export async function runBackup(call: Call): Promise<ExitCode> {
 }
 
 /** `verify-backup FILE` */
-export async function runVerifyBackup(call: Call): Promise<ExitCode> {
+export async function runVerifyBackup(call: Invocation): Promise<CliExitCode> {
   const { args: [file = ""], io } = call;
   const checked = await withBar(
     io,
@@ -82,7 +82,7 @@ function* describeBackup(checked: CheckedBackup): Generator<string> {
 }
 
 /** `export-sqlite BACKUP FILE` */
-export async function runExportSqlite(call: Call): Promise<ExitCode> {
+export async function runExportSqlite(call: Invocation): Promise<CliExitCode> {
   const { args: [backup = "", file = ""], io } = call;
   if (file === "-") {
     throw usage(
@@ -106,7 +106,7 @@ export async function runExportSqlite(call: Call): Promise<ExitCode> {
 }
 
 /** `restore FILE` */
-export async function runRestore(call: Call): Promise<ExitCode> {
+export async function runRestore(call: Invocation): Promise<CliExitCode> {
   const { args: [file = ""], flags, io } = call;
   const members = newMembers(call);
   const { address, id } = ownMember(call, members);
@@ -152,7 +152,7 @@ export async function runRestore(call: Call): Promise<ExitCode> {
 }
 
 /** Returns the members of the restored cluster. */
-function newMembers(call: Call): MemberAddress[] {
+function newMembers(call: Invocation): MemberAddress[] {
   const list = call.flags.get("members");
   if (list === undefined) {
     return [{ id: call.number("id") ?? 1, address: call.required("address") }];
@@ -172,7 +172,7 @@ function newMembers(call: Call): MemberAddress[] {
 
 /** Returns the member that `--address` and `--id` name. */
 function ownMember(
-  call: Call,
+  call: Invocation,
   members: readonly MemberAddress[],
 ): MemberAddress {
   const id = call.number("id");

@@ -19,8 +19,8 @@ import {
   statusSchema,
 } from "../admin/schemas.ts";
 import { inParallel } from "../util/tasks.ts";
-import { type Call, type Describe, formatter } from "./command.ts";
-import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import { type Describe, formatter, type Invocation } from "./command.ts";
+import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
 import {
   formatMs,
@@ -69,7 +69,7 @@ export const formatMembers: Describe = formatter(
 );
 
 /** `add [ID=]HOST:PORT…` */
-export async function addMembers(call: Call): Promise<ExitCode> {
+export async function addMembers(call: Invocation): Promise<CliExitCode> {
   const { args, flags } = call;
   if (args.every((text) => text.includes("="))) {
     const add = args.map((text) => {
@@ -102,7 +102,7 @@ export async function addMembers(call: Call): Promise<ExitCode> {
 }
 
 /** `move MEMBER=HOST:PORT…` */
-export async function moveMembers(call: Call): Promise<ExitCode> {
+export async function moveMembers(call: Invocation): Promise<CliExitCode> {
   const pairs = call.args.map((text) => text.split("="));
   const ids = await resolveIds(call, pairs.map(([member = ""]) => member));
   const update = pairs.map(([, address], at) => ({ id: ids[at], address }));
@@ -116,7 +116,7 @@ export async function moveMembers(call: Call): Promise<ExitCode> {
  */
 export function changeMembers(
   field: "demote" | "promote" | "remove",
-): (call: Call) => Promise<ExitCode> {
+): (call: Invocation) => Promise<CliExitCode> {
   return async (call) => {
     const ids = await resolveIds(call, call.args);
     return await sendChange(call, { [field]: ids }, ids);
@@ -129,7 +129,7 @@ export function changeMembers(
  * @throws {ExitError} Code 1, unless exactly one member has each address.
  */
 export async function resolveIds(
-  { servers }: Call,
+  { servers }: Invocation,
   names: readonly string[],
 ): Promise<number[]> {
   if (names.every(isId)) return names.map(Number);
@@ -152,10 +152,10 @@ export async function resolveIds(
 
 /** @param ids The members whose progress the user waits for. */
 async function sendChange(
-  call: Call,
+  call: Invocation,
   change: object,
   ids: readonly number[],
-): Promise<ExitCode> {
+): Promise<CliExitCode> {
   const body = { ...change, expect: call.number("expect") };
   const response = await showProgress(
     call.io,
@@ -188,7 +188,7 @@ const changedMembers = formatter(
 
 /** Describes how far some members have caught up. */
 async function describeCatchUp(
-  { servers }: Call,
+  { servers }: Invocation,
   ids: readonly number[],
 ): Promise<string> {
   const { members } = await servers.read("/members", membersSchema);
@@ -205,7 +205,9 @@ async function describeCatchUp(
 }
 
 /** `transfer` */
-export async function transferLeadership(call: Call): Promise<ExitCode> {
+export async function transferLeadership(
+  call: Invocation,
+): Promise<CliExitCode> {
   const [to] = await resolveIds(call, call.args);
   return await call.send("/leader", transferred, jsonPost({ to }));
 }
@@ -231,7 +233,7 @@ export const formatGroups: Describe = formatter(
 );
 
 /** `groups create` */
-export async function createGroup(call: Call): Promise<ExitCode> {
+export async function createGroup(call: Invocation): Promise<CliExitCode> {
   const [name = ""] = call.args;
   const group = /^[1-9]\d{0,14}$/.test(name) ? Number(name) : name;
   const done: Describe = () => `created group ${group}`;
@@ -239,7 +241,7 @@ export async function createGroup(call: Call): Promise<ExitCode> {
 }
 
 /** `groups delete` */
-export async function deleteGroup(call: Call): Promise<ExitCode> {
+export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   const [group = ""] = call.args;
   const query = call.flags.has("force") ? "?force=yes" : "";
   const path = `/groups/${encodeURIComponent(group)}${query}`;
@@ -285,7 +287,7 @@ export const formatExplanation: Describe = formatter(
  * `ready`: exits with 0 as soon as a member is ready, or with 1 if no member
  * is ready in time.
  */
-export async function untilReady(call: Call): Promise<ExitCode> {
+export async function untilReady(call: Invocation): Promise<CliExitCode> {
   const { io, servers } = call;
   const deadline = performance.now() + (call.time("wait") ?? 0);
   let reason = "";
@@ -318,7 +320,7 @@ function saysReady(text: string): boolean {
 const readySchema = z.object({ ready: z.literal(true) });
 
 /** `metrics` */
-export async function showMetrics(call: Call): Promise<ExitCode> {
+export async function showMetrics(call: Invocation): Promise<CliExitCode> {
   return await call.show(
     await call.servers.call("/metrics"),
     (text) => text.trimEnd().split("\n"),
@@ -331,7 +333,7 @@ const eventsSchema = z.array(
 );
 
 /** `events`: prints the latest events of all members, the newest last. */
-export async function showEvents(call: Call): Promise<ExitCode> {
+export async function showEvents(call: Invocation): Promise<CliExitCode> {
   const response = await call.servers.call("/dashboard/stream");
   if (!response.ok || response.body === null) return await call.fail(response);
   const decoder = new TextDecoder();
@@ -356,7 +358,7 @@ export async function showEvents(call: Call): Promise<ExitCode> {
 }
 
 /** `snapshot` */
-export async function takeSnapshot(call: Call): Promise<ExitCode> {
+export async function takeSnapshot(call: Invocation): Promise<CliExitCode> {
   const { io, servers } = call;
   const response = await showProgress(
     io,
@@ -373,7 +375,7 @@ const snapshot = formatter(
 );
 
 /** `purge` */
-export async function purge(call: Call): Promise<ExitCode> {
+export async function purge(call: Invocation): Promise<CliExitCode> {
   const { io, servers } = call;
   const purged: { group: number; members: readonly number[] }[] = [];
   const purgeGroup = async (path: string) => {
@@ -401,7 +403,7 @@ export async function purge(call: Call): Promise<ExitCode> {
 }
 
 /** `clear-client` */
-export async function clearClient(call: Call): Promise<ExitCode> {
+export async function clearClient(call: Invocation): Promise<CliExitCode> {
   const [client = ""] = call.args;
   const done: Describe = () => `the group refuses further writes of ${client}`;
   const path = `/clients/${encodeURIComponent(client)}`;

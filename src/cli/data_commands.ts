@@ -15,8 +15,8 @@ import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
 import { quoteWords } from "../util/quote_words.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { formatTable } from "./output.ts";
 import { jsonPost } from "./servers.ts";
 
@@ -24,7 +24,7 @@ const DEFAULT_ROWS = 50;
 const MAX_CELL_LENGTH = 200;
 
 /** `data [TABLE]` */
-export async function showData(call: Call): Promise<ExitCode> {
+export async function showData(call: Invocation): Promise<CliExitCode> {
   const [table] = call.args;
   const has = (flag: string) => call.flags.has(flag);
   if (table === undefined && ["key", "prefix", "index"].some(has)) {
@@ -62,12 +62,12 @@ export async function showData(call: Call): Promise<ExitCode> {
 }
 
 /** `timers` */
-export async function showTimers(call: Call): Promise<ExitCode> {
+export async function showTimers(call: Invocation): Promise<CliExitCode> {
   return await printRows(call, await openReader(call), "$timers");
 }
 
 /** `row set` and `row delete` */
-export function repairRow(call: Call): Promise<ExitCode> {
+export function repairRow(call: Invocation): Promise<CliExitCode> {
   const [table, key = "", value] = call.args;
   return sendRepair(call, {
     table,
@@ -78,17 +78,17 @@ export function repairRow(call: Call): Promise<ExitCode> {
 }
 
 /** `timers retry` and `timers cancel` */
-export function repairTimer(call: Call): Promise<ExitCode> {
+export function repairTimer(call: Invocation): Promise<CliExitCode> {
   return sendRepair(call, { id: call.args[0] });
 }
 
 /** `release accept` */
-export function acceptRelease(call: Call): Promise<ExitCode> {
+export function acceptRelease(call: Invocation): Promise<CliExitCode> {
   return sendRepair(call, { release: call.args[0] });
 }
 
 /** `call NAME [JSON]` */
-export async function runCall(call: Call): Promise<ExitCode> {
+export async function runCall(call: Invocation): Promise<CliExitCode> {
   const [name, input] = call.args;
   const [kind, caller] = [call.flags.get("kind"), call.flags.get("caller")];
   const { result } = await call.servers.read(
@@ -101,7 +101,10 @@ export async function runCall(call: Call): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-async function sendRepair(call: Call, target: object): Promise<ExitCode> {
+async function sendRepair(
+  call: Invocation,
+  target: object,
+): Promise<CliExitCode> {
   const [, action] = call.name.split(" ");
   const body = await call.servers.read(
     "/data/repair",
@@ -112,7 +115,7 @@ async function sendRepair(call: Call, target: object): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-async function openReader(call: Call): Promise<TableReader> {
+async function openReader(call: Invocation): Promise<TableReader> {
   const file = call.flags.get("backup");
   if (file === undefined) {
     return {
@@ -139,10 +142,10 @@ async function openReader(call: Call): Promise<TableReader> {
 }
 
 async function printRows(
-  call: Call,
+  call: Invocation,
   reader: TableReader,
   table: string,
-): Promise<ExitCode> {
+): Promise<CliExitCode> {
   const isJson = call.form === "json";
   const [index, prefix] = [call.flags.get("index"), call.flags.get("prefix")];
   let limit = call.number("limit") ??
@@ -173,10 +176,10 @@ async function printRows(
 }
 
 async function printRow(
-  call: Call,
+  call: Invocation,
   reader: TableReader,
   table: string,
-): Promise<ExitCode> {
+): Promise<CliExitCode> {
   const { flags, form, io } = call;
   const key = call.required("key");
   const index = flags.get("index");

@@ -22,17 +22,17 @@ export const EXIT = {
   address: 4,
 } as const;
 
-export type ExitCode = typeof EXIT[keyof typeof EXIT];
+export type CliExitCode = typeof EXIT[keyof typeof EXIT];
 
 /** Ends the program with a message and an exit code. */
 export class ExitError extends Error {
-  readonly exitCode: ExitCode;
+  readonly exitCode: CliExitCode;
 
   /** What the program prints with `--json` instead of the message. */
   readonly json: string;
 
   constructor(
-    exitCode: ExitCode,
+    exitCode: CliExitCode,
     message: string,
     cause?: unknown,
     json?: string,

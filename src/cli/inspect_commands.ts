@@ -13,12 +13,12 @@ import {
 } from "../recovery/inspect.ts";
 import { type Verification, verify } from "../recovery/verify.ts";
 import { formatBytes } from "../util/format_bytes.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT } from "./exit.ts";
 import { withBar } from "./output.ts";
 
 /** `inspect PATH` */
-export async function runInspect(call: Call): Promise<ExitCode> {
+export async function runInspect(call: Invocation): Promise<CliExitCode> {
   const found = await inspect(call.args[0] ?? "");
   call.print(found, describeInspection(found));
   return EXIT.ok;
@@ -83,7 +83,7 @@ function* describeGroup(found: GroupInspection): Generator<string> {
 }
 
 /** `verify DIR` */
-export async function runVerify(call: Call): Promise<ExitCode> {
+export async function runVerify(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], io } = call;
   const total = listDataFiles(directory).reduce(
     (sum, { bytes }) => sum + bytes,
@@ -126,7 +126,7 @@ export function* describeVerification(found: Verification): Generator<string> {
 }
 
 /** `dump PATH` */
-export async function runDump(call: Call): Promise<ExitCode> {
+export async function runDump(call: Invocation): Promise<CliExitCode> {
   const entries = dump(call.args[0] ?? "", {
     group: call.number("group") ?? 1,
     from: call.number("from"),

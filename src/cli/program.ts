@@ -8,10 +8,10 @@ import { Command as Parser, CommanderError, Option } from "commander";
 import { messageOf } from "../contracts/errors.ts";
 import {
   argumentSpecs,
-  Call,
   type Command,
   type Commands,
   type FlagSpec,
+  Invocation,
   type ParsedCommand,
   type Program,
 } from "./command.ts";
@@ -110,7 +110,7 @@ async function runCommand(
   if (parsed === undefined) return await finish(EXIT.ok, io);
   const { command, name } = parsed;
   try {
-    const code = await command.run(new Call(parsed, terminal));
+    const code = await command.run(new Invocation(parsed, terminal));
     return command.isServer === true ? code : await finish(code, io);
   } catch (error) {
     throw withHint(error, program, name);

@@ -13,8 +13,8 @@ import {
 } from "../recovery/force_new_cluster.ts";
 import { planRepair, repair, type RepairPlan } from "../recovery/repair.ts";
 import { undoReplacement } from "../recovery/replace_directory.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";
 import { withBar } from "./output.ts";
 
@@ -24,7 +24,7 @@ const FORGOTTEN_MEMBERS =
   "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data. If this is the directory of a worker, the host may also no longer notice that other workers are missing";
 
 /** `repair DIR` */
-export async function runRepair(call: Call): Promise<ExitCode> {
+export async function runRepair(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], flags, form, io } = call;
   // Undo an interrupted repair first, because planning needs the original
   // directory.
@@ -90,7 +90,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
 }
 
 /** `force-new-cluster PATH` */
-export async function runForce(call: Call): Promise<ExitCode> {
+export async function runForce(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], flags, io } = call;
   const id = Number(call.required("id"));
   const address = flags.get("address");
@@ -124,7 +124,10 @@ export async function runForce(call: Call): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-function* describeForce(plan: ForcePlan, { program }: Call): Generator<string> {
+function* describeForce(
+  plan: ForcePlan,
+  { program }: Invocation,
+): Generator<string> {
   yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
   for (const group of plan.groups) {
     const { commit, lastIndex, lastTerm } = group;

@@ -8,8 +8,8 @@ import { messageOf } from "../contracts/errors.ts";
 import { sleep } from "../util/timers.ts";
 import { type PlannedMember, restartPlanSchema } from "../admin/schemas.ts";
 import { resolveIds } from "./cluster_commands.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT } from "./exit.ts";
 import { formatTable } from "./output.ts";
 import { ResponseError } from "./servers.ts";
 
@@ -34,7 +34,7 @@ interface RestartDecision {
  * @throws {ExitError} Code 1, if the cluster does not have the member or refuses
  *   the request.
  */
-export async function planRestart(call: Call): Promise<ExitCode> {
+export async function planRestart(call: Invocation): Promise<CliExitCode> {
   const { args: [name], io } = call;
   const waitMs = call.time("wait") ?? (name === undefined ? 0 : Infinity);
   const deadline = performance.now() + waitMs;
@@ -58,7 +58,7 @@ export async function planRestart(call: Call): Promise<ExitCode> {
   }
 }
 
-async function fetchDecision(call: Call): Promise<RestartDecision> {
+async function fetchDecision(call: Invocation): Promise<RestartDecision> {
   const { servers } = call;
   let members: readonly PlannedMember[];
   let id: number | undefined;

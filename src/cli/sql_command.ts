@@ -11,9 +11,9 @@ import { buffer } from "node:stream/consumers";
 import { sqlOutputSchema } from "../admin/tables/schemas.ts";
 import { findControl, splitSql } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
-import type { Call } from "./command.ts";
+import type { Invocation } from "./command.ts";
 import { formatCell } from "./data_commands.ts";
-import { EXIT, type ExitCode, ExitError } from "./exit.ts";
+import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
 import { formatTable, showProgress } from "./output.ts";
 import { ResponseError } from "./servers.ts";
 
@@ -21,7 +21,7 @@ import { ResponseError } from "./servers.ts";
 const RESPONSE_MS = 900_000;
 
 /** `sql [SQL]` */
-export async function runSql(call: Call): Promise<ExitCode> {
+export async function runSql(call: Invocation): Promise<CliExitCode> {
   // Fails before the user types anything, and while the outcome is certain.
   await call.servers.read("/sql", sqlOutputSchema, {
     method: "POST",
@@ -38,7 +38,7 @@ export async function runSql(call: Call): Promise<ExitCode> {
  * A transaction is sent when it ends: an open one would hold up the
  * application's writes while the operator thinks.
  */
-async function prompt(call: Call, input: Readable): Promise<ExitCode> {
+async function prompt(call: Invocation, input: Readable): Promise<CliExitCode> {
   const { io } = call;
   const output = io.isTerminal ? process.stdout : undefined;
   const lines = createInterface({ input, output, prompt: "sql> " });
@@ -83,9 +83,9 @@ function classify(text: string) {
 }
 
 async function send(
-  { form, io, servers }: Call,
+  { form, io, servers }: Invocation,
   body: string | Uint8Array<ArrayBuffer>,
-): Promise<ExitCode> {
+): Promise<CliExitCode> {
   const init = {
     method: "POST",
     body,

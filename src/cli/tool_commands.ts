@@ -13,8 +13,8 @@ import {
   runRestore,
   runVerifyBackup,
 } from "./backup_commands.ts";
-import type { Call } from "./command.ts";
-import { EXIT, type ExitCode, ExitError } from "./exit.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
 import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
 import { runForce, runRepair } from "./recovery_commands.ts";
 
@@ -34,7 +34,10 @@ const TOOLS = {
 };
 
 /** @throws {ExitError} If the command fails. */
-export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
+export async function runTool(
+  name: ToolName,
+  call: Invocation,
+): Promise<CliExitCode> {
   try {
     return await TOOLS[name](call);
   } catch (error) {
@@ -49,7 +52,7 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
   }
 }
 
-function toExitCode(error: unknown): ExitCode {
+function toExitCode(error: unknown): CliExitCode {
   if (isInstance(error, RangeError)) return EXIT.usage;
   const isRefused = error instanceof ToolError ||
     isRaftError(error, "locked") || isRaftError(error, "identityMismatch");

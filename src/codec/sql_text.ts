@@ -15,7 +15,7 @@ const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
 const CONTROL =
   /^(begin|commit|end|rollback)(?: deferred| immediate| exclusive)?(?: transaction)?$/;
 
-export type Control = "begin" | "commit" | "rollback";
+export type TransactionControl = "begin" | "commit" | "rollback";
 
 /** Yields the text and the tokens of each statement, as `sqlite3_complete` would. */
 export function* splitSql(sql: string): Generator<[string, string[]]> {
@@ -40,9 +40,11 @@ export function* splitSql(sql: string): Generator<[string, string[]]> {
 }
 
 /** Recognizes a statement that begins or ends a transaction. */
-export function findControl(tokens: readonly string[]): Control | undefined {
+export function findControl(
+  tokens: readonly string[],
+): TransactionControl | undefined {
   const word = CONTROL.exec(tokens.slice(0, 4).join(" ").toLowerCase())?.[1];
-  return word === "end" ? "commit" : word as Control | undefined;
+  return word === "end" ? "commit" : word as TransactionControl | undefined;
 }
 
 export function quoteName(name: string): string {

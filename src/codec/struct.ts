@@ -49,7 +49,7 @@ export function struct<S extends Shape>(
 type Encode<T = unknown> = (value: T) => unknown;
 
 /** The definitions of the schemas that may contain a codec. */
-type Definition =
+type SchemaDefinition =
   | { type: "optional" | "nullable"; innerType: z.ZodMiniType }
   | { type: "tuple"; items: z.ZodMiniType[] }
   | {
@@ -66,7 +66,7 @@ const identity: Encode = (value) => value;
  * `z.encode` without the validation, which is the receiver's job.
  */
 export function createEncoder<T>(schema: z.ZodMiniType<T>): Encode<T> {
-  const def = schema.def as Definition;
+  const def = schema.def as SchemaDefinition;
   switch (def.type) {
     case "optional":
     case "nullable": {

@@ -32,7 +32,7 @@ import {
 } from "./schema.ts";
 import { createEncoder, struct } from "./struct.ts";
 
-type Message = Envelope["message"];
+type EnvelopeMessage = Envelope["message"];
 
 /** A decoded byte string, which is a view of a buffer that will be reused. */
 const view: z.ZodMiniType<Uint8Array, Uint8Array> = BYTE_ARRAY;
@@ -201,15 +201,15 @@ export const MESSAGES = {
     data: bytes.check(z.maxLength(MAX_HOST_MESSAGE_BYTES)),
   }),
 } satisfies {
-  [M in Message as M["type"]]: z.ZodMiniType<Omit<M, "type">>;
+  [M in EnvelopeMessage as M["type"]]: z.ZodMiniType<Omit<M, "type">>;
 };
 
-const TYPES = Object.keys(MESSAGES) as Message["type"][];
+const TYPES = Object.keys(MESSAGES) as EnvelopeMessage["type"][];
 
 interface MessageCodec {
-  readonly type: Message["type"];
+  readonly type: EnvelopeMessage["type"];
   readonly schema: z.ZodMiniType<MessageHeader>;
-  encode(message: Message): unknown;
+  encode(message: EnvelopeMessage): unknown;
 }
 
 /** Indexed by tag. */
@@ -222,12 +222,14 @@ const CODECS = TYPES.map((type): MessageCodec => ({
 /** Any message, as its tag and its fields. */
 const anyMessage = z.codec(
   z.tuple([natural.check(z.lt(TYPES.length)), z.unknown()]),
-  z.custom<Message>(),
+  z.custom<EnvelopeMessage>(),
   {
     decode([tag, fields]) {
       // The casts are safe, because `MESSAGES` satisfies the messages' types.
       const { schema, type } = CODECS[tag] as MessageCodec;
-      return Object.assign(parseWith(schema, fields), { type }) as Message;
+      return Object.assign(parseWith(schema, fields), {
+        type,
+      }) as EnvelopeMessage;
     },
     encode(message): [number, unknown] {
       const tag = TYPES.indexOf(message.type);

@@ -7,7 +7,7 @@
 import type { Problem } from "./problems.ts";
 import { abbreviate, escapeControls, type Log } from "../util/log.ts";
 
-type Source = () => readonly Problem[];
+type ProblemSource = () => readonly Problem[];
 
 /** Messages can quote user data, and travel in every dashboard report. */
 const MAX_MESSAGE_LENGTH = 2_000;
@@ -24,7 +24,7 @@ export function formatProblem({ code, message }: Problem): string {
 export class ProblemList {
   /** Gets a line when a problem begins or ends. */
   log: Log;
-  #sources: readonly Source[] = [];
+  #sources: readonly ProblemSource[] = [];
   #known: readonly Problem[] = [];
   readonly #onChange: (() => void) | undefined;
 
@@ -40,7 +40,7 @@ export class ProblemList {
   }
 
   /** Returns a function that removes the source again. */
-  add(source: Source): () => void {
+  add(source: ProblemSource): () => void {
     this.#sources = [...this.#sources, source];
     return () => {
       this.#sources = this.#sources.filter((other) => other !== source);

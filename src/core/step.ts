@@ -451,10 +451,10 @@ function handleInstallSnapshot(raft: Raft, message: InstallSnapshot): void {
 }
 
 /** Commands or a membership change that this member proposes. */
-type Proposal = Pick<Propose, "requestId" | "commands" | "change">;
+type OwnProposal = Pick<Propose, "requestId" | "commands" | "change">;
 
 /** Appends a proposal of this member, or forwards it to the leader. */
-export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
+export function submit(raft: Raft, proposal: OwnProposal): ProposeOutcome {
   if (raft.role === "leader") {
     const { change, commands } = proposal;
     const result = change === null

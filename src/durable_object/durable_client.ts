@@ -25,7 +25,7 @@ import { bindMethods, type Methods } from "../host/defined/named_calls.ts";
 import type { Wait } from "../host/calls/pending_call.ts";
 import { refusedByLeader } from "../host/writes/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
-import type { Operation } from "../rpc/calls.ts";
+import type { RpcOperation } from "../rpc/calls.ts";
 import {
   copyInput,
   type RemoteCommandOptions,
@@ -222,7 +222,7 @@ class DurableCalls {
   /** Runs a write in a new session, which all its attempts share. */
   async #writeOnce<R>(
     wait: Wait,
-    toOperation: (client: string, afterIndex: LogIndex) => Operation,
+    toOperation: (client: string, afterIndex: LogIndex) => RpcOperation,
   ): Promise<Committed<R>> {
     const sessions = this.#sessions;
     const afterIndex = sessions.recentIndex ??
@@ -238,7 +238,7 @@ class DurableCalls {
     }
   }
 
-  #call<T>(kind: CallKind, operation: Operation, wait: Wait): Promise<T> {
+  #call<T>(kind: CallKind, operation: RpcOperation, wait: Wait): Promise<T> {
     const send = async ({ address, timeoutMs }: Attempt) => {
       const call = encodeCbor({ ...operation, timeoutMs });
       // The type of the value follows from the operation.

@@ -29,7 +29,7 @@ import {
   upgrade,
 } from "./platform.ts";
 import { register, registeredAddress, startRegistered } from "./registry.ts";
-import type { Settings } from "./settings.ts";
+import type { DurableSettings } from "./settings.ts";
 
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
 const RETRY_MS = 1_000;
@@ -50,14 +50,14 @@ interface Run {
 export class MemberObject<Group> extends DurableObject
   implements ObjectMethods {
   readonly #state: ObjectState;
-  readonly #settings: Settings;
+  readonly #settings: DurableSettings;
   readonly #clock: Clock = systemClock();
   readonly #alarm: Promise<Alarm>;
   readonly #log: Log;
   readonly #tickets = new Set<string>();
   #run: Run | undefined;
 
-  constructor(state: ObjectState, env: unknown, settings: Settings) {
+  constructor(state: ObjectState, env: unknown, settings: DurableSettings) {
     super(state, env);
     this.#state = state;
     this.#settings = settings;
@@ -156,7 +156,7 @@ export class MemberObject<Group> extends DurableObject
       `${objectAt(object)?.id}` === `${id}`
     );
     await this.#alarm;
-    const start = (changes: Settings["member"] = {}) =>
+    const start = (changes: DurableSettings["member"] = {}) =>
       startCustomMember({
         ...member,
         address,

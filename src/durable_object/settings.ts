@@ -29,11 +29,16 @@ import type {
 } from "./options.ts";
 import type { Namespace, ObjectState, Stub } from "./platform.ts";
 
-type AnyGroupOptions = DurableGroupOptions<unknown, unknown, unknown, unknown>;
+type AnyDurableOptions = DurableGroupOptions<
+  unknown,
+  unknown,
+  unknown,
+  unknown
+>;
 type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
 
 /** What the Worker and its objects know about a group. */
-export interface Settings {
+export interface DurableSettings {
   /** The addresses in `members` that belong to objects of this Worker. */
   readonly objects: readonly string[];
   /** Returns the current secrets. `undefined` if only the Worker reaches the objects. */
@@ -42,7 +47,7 @@ export interface Settings {
   readonly transport: WebSocketTransportOptions;
   /** See `registry.ts`. A witness needs none, as it cannot bootstrap alone. */
   readonly registry?: ObjectRef;
-  readonly machine?: AnyGroupOptions["machine"];
+  readonly machine?: AnyDurableOptions["machine"];
   /** Starts the worker of a member, if the machine has tasks. */
   readonly startWork?: ((member: AnyGroup) => void) | undefined;
   readonly whileLeading?:
@@ -122,7 +127,7 @@ const GROUP = z.strictObject(
         },
       ),
     ),
-    machine: z.custom<AnyGroupOptions["machine"]>(
+    machine: z.custom<AnyDurableOptions["machine"]>(
       (value) => typeof value === "function",
       {
         error:
@@ -137,9 +142,9 @@ const GROUP = z.strictObject(
         }),
       ),
     ),
-    work: z.optional(z.custom<AnyGroupOptions["work"]>()),
-    whileLeading: z.optional(callback<AnyGroupOptions["whileLeading"]>()),
-  } satisfies OptionShape<AnyGroupOptions>,
+    work: z.optional(z.custom<AnyDurableOptions["work"]>()),
+    whileLeading: z.optional(callback<AnyDurableOptions["whileLeading"]>()),
+  } satisfies OptionShape<AnyDurableOptions>,
 );
 
 const WITNESS = z.strictObject({
@@ -153,7 +158,10 @@ const WITNESS = z.strictObject({
 });
 
 /** @throws {TypeError | RangeError} If an option or the binding is wrong. */
-export function groupSettings(options: DurableOptions, env: object): Settings {
+export function groupSettings(
+  options: DurableOptions,
+  env: object,
+): DurableSettings {
   const action = "Cannot configure a group of Durable Objects";
   const { binding, machine, members, url, whileLeading, work } = parseOptions(
     action,
@@ -202,7 +210,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
 export function witnessSettings(
   options: DurableWitnessOptions,
   env: object,
-): Settings {
+): DurableSettings {
   const action = "Cannot configure a witness in a Durable Object";
   const { address, binding, deployment, locationHint } = parseOptions(
     action,
@@ -244,7 +252,7 @@ function toWorkStarter(
   machine: object,
   work: unknown,
   action: string,
-): Settings["startWork"] {
+): DurableSettings["startWork"] {
   const taskNames = internalsOf(machine).tasks?.names ?? [];
   if (taskNames.length === 0 && work === undefined) return undefined;
   checkTaskFunctions(action, internalsOf(machine), work);
@@ -273,14 +281,14 @@ const TRANSPORT: WebSocketTransportOptions = {
   },
 };
 
-type Access = Pick<Settings, "secrets" | "transport">;
+type PeerAccess = Pick<DurableSettings, "secrets" | "transport">;
 
-const PRIVATE_ACCESS: Access = {
+const PRIVATE_ACCESS: PeerAccess = {
   secrets: undefined,
   transport: { ...TRANSPORT, insecure: true },
 };
 
-function publicAccess({ secret }: DurableOptions, action: string): Access {
+function publicAccess({ secret }: DurableOptions, action: string): PeerAccess {
   if (secret !== undefined) {
     const { secrets } = resolveLinkOptions({ secret });
     return { secrets, transport: { ...TRANSPORT, secret } };
@@ -294,7 +302,7 @@ function publicAccess({ secret }: DurableOptions, action: string): Access {
 function withDefaults(
   options: DurableOptions,
   action: string,
-): Settings["member"] {
+): DurableSettings["member"] {
   const {
     deployment,
     limits,

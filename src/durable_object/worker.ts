@@ -14,7 +14,11 @@ import { createDurableClient, type DurableClient } from "./durable_client.ts";
 import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
 import { isUpgrade, type ObjectState, requestUpgrade } from "./platform.ts";
-import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
+import {
+  type DurableSettings,
+  groupSettings,
+  witnessSettings,
+} from "./settings.ts";
 
 /**
  * A Durable Object that runs one member. The member owns the object's alarm.
@@ -132,7 +136,7 @@ export function durableWitness<Env extends object = object>(
 }
 
 function defineMembers<Env, Group>(
-  getSettings: (env: Env) => Settings,
+  getSettings: (env: Env) => DurableSettings,
 ): DurableMembers<Env, Group> {
   return {
     Member: class extends MemberObject<Group> {
@@ -169,7 +173,7 @@ function defineMembers<Env, Group>(
 }
 
 function createClient<C, R, Q, A>(
-  { machine, member, objectAt, objects }: Settings,
+  { machine, member, objectAt, objects }: DurableSettings,
 ): DurableClient<C, R, Q, A> {
   return createDurableClient({
     clock: systemClock(),

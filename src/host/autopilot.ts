@@ -178,7 +178,7 @@ interface MemberHealth {
   readonly freshChecks: number;
 }
 
-interface Plan extends Pick<AutopilotEvent, "change" | "message"> {
+interface AutopilotPlan extends Pick<AutopilotEvent, "change" | "message"> {
   /** True if the change would leave too few voters. */
   readonly isBlocked?: boolean;
 }
@@ -296,7 +296,7 @@ class Autopilot {
     );
   }
 
-  #plan({ conf, members }: GroupStatus): Plan | undefined {
+  #plan({ conf, members }: GroupStatus): AutopilotPlan | undefined {
     const { goneMs, keep, voters: wanted } = this.#settings;
     const { length: count } = conf.voters;
     const gone = members.map(({ id }) => id).filter((id) =>
@@ -346,7 +346,7 @@ class Autopilot {
     };
   }
 
-  #planRemoval(id: MemberId, successor?: MemberId): Plan {
+  #planRemoval(id: MemberId, successor?: MemberId): AutopilotPlan {
     const why = `no response for ${this.#settings.goneMs / 1_000} s`;
     return successor === undefined
       ? { change: { remove: [id] }, message: `remove member ${id}: ${why}` }

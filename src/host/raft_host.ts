@@ -54,7 +54,7 @@ import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
 import { StateMemory } from "./engine/state_memory.ts";
 import { HostEngine } from "./engine/turns.ts";
-import { Member, type MemberOptions } from "./member/member.ts";
+import { Member, type MemberInit } from "./member/member.ts";
 import {
   type Closable,
   closeMachine,
@@ -779,7 +779,7 @@ export class LocalHost implements RaftHost, LogOwner {
     settings: GroupSettings,
     { stored, ...parts }:
       & Pick<
-        MemberOptions<C, R, Q, A>,
+        MemberInit<C, R, Q, A>,
         "hasMachine" | "restored" | "runner" | "divergence" | "earlierLease"
       >
       & { readonly stored: StoredGroup },

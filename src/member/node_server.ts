@@ -14,13 +14,13 @@ export interface NodeServer {
   once(event: "close", listener: () => void): void;
   prependListener(
     event: "request",
-    listener: (request: NodeRequest, response: NodeResponse) => void,
+    listener: (request: DrainedRequest, response: NodeResponse) => void,
   ): void;
   close(): unknown;
   closeIdleConnections?(): void;
 }
 
-interface NodeRequest {
+interface DrainedRequest {
   readonly httpVersionMajor: number;
   readonly socket: { once(event: "close", listener: () => void): void };
 }
@@ -72,7 +72,7 @@ export class ServerDrain {
     }
   }
 
-  #watch(socket: NodeRequest["socket"]): void {
+  #watch(socket: DrainedRequest["socket"]): void {
     socket.once("close", () => this.#responses.delete(socket));
   }
 }

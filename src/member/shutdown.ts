@@ -100,7 +100,7 @@ export type StoppableHost = Pick<
   "drain" | "events" | "groups" | "member" | "stop"
 >;
 
-type Target = AnyGroup | StoppableHost;
+type ShutdownTarget = AnyGroup | StoppableHost;
 
 /** A server of `Deno.serve` or `Bun.serve`. */
 type NativeServer = { shutdown(): unknown } | { stop(): unknown };
@@ -136,7 +136,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<ShutdownOptions>,
 );
 const TARGET = z.object({
-  member: withMethods<Target>("drain", "events", "stop"),
+  member: withMethods<ShutdownTarget>("drain", "events", "stop"),
 });
 
 type Settings = z.output<typeof OPTIONS>;
@@ -205,7 +205,7 @@ export function shutDownOnSignal(
 }
 
 class Shutdown {
-  readonly #target: Target;
+  readonly #target: ShutdownTarget;
   readonly #settings: Settings;
   readonly #log: Log;
   readonly #drain: ServerDrain | undefined;
@@ -216,7 +216,7 @@ class Shutdown {
   readonly #ignoreSignals: () => void;
   #code: ExitCode = 0;
 
-  constructor(target: Target, settings: Settings) {
+  constructor(target: ShutdownTarget, settings: Settings) {
     this.#target = target;
     this.#settings = settings;
     this.#log = logOf(target);
@@ -384,7 +384,7 @@ function isNativeServer(value: unknown): value is NativeServer {
       "stop" in value && "pendingRequests" in value);
 }
 
-function listMembers(target: Target): AnyGroup[] {
+function listMembers(target: ShutdownTarget): AnyGroup[] {
   return "groups" in target
     ? target.groups().flatMap((group) => target.member(group) ?? [])
     : [target];

@@ -109,18 +109,22 @@ type SnapshotProgress = Extract<
 /** Time series of one group. `null` leaves a series out. */
 type Series = readonly (readonly [labels: Labels, value: number | null])[];
 
-type Read = (
+type ReadMetric = (
   status: GroupStatus,
   group: MeasuredGroup,
 ) => number | null | Series;
 
 /** The fields of a status that are metrics as they are. */
-type Field =
+type StatusField =
   | "term"
   | Extract<keyof GroupStatus, `${string}${"Index" | "Bytes"}`>;
 
 /** A metric of a group: its name, its description and its values. */
-type Gauge = readonly [name: string, help: string, read: Read | Field];
+type Gauge = readonly [
+  name: string,
+  help: string,
+  read: ReadMetric | StatusField,
+];
 
 const GAUGES: readonly Gauge[] = [
   [

@@ -37,7 +37,7 @@ import { intactRecords } from "./intact_records.ts";
 import type { LogReplay } from "./replay.ts";
 
 /** Damaged or unfinished data in a file. */
-export interface Problem {
+export interface FileProblem {
   /** Path of the file. */
   readonly file: string;
   /** Position in the file, in bytes. */
@@ -89,7 +89,7 @@ export interface SegmentReport {
   readonly entries: number;
   /** The last intact frame. `undefined` if there is none. */
   readonly last: FrameHead | undefined;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly FileProblem[];
 }
 
 /** Checks every frame and every record of a segment. */
@@ -152,7 +152,7 @@ function unusableSegment(
 class Walk {
   readonly #place: SegmentPlace;
   readonly #target: ScanTarget;
-  readonly #problems: Problem[] = [];
+  readonly #problems: FileProblem[] = [];
   readonly #counts = { frames: 0, records: 0, entries: 0 };
   /** The frame that the next frame must refer to. `undefined` after a gap. */
   #previous: FrameHead | undefined;
@@ -164,7 +164,7 @@ class Walk {
     this.#previous = place.before;
   }
 
-  add(offset: number, what: string, type: Problem["type"]): void {
+  add(offset: number, what: string, type: FileProblem["type"]): void {
     this.#problems.push({ file: this.#target.path, offset, what, type });
   }
 

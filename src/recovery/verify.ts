@@ -33,8 +33,8 @@ import type { StorageRepair, StoredGroup } from "../contracts/storage.ts";
 import type { GroupId, MemberId } from "../core/types.ts";
 import {
   checkSegment,
+  type FileProblem,
   type GroupTraces,
-  type Problem,
   type SegmentReport,
   withConf,
 } from "./check_segment.ts";
@@ -99,7 +99,7 @@ export interface Verification {
   /** Number of bytes that were read. */
   readonly bytes: number;
   /** All damage and all leftovers. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly FileProblem[];
   /** Whether the directory can be opened. */
   readonly verdict: DirectoryHealth;
 }
@@ -158,7 +158,7 @@ export async function verifyOnce(
   const fileSystem = await freeze(directory, heldBy);
   const unreadable = new Map<string, UnreadableBlock>();
   fileSystem.unreadable = unreadable;
-  const problems: Problem[] = [];
+  const problems: FileProblem[] = [];
   const place = { fileSystem, directory, problems, traces, replay };
   const owner = await findOwner(place);
   const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
@@ -199,7 +199,7 @@ export async function verifyOnce(
     problems.push({ ...toProblem(damage, directory), what });
   }
   const root = join(directory, "snapshots");
-  const classified = problems.map((problem): Problem => {
+  const classified = problems.map((problem): FileProblem => {
     const folder = dirname(problem.file);
     const isOfGroup = dirname(folder) !== root ||
       opened.some(({ group }) => `${group}` === basename(folder));
@@ -209,10 +209,10 @@ export async function verifyOnce(
 }
 
 /** The arguments that all checks share. */
-interface Place {
+interface CheckScope {
   readonly fileSystem: FrozenFileSystem;
   readonly directory: string;
-  readonly problems: Problem[];
+  readonly problems: FileProblem[];
   readonly traces: GroupTraces;
   readonly replay: LogReplay | undefined;
 }
@@ -222,7 +222,7 @@ interface Place {
  * segments, so that all other files can be checked.
  */
 async function findOwner(
-  { fileSystem, directory, problems }: Place,
+  { fileSystem, directory, problems }: CheckScope,
 ): Promise<DirectoryOwner | undefined> {
   try {
     return await readOwner(fileSystem, directory);
@@ -235,7 +235,7 @@ async function findOwner(
 }
 
 async function* verifySegments(
-  place: Place,
+  place: CheckScope,
   identity: DirectoryOwner,
 ): AsyncGenerator<SegmentReport & { readonly size: number }> {
   const { fileSystem, directory, problems, traces } = place;
@@ -301,7 +301,7 @@ function addMembers(
  * file. `last` is the last intact frame of the segment.
  */
 async function checkIndex(
-  { fileSystem, problems }: Place,
+  { fileSystem, problems }: CheckScope,
   path: string,
   last: FrameHead | undefined,
 ): Promise<SegmentIndex | undefined> {
@@ -326,7 +326,7 @@ async function checkIndex(
  * Reports a range of missing segments as one problem. Otherwise one stray file
  * with a large number could cause millions of problems.
  */
-function missing(directory: string, first: number, last = first): Problem {
+function missing(directory: string, first: number, last = first): FileProblem {
   const file = segmentPath(directory, first);
   const what = first === last
     ? "the segment is missing"
@@ -343,8 +343,8 @@ function missing(directory: string, first: number, last = first): Problem {
 function unreadable(
   file: string,
   error: unknown,
-  type: Problem["type"],
-): Problem {
+  type: FileProblem["type"],
+): FileProblem {
   const code = errorCode(error);
   if (code === undefined || code === "ENOENT") throw error;
   const what = `cannot be read: ${describeIoError(error)}`;
@@ -356,7 +356,7 @@ function unreadable(
  * log ends at the recorded position.
  */
 async function checkShutdownMarker(
-  { fileSystem, directory, problems }: Place,
+  { fileSystem, directory, problems }: CheckScope,
   identity: DirectoryOwner,
 ): Promise<void> {
   try {
@@ -367,7 +367,7 @@ async function checkShutdownMarker(
 }
 
 async function* verifySnapshots(
-  { fileSystem, directory, problems, traces }: Place,
+  { fileSystem, directory, problems, traces }: CheckScope,
   { storageId }: DirectoryOwner,
 ): AsyncGenerator<number> {
   const root = join(directory, "snapshots");
@@ -436,7 +436,7 @@ async function tryOpen(
   }
 }
 
-function toProblem(error: unknown, path: string): Problem {
+function toProblem(error: unknown, path: string): FileProblem {
   if (!isRaftError(error)) return unreadable(path, error, "damage");
   const { file = path, message: what, offset = 0 } = error;
   return { file, offset, what, type: "damage" };

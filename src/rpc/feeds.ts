@@ -34,7 +34,7 @@ export interface FeedMember extends MemberAccess {
 }
 
 /** Writes whole events in chunks that may end anywhere, and waits for the reader. */
-type Write = (
+type WriteEvents = (
   chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
 ) => Promise<void>;
 
@@ -47,7 +47,7 @@ export interface StreamContent {
   /** Returns the head of a first event, which precedes all pings. */
   start?(): string;
   /** Runs until the signal aborts. A `RaftError` is passed on to the reader. */
-  send(write: Write, signal: AbortSignal): Promise<void>;
+  send(write: WriteEvents, signal: AbortSignal): Promise<void>;
 }
 
 /** A stream ends after this time, so its reader must show current credentials. */
@@ -170,7 +170,7 @@ export class RemoteFeeds {
     const notify = async (head: string, data: unknown) => {
       if (!isInPage) await writer.write(utf8.encode(formatEvent(head, data)));
     };
-    const write: Write = async (chunks) => {
+    const write: WriteEvents = async (chunks) => {
       isInPage = true;
       for await (const chunk of chunks) {
         signal.throwIfAborted();
@@ -213,7 +213,7 @@ export class RemoteFeeds {
   async #sendEvents(
     { feed }: FeedMember,
     after: string | null,
-    write: Write,
+    write: WriteEvents,
     signal: AbortSignal,
   ): Promise<void> {
     const from = { ...parseCursor(after) as Cursor, skipsReplay: false };

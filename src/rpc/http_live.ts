@@ -44,7 +44,7 @@ import {
 } from "./stream_turns.ts";
 
 /** One iteration. It holds only the newest result, however slow its consumer is. */
-interface Query {
+interface FollowedQuery {
   readonly call: SentCall;
   /** Its share of `MAX_SHARED_LENGTH`. */
   readonly length: number;
@@ -89,7 +89,7 @@ export class LiveClient {
         `Cannot call ${call.name}: a live query may have ${MAX_SHARED_LENGTH} characters of JSON`,
       );
     }
-    const query: Query = { call, length, missCount: 0, wake: noop };
+    const query: FollowedQuery = { call, length, missCount: 0, wake: noop };
     let isOver = false;
     const served = this.#keepServed(query, signal);
     served.catch(noop).then(() => {
@@ -106,7 +106,7 @@ export class LiveClient {
   }
 
   /** Each query reads its own headers, in its caller's asynchronous context. */
-  async #keepServed(query: Query, signal: AbortSignal): Promise<void> {
+  async #keepServed(query: FollowedQuery, signal: AbortSignal): Promise<void> {
     const http = this.#http;
     // A Worker has no entropy while it loads.
     const failover = this.#failover ??= createStreamFailover(http);
@@ -145,11 +145,11 @@ class SharedStream {
   readonly #http: HttpContext;
   readonly #failover: Failover;
   readonly #headers: HeaderRecord;
-  readonly #queries = new Map<Query, (ending: Ending) => void>();
+  readonly #queries = new Map<FollowedQuery, (ending: Ending) => void>();
   /** Aborts when the last query has left. */
   readonly #closing = new AbortController();
   /** The queries of the current request. */
-  #sent: readonly Query[] = [];
+  #sent: readonly FollowedQuery[] = [];
   /** True while the current request is late with an answer. */
   #isLate = false;
   #onChange = noop;
@@ -160,14 +160,14 @@ class SharedStream {
     this.#headers = headers;
   }
 
-  accepts({ length }: Query): boolean {
+  accepts({ length }: FollowedQuery): boolean {
     for (const other of this.#queries.keys()) length += other.length;
     return !this.#closing.signal.aborted && length <= MAX_SHARED_LENGTH &&
       this.#queries.size < MAX_SHARED_CALLS && !this.#isLate;
   }
 
   /** Rejects if the signal aborts. */
-  async serve(query: Query, signal: AbortSignal): Promise<Ending> {
+  async serve(query: FollowedQuery, signal: AbortSignal): Promise<Ending> {
     const ended = new Promise<Ending>((end) => this.#queries.set(query, end));
     this.#onChange();
     try {
@@ -267,7 +267,7 @@ class SharedStream {
     }
   }
 
-  #receive(query: Query, { digest, result }: LiveMessage): void {
+  #receive(query: FollowedQuery, { digest, result }: LiveMessage): void {
     if (!this.#queries.has(query)) return;
     if (result?.error !== undefined) {
       const error = toError(result);
@@ -282,7 +282,7 @@ class SharedStream {
     query.wake();
   }
 
-  #remove(query: Query, ending: Ending): void {
+  #remove(query: FollowedQuery, ending: Ending): void {
     this.#queries.get(query)?.(ending);
     this.#queries.delete(query);
     if (this.#queries.size === 0) this.#closing.abort();

@@ -25,7 +25,7 @@ import { PING_MS, ROUTE } from "./protocol.ts";
 import type { Turn } from "./stream_turns.ts";
 
 /** The messages of one connection, and why it has ended. */
-type Connection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
+type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
 
 export interface StreamRequest {
   /** A query string. */
@@ -61,12 +61,12 @@ export async function* openStream(
     if (!next.done) return { value: { connection, first: next } };
     return next.value ?? Promise.reject("the connection has ended");
   };
-  let connection: Connection | undefined;
+  let connection: StreamConnection | undefined;
   turn.isBusy = true;
   try {
     const opened = await failover.run({ kind: "read", deadline, signal, send });
     connection = opened.connection;
-    let next: Awaited<ReturnType<Connection["next"]>> = opened.first;
+    let next: Awaited<ReturnType<StreamConnection["next"]>> = opened.first;
     for (; !next.done; next = await connection.next()) {
       if (signal.aborted) return;
       yield next.value;
@@ -84,7 +84,7 @@ async function* listen(
   context: HttpContext,
   { address, signal: overtaken }: Attempt,
   { body, headers, search = "", signal: ended, turn }: StreamRequest,
-): Connection {
+): StreamConnection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, overtaken, ended);
   const withTimeout = <T>(work: Promise<T>) =>

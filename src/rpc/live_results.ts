@@ -7,7 +7,7 @@ import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 import { joinBytes } from "../util/bytes.ts";
 import type { RpcGroup } from "../host/access.ts";
-import { type Admission, isAdmitted } from "./admitted_calls.ts";
+import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
 import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
 import type { StreamContent } from "./feeds.ts";
@@ -20,7 +20,7 @@ const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
 interface LiveRequest extends RequestBody {
-  readonly admissions: readonly Admission[];
+  readonly admissions: readonly CallDecision[];
   /** The identity whose share of the limits the stream uses. */
   readonly caller: string;
   /** Of the body. */
@@ -94,7 +94,7 @@ export function streamResults(
 }
 
 /** Returns an event for each query that is not admitted. */
-export function formatRefusals(admissions: readonly Admission[]): string {
+export function formatRefusals(admissions: readonly CallDecision[]): string {
   return admissions.map((admission, at) =>
     admission === null || isAdmitted(admission)
       ? ""

@@ -30,7 +30,7 @@ interface Locks {
   query(): Promise<{ pending: { name: string }[] }>;
 }
 
-interface Page {
+interface BrowserPage {
   readonly document?: EventTarget & { readonly visibilityState: string };
   readonly navigator: { readonly locks: Locks };
 }
@@ -41,7 +41,7 @@ const TURN_MS = 1_000;
 /** Even a busy turn ends. It lasts long enough for a connection attempt to fail. */
 const MAX_BUSY_TURNS = 15;
 
-const page = globalThis as unknown as Page;
+const page = globalThis as unknown as BrowserPage;
 
 export function isBrowserPage(): boolean {
   return page.document !== undefined;

@@ -11,7 +11,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef } from "./session_ref.ts";
 import type { ChecksumEntry, UnexecutedEntry } from "./control_entries.ts";
-import type { Admission } from "./sessions.ts";
+import type { SessionCheck } from "./sessions.ts";
 import type { StoredResults } from "./stored_results.ts";
 import type {
   CommittedCommand,
@@ -85,7 +85,7 @@ export type Step =
     readonly type: "none" | "control";
     readonly update?: (results: StoredResults) => void;
   }
-  | Extract<Admission, { readonly type: "retry" }>
+  | Extract<SessionCheck, { readonly type: "retry" }>
   | UnexecutedEntry
   | { readonly type: "refused"; readonly error: RaftError };
 
@@ -95,7 +95,7 @@ interface Admitted {
   readonly dropped: readonly LogIndex[];
 }
 
-type Target<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
+type ApplyTarget<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
 
 /** The commands of a batch that the machine must apply, in order. */
 export class MachineBatch<C, R> {
@@ -125,7 +125,10 @@ export class MachineBatch<C, R> {
    *
    * @param assertOpen Throws if the machine was closed during an earlier part.
    */
-  applyTo(machine: Target<C, R>, assertOpen: () => void): R[] | Promise<R[]> {
+  applyTo(
+    machine: ApplyTarget<C, R>,
+    assertOpen: () => void,
+  ): R[] | Promise<R[]> {
     if (this.#breaks !== undefined) {
       return this.#applyInParts(machine, assertOpen);
     }
@@ -133,7 +136,7 @@ export class MachineBatch<C, R> {
   }
 
   async #applyInParts(
-    machine: Target<C, R>,
+    machine: ApplyTarget<C, R>,
     assertOpen: () => void,
   ): Promise<R[]> {
     const results: R[] = [];
@@ -197,7 +200,7 @@ export function collectOutcomes<R>(
 
 /** Plans the command at `index` according to the session table's decision. */
 export function toStep(
-  admission: Admission,
+  admission: SessionCheck,
   { afterIndex, client, sequence }: SessionRef,
   index: LogIndex,
 ): Step {

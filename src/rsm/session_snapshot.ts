@@ -125,7 +125,7 @@ export function* sessionFrames(
   yield writer.frame([KIND.end, sessions.checksum(), results.length]);
 }
 
-type Row = readonly (string | number | boolean | Uint8Array)[];
+type SessionRow = readonly (string | number | boolean | Uint8Array)[];
 
 function* clientRows(sessions: Sessions): Iterable<z.infer<typeof clientRow>> {
   for (const record of sessions.records()) {
@@ -134,7 +134,7 @@ function* clientRows(sessions: Sessions): Iterable<z.infer<typeof clientRow>> {
   }
 }
 
-function* commandRows(sessions: Sessions): Iterable<Row> {
+function* commandRows(sessions: Sessions): Iterable<SessionRow> {
   for (const { commands } of sessions.records()) {
     for (const { sequence, digest, index } of commands) {
       yield [sequence, digest, index];
@@ -145,9 +145,9 @@ function* commandRows(sessions: Sessions): Iterable<Row> {
 function* rowFrames(
   writer: SnapshotFrameWriter,
   kind: number,
-  rows: Iterable<Row>,
+  rows: Iterable<SessionRow>,
 ): Iterable<Uint8Array> {
-  let part: Row[] = [];
+  let part: SessionRow[] = [];
   let bytes = 0;
   for (const row of rows) {
     part.push(row);

@@ -64,7 +64,7 @@ export interface ForgottenMarks {
 }
 
 /** The decision about a committed command. */
-export type Admission =
+export type SessionCheck =
   /** `dropped` holds the indexes of the commands evicted to make room. */
   | { readonly type: "apply"; readonly dropped: readonly LogIndex[] }
   | { readonly type: "retry"; readonly firstIndex: LogIndex }
@@ -164,7 +164,7 @@ export class Sessions {
    * Classifies the command at `index`, and records it if it is new. An active
    * client becomes the most recently used one.
    */
-  admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
+  admit(ref: SessionRef, index: LogIndex, digest: number): SessionCheck {
     const { sequence } = ref;
     const key = this.#clientKey(ref);
     const active = this.#active.get(key);
@@ -279,7 +279,7 @@ export class Sessions {
     { afterIndex, client, sequence }: SessionRef,
     index: LogIndex,
     { lowWaterMark }: ClientRecord,
-  ): Admission | undefined {
+  ): SessionCheck | undefined {
     if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
     // Check even a known client, which may have been evicted and re-added. An
     // `afterIndex` at or beyond this entry comes from another log, such as the

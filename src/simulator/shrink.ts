@@ -73,10 +73,10 @@ export async function shrink(
   const first = await options.run(options.overrides ?? {});
   return first.failure === undefined
     ? undefined
-    : await new Search(options, first).run();
+    : await new ShrinkSearch(options, first).run();
 }
 
-class Search {
+class ShrinkSearch {
   readonly #options: ShrinkOptions;
   readonly #maxRuns: number;
   #overrides: SimOverrides;

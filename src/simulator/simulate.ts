@@ -188,7 +188,7 @@ const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
   "progress",
 ]);
 
-type AnyOptions = SimulateOptions<
+type AnySimulateOptions = SimulateOptions<
   unknown,
   unknown,
   unknown,
@@ -202,17 +202,19 @@ const OPTIONS = z.strictObject(
     seed: wholeNumber(0),
     // Validated later by `applyOverrides`, against the seed's options.
     overrides: z.optional(z.custom<SimOverrides>()),
-    machine: plainFunction<AnyOptions["machine"]>(
+    machine: plainFunction<AnySimulateOptions["machine"]>(
       "a function that returns a new state machine",
     ),
-    upgrade: z.optional(plainFunction<AnyOptions["upgrade"]>(
+    upgrade: z.optional(plainFunction<AnySimulateOptions["upgrade"]>(
       "a function that returns a new state machine",
     )),
-    invariant: z.optional(plainFunction<AnyOptions["invariant"]>()),
-    next: plainFunction<AnyOptions["next"]>(),
-    checkHistory: z.optional(plainFunction<AnyOptions["checkHistory"]>()),
-    onEvent: z.optional(plainFunction<AnyOptions["onEvent"]>()),
-  } satisfies OptionShape<AnyOptions>,
+    invariant: z.optional(plainFunction<AnySimulateOptions["invariant"]>()),
+    next: plainFunction<AnySimulateOptions["next"]>(),
+    checkHistory: z.optional(
+      plainFunction<AnySimulateOptions["checkHistory"]>(),
+    ),
+    onEvent: z.optional(plainFunction<AnySimulateOptions["onEvent"]>()),
+  } satisfies OptionShape<AnySimulateOptions>,
 );
 
 /**

@@ -17,14 +17,16 @@ import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
 
-export type Result = readonly [
+export type RawResult = readonly [
   columns: readonly string[],
   rows: SqlValue[][],
   changes: number,
   lastInsertRowid: number | bigint,
 ];
 
-export type Outcome = { readonly value: unknown } | { readonly error: unknown };
+export type SqlOutcome = { readonly value: unknown } | {
+  readonly error: unknown;
+};
 
 export type ConnectionOptions = Pick<DatabaseOptions, "extensions" | "setup">;
 
@@ -201,7 +203,7 @@ export class Connection {
   }
 
   /** Runs one of the application's statements. */
-  run(statement: Statement): Result {
+  run(statement: Statement): RawResult {
     if (this.#isReader) {
       this.isPlain = true;
       return [...this.#execute(statement), 0, 0];
@@ -218,7 +220,7 @@ export class Connection {
   }
 
   /** If there are several statements, an error names the one that has failed. */
-  runEach(statements: readonly Statement[]): Result[] {
+  runEach(statements: readonly Statement[]): RawResult[] {
     return statements.map((statement, at) => {
       try {
         return this.run(statement);
@@ -232,9 +234,9 @@ export class Connection {
   runAll(
     statements: readonly Statement[],
     rules: Rules,
-    beforeCommit: (results: readonly Result[]) => void,
+    beforeCommit: (results: readonly RawResult[]) => void,
     keys?: "off",
-  ): Result[] {
+  ): RawResult[] {
     try {
       this.begin(rules, keys);
       const results = this.runEach(statements);

@@ -14,17 +14,23 @@ import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 import { isInstance } from "../util/realm.ts";
-import type { Outcome } from "./connection.ts";
+import type { SqlOutcome } from "./connection.ts";
 import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
 import type { Statement } from "./statements.ts";
 import { Turns } from "./turns.ts";
 import type { SqlValue } from "./types.ts";
 
-export type SqliteGroup = RaftGroup<Part, boolean, Statement, Outcome, never>;
+export type SqliteGroup = RaftGroup<
+  Part,
+  boolean,
+  Statement,
+  SqlOutcome,
+  never
+>;
 
 /** Calls that a follower asks the leader to run. */
-export interface Batch {
+export interface ForwardedBatch {
   readonly member: number;
   readonly id: number;
   /**
@@ -72,7 +78,7 @@ export class Coordinator {
     group: SqliteGroup,
     machine: SqliteMachine,
     clock: Clock,
-    take: (batch: Batch) => Promise<void>,
+    take: (batch: ForwardedBatch) => Promise<void>,
   ) {
     this.#group = group;
     this.#machine = machine;
@@ -110,7 +116,7 @@ export class Coordinator {
   }
 
   /** Resolves when the batch's receipt has arrived, or is no longer expected. */
-  async forward(batch: Batch): Promise<void> {
+  async forward(batch: ForwardedBatch): Promise<void> {
     const receipt = () => this.#machine.summary.receipts.get(batch.member);
     await this.#ask(batch, () => receipt()?.batch === batch.id);
   }

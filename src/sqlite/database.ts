@@ -10,7 +10,7 @@ import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { accessOf } from "../host/access.ts";
 import { sleep } from "../util/timers.ts";
-import type { Connection, Result } from "./connection.ts";
+import type { Connection, RawResult } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
@@ -127,7 +127,7 @@ class Handle implements Transaction {
   ): Promise<RunResult<T>> {
     checkOptions("Cannot run the statement", options, RUN);
     const [result] = await this.#write([parseStatement(sql, values)], options);
-    return toRunResult(result as Result, options);
+    return toRunResult(result as RawResult, options);
   }
 
   async all<T>(
@@ -232,13 +232,15 @@ class Handle implements Transaction {
       ? { value: (await this.#scope.run([statement], {}))[0] }
       : await this.#context.group.read(statement, read);
     if ("error" in answer) throw answer.error;
-    return toRunResult<T>(answer.value as Result, { arrays }).rows;
+    return toRunResult<T>(answer.value as RawResult, { arrays }).rows;
   }
 
-  #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
+  #write(statements: Statement[], options: ExecOptions): Promise<RawResult[]> {
     return withCallerStack(
       this.#scope?.run(statements, options) ??
-        this.#context.writer.submit(statements, options) as Promise<Result[]>,
+        this.#context.writer.submit(statements, options) as Promise<
+          RawResult[]
+        >,
     );
   }
 }
@@ -306,7 +308,7 @@ function withLongTimeout(options: ExecOptions): ExecOptions {
 }
 
 function toRunResult<T>(
-  [columns, lists, changes, lastInsertRowid]: Result,
+  [columns, lists, changes, lastInsertRowid]: RawResult,
   { arrays }: Pick<RunOptions, "arrays">,
 ): RunResult<T> {
   const toObject = (row: unknown[]) =>

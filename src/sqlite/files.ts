@@ -218,7 +218,7 @@ export class CacheFile {
 }
 
 /** A point-in-time view of a {@linkcode StateFile}. */
-export interface Capture {
+export interface FileCapture {
   readonly blockCount: number;
   /** Returns up to `count` further blocks. */
   next(count: number): Uint8Array;
@@ -289,7 +289,7 @@ export class StateFile {
   }
 
   /** O(1): blocks that the capture has not yet read are copied on write. */
-  capture(): Capture {
+  capture(): FileCapture {
     const { blockCount } = this;
     const spill = this.#directory.create("snapshot");
     const saved = new Map<number, () => Uint8Array>();

@@ -20,7 +20,7 @@ export interface Effects {
   pragma?: readonly [name: string, value: string];
 }
 
-type Query = (sql: string, ...values: string[]) => SqlValue[][];
+type RunQuery = (sql: string, ...values: string[]) => SqlValue[][];
 /** The number of rows for each missing parent key. */
 type Orphans = Map<unknown, unknown> | "mismatch";
 
@@ -56,7 +56,7 @@ export class ForeignKeys {
   areOn: boolean;
   /** The setting that the application's SQL expects at this point. */
   areExpected: boolean;
-  readonly #query: Query;
+  readonly #query: RunQuery;
   /** True if SQLite may have missed a violation. */
   #mustCheck: boolean;
   /** Violations that are not this transaction's fault, as in an imported file. */
@@ -66,7 +66,7 @@ export class ForeignKeys {
   readonly #changed = new Set<string>();
   #maySwitch = false;
 
-  constructor(query: Query, areOn: boolean, areExpected: boolean) {
+  constructor(query: RunQuery, areOn: boolean, areExpected: boolean) {
     this.#query = query;
     this.areOn = areOn;
     this.areExpected = areExpected;

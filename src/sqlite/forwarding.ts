@@ -10,8 +10,8 @@
  * @module
  */
 import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
-import type { Connection, Outcome, Result } from "./connection.ts";
-import type { Batch } from "./coordinator.ts";
+import type { Connection, RawResult, SqlOutcome } from "./connection.ts";
+import type { ForwardedBatch } from "./coordinator.ts";
 import { SqlError } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 
@@ -19,7 +19,10 @@ const MAX_KNOWN_COUNT = 1_024;
 const MAX_KNOWN_LENGTH = 8_192;
 
 /** The results of a call, or the constraint that it has violated. */
-type Reply = readonly Result[] | { errcode: number; message: string };
+type ForwardedReply = readonly RawResult[] | {
+  errcode: number;
+  message: string;
+};
 
 /** The texts of the statements that may be forwarded. */
 export class QuickStatements {
@@ -48,18 +51,18 @@ export class QuickStatements {
  */
 export function runBatch(
   connection: Connection,
-  { calls }: Batch,
+  { calls }: ForwardedBatch,
   maxBytes: number,
   hasTime: () => boolean,
 ): Uint8Array {
-  const replies: Reply[] = [];
+  const replies: ForwardedReply[] = [];
   let room = maxBytes;
-  const reserve = (reply: Reply) => {
+  const reserve = (reply: ForwardedReply) => {
     room -= encodeCbor(reply).length;
     if (room < 0) throw new RangeError("The results do not fit in the entry");
     return reply;
   };
-  const run = (statements: readonly Statement[]): Reply => {
+  const run = (statements: readonly Statement[]): ForwardedReply => {
     try {
       return connection.runAll(statements, { isForwarded: true }, reserve);
     } catch (error) {
@@ -81,8 +84,8 @@ export function runBatch(
 }
 
 /** Decodes the result of {@linkcode runBatch}. */
-export function decodeOutcomes(results: Uint8Array): Outcome[] {
-  return (decodeOwnCbor(results) as Reply[]).map((reply) =>
+export function decodeOutcomes(results: Uint8Array): SqlOutcome[] {
+  return (decodeOwnCbor(results) as ForwardedReply[]).map((reply) =>
     "errcode" in reply
       ? { error: new SqlError(reply.errcode, reply.message) }
       : { value: reply }

@@ -8,7 +8,7 @@ import { SqlError, SQLITE } from "./sql_error.ts";
 import { isQuery } from "./statements.ts";
 import type { SqlValue, Transaction, TransactionOptions } from "./types.ts";
 
-interface Query {
+interface KyselyQuery {
   readonly sql: string;
   readonly parameters: readonly unknown[];
 }
@@ -55,8 +55,9 @@ export function createKyselyDialect<Dialect extends object>(
   }
   class Driver extends kysely.SqliteDriver {
     readonly init = () => Promise.resolve();
-    readonly acquireConnection = () => Promise.resolve(new Connection(db));
-    readonly releaseConnection = (connection: Connection) =>
+    readonly acquireConnection = () =>
+      Promise.resolve(new KyselyConnection(db));
+    readonly releaseConnection = (connection: KyselyConnection) =>
       connection.release();
   }
   // Only the driver's `init` would use this.
@@ -68,23 +69,23 @@ export function createKyselyDialect<Dialect extends object>(
 }
 
 /** A transaction or savepoint whose callback is waiting for `decision`. */
-interface Level {
+interface NestingLevel {
   readonly name: string;
   readonly tx: Transaction;
   readonly decision: PromiseWithResolvers<void>;
   readonly outcome: Promise<void>;
 }
 
-class Connection {
+class KyselyConnection {
   readonly #db: Transaction;
   /** Innermost first. */
-  readonly #levels: Level[] = [];
+  readonly #levels: NestingLevel[] = [];
 
   constructor(db: Transaction) {
     this.#db = db;
   }
 
-  async executeQuery({ parameters, sql }: Query) {
+  async executeQuery({ parameters, sql }: KyselyQuery) {
     const control = this.#control(sql);
     if (control !== undefined) return await control.then(() => ({ rows: [] }));
     const values = parameters as SqlValue[];
@@ -103,7 +104,7 @@ class Connection {
   }
 
   /** The database has no cursors, so all rows are loaded at once. */
-  async *streamQuery(query: Query) {
+  async *streamQuery(query: KyselyQuery) {
     const { rows } = await this.executeQuery(query);
     for (const row of rows) yield { rows: [row] };
   }
@@ -180,7 +181,7 @@ class Connection {
   }
 
   /** Releases the savepoints inside a level, and returns that level. */
-  #unwindTo(name: string): Level {
+  #unwindTo(name: string): NestingLevel {
     const at = this.#levels.findIndex((level) => level.name === name);
     const level = this.#levels[at];
     if (level === undefined) {

@@ -31,7 +31,7 @@ import type { Clock } from "../util/clock.ts";
 import {
   Connection,
   type ConnectionOptions,
-  type Outcome,
+  type SqlOutcome,
 } from "./connection.ts";
 import {
   CacheDirectory,
@@ -72,7 +72,7 @@ interface Staged {
  */
 export class SqliteMachine
   implements
-    StateMachine<Part, boolean, Statement, Outcome>,
+    StateMachine<Part, boolean, Statement, SqlOutcome>,
     DiskMachine,
     MachineHooks<Part, never> {
   readonly command: Schema<Part> = PART;
@@ -162,7 +162,7 @@ export class SqliteMachine
     return [];
   }
 
-  query(statement: Statement): Outcome {
+  query(statement: Statement): SqlOutcome {
     // FTS5 would check the file against its outdated cache, and report damage.
     if (/(?:integrity|quick)_check/i.test(statement[0])) this.#closeReader();
     try {

@@ -9,7 +9,7 @@
 import { findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
-import type { Connection, Result } from "./connection.ts";
+import type { Connection, RawResult } from "./connection.ts";
 import { findDefects } from "./defects.ts";
 import type { ForeignKeys } from "./foreign_keys.ts";
 import { Script } from "./operator.ts";
@@ -55,7 +55,7 @@ export async function migrate(
   const answer = await group.read([selectKeys(history), [], {}], wait);
   // The table may be missing. Any other error recurs in the write.
   let count = "value" in answer
-    ? history.countApplied((answer.value as Result)[1].flat())
+    ? history.countApplied((answer.value as RawResult)[1].flat())
     : 0;
   const work = (caller: Caller) =>
     scratch.isolate((connection) =>

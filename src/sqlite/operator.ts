@@ -4,11 +4,11 @@
  *
  * @module
  */
-import { type Control, findControl } from "../codec/sql_text.ts";
+import { findControl, type TransactionControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
 import type { HostBudget } from "../host/access.ts";
-import type { Connection, Result } from "./connection.ts";
+import type { Connection, RawResult } from "./connection.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE, withPlace } from "./sql_error.ts";
 import { bind, type Extent, split, type Statement } from "./statements.ts";
@@ -30,10 +30,10 @@ const UNNEEDED =
 const OPTIONAL_TABLE =
   /^(?:INSERT INTO|DELETE FROM) (sqlite_(?:sequence|stat4))\b/;
 
-type Step = readonly [
+type ScriptStep = readonly [
   sql: string,
   extent: Extent,
-  control: Control | undefined,
+  control: TransactionControl | undefined,
 ];
 
 export function createSqlAccess(context: Context): SqlAccess {
@@ -44,14 +44,14 @@ export function createSqlAccess(context: Context): SqlAccess {
       const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
       const answer = await context.group.read(statement, { timeoutMs });
       if ("value" in answer) {
-        return new Output().add(answer.value as Result).body;
+        return new Output().add(answer.value as RawResult).body;
       }
       if ((answer.error as SqlError).errcode !== SQLITE.readOnly) {
         throw answer.error;
       }
     },
     async runScript(text, signal) {
-      const steps: Step[] = [];
+      const steps: ScriptStep[] = [];
       await forEach(context.budget, split(text), ([sql, tokens]) => {
         const isSilent = WRITE.test(sql) &&
           !tokens.some((token) => /^returning$/i.test(token));
@@ -69,7 +69,7 @@ export function createSqlAccess(context: Context): SqlAccess {
 
 async function attempt(
   context: Context,
-  steps: Step[],
+  steps: ScriptStep[],
   caller: Caller,
   keys?: "off",
 ): Promise<SqlOutput> {
@@ -145,7 +145,7 @@ export class Script {
     }
   }
 
-  control(control: Control): void {
+  control(control: TransactionControl): void {
     const before = this.#changesAtBegin;
     if ((control === "begin") !== (before === undefined)) {
       const state = before === undefined
@@ -183,7 +183,7 @@ class Output {
   readonly body: SqlOutput = { results: [], isTruncated: false };
   readonly #preview = new Preview();
 
-  add([columns, all]: Result): this {
+  add([columns, all]: RawResult): this {
     const rows = all.filter((row) => this.#preview.add(row));
     if (rows.length > 0) {
       this.body.results.push({ columns: [...columns], rows });

@@ -5,7 +5,7 @@
  */
 import type { HostBudget } from "../host/access.ts";
 import { noop } from "../util/tasks.ts";
-import type { Connection, Result, Rules } from "./connection.ts";
+import type { Connection, RawResult, Rules } from "./connection.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Caller } from "./writer.ts";
@@ -56,7 +56,7 @@ export class Scope {
   }
 
   /** Runs all statements or none, even with `OR FAIL`. */
-  run(statements: readonly Statement[], rules: Rules): Promise<Result[]> {
+  run(statements: readonly Statement[], rules: Rules): Promise<RawResult[]> {
     checkNested(rules);
     const connection = this.#connection;
     const run = () => {

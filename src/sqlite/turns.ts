@@ -7,14 +7,14 @@
 import type { MemberId } from "../core/types.ts";
 import type { TimerClock } from "../util/clock.ts";
 
-interface Claim {
+interface TurnClaim {
   readonly turnMs: number;
   readonly resolve: (answer: "granted" | "dropped") => void;
 }
 
 export class Turns {
   readonly #clock: TimerClock;
-  readonly #queue = new Map<MemberId, Claim>();
+  readonly #queue = new Map<MemberId, TurnClaim>();
   #current: { member: MemberId; turnMs: number; timer: number } | undefined;
 
   constructor(clock: TimerClock) {

@@ -19,8 +19,12 @@ import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
-import type { Outcome } from "./connection.ts";
-import { type Batch, Coordinator, type SqliteGroup } from "./coordinator.ts";
+import type { SqlOutcome } from "./connection.ts";
+import {
+  Coordinator,
+  type ForwardedBatch,
+  type SqliteGroup,
+} from "./coordinator.ts";
 import { DeadlockGuard } from "./deadlock_guard.ts";
 import { closedError, pause } from "./files.ts";
 import {
@@ -60,18 +64,18 @@ export interface Caller {
 /** Statements for one transaction, or a function that uses the scratch copy. */
 export type Work = readonly Statement[] | ((caller: Caller) => unknown);
 
-interface CallOptions extends TransactionOptions {
+interface WriteCallOptions extends TransactionOptions {
   /** True if the call needs a round to itself. */
   readonly needsOwnRound?: boolean;
 }
 
-interface Call extends Caller {
+interface WriteCall extends Caller {
   readonly work: Work;
-  readonly options: CallOptions;
+  readonly options: WriteCallOptions;
   readonly deadline: number;
   readonly ticket: number;
   turnMs: number;
-  settle(outcome: Outcome): void;
+  settle(outcome: SqlOutcome): void;
 }
 
 const ACTION = "Cannot write to the database";
@@ -91,19 +95,19 @@ export class Writer {
   readonly #coordinator: Coordinator;
   readonly #shedder: LoadShedder;
   readonly #quick = new QuickStatements();
-  readonly #deadlocks = new DeadlockGuard<Call>((blocked, why) =>
+  readonly #deadlocks = new DeadlockGuard<WriteCall>((blocked, why) =>
     this.#fail(blocked, notWritten("timeout", why))
   );
   /** The unsettled calls, oldest first. */
-  readonly #calls = new Set<Call>();
+  readonly #calls = new Set<WriteCall>();
   /** The calls that the current round has run. */
-  readonly #outcomes = new Map<Call, Outcome>();
+  readonly #outcomes = new Map<WriteCall, SqlOutcome>();
   /**
    * The forwarded batch. The leader may run it until we get our next receipt.
    */
-  #forwarded: { readonly id: number; readonly calls: Call[] } | undefined;
+  #forwarded: { readonly id: number; readonly calls: WriteCall[] } | undefined;
   /** Batches forwarded by followers, each with its response callback. */
-  readonly #batches = new Map<Batch, () => void>();
+  readonly #batches = new Map<ForwardedBatch, () => void>();
   /** While calls run: the time at which this member's turn expires. */
   #turnEndsAt = Infinity;
   #isRunning = false;
@@ -126,13 +130,13 @@ export class Writer {
       settings.timeoutMs,
       () => this.#calls.size,
     );
-    const take = (batch: Batch) => this.#take(batch);
+    const take = (batch: ForwardedBatch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
     group.closed.then(() => this.#failIfStopped());
   }
 
   /** Resolves with the result of `work` once its round is accepted. */
-  submit(work: Work, options: CallOptions): Promise<unknown> {
+  submit(work: Work, options: WriteCallOptions): Promise<unknown> {
     const { clock, timeoutMs } = this.#settings;
     const { signal, turnMs = this.#settings.turnMs } = options;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
@@ -151,7 +155,7 @@ export class Writer {
       this.#fail([call], this.#timeoutError());
     };
     const timer = clock.setTimer(expire, deadline - clock.now());
-    const settle = (outcome: Outcome) => {
+    const settle = (outcome: SqlOutcome) => {
       if (!this.#calls.delete(call)) return;
       clock.clearTimer(timer);
       if (signal !== undefined) removeOnAbort(signal, abort);
@@ -188,7 +192,7 @@ export class Writer {
     await Promise.allSettled(Array.from(this.#calls, (call) => call.promise));
   }
 
-  #take(batch: Batch): Promise<void> {
+  #take(batch: ForwardedBatch): Promise<void> {
     return new Promise((respond) => {
       // A slow transaction of this member must not hold up the others.
       const isOverdue = this.#clock.now() > this.#turnEndsAt;
@@ -257,7 +261,7 @@ export class Writer {
   async #forward(): Promise<boolean> {
     if (this.#forwarded !== undefined) return this.#takeReceipt();
     if (this.#group.status().leader === null) return false;
-    const sent = new Map<Call, readonly Statement[]>();
+    const sent = new Map<WriteCall, readonly Statement[]>();
     let bytes = 0;
     for (const call of this.#calls) {
       const { options, work } = call;
@@ -324,13 +328,13 @@ export class Writer {
     return true;
   }
 
-  #deliver(call: Call | undefined, outcome: Outcome): void {
+  #deliver(call: WriteCall | undefined, outcome: SqlOutcome): void {
     if (!call || !this.#calls.has(call)) return this.#shedder.progressed();
     this.#shedder.served(call.ticket);
     call.settle(outcome);
   }
 
-  async #execute(call: Call): Promise<Outcome> {
+  async #execute(call: WriteCall): Promise<SqlOutcome> {
     const { check, options, work } = call;
     try {
       // The caller may have given up while the call waited for the budget.
@@ -349,7 +353,7 @@ export class Writer {
 
   /** Returns the receipts of the round, including that of this member. */
   async #runBatches(
-    batches: readonly Batch[],
+    batches: readonly ForwardedBatch[],
     base: number,
   ): Promise<Receipt[]> {
     const { scratch, summary } = this.#machine;
@@ -436,7 +440,7 @@ export class Writer {
     return true;
   }
 
-  #fail(calls: Iterable<Call>, error: RaftError): void {
+  #fail(calls: Iterable<WriteCall>, error: RaftError): void {
     for (const call of calls) {
       const isInDoubt = this.#outcomes.has(call) ||
         this.#forwarded?.calls.includes(call);
@@ -445,7 +449,7 @@ export class Writer {
     }
   }
 
-  #respond(batches: readonly Batch[]): void {
+  #respond(batches: readonly ForwardedBatch[]): void {
     for (const batch of batches) {
       this.#batches.get(batch)?.();
       this.#batches.delete(batch);

@@ -162,7 +162,7 @@ export async function startTestCluster<NewMachine extends () => unknown>(
   options: TestClusterOptions = {},
 ): Promise<TestCluster<NewMachine>> {
   const settings = parseOptions(ACTION, OPTIONS, options);
-  const cluster = new Cluster<NewMachine>(settings);
+  const cluster = new VirtualCluster<NewMachine>(settings);
   try {
     await cluster.start(newMachine);
     return cluster;
@@ -217,7 +217,7 @@ interface Instance {
   due(): DueCommands<unknown> | undefined;
 }
 
-class Cluster<NewMachine extends () => unknown>
+class VirtualCluster<NewMachine extends () => unknown>
   implements TestCluster<NewMachine> {
   readonly network = new MemoryNetwork();
   readonly #settings: z.output<typeof OPTIONS>;

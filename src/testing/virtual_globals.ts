@@ -22,7 +22,7 @@ export interface VirtualGlobals {
 }
 
 type Method = (...args: unknown[]) => unknown;
-type Replacement = readonly [owner: object, name: string, value: unknown];
+type ReplacedGlobal = readonly [owner: object, name: string, value: unknown];
 
 /** The public methods that may run handlers or read the clock. */
 const WITH_HANDLERS: readonly PropertyKey[] = [
@@ -91,7 +91,7 @@ export function withVirtualGlobals<Machine extends object>(
 }
 
 function withReplaced<T>(
-  replacements: readonly Replacement[],
+  replacements: readonly ReplacedGlobal[],
   work: () => T,
 ): T {
   const originals = replacements.map(([owner, name]) =>
@@ -109,7 +109,7 @@ function withReplaced<T>(
   }
 }
 
-function replacementsFor(globals: VirtualGlobals): Replacement[] {
+function replacementsFor(globals: VirtualGlobals): ReplacedGlobal[] {
   const { random } = globals;
   const wallNow = () => Math.floor(globals.wallNow());
   // Unlike a subclass, a proxy creates real dates, which are plain data.
@@ -118,7 +118,7 @@ function replacementsFor(globals: VirtualGlobals): Replacement[] {
     construct: (real, args, target) =>
       Reflect.construct(real, args.length > 0 ? args : [wallNow()], target),
   });
-  const clocks: Replacement[] = [
+  const clocks: ReplacedGlobal[] = [
     [Date, "now", wallNow],
     [globalThis, "Date", virtualDate],
     [performance, "now", () => globals.now()],

@@ -5,7 +5,11 @@
  * @module
  */
 import { entropicRandom } from "./random.ts";
-import { afterMicrotasks, scheduler, type Timers } from "./scheduler.ts";
+import {
+  afterMicrotasks,
+  scheduler,
+  type TimerFunctions,
+} from "./scheduler.ts";
 
 /**
  * The clock of a host. Applications use {@linkcode systemClock}. Tests pass a
@@ -86,7 +90,7 @@ export function systemClock(): Clock {
 }
 
 /** The globals that a {@linkcode SystemClock} uses. */
-export interface TimeGlobals extends Timers {
+export interface TimeGlobals extends TimerFunctions {
   readonly Date: { now(): number };
   readonly performance: { now(): number };
 }

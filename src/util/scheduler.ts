@@ -6,7 +6,7 @@
 import { isWorkerd } from "./runtime.ts";
 
 /** The global timer functions, or saved references to them. */
-export interface Timers {
+export interface TimerFunctions {
   setTimeout(callback: () => void, ms: number): ReturnType<typeof setTimeout>;
   clearTimeout(timer: ReturnType<typeof setTimeout>): void;
   readonly setImmediate?: ((callback: () => void) => unknown) | undefined;
@@ -19,7 +19,7 @@ export interface Timers {
  * `setImmediate` is not a web standard, so it may be missing.
  */
 export function scheduler(
-  timers: Timers = globalThis,
+  timers: TimerFunctions = globalThis,
 ): (callback: () => void) => void {
   // workerd delivers port messages as microtasks, and garbage-collects a port that
   // is only listening. Unlike browsers, it does not delay nested timers.

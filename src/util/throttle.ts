@@ -5,7 +5,7 @@
  */
 
 /** Values that accompany a line. */
-type Fields = Readonly<Record<string, string | number>>;
+type LineFields = Readonly<Record<string, string | number>>;
 
 /** Maximum number of lines in one window. */
 const MAX_LINES = 20;
@@ -16,7 +16,7 @@ const WINDOW_MS = 10_000;
  * the disk with logs. The next window starts with a count of the omitted lines.
  */
 export class Throttle {
-  readonly #write: (line: string, fields?: Fields) => void;
+  readonly #write: (line: string, fields?: LineFields) => void;
   readonly #now: () => number;
   #windowStart = -Infinity;
   /** Lines in this window, including omitted ones. */
@@ -24,7 +24,7 @@ export class Throttle {
 
   /** Writes lines with `write`. `now` returns the time in milliseconds. */
   constructor(
-    write: (line: string, fields?: Fields) => void,
+    write: (line: string, fields?: LineFields) => void,
     now: () => number = () => performance.now(),
   ) {
     this.#write = write;
@@ -32,7 +32,7 @@ export class Throttle {
   }
 
   /** Writes a line. After `MAX_LINES` in one window, only counts it. */
-  line(text: string, fields?: Fields): void {
+  line(text: string, fields?: LineFields): void {
     const now = this.#now();
     if (now - this.#windowStart >= WINDOW_MS) {
       const leftOut = this.#count - MAX_LINES;

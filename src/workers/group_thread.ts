@@ -22,9 +22,9 @@ import {
   expectWatchedCalls,
   getCallSlots,
 } from "../util/running_call.ts";
-import { type CallContext, clone, RpcChannel } from "./rpc_channel.ts";
+import { clone, RpcChannel, type ThreadCall } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
-import type { GroupView } from "./served_group.ts";
+import type { ServedState } from "./served_group.ts";
 import { portToThread, type WorkerThread } from "./threads.ts";
 import type {
   SharedOptions,
@@ -108,7 +108,7 @@ export class GroupThread {
     const port = portToThread(thread, (reason) => this.#ended(reason));
     const served = {
       /** Called by the worker. Returns this thread's clock reading. */
-      report: (_context: CallContext, status = this.#status) => {
+      report: (_context: ThreadCall, status = this.#status) => {
         this.#status = status;
         return this.#clock.now();
       },
@@ -118,7 +118,7 @@ export class GroupThread {
        * Called by the worker, which has already rate-limited and escaped the
        * line.
        */
-      log: async (_context: CallContext, ...line: Parameters<LogSink>) => {
+      log: async (_context: ThreadCall, ...line: Parameters<LogSink>) => {
         await sink?.(...line);
       },
     };
@@ -177,7 +177,7 @@ export class GroupThread {
     const { electionTicks } = options.tuning;
     let group: RemoteGroup<C, R, Q, A, E> | undefined;
     return new Promise((resolve, reject) => {
-      const onNotice = (view: GroupView) => {
+      const onNotice = (view: ServedState) => {
         if (group !== undefined) return group.update(view);
         group = new RemoteGroup({
           rpc: this.rpc,

@@ -80,8 +80,8 @@ import {
   FREQUENT,
   type GroupCall,
   type GroupReply,
-  type GroupView,
   type SentBackup,
+  type ServedState,
 } from "./served_group.ts";
 import type { WorkerGroupSettings } from "./worker.ts";
 import {
@@ -133,7 +133,7 @@ export class RemoteGroup<C, R, Q, A, E>
   readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };
   readonly [LOG]: Log;
   /** The latest state of the member that this thread knows. */
-  #view: GroupView;
+  #view: ServedState;
   /** As of the latest reply, which can be newer than the view. */
   #appliedIndex: LogIndex = 0;
   /**
@@ -147,7 +147,7 @@ export class RemoteGroup<C, R, Q, A, E>
   #stopping: Promise<void> | undefined;
   #wasDrained = false;
 
-  constructor(options: RemoteGroupOptions, view: GroupView) {
+  constructor(options: RemoteGroupOptions, view: ServedState) {
     this.#options = options;
     this[LOG] = options.log;
     this[PROBLEMS] = new ProblemList(options.log);
@@ -189,7 +189,7 @@ export class RemoteGroup<C, R, Q, A, E>
   }
 
   /** Called with each new state of the member. */
-  update(view: GroupView): void {
+  update(view: ServedState): void {
     this.#view = view;
     const { lastEvents, status: { stopped } } = view;
     // `lastEvents` arrives only after the worker has closed the machine.

@@ -25,7 +25,7 @@ export interface Port {
 }
 
 /** The first argument of each method that the other thread calls. */
-export interface CallContext {
+export interface ThreadCall {
   /** Aborts when the caller gives up. `undefined` if it passed no signal. */
   readonly signal: AbortSignal | undefined;
   /** Sends a value to `onNotice` of the caller. */
@@ -40,12 +40,12 @@ export interface CallOptions {
 }
 
 /** An error in a form that survives structured clone. */
-type SentError =
+type ClonedError =
   | RaftErrorOptions & {
     readonly type: "raft";
     readonly code: RaftError["code"];
     readonly message: string;
-    readonly causedBy: SentError | undefined;
+    readonly causedBy: ClonedError | undefined;
   }
   | {
     readonly type: "other";
@@ -65,7 +65,11 @@ export type RpcMessage =
   | { readonly type: "abort"; readonly id: number }
   | { readonly type: "notice"; readonly id: number; readonly value: unknown }
   | { readonly type: "result"; readonly id: number; readonly value: unknown }
-  | { readonly type: "error"; readonly id: number; readonly error: SentError };
+  | {
+    readonly type: "error";
+    readonly id: number;
+    readonly error: ClonedError;
+  };
 
 /** A call whose result has not arrived yet. */
 interface Pending {
@@ -96,7 +100,7 @@ export class RpcChannel {
 
   /**
    * @param served The other thread can call the methods of this object. Their
-   * first argument is a {@linkcode CallContext}.
+   * first argument is a {@linkcode ThreadCall}.
    * @param options `isOpen` is true if the other thread already listens.
    * Otherwise, messages to the other thread wait until its first message
    * arrives.
@@ -212,7 +216,7 @@ export class RpcChannel {
   ): Promise<void> {
     const abort = hasSignal ? new AbortController() : undefined;
     if (abort !== undefined) this.#aborts.set(id, abort);
-    const context: CallContext = {
+    const context: ThreadCall = {
       signal: abort?.signal,
       notify: (value) => this.#send({ type: "notice", id, value }),
     };
@@ -339,7 +343,7 @@ function uncopyable(cause: unknown): TypeError {
  * Converts an error to plain data. Structured clone would copy only the message
  * of a custom error, and not even the message if it is a getter.
  */
-function pack(error: unknown): SentError {
+function pack(error: unknown): ClonedError {
   if (!isRaftError(error)) {
     const message = messageOf(error);
     // Node 20 would copy a DOMException as an empty object. On Deno, the copy
@@ -354,7 +358,7 @@ function pack(error: unknown): SentError {
   return { type: "raft", code, message, ...options, causedBy };
 }
 
-function unpack(sent: SentError): unknown {
+function unpack(sent: ClonedError): unknown {
   if (sent.type === "other") {
     if (isInstance(sent.cause, Error)) sent.cause.message = sent.message;
     return sent.cause;

@@ -16,7 +16,7 @@ import type {
 } from "../contracts/status.ts";
 import type { CallNames, NamedCall } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
-import type { CallContext, RpcChannel } from "./rpc_channel.ts";
+import type { RpcChannel, ThreadCall } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { setNewest } from "../util/maps.ts";
 
@@ -38,7 +38,7 @@ export interface GroupCall {
 export type GroupReply<T> = readonly [result: T, appliedIndex: LogIndex];
 
 /** The state of a group at an instant. */
-export interface GroupView {
+export interface ServedState {
   readonly status: GroupStatus;
   readonly explanation: Explanation;
   readonly problems: readonly Problem[];
@@ -83,7 +83,7 @@ export interface ServedGroupOptions {
   /** Returns the time on the clock of the other thread. */
   readonly now: () => number;
   /** Sends the state of the group to the other thread. */
-  readonly notify: (view: GroupView) => void;
+  readonly notify: (view: ServedState) => void;
 }
 
 /**
@@ -92,7 +92,7 @@ export interface ServedGroupOptions {
  */
 export class ServedGroup {
   readonly group: LocalGroup;
-  /** See {@linkcode GroupView}. Set when the member has stopped. */
+  /** See {@linkcode ServedState}. Set when the member has stopped. */
   lastEvents: readonly GroupEvent[] = [];
   readonly #options: ServedGroupOptions;
   /** The open sessions by client, the least recently used one first. */
@@ -119,7 +119,7 @@ export class ServedGroup {
   }
 
   /** Sends all events of the group to the caller. */
-  async events({ notify, signal }: CallContext): Promise<void> {
+  async events({ notify, signal }: ThreadCall): Promise<void> {
     for await (const event of this.group.events({ signal })) {
       // A caller that handles the event must not see an older status.
       this.sendView();
@@ -129,7 +129,7 @@ export class ServedGroup {
 
   /** Calls a method of the group or of a session. */
   async invoke(
-    { notify, signal }: CallContext,
+    { notify, signal }: ThreadCall,
     { args, client, isObserved, method, options }: GroupCall,
   ): Promise<GroupReply<unknown>> {
     if (isObject(options)) {

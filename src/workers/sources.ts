@@ -7,7 +7,7 @@
 import { RaftError } from "../contracts/errors.ts";
 
 /** Data that can be read once. */
-export interface Source {
+export interface OneTimeSource {
   /** Yields the data from an offset on, by default from the start. */
   chunks(fromOffset?: number): AsyncIterable<object>;
   /** Frees the data. Called at the end, even if nothing was read. */
@@ -16,7 +16,7 @@ export interface Source {
 
 /** A source and the position of its reader. */
 interface OpenSource {
-  readonly source: Source;
+  readonly source: OneTimeSource;
   /** `undefined` until the reader requests the first chunk. */
   iterator: AsyncIterator<object> | undefined;
 }
@@ -27,7 +27,7 @@ export class Sources {
   #lastNumber = 0;
 
   /** Registers a source, and returns its id. */
-  add(source: Source): number {
+  add(source: OneTimeSource): number {
     this.#open.set(++this.#lastNumber, { source, iterator: undefined });
     return this.#lastNumber;
   }

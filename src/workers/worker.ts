@@ -33,7 +33,7 @@ import {
   getCallSlots,
   onceWatchable,
 } from "../util/running_call.ts";
-import { type CallContext, type Port, RpcChannel } from "./rpc_channel.ts";
+import { type Port, RpcChannel, type ThreadCall } from "./rpc_channel.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
 
@@ -161,7 +161,7 @@ class GroupRunner<D> {
   }
 
   async start(
-    _context: CallContext,
+    _context: ThreadCall,
     worker: number,
     options: SharedOptions & { readonly data: D },
     callSlot: CallSlot,
@@ -181,7 +181,7 @@ class GroupRunner<D> {
 
   /** Stores the ids of the storages of all workers. */
   async recordStorages(
-    _context: CallContext,
+    _context: ThreadCall,
     set: StorageSet,
   ): Promise<void> {
     const host = await this.#running();
@@ -193,7 +193,7 @@ class GroupRunner<D> {
    * caller when the member has started, and after changes.
    */
   async runGroup(
-    { notify }: CallContext,
+    { notify }: ThreadCall,
     number: number,
     { machine: name, ...options }: WorkerGroupSettings,
   ): Promise<void> {
@@ -231,17 +231,17 @@ class GroupRunner<D> {
   }
 
   /** Calls a method of a group or of one of its sessions. */
-  invoke(context: CallContext, call: GroupCall): Promise<unknown> {
+  invoke(context: ThreadCall, call: GroupCall): Promise<unknown> {
     return this.#group(call.number).invoke(context, call);
   }
 
   /** Sends the events of a group to the caller until its member stops. */
-  async events(context: CallContext, number: number): Promise<void> {
+  async events(context: ThreadCall, number: number): Promise<void> {
     await this.#group(number).events(context);
   }
 
   /** Sends the events of the host to the caller until the host stops. */
-  async hostEvents({ notify }: CallContext): Promise<void> {
+  async hostEvents({ notify }: ThreadCall): Promise<void> {
     const host = await this.#running();
     for await (const event of host.events()) {
       notify(event);
@@ -252,7 +252,7 @@ class GroupRunner<D> {
   }
 
   async destroyGroup(
-    _context: CallContext,
+    _context: ThreadCall,
     group: GroupId,
     options: DestroyOptions,
   ): Promise<void> {
@@ -274,7 +274,7 @@ class GroupRunner<D> {
 
   /** Dispatches a callback from the main thread's transport to the host. */
   handle(
-    _context: CallContext,
+    _context: ThreadCall,
     method: "receive" | "refused",
     ...args: readonly unknown[]
   ): void {
@@ -290,7 +290,7 @@ class GroupRunner<D> {
    * @param source The source id for `RpcChannel.read`.
    */
   async receiveSnapshot(
-    _context: CallContext,
+    _context: ThreadCall,
     address: string,
     transfer: Omit<SnapshotTransfer, "chunks">,
     source: number,

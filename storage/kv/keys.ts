@@ -57,16 +57,16 @@ export const EPOCH_KEY: Uint8Array = new Uint8Array([0, 0x45]);
 export const MARKER_KEY: Uint8Array = new Uint8Array([0, 0x4a]);
 
 /** A range of keys. */
-export type KeyRange = Pick<RowRange, "start" | "end">;
+export type KvKeyRange = Pick<RowRange, "start" | "end">;
 
 /** Keys of the states of all groups. */
-export const STATE_RANGE: KeyRange = {
+export const STATE_RANGE: KvKeyRange = {
   start: new Uint8Array([STATES]),
   end: new Uint8Array([PARTS]),
 };
 
 /** Keys of the journal. */
-export const JOURNAL_RANGE: KeyRange = {
+export const JOURNAL_RANGE: KvKeyRange = {
   start: new Uint8Array([JOURNAL]),
   end: LAST_KEY,
 };
@@ -123,7 +123,7 @@ export function numberedRange(
   part: NumberedPart,
   from: number,
   to?: number,
-): KeyRange {
+): KvKeyRange {
   return {
     start: numberedKey(group, part, from, 0),
     end: to === undefined
@@ -140,7 +140,7 @@ export function chunkRange(
   group: GroupId,
   part: number,
   from: number,
-): KeyRange {
+): KvKeyRange {
   return {
     start: chunkKey(group, part, from),
     end: partKey(group, part + 1, 0),
@@ -151,7 +151,7 @@ export function chunkRange(
  * Returns the key range of the groups in `[from, to)`, without their state
  * rows.
  */
-export function partsRange(from: GroupId, to?: GroupId): KeyRange {
+export function partsRange(from: GroupId, to?: GroupId): KvKeyRange {
   return {
     start: groupKey(PARTS, from),
     end: to === undefined ? new Uint8Array([JOURNAL]) : groupKey(PARTS, to),

@@ -9,7 +9,7 @@ import type { GroupId } from "../../src/core/types.ts";
 import type { StoredRoot } from "./group.ts";
 import {
   chunkRange,
-  type KeyRange,
+  type KvKeyRange,
   numberedRange,
   PART,
   partialKey,
@@ -60,7 +60,7 @@ function garbageRanges(
   kv: OrderedKv,
   group: GroupId,
   { root, ids, hasPartial }: Kept,
-): KeyRange[] {
+): KvKeyRange[] {
   if (root === undefined) return [partsRange(group, group + 1)];
   const size = kv.limits.valueBytes - ROW_OVERHEAD_BYTES;
   const ranges = LINKED.map((part) =>

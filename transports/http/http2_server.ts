@@ -27,7 +27,7 @@ import {
 } from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
 import { toRequest } from "./requests.ts";
-import type { Sender, StreamControl } from "./sender.ts";
+import type { HttpSender, StreamControl } from "./sender.ts";
 import { encodeGoaway, WINDOW_BYTES } from "./streams.ts";
 
 /**
@@ -42,7 +42,7 @@ export interface Http2ServerOptions extends HandshakeLimits {
   /** Handles every request. Both bodies are streamed. */
   readonly respond: (
     request: Request,
-    sender: Sender,
+    sender: HttpSender,
   ) => Response | Promise<Response>;
 }
 
@@ -88,7 +88,7 @@ export async function listenHttp2(
 }
 
 /** An open connection. */
-interface Connection extends Omit<Sender, "openStream"> {
+interface ServerConnection extends Omit<HttpSender, "openStream"> {
   readonly socket: Socket;
   /** The open frame streams. Some proxies use one connection for several hosts. */
   readonly frameStreams: Set<Http2Call>;
@@ -110,9 +110,9 @@ interface Connection extends Omit<Sender, "openStream"> {
 class ServerConnections {
   readonly #options: Http2ServerOptions;
   readonly #events: Pick<ListenEvents, "refused">;
-  readonly #open = new Set<Connection>();
+  readonly #open = new Set<ServerConnection>();
   /** The connections without a frame stream. */
-  readonly #silent: Handshakes<Connection>;
+  readonly #silent: Handshakes<ServerConnection>;
 
   constructor(
     options: Http2ServerOptions,
@@ -128,7 +128,7 @@ class ServerConnections {
 
   add(socket: Socket): void {
     const { tls } = this.#options;
-    const connection: Connection = {
+    const connection: ServerConnection = {
       socket,
       remote: remoteOf(socket),
       checkPeer: (address) =>
@@ -167,7 +167,7 @@ class ServerConnections {
   #serve(
     call: Http2Call,
     headers: Headers,
-    connection: Connection,
+    connection: ServerConnection,
   ): CallHandler {
     const now = performance.now();
     // Reset the count every second: behind a proxy, one host that keeps being
@@ -191,7 +191,7 @@ class ServerConnections {
   #dispatch(
     call: Http2Call,
     headers: Headers,
-    connection: Connection,
+    connection: ServerConnection,
   ): CallHandler {
     const { request, handler } = toRequest(headers);
     const { promise: closed, resolve: markClosed } = withResolvers();
@@ -211,7 +211,7 @@ class ServerConnections {
 
   async #respond(
     request: Request | undefined,
-    sender: Sender,
+    sender: HttpSender,
   ): Promise<Response> {
     if (request === undefined) return new Response(null, { status: 400 });
     try {
@@ -224,7 +224,7 @@ class ServerConnections {
   /** @param closed Resolves when the call is over. */
   #openStream(
     call: Http2Call,
-    connection: Connection,
+    connection: ServerConnection,
     closed: Promise<void>,
   ): StreamControl {
     const { frameStreams, socket } = connection;
@@ -254,12 +254,12 @@ class ServerConnections {
     };
   }
 
-  #drop(connection: Connection, code: RefusalCode): void {
+  #drop(connection: ServerConnection, code: RefusalCode): void {
     this.#report(connection, code);
     connection.socket.destroy();
   }
 
-  #report({ remote }: Connection, code: RefusalCode): void {
+  #report({ remote }: ServerConnection, code: RefusalCode): void {
     const reason = `Cannot accept a connection: ${REASONS[code] ?? code}`;
     this.#events.refused(remote, code, reason);
   }

@@ -7,7 +7,7 @@
  */
 import { type Context, Hono, type Next } from "hono";
 import type { ByteChannel } from "../link/channel.ts";
-import type { Sender } from "./sender.ts";
+import type { HttpSender } from "./sender.ts";
 import { StreamChannel } from "./stream_channel.ts";
 
 /** Options of the routes. */
@@ -21,7 +21,7 @@ export interface RouteOptions {
 /** The environment of the app. */
 export interface RouteEnv {
   /** `sender` is missing if another server has received the request. */
-  Bindings: { readonly sender?: Sender };
+  Bindings: { readonly sender?: HttpSender };
 }
 
 /** Creates the app. */

@@ -7,7 +7,7 @@
 import type { ByteChannel } from "../link/channel.ts";
 
 /** The peer that has sent a request to the transport's own server. */
-export interface Sender extends Required<Pick<ByteChannel, "checkPeer">> {
+export interface HttpSender extends Required<Pick<ByteChannel, "checkPeer">> {
   /** Address of the peer, for log messages. */
   readonly remote: string;
   /**

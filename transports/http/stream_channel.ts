@@ -4,7 +4,7 @@
  * @module
  */
 import type { ByteChannel, RefusalCode } from "../link/channel.ts";
-import type { Sender, StreamControl } from "./sender.ts";
+import type { HttpSender, StreamControl } from "./sender.ts";
 import { CONTENT_TYPE, STATUS_OF } from "./streams.ts";
 
 /** The server side of a frame stream, on the transport's server or any other. */
@@ -30,7 +30,10 @@ export class StreamChannel implements ByteChannel {
    *
    * @param sender `undefined` if another server has received the request.
    */
-  constructor(body: ReadableStream<Uint8Array>, sender: Sender | undefined) {
+  constructor(
+    body: ReadableStream<Uint8Array>,
+    sender: HttpSender | undefined,
+  ) {
     this.remote = sender?.remote ?? "http";
     if (sender !== undefined) this.checkPeer = sender.checkPeer;
     this.#stream = sender?.openStream();

@@ -74,7 +74,7 @@ export interface InboundContext {
 }
 
 /** One inbound connection. */
-interface Connection {
+interface InboundConnection {
   /** Replaced when the peer has proved that it knows the shared secret. */
   channel: ByteChannel;
   reader: FrameReader;
@@ -103,14 +103,14 @@ interface Connection {
 export class Inbound {
   readonly #context: InboundContext;
   /** All open connections. */
-  readonly #open = new Set<Connection>();
+  readonly #open = new Set<InboundConnection>();
   /** Connections without an accepted hello. */
-  readonly #halfOpen = new Set<Connection>();
+  readonly #halfOpen = new Set<InboundConnection>();
   /**
    * Connections for messages and probes. `#sweep` closes them if the peer is silent.
    * Snapshot transfers detect silent peers themselves.
    */
-  readonly #listening = new Set<Connection>();
+  readonly #listening = new Set<InboundConnection>();
   readonly #acceptor: SecretAcceptor;
   readonly #sweeper: Ticker;
   #closed = false;
@@ -147,7 +147,7 @@ export class Inbound {
       );
     }
     const maxBytes = MAX_HANDSHAKE_BYTES;
-    const connection: Connection = {
+    const connection: InboundConnection = {
       channel,
       reader: new FrameReader(channel, { maxBytes, budget }),
       address: undefined,
@@ -199,12 +199,15 @@ export class Inbound {
     });
   }
 
-  #drop(connection: Connection, cause: Connection["cause"]): void {
+  #drop(
+    connection: InboundConnection,
+    cause: InboundConnection["cause"],
+  ): void {
     connection.cause ??= cause;
     connection.channel.destroy();
   }
 
-  async #serve(connection: Connection): Promise<void> {
+  async #serve(connection: InboundConnection): Promise<void> {
     try {
       const hello = await this.#greet(connection);
       if (hello === undefined) return;
@@ -233,12 +236,15 @@ export class Inbound {
    * Reports why this host refused or closed a connection. Does not report a
    * connection that broke.
    */
-  #report({ address, cause, channel }: Connection, error: unknown): void {
+  #report(
+    { address, cause, channel }: InboundConnection,
+    error: unknown,
+  ): void {
     if (this.#closed) return;
     const { remote } = channel;
     if (cause !== undefined) {
       this.refused(remote, cause.code, cause.reason, address);
-    } else if (error instanceof HandlerError) {
+    } else if (error instanceof CallbackError) {
       this.refused(remote, "handlerFailed", error.message, address);
     } else {
       const refusal = toRefusal(error);
@@ -247,7 +253,7 @@ export class Inbound {
   }
 
   /** Runs the handshake. Returns `undefined` if it fails. */
-  async #greet(connection: Connection): Promise<Hello | undefined> {
+  async #greet(connection: InboundConnection): Promise<Hello | undefined> {
     const { config, contact } = this.#context;
     const { clock, handshakeTimeoutMs: ms } = config;
     const timer = clock.setTimer(() => {
@@ -280,7 +286,7 @@ export class Inbound {
 
   /** Reads and checks a hello. There is no result if the peer sent nothing. */
   async #evaluateHello(
-    connection: Connection,
+    connection: InboundConnection,
   ): Promise<{ hello?: Hello; result: HandshakeResult | undefined }> {
     const { identity, config } = this.#context;
     // Keep the original channel: `#nextHello` may wrap it in one that cannot
@@ -319,7 +325,10 @@ export class Inbound {
    * the connection if its host has too many connections. All ports of a server
    * count as one host, because a certificate does not contain a port.
    */
-  #admit(connection: Connection, address: string): HandshakeResult | null {
+  #admit(
+    connection: InboundConnection,
+    address: string,
+  ): HandshakeResult | null {
     const { budget, config } = this.#context;
     const host = hostOf(address);
     const others = [...this.#open].filter((other) =>
@@ -346,7 +355,7 @@ export class Inbound {
    * Reads the frame with the hello. If this host has shared secrets, the peer
    * must first prove that it knows one of them.
    */
-  async #nextHello(connection: Connection): Promise<Frame | null> {
+  async #nextHello(connection: InboundConnection): Promise<Frame | null> {
     const { config: { secrets }, budget } = this.#context;
     const frame = await connection.reader.next();
     if (frame === null || secrets === undefined) return frame;
@@ -358,7 +367,7 @@ export class Inbound {
     return await connection.reader.next();
   }
 
-  async #listen(connection: Connection, hello: Hello): Promise<void> {
+  async #listen(connection: InboundConnection, hello: Hello): Promise<void> {
     this.#listening.add(connection);
     try {
       await this.#receive(connection, hello);
@@ -372,7 +381,7 @@ export class Inbound {
   }
 
   /** Processes frames until the connection ends. */
-  async #receive(connection: Connection, hello: Hello): Promise<void> {
+  async #receive(connection: InboundConnection, hello: Hello): Promise<void> {
     const { reader } = connection;
     for (;;) {
       const frame = reader.poll();
@@ -384,7 +393,11 @@ export class Inbound {
     }
   }
 
-  #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {
+  #handleFrame(
+    connection: InboundConnection,
+    hello: Hello,
+    frame: Frame,
+  ): void {
     switch (frame.kind) {
       case FRAME_KIND.messages: {
         const envelopes = decodeEnvelopes(frame.body);
@@ -392,7 +405,7 @@ export class Inbound {
           const { address, storageId } = hello;
           return this.#context.handler.receive(address, envelopes, storageId);
         } catch (error) {
-          throw new HandlerError(messageOf(error));
+          throw new CallbackError(messageOf(error));
         }
       }
       case FRAME_KIND.ping:
@@ -415,13 +428,13 @@ export class Inbound {
    * ping can queue behind large frames for minutes, and the dialler would
    * otherwise close the connection as dead.
    */
-  #confirm(connection: Connection): void {
+  #confirm(connection: InboundConnection): void {
     const { clock, keepaliveMs } = this.#context.config;
     const isLate = clock.now() - connection.respondedAtMs > keepaliveMs;
     if (isLate) this.#respond(connection);
   }
 
-  #respond(connection: Connection): void {
+  #respond(connection: InboundConnection): void {
     connection.owesPong = true;
     if (connection.isResponding) return;
     connection.isResponding = true;
@@ -456,20 +469,20 @@ function hostOf(address: string): string {
 }
 
 /** A callback of the host has thrown. */
-class HandlerError extends Error {}
+class CallbackError extends Error {}
 
 function readSecrets(secrets: () => readonly string[]): readonly string[] {
   try {
     return secrets();
   } catch (error) {
-    throw new HandlerError(messageOf(error));
+    throw new CallbackError(messageOf(error));
   }
 }
 
 /** This host closed the connection. `cause` contains the reason. */
 class DroppedError extends Error {}
 
-async function writePongs(connection: Connection): Promise<void> {
+async function writePongs(connection: InboundConnection): Promise<void> {
   try {
     while (connection.owesPong) {
       connection.owesPong = false;

@@ -14,10 +14,10 @@ import type { GroupId } from "../../src/core/types.ts";
 /** A group's share of one write ends with the message that reaches this size. */
 const SHARE_BYTES = 64 << 10;
 
-type Frame = readonly Envelope[];
+type QueuedFrame = readonly Envelope[];
 
 export class SendQueue {
-  #frames: Frame[] = [];
+  #frames: QueuedFrame[] = [];
   #bytes = 0;
 
   get length(): number {
@@ -28,7 +28,7 @@ export class SendQueue {
     return this.#bytes;
   }
 
-  push(frame: Frame): void {
+  push(frame: QueuedFrame): void {
     this.#frames.push(frame);
     this.#bytes += envelopesBytes(frame);
   }
@@ -46,7 +46,7 @@ export class SendQueue {
    * Removes the oldest messages of each group, so that one group's backlog does not
    * hold up the others (H110).
    */
-  takeShares(): Frame[] {
+  takeShares(): QueuedFrame[] {
     if (this.#bytes <= SHARE_BYTES) {
       this.#bytes = 0;
       return this.#frames.splice(0);
@@ -59,12 +59,12 @@ export class SendQueue {
     });
   }
 
-  takeUrgent(): Frame[] {
+  takeUrgent(): QueuedFrame[] {
     return this.#take(isUrgent);
   }
 
-  #take(isTaken: (envelope: Envelope) => boolean): Frame[] {
-    const frames: Frame[] = [];
+  #take(isTaken: (envelope: Envelope) => boolean): QueuedFrame[] {
+    const frames: QueuedFrame[] = [];
     for (const frame of this.#frames.splice(0)) {
       const taken: Envelope[] = [];
       const left: Envelope[] = [];

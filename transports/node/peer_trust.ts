@@ -103,11 +103,11 @@ function stillHold({ ca: before, end }: Grounds, ca: string): boolean {
 }
 
 /** A certificate as `getPeerCertificate(true)` returns it. */
-interface Link extends Pick<PeerCertificate, "raw"> {
-  readonly issuerCertificate?: Link | undefined;
+interface ChainLink extends Pick<PeerCertificate, "raw"> {
+  readonly issuerCertificate?: ChainLink | undefined;
 }
 
-function readChain(first: Link): X509Certificate[] {
+function readChain(first: ChainLink): X509Certificate[] {
   // The loop also visits what it adds. A root is its own issuer.
   const links = new Set([first]);
   for (const link of links) links.add(link.issuerCertificate ?? link);

@@ -19,8 +19,8 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
 import {
+  type CliExitCode,
   EXIT,
-  type ExitCode,
   exitCodeOf,
   ExitError,
   usage,
@@ -89,7 +89,7 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
 export async function serve(
   config: ServeConfig,
   io: ProcessIo,
-): Promise<ExitCode> {
+): Promise<CliExitCode> {
   const { log } = io;
   if (config.id !== undefined) log.fields = { member: config.id };
   // Listen for signals before the first await, so that an early signal does not

@@ -7,7 +7,7 @@ import * as z from "zod";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import type { AdminSettings } from "../options.ts";
-import { type Operation, shareOperation } from "../peers.ts";
+import { type PeerOperation, shareOperation } from "../peers.ts";
 import { NOT_CACHED, unavailable } from "../http_error.ts";
 import { type Report, type Reporter, reportSchema } from "./report.ts";
 import {
@@ -54,7 +54,7 @@ interface ReceivedReport {
 }
 
 /** An open page. */
-interface Page {
+interface OpenPage {
   /** Returns false once the page's token has been revoked. */
   readonly isAllowed: () => boolean;
   readonly controller: ReadableStreamDefaultController<Uint8Array>;
@@ -69,8 +69,8 @@ interface Page {
 export class Dashboard {
   readonly #view: HostView;
   readonly #options: DashboardOptions;
-  readonly #report: Operation<null, Report>;
-  readonly #pages = new Set<Page>();
+  readonly #report: PeerOperation<null, Report>;
+  readonly #pages = new Set<OpenPage>();
   /** The last report of each member. */
   readonly #reports = new Map<number, ReceivedReport>();
   #isRunning = false;
@@ -99,7 +99,7 @@ export class Dashboard {
         `Cannot open the dashboard: ${MAX_PAGES} are already open, which is the limit`,
       );
     }
-    let page: Page;
+    let page: OpenPage;
     const stream = new ReadableStream<Uint8Array>({
       start: (controller) => {
         // With `missed: 1`, the first update contains the whole state and all
@@ -147,7 +147,7 @@ export class Dashboard {
     this.#reports.clear();
   }
 
-  #update(page: Page, text: string): void {
+  #update(page: OpenPage, text: string): void {
     const { controller } = page;
     if ((controller.desiredSize ?? 0) > 0) {
       const content = page.missed > 0 ? this.#state + this.#events : text;
@@ -158,7 +158,7 @@ export class Dashboard {
     }
   }
 
-  #end(page: Page, error?: unknown): void {
+  #end(page: OpenPage, error?: unknown): void {
     this.#pages.delete(page);
     if (error === undefined) page.controller.close();
     else page.controller.error(error);

@@ -78,14 +78,17 @@ export const reportSchema = z.object({
 });
 export type Report = z.infer<typeof reportSchema>;
 export type EventLine = Report["events"][number];
-type Transfer = Report["transfers"][number];
+type ReportedTransfer = Report["transfers"][number];
 
 /** Collects a member's events and builds its reports. */
 export class Reporter {
   readonly #view: HostView;
   readonly #traffic: Traffic;
   readonly #events: EventLine[] = [];
-  readonly #transfers = new Map<string, Transfer & { readonly at: number }>();
+  readonly #transfers = new Map<
+    string,
+    ReportedTransfer & { readonly at: number }
+  >();
   /** The last text for each type of event. */
   readonly #last = new Map<string, string>();
   /** The members to which this member has a connection. */

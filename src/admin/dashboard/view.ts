@@ -36,7 +36,7 @@ export interface GroupView {
   readonly leader: number | null;
 }
 
-type MemberState =
+type StateLabel =
   | "Running"
   | "Catching up"
   | "Not ready"
@@ -47,10 +47,10 @@ type MemberState =
   | "Not started"
   | "Unreachable"
   | "Down";
-type MemberView = ReturnType<typeof describeMember>;
+type MemberRow = ReturnType<typeof describeMember>;
 
 /** Problems, and what to do about them. */
-interface Findings {
+interface Diagnosis {
   readonly found: string[];
   readonly advice: string[];
 }
@@ -71,7 +71,7 @@ const RESTART =
  * For each state of members: the problem, and what to do. `$` stands for the
  * names of the members.
  */
-const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
+const PROBLEMS: readonly (readonly [StateLabel, string, string])[] = [
   ["Down", "down", RESTART],
   ["Unreachable", "unreachable", RESTART],
   ["Not started", "not started yet", "Start $, or remove it."],
@@ -214,7 +214,7 @@ function classifyMember(
     readonly isUnready: boolean;
     readonly isIncompatible: boolean;
   },
-): MemberState {
+): StateLabel {
   // Takes precedence over "Down", because a restart would not help.
   if (lostLog) return "Lost data";
   const leads = observer.role === "leader";
@@ -249,7 +249,7 @@ function isVoter(role: Report["members"][number]["role"]): boolean {
 }
 
 /** Describes the members that do not count for the quorum. */
-function findOutages(members: readonly MemberView[]): Findings {
+function findOutages(members: readonly MemberRow[]): Diagnosis {
   const found: string[] = [];
   const advice = members.flatMap(({ id, stopped }) =>
     stopped === null
@@ -268,7 +268,7 @@ function findOutages(members: readonly MemberView[]): Findings {
 }
 
 function summarizeHealth(
-  members: readonly MemberView[],
+  members: readonly MemberRow[],
   observer: Report,
   groups: readonly GroupView[],
   areWritesFailing: boolean,
@@ -356,10 +356,10 @@ function describeNewcomer({ id, reasons }: Report): HealthSummary {
 
 /** Describes a cluster in which the observer cannot reach a quorum. */
 function describeLostQuorum(
-  voters: readonly MemberView[],
+  voters: readonly MemberRow[],
   { leader, id: self, reasons }: Report,
   needed: number,
-  { advice, found }: Findings,
+  { advice, found }: Diagnosis,
 ): HealthSummary {
   const health = "bad";
   const apart = voters.filter((member) =>
@@ -383,7 +383,7 @@ function describeLostQuorum(
 
 /** Describes a cluster with a quorum, but without a leader that serves. */
 function describeElection(
-  members: readonly MemberView[],
+  members: readonly MemberRow[],
   { reasons }: Report,
   advice: readonly string[],
 ): HealthSummary {
@@ -404,8 +404,8 @@ function describeElection(
 
 /** Reports voters that cannot serve until they run a different release. */
 function checkReleases(
-  members: readonly MemberView[],
-  { advice, found }: Findings,
+  members: readonly MemberRow[],
+  { advice, found }: Diagnosis,
 ): void {
   const ids = idsIn(members, "Wrong release");
   if (ids.length === 0) return;
@@ -418,8 +418,8 @@ function checkReleases(
 
 /** Reports members that are running, but not ready. */
 function checkReadiness(
-  members: readonly MemberView[],
-  { advice, found }: Findings,
+  members: readonly MemberRow[],
+  { advice, found }: Diagnosis,
 ): void {
   for (const state of ["Catching up", "Not ready"] as const) {
     const ids = idsIn(members, state);
@@ -447,7 +447,7 @@ function checkReadiness(
 }
 
 /** Lists each problem once, with the members that report it. */
-function listProblems(members: readonly MemberView[]): string[] {
+function listProblems(members: readonly MemberRow[]): string[] {
   const texts = new Set(members.flatMap(({ problems }) => problems));
   return [...texts].map((text) => {
     const affected = members.filter(({ problems }) => problems.includes(text));
@@ -458,7 +458,7 @@ function listProblems(members: readonly MemberView[]): string[] {
 /** Reports the groups that have no leader. */
 function checkGroups(
   groups: readonly GroupView[],
-  { advice, found }: Findings,
+  { advice, found }: Diagnosis,
 ): void {
   const waiting = groups.filter((group) => group.leader === null);
   if (waiting.length > 0) {
@@ -474,7 +474,7 @@ function checkGroups(
   }
 }
 
-function idsIn(members: readonly MemberView[], state: MemberState): number[] {
+function idsIn(members: readonly MemberRow[], state: StateLabel): number[] {
   return members.filter((member) => member.state === state)
     .map(({ id }) => id);
 }

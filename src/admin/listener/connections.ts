@@ -42,7 +42,7 @@ const DEFAULT_LIMITS: ConnectionLimits = {
   responseMs: 30_000,
 };
 
-interface Connection {
+interface ClientConnection {
   /** Unfinished responses. Only the first one is being handled. */
   readonly responses: ServerResponse[];
   /** Time at which the connection opened, or a request last began or ended. */
@@ -65,7 +65,7 @@ export function isHealthCheck({ req }: ServerResponse): boolean {
 export class Connections {
   readonly limits: ConnectionLimits;
   protected isDraining = false;
-  readonly #open = new Map<Socket, Connection>();
+  readonly #open = new Map<Socket, ClientConnection>();
   /** Open connections that may only be used for a health check. */
   readonly #reserved = new Set<Socket>();
   readonly #maxReserved: number;
@@ -249,7 +249,7 @@ export class Connections {
  * Returns true if the client has not sent its whole request, or does not read
  * its response. A bidirectional stream is not stalled.
  */
-function isStalled({ responses, unreadSince }: Connection, now: number) {
+function isStalled({ responses, unreadSince }: ClientConnection, now: number) {
   const [response] = responses;
   if (response === undefined) return false;
   const isStream = response.headersSent && response.statusCode === 200;

@@ -27,7 +27,7 @@ import {
   type TableKey,
   toBounds,
 } from "../../machines/define/store/keys.ts";
-import type { Row } from "../../machines/define/store/records.ts";
+import type { StoreRow } from "../../machines/define/store/records.ts";
 import { FIELDS } from "../../machines/define/store/store.ts";
 import {
   decodeTimer,
@@ -43,7 +43,11 @@ export interface TableSource {
 }
 
 interface Layout extends Pick<PageBody, "actions" | "columns"> {
-  describe(key: TableKey, value: unknown, row: Row): Record<string, unknown>;
+  describe(
+    key: TableKey,
+    value: unknown,
+    row: StoreRow,
+  ): Record<string, unknown>;
 }
 
 const ROWS: Layout = {

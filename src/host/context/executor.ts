@@ -18,7 +18,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
-import type { Chunk, Speculation } from "../../rsm/speculation.ts";
+import type { EntryChunk, Speculation } from "../../rsm/speculation.ts";
 import { incompatibleError } from "../../rsm/versions.ts";
 import type { Lane } from "../engine/turn_budget.ts";
 import type { MemberParts } from "./parts.ts";
@@ -30,7 +30,7 @@ export class Executor {
   readonly #upgrades: Upgrades;
   #speculation: Speculation<unknown> | undefined;
   /** The chunk of {@linkcode submitAll} that the next turn continues. */
-  #paused: Chunk | undefined;
+  #paused: EntryChunk | undefined;
 
   constructor(parts: MemberParts, upgrades: Upgrades) {
     this.#parts = parts;
@@ -105,7 +105,7 @@ export class Executor {
   }
 
   /** Executes requests until the turn's budget is spent. */
-  #execute(requests: readonly Uint8Array[]): Chunk {
+  #execute(requests: readonly Uint8Array[]): EntryChunk {
     const { core: { lastIndex, term }, engine, runner, settings } = this.#parts;
     this.dropOutdated();
     const speculation = this.#speculation ??= runner.fork(term);
@@ -126,7 +126,7 @@ export class Executor {
   }
 
   #append<T>(
-    { entries, first }: Chunk,
+    { entries, first }: EntryChunk,
     append: (entries: readonly Uint8Array[]) => T,
   ): T {
     const result = append(entries);

@@ -37,7 +37,7 @@ export interface UpgradesOptions {
  * their sender may have been rolled back since. Time is counted in ticks, so that
  * a pause of this process does not look like the silence of others.
  */
-interface Leadership {
+interface TermObservations {
   readonly term: Term;
   ticks: number;
   /** The value of `ticks` at the last message of each member. */
@@ -51,7 +51,7 @@ interface Leadership {
 /** The rules for the leadership during a rolling upgrade. */
 export class Upgrades {
   readonly #options: UpgradesOptions;
-  #leadership: Leadership | undefined;
+  #leadership: TermObservations | undefined;
   /**
    * Ticks spent on handovers since the last one that succeeded. They add up over
    * terms, because a target that campaigns and loses ends the term.
@@ -211,7 +211,7 @@ export class Upgrades {
     return voters.filter((id) => !witnesses.includes(id));
   }
 
-  get #current(): Leadership {
+  get #current(): TermObservations {
     const { term } = this.#options.core;
     if (this.#leadership?.term === term) return this.#leadership;
     return this.#leadership = {

@@ -25,7 +25,7 @@ export const RERUN_MS = 50;
 /** An ordinary read waits behind at most this many runs, however many are due. */
 export const MAX_RUNNING = 16;
 
-interface Group {
+interface QueriedGroup {
   barrier(options?: WaitOptions): Promise<void>;
   read(query: unknown, options: ReadOptions): Promise<unknown>;
   status(): GroupStatus;
@@ -35,7 +35,7 @@ interface Group {
  * Converts the outcome of the query at a position, within the host's budget. After
  * `end`, that query does not run again.
  */
-type Format<T> = (
+type FormatOutcome<T> = (
   outcome: Reply | RaftError,
   at: number,
   end: () => void,
@@ -44,7 +44,7 @@ type Format<T> = (
 /** The live queries of one member. */
 export class LiveQueries {
   readonly #context: MemberContext;
-  readonly #group: Group;
+  readonly #group: QueriedGroup;
   /** Each one aborts with the error that ends its reader. */
   readonly #readers = new Set<AbortController>();
   /** Starts the runs that wait for one of the `MAX_RUNNING`. Callers take turns. */
@@ -52,7 +52,7 @@ export class LiveQueries {
   #runningCount = 0;
   #isConfirming = false;
 
-  constructor(context: MemberContext, group: Group) {
+  constructor(context: MemberContext, group: QueriedGroup) {
     this.#context = context;
     this.#group = group;
   }
@@ -81,7 +81,7 @@ export class LiveQueries {
   async *follow<T>(
     calls: ReadonlyMap<number, NamedCall>,
     ended: AbortSignal,
-    format: Format<T>,
+    format: FormatOutcome<T>,
   ): AsyncGenerator<T, void, undefined> {
     const { clock } = this.#context;
     const reader = new AbortController();

@@ -75,7 +75,7 @@ export type LiveMethods<Call, Options> = {
       : never;
 };
 
-interface Group {
+interface CalledGroup {
   command(call: unknown, options?: ProposeOptions): Promise<Reply>;
   read(query: unknown, options?: ReadOptions): Promise<unknown>;
 }
@@ -95,7 +95,7 @@ const LIVE_OPTIONS: CallShape<LiveOptions> = {
  * Each method proposes through a session, so that it takes effect only once.
  */
 export function bindCommands<C>(
-  group: Group,
+  group: CalledGroup,
   names: CallNames | undefined,
 ): Methods<C, CommandOptions> {
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
@@ -110,7 +110,7 @@ export function bindCommands<C>(
 }
 
 export function bindQueries<Q>(
-  group: Group,
+  group: CalledGroup,
   names: CallNames | undefined,
 ): Methods<Q, NamedQueryOptions> {
   return bindMethods(

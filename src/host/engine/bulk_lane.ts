@@ -32,7 +32,7 @@ const MAX_IDLE_MS = 60_000;
 const RESTORE_MS = 5_000;
 
 /** A transfer's claim to a slot. */
-interface Claim {
+interface SlotClaim {
   readonly address: string;
   readonly enter: () => void;
 }
@@ -44,9 +44,9 @@ export class BulkLane {
   readonly #transport: Pick<Transport, "sendSnapshot">;
   readonly #clock: TimerClock;
   /** The transfers that have a slot. */
-  readonly #running = new Set<Claim>();
+  readonly #running = new Set<SlotClaim>();
   /** Transfers that cannot start yet. */
-  readonly #waiting = new Set<Claim>();
+  readonly #waiting = new Set<SlotClaim>();
 
   constructor(
     transport: Pick<Transport, "sendSnapshot">,

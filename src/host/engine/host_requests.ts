@@ -13,7 +13,7 @@ import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
-import type { Connections } from "./connections.ts";
+import type { PeerConnections } from "./connections.ts";
 
 /** Largest number of requests that a host handles at the same time (H126). */
 const MAX_HANDLED = 256;
@@ -47,13 +47,13 @@ interface Sent extends Resolvers<unknown> {
 export class HostRequests {
   readonly #address: string;
   readonly #clock: Clock;
-  readonly #connections: Connections;
+  readonly #connections: PeerConnections;
   readonly #responders = new Map<string, Responder>();
   readonly #sent = new Map<number, Sent>();
   #handledCount = 0;
   #isClosed = false;
 
-  constructor(address: string, clock: Clock, connections: Connections) {
+  constructor(address: string, clock: Clock, connections: PeerConnections) {
     this.#address = address;
     this.#clock = clock;
     this.#connections = connections;

@@ -28,7 +28,11 @@ import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
-import { Connections, type GroupPeers, type Sender } from "./connections.ts";
+import {
+  type GroupPeers,
+  PeerConnections,
+  type Sender,
+} from "./connections.ts";
 import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
 import { HostEventLog } from "./event_log.ts";
@@ -180,7 +184,7 @@ export class HostEngine implements TransportHandler {
   readonly ownership: OwnershipGate = new OwnershipGate(this);
   readonly budget: TurnBudget;
   readonly pipeline: WritePipeline;
-  readonly connections: Connections;
+  readonly connections: PeerConnections;
   readonly requests: HostRequests;
   readonly outbox: Outbox;
   /** Sends snapshots. */
@@ -270,7 +274,7 @@ export class HostEngine implements TransportHandler {
       tasks: this.tasks,
       onFailure: (error) => this.storageFailed(error),
     });
-    this.connections = new Connections({
+    this.connections = new PeerConnections({
       ...options,
       peersOf: (group) => this.#members.get(group)?.peers,
     });

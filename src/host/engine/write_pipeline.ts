@@ -16,7 +16,7 @@ export interface WriteOwner {
 }
 
 /** Writes that are passed to the storage together. */
-interface Batch {
+interface WriteBatch {
   readonly writes: GroupWrite[];
   /** `owners[i]` and `numbers[i]` belong to `writes[i]`. */
   readonly owners: WriteOwner[];
@@ -56,9 +56,9 @@ const MAX_PART_BYTES = 16 << 20;
 export class WritePipeline {
   readonly #options: WritePipelineOptions;
   /** Writes for the next batch. */
-  #pending: Batch = emptyBatch();
+  #pending: WriteBatch = emptyBatch();
   /** The batch that the storage is writing. */
-  #inFlight: Batch | null = null;
+  #inFlight: WriteBatch | null = null;
   /** Set by the first failure and never cleared. */
   #failed = false;
   #writeCount = 0;
@@ -142,7 +142,7 @@ export class WritePipeline {
     return new Promise((resolve) => last.barriers.push(resolve));
   }
 
-  async #write(batch: Batch): Promise<void> {
+  async #write(batch: WriteBatch): Promise<void> {
     const { clock, metrics, storage } = this.#options;
     const { barriers, numbers, owners, sync, writes } = batch;
     let next = 0;
@@ -186,6 +186,6 @@ function splitBatch(writes: readonly GroupWrite[]): (readonly GroupWrite[])[] {
   return parts;
 }
 
-function emptyBatch(): Batch {
+function emptyBatch(): WriteBatch {
   return { writes: [], owners: [], numbers: [], sync: false, barriers: [] };
 }

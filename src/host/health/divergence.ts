@@ -8,7 +8,7 @@ import type { Divergence } from "../../codec/host_records.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { GroupSettings } from "../options.ts";
-import { describeSplit, type Report, type Tally } from "./tally.ts";
+import { describeSplit, type Tally, type VoterReport } from "./tally.ts";
 
 export interface DivergenceRecord {
   /** The record at startup. */
@@ -42,7 +42,7 @@ export interface FailedCheck {
   readonly index: LogIndex;
   /** The checksum of the member `id`. */
   readonly own: number;
-  readonly reports: readonly Report[];
+  readonly reports: readonly VoterReport[];
   readonly result: Tally;
 }
 

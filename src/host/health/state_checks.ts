@@ -21,7 +21,7 @@ import type { ChecksumEntry, ControlEntry } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
 import type { MemberContext } from "../context/context.ts";
-import { type Report, tally } from "./tally.ts";
+import { tally, type VoterReport } from "./tally.ts";
 import {
   describeDivergence,
   type DivergenceRecord,
@@ -45,7 +45,7 @@ interface Check {
   /** True if this member has reported `own` since its start. */
   readonly isReported: boolean;
   /** The reports of the voters, including this member. */
-  readonly reports: Map<MemberId, Report>;
+  readonly reports: Map<MemberId, VoterReport>;
 }
 
 /** The state comparisons of one member. */

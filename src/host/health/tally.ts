@@ -10,7 +10,10 @@ import type { MemberId } from "../../core/types.ts";
 import type { ChecksumEntry } from "../../rsm/control_entries.ts";
 
 /** What a voter has reported about its state. */
-export type Report = Pick<ChecksumEntry, "checksum" | "copiedFrom" | "member">;
+export type VoterReport = Pick<
+  ChecksumEntry,
+  "checksum" | "copiedFrom" | "member"
+>;
 
 /** The result of a comparison. */
 export type Tally =
@@ -32,7 +35,10 @@ export type Tally =
  *
  * @param reports At most one report for each voter.
  */
-export function tally(reports: readonly Report[], voterCount: number): Tally {
+export function tally(
+  reports: readonly VoterReport[],
+  voterCount: number,
+): Tally {
   const missing = voterCount - reports.length;
   const groups = [...groupByChecksum(reports)]
     .map(([checksum, group]) => ({
@@ -47,8 +53,10 @@ export function tally(reports: readonly Report[], voterCount: number): Tally {
     : { type: "open" };
 }
 
-function groupByChecksum(reports: readonly Report[]): Map<number, Report[]> {
-  const groups = new Map<number, Report[]>();
+function groupByChecksum(
+  reports: readonly VoterReport[],
+): Map<number, VoterReport[]> {
+  const groups = new Map<number, VoterReport[]>();
   for (const report of reports) {
     groups.set(report.checksum, [...groups.get(report.checksum) ?? [], report]);
   }
@@ -56,7 +64,7 @@ function groupByChecksum(reports: readonly Report[]): Map<number, Report[]> {
 }
 
 /** Counts the states that were computed by disjoint sets of members. */
-function countIndependentVotes(reports: readonly Report[]): number {
+function countIndependentVotes(reports: readonly VoterReport[]): number {
   const heard = new Set<MemberId>();
   let count = 0;
   const originalsFirst = reports.toSorted((left, right) =>
@@ -72,9 +80,9 @@ function countIndependentVotes(reports: readonly Report[]): number {
 }
 
 /** Says who has which state, for example `member 1 and 3 against member 2`. */
-export function describeSplit(reports: readonly Report[]): string {
+export function describeSplit(reports: readonly VoterReport[]): string {
   const sorted = reports.toSorted((left, right) => left.member - right.member);
-  const name = ({ copiedFrom, member }: Report) =>
+  const name = ({ copiedFrom, member }: VoterReport) =>
     copiedFrom.length === 0
       ? `${member}`
       : `${member} (copied from ${copiedFrom.join(", ")})`;

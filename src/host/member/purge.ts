@@ -9,7 +9,7 @@ import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
 import type { Member } from "./member.ts";
 
-type Parts = Pick<Member, "context" | "feed" | "phase" | "runner">;
+type PurgeParts = Pick<Member, "context" | "feed" | "phase" | "runner">;
 
 const POLL_MS = 20;
 /** Even a reader that keeps up needs a moment for the latest events. */
@@ -50,7 +50,7 @@ export async function untilMigrated<C, R, Q, A>(
 
 /** Stops serving the events and changes before the `PurgeEntry` at `index`. */
 export async function dropHistory(
-  member: Parts,
+  member: PurgeParts,
   index: LogIndex,
   wait: Wait,
 ): Promise<void> {
@@ -65,7 +65,7 @@ export async function dropHistory(
 
 /** Returns false at the deadline. Uses a timer, as a quiesced member has no ticks. */
 async function poll(
-  member: Parts,
+  member: PurgeParts,
   { deadline, signal }: Wait,
   isDone: () => boolean,
 ): Promise<boolean> {

@@ -56,7 +56,7 @@ export interface MembershipOutcome {
 }
 
 /** The progress of a change. */
-type Stage =
+type ChangeStage =
   /** No log entry of the change has taken effect yet. */
   | "waiting"
   /** The new voters are learners and receive the log. */
@@ -96,7 +96,7 @@ interface Proposed {
 class PendingChange extends PendingCall<MembershipOutcome> {
   readonly plan: Plan;
   readonly forward: boolean;
-  stage: Stage = "waiting";
+  stage: ChangeStage = "waiting";
   proposed: Proposed | null = null;
   /** The result of the call. Only set in the stage `confirming`. */
   result: MembershipOutcome | null = null;

@@ -29,7 +29,7 @@ interface Range {
 }
 
 /** The request ids that a member has used between a start and a stop. */
-interface Run {
+interface RequestRun {
   highest: number;
   /** Lower request ids that may still arrive. */
   missing: readonly Range[];
@@ -41,7 +41,7 @@ interface Run {
  */
 export class ReceivedRequests {
   /** In least-recently-used order. */
-  readonly #runs = new Map<MemberId, Run[]>();
+  readonly #runs = new Map<MemberId, RequestRun[]>();
 
   /**
    * Records the request id of a received proposal. Returns false if the same
@@ -66,7 +66,7 @@ export class ReceivedRequests {
   }
 
   /** Returns the run that has used a request id. Adds it if it is new. */
-  #findOrAddRun(from: MemberId, requestId: number): Run {
+  #findOrAddRun(from: MemberId, requestId: number): RequestRun {
     const runs = this.#runs.get(from) ?? [];
     setNewest(this.#runs, from, runs, MAX_SENDERS);
     const known = runs.findLast(({ highest }) =>

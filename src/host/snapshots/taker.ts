@@ -63,13 +63,13 @@ const NO_STATE: SnapshotSource = {
 };
 
 /** A call that waits for a durable snapshot. */
-class Request extends PendingCall<LogIndex> {
+class SnapshotCall extends PendingCall<LogIndex> {
   /** Lowest index that the snapshot may have. */
   from: LogIndex = 0;
 }
 
 /** A snapshot that is being stored. */
-interface Run {
+interface SnapshotRun {
   readonly capture: Capture;
   readonly controller: AbortController;
   /**
@@ -104,7 +104,7 @@ export class SnapshotTaker {
   #lastBytes: number;
   /** Time of the last capture, or of the start. */
   #capturedAt: number;
-  #run: Run | null = null;
+  #run: SnapshotRun | null = null;
   /** True while a received snapshot uses the storage's writer. */
   #isHeld = false;
   /**
@@ -121,7 +121,7 @@ export class SnapshotTaker {
   #retryTimer: number | null = null;
   /** Set if the storage does not support snapshots. */
   #unsupported: RaftError | null = null;
-  readonly #requests = new PendingCalls<Request>();
+  readonly #requests = new PendingCalls<SnapshotCall>();
   /** Backups that wait for a captured state. */
   readonly #captures = new PendingCalls<PendingCall<Capture>>();
   /** Calls `#startDueWork` in the next turn. */
@@ -198,7 +198,7 @@ export class SnapshotTaker {
     const capture = this.#tryCapture();
     if (capture === null) return;
     slots.begin(this.#wake);
-    const run: Run = {
+    const run: SnapshotRun = {
       capture,
       controller: new AbortController(),
       entries: this.#entries,
@@ -228,7 +228,7 @@ export class SnapshotTaker {
     if (from <= this.#index) return Promise.resolve(this.#index);
     if (this.#unsupported !== null) return Promise.reject(this.#unsupported);
     return new Promise((resolve, reject) => {
-      const request = new Request(wait, resolve, reject);
+      const request = new SnapshotCall(wait, resolve, reject);
       request.from = from;
       this.#requests.add(request);
       // Retry now, because the disk may have space again.
@@ -365,7 +365,7 @@ export class SnapshotTaker {
    * Reports a snapshot that makes no progress. Uses a timer, because a quiesced
    * group has no ticks.
    */
-  #watch(run: Run): void {
+  #watch(run: SnapshotRun): void {
     const { clock, engine: { bulk } } = this.#context;
     const now = clock.now();
     const idleMs = now - run.progressAt;
@@ -385,7 +385,7 @@ export class SnapshotTaker {
   }
 
   /** Stores the snapshot, reports it and frees the writer, in this order. */
-  async #finish(run: Run): Promise<void> {
+  async #finish(run: SnapshotRun): Promise<void> {
     try {
       const bytes = await this.#store(run);
       this.#context.inTurn(() => this.#stored(run, bytes));
@@ -397,7 +397,7 @@ export class SnapshotTaker {
   }
 
   /** Returns the size of the stored data in bytes. */
-  async #store(run: Run): Promise<number> {
+  async #store(run: SnapshotRun): Promise<number> {
     const { capture, controller } = run;
     const { clock, engine: { storage }, group } = this.#context;
     const { meta, source } = capture;
@@ -444,7 +444,7 @@ export class SnapshotTaker {
     }
   }
 
-  #stored({ capture }: Run, bytes: number): void {
+  #stored({ capture }: SnapshotRun, bytes: number): void {
     this.#run = null;
     const { index } = capture.meta;
     if (index >= (this.#retakeFrom ?? 0)) this.#retakeFrom = null;
@@ -455,7 +455,7 @@ export class SnapshotTaker {
     this.#startDueWork();
   }
 
-  #fail(run: Run, error: unknown): void {
+  #fail(run: SnapshotRun, error: unknown): void {
     this.#context.inTurn(() => {
       this.#run = null;
       this.#entries += run.entries;

@@ -24,7 +24,7 @@ import { type Proposal, RESEND_MS } from "./proposal.ts";
 const RESPONSE_GRACE_MS = 500;
 
 /** The state of a member when it sent a request. */
-interface Sent {
+interface StateAtSend {
   /** The leader. */
   readonly to: MemberId;
   /** The only term in which the leader may append the request. */
@@ -34,7 +34,7 @@ interface Sent {
 }
 
 /** Proposals that were sent to the leader in one message. */
-interface Request<R> extends Sent {
+interface ForwardedRequest<R> extends StateAtSend {
   /**
    * Some may have been settled or resent since, so check `stage` before use.
    */
@@ -52,13 +52,17 @@ interface Request<R> extends Sent {
 
 /** Forwarded requests whose outcome is not known yet, by request id. */
 export class ForwardedRequests<R> {
-  readonly #requests = new Map<number, Request<R>>();
+  readonly #requests = new Map<number, ForwardedRequest<R>>();
 
   get size(): number {
     return this.#requests.size;
   }
 
-  add(requestId: number, proposals: readonly Proposal<R>[], sent: Sent): void {
+  add(
+    requestId: number,
+    proposals: readonly Proposal<R>[],
+    sent: StateAtSend,
+  ): void {
     this.#requests.set(requestId, {
       ...sent,
       proposals,

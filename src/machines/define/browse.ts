@@ -11,7 +11,7 @@ import { KEY_TABLES, KEYS } from "./idempotency.ts";
 import type { Release } from "./releases/release.ts";
 import { type Index, rowKeyOf } from "./store/indexes.ts";
 import type { Bounds } from "./store/keys.ts";
-import type { Row } from "./store/records.ts";
+import type { StoreRow } from "./store/records.ts";
 import { FIELDS, type Store, type Tables } from "./store/store.ts";
 import {
   decodeTimer,
@@ -61,7 +61,11 @@ export interface TimerStatus {
 }
 
 export interface StoredPage {
-  readonly rows: readonly { key: string; row: Row; status?: TimerStatus }[];
+  readonly rows: readonly {
+    key: string;
+    row: StoreRow;
+    status?: TimerStatus;
+  }[];
   /** The position of the last row in the table or index. */
   readonly last: string;
   /** How many rows of the range follow. */
@@ -118,7 +122,9 @@ export function scanTable(
   for (const [position, entry] of tree?.from(from) ?? []) {
     if (rows.length >= Math.min(count, limit, MAX_PAGE_ROWS)) break;
     const key = index ? rowKeyOf(index, position) : position;
-    const { revision, value } = index ? store.get(table, key) as Row : entry;
+    const { revision, value } = index
+      ? store.get(table, key) as StoreRow
+      : entry;
     bytes += key.length + value.length;
     if (bytes > MAX_PAGE_BYTES && rows.length > 0) break;
     const row = { revision, value: copyBytes(value) };
@@ -135,7 +141,7 @@ export function scanTable(
 function inspectTimer(
   store: Tables,
   key: string,
-  row: Row,
+  row: StoreRow,
   release: Release | undefined,
   term: Term = Infinity,
 ): TimerStatus {

@@ -23,7 +23,7 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { type Effect, effectOf } from "./calls.ts";
 import type { Release } from "./releases/release.ts";
-import { Transaction } from "./state/transaction.ts";
+import { StoreTransaction } from "./state/transaction.ts";
 import { decodeKey, encodeKey } from "./store/keys.ts";
 import { readRow, type Tables } from "./store/store.ts";
 import type { Write } from "./store/writes.ts";
@@ -119,7 +119,7 @@ export function runOnce(
   const step = stepMs(release);
   // Rounded up, so that keys expire together and not in an entry each.
   const expiresAt = (Math.ceil((time + retentionMs) / step) + 1) * step;
-  const changes = new Transaction(store, release);
+  const changes = new StoreTransaction(store, release);
   changes.rows(KEYS).set(encodeKey(id), [callDigest, encoded]);
   changes.rows(EXPIRY).set(encodeKey([expiresAt, id]), [caller, bytes]);
   if (held > 0) changes.rows(USAGE).set(encodeKey(caller), held);
@@ -134,7 +134,7 @@ export function expireKeys(
   release: Release,
   maxBytes: number,
 ): Write[] {
-  const changes = new Transaction(store, release);
+  const changes = new StoreTransaction(store, release);
   const usage = changes.rows(USAGE);
   let { time, wallTime, used, largest } = advanceClock(store, release);
   let bytesLeft = Math.min(SLICE_BYTES, maxBytes / 2);
@@ -261,7 +261,7 @@ function readTotals(store: Tables): Totals {
   return { time, wallTime, used, largest } as Totals;
 }
 
-function writeTotals(changes: Transaction, totals: Totals): void {
+function writeTotals(changes: StoreTransaction, totals: Totals): void {
   const { time, wallTime, used, largest } = totals;
   changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used, largest]);
 }

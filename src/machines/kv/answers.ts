@@ -96,7 +96,7 @@ export function* toRevisions(
 }
 
 /** The parts of a `KvMachine` that a watch uses. */
-interface WatchedMachine {
+interface WatchableKv {
   readonly oldestRevision: number;
   readonly revision: number;
   readonly watchers: Set<KvWatcher>;
@@ -109,7 +109,7 @@ interface WatchedMachine {
 
 /** See `watch` of `KvMachine`. Ends when the signal aborts. */
 export async function* watchMachine(
-  machine: WatchedMachine,
+  machine: WatchableKv,
   { after, signal, ...filter }: KvWatchOptions & { readonly after: number },
   budget: () => ReaderBudget | undefined,
 ): AsyncGenerator<KvRevision | { readonly compacted: number }, void> {

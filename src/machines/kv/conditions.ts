@@ -20,7 +20,7 @@ import {
 } from "./types.ts";
 
 /** An operation that is not a transaction. */
-export type Step = Exclude<KvOperation, KvTxn>;
+export type KvStep = Exclude<KvOperation, KvTxn>;
 
 /**
  * Approximate memory that an item of a range needs besides its key and value.
@@ -130,7 +130,7 @@ export class Reading {
   }
 
   /** Accounts for the operations' reads, stopping at the limit. */
-  add(steps: readonly Step[]): void {
+  add(steps: readonly KvStep[]): void {
     /** The sizes of the values that earlier operations wrote, by sort key. */
     const written = new Map<string, number>();
     const { store } = this.content;
@@ -249,7 +249,7 @@ function txnSizeBound(txn: KvTxn, content: Content): number {
   let bytes = RESULT_BYTES * (1 + conditions.length) +
     ITEM_BYTES * reading.visits;
   for (const branch of [txn.then ?? [], txn.else ?? []]) {
-    const steps: Step[] = [];
+    const steps: KvStep[] = [];
     for (const step of branch) {
       if (step.type === "txn") {
         bytes += txnSizeBound(step, content);

@@ -11,7 +11,7 @@ import {
   toSortRange,
 } from "./key_order.ts";
 import { Leases } from "./leases.ts";
-import { Store } from "./store.ts";
+import { RevisionStore } from "./store.ts";
 import {
   KV_LIMITS,
   type KvGetAnswer,
@@ -33,7 +33,7 @@ const NO_VALUE = new Uint8Array();
 
 /** The replicated state. Every write of a key goes through this class. */
 export class Content {
-  readonly store: Store;
+  readonly store: RevisionStore;
   readonly leases: Leases;
   /** The callers that wait for a change of this state. */
   readonly waiters: Waiters = new Waiters();
@@ -42,7 +42,10 @@ export class Content {
   /** See `KvIdentify`. 0 means none. */
   id = 0;
 
-  constructor(store: Store = new Store(), leases: Leases = new Leases()) {
+  constructor(
+    store: RevisionStore = new RevisionStore(),
+    leases: Leases = new Leases(),
+  ) {
     this.store = store;
     this.leases = leases;
   }

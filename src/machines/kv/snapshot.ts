@@ -32,7 +32,7 @@ import { Content } from "./content.ts";
 import { isSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";
 import type { KeyEntry } from "../tree/record_tree.ts";
-import { type Change, Store, type StoreCapture } from "./store.ts";
+import { type Change, RevisionStore, type StoreCapture } from "./store.ts";
 import {
   historyLimit,
   leaseId,
@@ -214,7 +214,7 @@ export async function readSnapshot(
     const [, , oldest, lastId, isFull, changes, bytes, id] = parseHeader(
       await reader.next(),
     );
-    const store = new Store(oldest);
+    const store = new RevisionStore(oldest);
     store.limits = { changes, bytes };
     const leases = new Leases(lastId);
     const content = new Content(store, leases);
@@ -252,7 +252,7 @@ export async function readSnapshot(
  * last sort key.
  */
 function restoreItems(
-  store: Store,
+  store: RevisionStore,
   rows: readonly unknown[],
   last: string,
 ): string {
@@ -277,7 +277,7 @@ function restoreItems(
 }
 
 /** Replays the stored history on `store`. */
-function restoreChanges(store: Store, rows: readonly unknown[]): void {
+function restoreChanges(store: RevisionStore, rows: readonly unknown[]): void {
   for (const [revision, key, value, lease] of parseRows(change, rows)) {
     // A change with a higher revision completes the previous one.
     if (revision > store.revision + 1) store.commit();

@@ -106,11 +106,11 @@ export interface StoreCapture {
 /**
  * The store uses sort keys; see `key_order.ts`.
  *
- * `put` and `delete` write at the next revision, which {@linkcode Store.commit}
+ * `put` and `delete` write at the next revision, which {@linkcode RevisionStore.commit}
  * finalizes. All changes of a command thus share one revision, and a command
  * that changes nothing consumes none.
  */
-export class Store {
+export class RevisionStore {
   limits: HistoryLimits = {
     changes: KV_LIMITS.historyChanges,
     bytes: KV_LIMITS.maxHistoryBytes,
@@ -120,13 +120,13 @@ export class Store {
   #revision: number;
   /** Order-independent sum of all record hashes, modulo 2^32. */
   #digest = 0;
-  /** See {@linkcode Store.bytes}. */
+  /** See {@linkcode RevisionStore.bytes}. */
   #bytes = 0;
   /** The changes after `#oldest`, in order. */
   #changes: Change[] = [];
   /**
    * Compacted changes up to `#oldest`, in order, retained for watches. See
-   * {@linkcode Store.forget}.
+   * {@linkcode RevisionStore.forget}.
    */
   #removed: Change[] = [];
   /** Size of all values that `#changes` replaced or removed, in bytes. */

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isTrue, Reading, type Step, unknownType } from "./conditions.ts";
+import { isTrue, type KvStep, Reading, unknownType } from "./conditions.ts";
 import { toItem } from "./answers.ts";
 import type { Content } from "./content.ts";
 import { fromSortKey, toSortKey, toSortRange } from "./key_order.ts";
@@ -15,10 +15,10 @@ import type {
 } from "./types.ts";
 
 /** The branch of a transaction that its conditions select. */
-interface Branch {
+interface TxnBranch {
   readonly type: "branch";
   readonly succeeded: boolean;
-  readonly steps: readonly (Step | Branch)[];
+  readonly steps: readonly (KvStep | TxnBranch)[];
 }
 
 /**
@@ -48,7 +48,7 @@ export function runTxn(
 }
 
 /** Checks all conditions before the first operation. */
-function choose(reading: Reading, txn: KvTxn): Branch {
+function choose(reading: Reading, txn: KvTxn): TxnBranch {
   const succeeded = (txn.if ?? []).every((one) => isTrue(one, reading));
   const operations = (succeeded ? txn.then : txn.else) ?? [];
   const steps = operations.map((operation) =>
@@ -57,7 +57,7 @@ function choose(reading: Reading, txn: KvTxn): Branch {
   return { type: "branch", succeeded, steps };
 }
 
-function flatten({ steps }: Branch, all: Step[] = []): Step[] {
+function flatten({ steps }: TxnBranch, all: KvStep[] = []): KvStep[] {
   for (const step of steps) {
     if (step.type === "branch") flatten(step, all);
     else all.push(step);
@@ -66,7 +66,7 @@ function flatten({ steps }: Branch, all: Step[] = []): Step[] {
 }
 
 /** Returns the first result that is not `undefined`. */
-function findRefusal<S extends Step>(
+function findRefusal<S extends KvStep>(
   steps: readonly S[],
   check: (step: S) => KvSingleResult | undefined,
 ): KvSingleResult | undefined {
@@ -78,7 +78,10 @@ function findRefusal<S extends Step>(
 }
 
 /** Returns why a write must be refused, considered in isolation. */
-function checkWrite(content: Content, step: Step): KvSingleResult | undefined {
+function checkWrite(
+  content: Content,
+  step: KvStep,
+): KvSingleResult | undefined {
   const { key, type } = step;
   if (type === "update" && content.store.get(toSortKey(key)) === undefined) {
     return { type: "noSuchKey", key };
@@ -88,7 +91,7 @@ function checkWrite(content: Content, step: Step): KvSingleResult | undefined {
 
 function run(
   content: Content,
-  { steps, succeeded }: Branch,
+  { steps, succeeded }: TxnBranch,
   shareValues: boolean,
 ): KvTxnResult {
   const results = steps.map((step) =>
@@ -101,7 +104,7 @@ function run(
 
 function operate(
   content: Content,
-  step: Step,
+  step: KvStep,
   shareValues: boolean,
 ): KvOperationResult {
   const { store } = content;

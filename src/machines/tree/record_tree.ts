@@ -64,24 +64,24 @@ export interface TreeCapture {
 }
 
 /** The state of a scan; see {@linkcode RecordTree.advance}. */
-export class Cursor {
+export class TreeCursor {
   /** The range `[from, to)` is still to be visited. */
   from: string;
   to: string;
   readonly reverse: boolean;
   /** Where the last step has ended. It is valid in a tree with the same token. */
-  place: Place | undefined;
+  place: PagePlace | undefined;
   changeToken: object | undefined;
 
-  constructor({ from, to }: Pick<Cursor, "from" | "to">, reverse = false) {
+  constructor({ from, to }: Pick<TreeCursor, "from" | "to">, reverse = false) {
     this.from = from;
     this.to = to;
     this.reverse = reverse;
   }
 }
 
-interface Place {
-  readonly page: Page;
+interface PagePlace {
+  readonly page: LeafPage;
   rank: number;
 }
 
@@ -94,7 +94,7 @@ interface Generation {
 }
 
 /** A leaf of the tree: the records of neighbouring keys in one buffer. */
-class Page {
+class LeafPage {
   readonly generation: Generation;
   /** Append-only, because captures and the history still read old records. */
   #view = NO_RECORDS;
@@ -121,9 +121,9 @@ class Page {
   }
 
   /** Copy-on-write: returns a copy unless the page belongs to `generation`. */
-  own(generation: Generation): Page {
+  own(generation: Generation): LeafPage {
     if (this.generation === generation) return this;
-    const copy = new Page(generation);
+    const copy = new LeafPage(generation);
     // Only the original tree inherits the buffer's free space. If a fork took
     // it, the original would have to reallocate on its next write.
     const isSameTree = generation.tree === this.generation.tree;
@@ -152,7 +152,7 @@ class Page {
     return readKey(this.#view, this.#positions[rank] ?? 0);
   }
 
-  locate(bound: string, reverse: boolean): Place | undefined {
+  locate(bound: string, reverse: boolean): PagePlace | undefined {
     const rank = this.rank(bound) - (reverse ? 1 : 0);
     return rank >= 0 && rank < this.size ? { page: this, rank } : undefined;
   }
@@ -237,12 +237,12 @@ class Page {
    * probably writes its keys in ascending order. In that case, only the keys
    * above `sortKey` move, so that the pages become full.
    */
-  split(sortKey: string): [low: string, page: Page] {
+  split(sortKey: string): [low: string, page: LeafPage] {
     const index = this.rank(sortKey);
     const previous = this.#positions[index - 1];
     const followsLatest = previous !== undefined &&
       previous + recordLength(this.#view, previous) === this.#length;
-    const page = new Page(this.generation);
+    const page = new LeafPage(this.generation);
     if (followsLatest && index === this.size) {
       const isLong = this.#bytes.length >= LONG_BUFFER_BYTES;
       page.#reallocate(isLong ? LONG_BUFFER_BYTES : SHORT_BUFFER_BYTES);
@@ -350,13 +350,13 @@ class Branch {
    * first child also accepts all lower keys.
    */
   #lows: string[];
-  #children: (Page | Branch)[];
+  #children: (LeafPage | Branch)[];
   #size: number;
 
   constructor(
     generation: Generation,
     lows: string[],
-    children: (Page | Branch)[],
+    children: (LeafPage | Branch)[],
   ) {
     this.generation = generation;
     this.#lows = lows;
@@ -404,7 +404,7 @@ class Branch {
   }
 
   /** Finds the lowest key from `bound` on, or in reverse, the highest below it. */
-  locate(bound: string, reverse: boolean): Place | undefined {
+  locate(bound: string, reverse: boolean): PagePlace | undefined {
     const { length } = this.#children;
     const step = reverse ? -1 : 1;
     for (let at = this.#indexOf(bound); at >= 0 && at < length; at += step) {
@@ -429,7 +429,7 @@ class Branch {
   }
 
   /** Yields the page that would contain the key `from`, and all later pages. */
-  *#pages(from: string): Generator<Page, void> {
+  *#pages(from: string): Generator<LeafPage, void> {
     for (let at = this.#indexOf(from); at < this.#children.length; at++) {
       const child = this.#children[at];
       if (child instanceof Branch) yield* child.#pages(from);
@@ -507,7 +507,7 @@ class Branch {
     for (const child of isAscending ? this.#children : []) {
       // A capture or a fork may use the pages of earlier generations.
       const isOwn = child.generation === this.generation;
-      if (isOwn && child instanceof Page) child.shrink();
+      if (isOwn && child instanceof LeafPage) child.shrink();
     }
     return [lows[0] ?? "", branch];
   }
@@ -525,8 +525,8 @@ class Branch {
   }
 
   /** Returns a writable child, copying it first if it may be shared. */
-  #own(index: number): Page | Branch {
-    const child = this.#children[index] ?? new Page(this.generation);
+  #own(index: number): LeafPage | Branch {
+    const child = this.#children[index] ?? new LeafPage(this.generation);
     return this.#children[index] = child.own(this.generation);
   }
 }
@@ -535,7 +535,7 @@ class Branch {
 export class RecordTree {
   /** Nodes of this generation are not shared with any fork or capture. */
   #generation: Generation = { tree: Symbol(), number: 0 };
-  #root = new Branch(this.#generation, [""], [new Page(this.#generation)]);
+  #root = new Branch(this.#generation, [""], [new LeafPage(this.#generation)]);
   /** Identifies this tree to cursors until its next write. */
   #changeToken: object | undefined;
 
@@ -598,7 +598,7 @@ export class RecordTree {
    * change, and the cursor may move to another tree. Either costs a search, as does
    * the end of a page. Any other step is O(1).
    */
-  advance(cursor: Cursor): string | undefined {
+  advance(cursor: TreeCursor): string | undefined {
     const { from, reverse, to } = cursor;
     const changeToken = this.#changeToken ??= {};
     let place = cursor.changeToken === changeToken ? cursor.place : undefined;

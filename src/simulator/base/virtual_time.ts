@@ -40,7 +40,7 @@ const MAX_WORK_MS = 60_000;
 /**
  * An asynchronous state machine call whose result has not been delivered yet.
  */
-interface Work {
+interface MachineWork {
   /** Delivers the result. `undefined` while the call is running. */
   release: (() => void) | undefined;
 }
@@ -53,7 +53,7 @@ export class VirtualTime {
   readonly #schedule = scheduler(getRealTime());
   steps = 0;
   /** Pending state machine calls, oldest first. */
-  readonly #works = new Set<Work>();
+  readonly #works = new Set<MachineWork>();
   #failure: { readonly error: unknown } | undefined;
 
   constructor(options: TimeOptions) {
@@ -82,7 +82,7 @@ export class VirtualTime {
    * delivered in start order, because real durations vary between runs.
    */
   beginWork(): () => Promise<void> {
-    const work: Work = { release: undefined };
+    const work: MachineWork = { release: undefined };
     this.#works.add(work);
     return () =>
       new Promise((resolve) => {

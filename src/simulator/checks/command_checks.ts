@@ -17,7 +17,7 @@ export interface Applied {
   readonly result: unknown;
 }
 
-interface Effect extends Applied {
+interface AppliedEffect extends Applied {
   /** The position of the call in its entry. */
   readonly position: number;
 }
@@ -81,7 +81,7 @@ export class TrackedCommand {
   /** Number of attempts that have not failed with `notAppended`. */
   #possibleCount = 0;
   /** A keyed command runs again after a bug, and after its key has expired. */
-  readonly #effects: Effect[] = [];
+  readonly #effects: AppliedEffect[] = [];
 
   constructor(call: NamedCall, tag: number, idempotencyKey?: string) {
     this.#call = call;
@@ -100,7 +100,7 @@ export class TrackedCommand {
     this.#assertPossible();
   }
 
-  applied(effect: Effect): void {
+  applied(effect: AppliedEffect): void {
     if (this.#effect && (this.keyed === undefined || this.sentCount === 1)) {
       fail(
         "exactlyOnce",
@@ -143,7 +143,7 @@ export class TrackedCommand {
     );
   }
 
-  get #effect(): Effect | undefined {
+  get #effect(): AppliedEffect | undefined {
     return this.#effects[0];
   }
 

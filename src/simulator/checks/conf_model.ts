@@ -17,7 +17,7 @@ export type ConfRoles = Omit<
   "addresses" | "storageIds" | "clusterId"
 >;
 
-interface Part {
+interface MemberRoles {
   /** Role in the new half of a joint configuration, or in a simple one. */
   incoming: "voter" | "learner" | "none";
   /** Whether the member votes in the old half of a joint configuration. */
@@ -158,13 +158,13 @@ function isDemoted(
   return last !== undefined && last !== "addVoter" && last !== "addWitness";
 }
 
-function newPart(): Part {
+function newPart(): MemberRoles {
   return { incoming: "none", outgoing: false, witness: false, staging: false };
 }
 
-function splitByMember(conf: ConfRoles): Map<MemberId, Part> {
-  const parts = new Map<MemberId, Part>();
-  const of = (id: MemberId): Part => {
+function splitByMember(conf: ConfRoles): Map<MemberId, MemberRoles> {
+  const parts = new Map<MemberId, MemberRoles>();
+  const of = (id: MemberId): MemberRoles => {
     const part = parts.get(id) ?? newPart();
     parts.set(id, part);
     return part;
@@ -180,14 +180,14 @@ function splitByMember(conf: ConfRoles): Map<MemberId, Part> {
 }
 
 function collectRoles(
-  parts: ReadonlyMap<MemberId, Part>,
+  parts: ReadonlyMap<MemberId, MemberRoles>,
   before: ConfRoles,
   autoLeave: boolean,
 ): ConfRoles {
-  const where = (is: (part: Part) => boolean): MemberId[] =>
+  const where = (is: (part: MemberRoles) => boolean): MemberId[] =>
     [...parts].filter(([, part]) => is(part)).map(([id]) => id)
       .sort((left, right) => left - right);
-  const isNone = ({ incoming, outgoing }: Part) =>
+  const isNone = ({ incoming, outgoing }: MemberRoles) =>
     incoming === "none" && !outgoing;
   const back = new Set(where((part) => !isNone(part)));
   const removed = [...before.removed, ...where(isNone)]

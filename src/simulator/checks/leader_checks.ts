@@ -46,7 +46,7 @@ export class LeaderStates<State> {
   }
 }
 
-interface Watch {
+interface LeaderWatch {
   /**
    * Number of consecutive ticks in which each member lacked entries. The core's
    * own counter is never higher, because the core resets it after each short
@@ -62,7 +62,7 @@ interface Watch {
 }
 
 export class WitnessChecks {
-  readonly #offices = new LeaderStates<Watch>(({ commitIndex }) => ({
+  readonly #offices = new LeaderStates<LeaderWatch>(({ commitIndex }) => ({
     lags: new Map(),
     sendLimit: 0,
     commitIndex,
@@ -164,7 +164,7 @@ export class WitnessChecks {
    */
   #waitedLimit(
     { conf, id: self }: RawNode,
-    { lags }: Watch,
+    { lags }: LeaderWatch,
     progress: readonly ProgressStatus[],
   ): LogIndex {
     let limit = Infinity;

@@ -47,11 +47,11 @@ export type EntryEffect =
 /** The first value that any member reported for an index. */
 interface First<T> {
   readonly value: T;
-  readonly from: Reporter;
+  readonly from: MachineRun;
 }
 
 /** Identifies one run of a member's machine. Each restart creates a new one. */
-export interface Reporter {
+export interface MachineRun {
   readonly id: MemberId;
   readonly release: number;
   /**
@@ -90,7 +90,7 @@ export class MachineChecks {
     this.#committed = committed;
   }
 
-  started(id: MemberId, release: number = 1): Reporter {
+  started(id: MemberId, release: number = 1): MachineRun {
     const circumstance = this.#started.has(id) ? " after a restart" : "";
     this.#started.add(id);
     return { id, release, circumstance, comparedAt: new Set() };
@@ -100,7 +100,7 @@ export class MachineChecks {
    * Called when a member has processed an entry. Returns true if the member's
    * machine is the first one that has applied the entry.
    */
-  entryDone(from: Reporter, entry: Entry, effect: EntryEffect): boolean {
+  entryDone(from: MachineRun, entry: Entry, effect: EntryEffect): boolean {
     const { index, term } = entry;
     if (
       index > this.#committed.lastIndex ||
@@ -120,7 +120,7 @@ export class MachineChecks {
     return isFirst;
   }
 
-  answered(from: Reporter, entry: Entry, result: unknown): void {
+  answered(from: MachineRun, entry: Entry, result: unknown): void {
     const { index } = entry;
     const first = this.#results.get(index);
     if (first === undefined) {
@@ -146,7 +146,7 @@ export class MachineChecks {
    * query at the same applied index.
    */
   queried(
-    from: Reporter,
+    from: MachineRun,
     { query, readAt }: Readonly<TrackedQuery>,
     answer: unknown,
   ): void {
@@ -183,7 +183,7 @@ export class MachineChecks {
    * @param entry The entry at `index`; `undefined` after a restore.
    */
   stateAt(
-    from: Reporter,
+    from: MachineRun,
     { index, entry }: {
       readonly index: LogIndex;
       readonly entry: Entry | undefined;
@@ -223,7 +223,7 @@ export class MachineChecks {
  * The last index after which both machines had equal states; 0 if there is
  * none.
  */
-function lastCommon(one: Reporter, other: Reporter): LogIndex {
+function lastCommon(one: MachineRun, other: MachineRun): LogIndex {
   return Math.max(
     0,
     ...[...one.comparedAt].filter((index) => other.comparedAt.has(index)),
@@ -231,7 +231,7 @@ function lastCommon(one: Reporter, other: Reporter): LogIndex {
 }
 
 /** @throws {TypeError} If a result is not plain data. */
-function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
+function checkPlain({ id }: MachineRun, entry: Entry, result: unknown): void {
   try {
     encodeCborBorrowed(result, MAX_VALUE_BYTES);
   } catch (cause) {

@@ -311,7 +311,7 @@ function expectWithin(
 }
 
 /** The state of the group when a member requested a read index. */
-interface ReadRequest {
+interface StateAtRead {
   readonly leastIndex: LogIndex;
   readonly newestTerm: Term;
 }
@@ -319,7 +319,7 @@ interface ReadRequest {
 /** Checks the read indexes of one member (thesis §6.4). */
 export class ReadChecks {
   readonly #oracle: Oracle;
-  readonly #asked = new Map<number, ReadRequest>();
+  readonly #asked = new Map<number, StateAtRead>();
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;

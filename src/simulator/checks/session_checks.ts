@@ -23,7 +23,7 @@ import type { EntryEffect } from "./machine_checks.ts";
 import type { MemberView } from "./member_view.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
-interface Effect {
+interface SessionEffect {
   readonly index: LogIndex;
   readonly result: unknown;
 }
@@ -31,7 +31,7 @@ interface Effect {
 /** The expected outcome of a session command. */
 interface Expected {
   readonly ref: SessionRef;
-  readonly admission: Admission;
+  readonly admission: ExpectedHandling;
 }
 
 export interface ReplicaView {
@@ -81,7 +81,7 @@ export class SessionChecks {
   readonly #controlIndexes = new Set<LogIndex>();
   #appliedIndex: LogIndex = 0;
   /** The effects of session commands, by the name of the command. */
-  readonly #effects = new Map<string, Effect>();
+  readonly #effects = new Map<string, SessionEffect>();
   /**
    * Digest of the session table at each index, from the first member that
    * reported it.
@@ -223,7 +223,7 @@ export class SessionChecks {
     return this.#expected[index];
   }
 
-  #recordEffect(id: MemberId, ref: SessionRef, effect: Effect): void {
+  #recordEffect(id: MemberId, ref: SessionRef, effect: SessionEffect): void {
     const first = this.#effects.get(formatCommand(ref));
     if (first === undefined) this.#effects.set(formatCommand(ref), effect);
     else if (first.index !== effect.index) {
@@ -261,7 +261,7 @@ export class SessionChecks {
   #checkRefusal(
     id: MemberId,
     error: Error,
-    { type }: Admission,
+    { type }: ExpectedHandling,
     name: string,
   ): void {
     const { code, outcome } = isRaftError(error) ? error : {};
@@ -275,7 +275,7 @@ export class SessionChecks {
     );
   }
 
-  #allows(admission: Admission, effect: EntryEffect): boolean {
+  #allows(admission: ExpectedHandling, effect: EntryEffect): boolean {
     switch (admission.type) {
       case "apply":
         return effect.type === "applied" ||
@@ -314,7 +314,7 @@ export class SessionChecks {
  * How every member must handle a committed command. `isBack` marks a retired
  * client that returns, and `isForgotten` a client that was fully evicted.
  */
-export type Admission =
+export type ExpectedHandling =
   | {
     readonly type: "apply";
     readonly isBack: boolean;
@@ -367,7 +367,7 @@ export class SessionModel {
   }
 
   /** Processes the next session command of the log. */
-  next(ref: SessionRef, index: LogIndex, digest: number): Admission {
+  next(ref: SessionRef, index: LogIndex, digest: number): ExpectedHandling {
     const { afterIndex, sequence } = ref;
     const name = formatClient(ref);
     const known = this.#clients.find((client) => client.name === name);

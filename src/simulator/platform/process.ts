@@ -26,7 +26,7 @@ export interface ProcessParts {
 }
 
 /** A callback that arrived while the process was paused. */
-interface Waiting {
+interface DeferredCallback {
   readonly run: () => void;
   readonly cause: Cause;
 }
@@ -52,7 +52,7 @@ export class SimProcess implements Clock {
    * Callbacks that arrived while the process was paused; `undefined` while it
    * runs.
    */
-  #waiting: Waiting[] | undefined;
+  #waiting: DeferredCallback[] | undefined;
 
   constructor(parts: ProcessParts) {
     this.#parts = parts;

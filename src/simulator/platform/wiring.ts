@@ -48,7 +48,7 @@ const CHUNK_SPLITS = 4;
 type LossReason = "refused" | "timed out";
 
 /** A process that is connected to the network. */
-interface Endpoint {
+interface SimEndpoint {
   readonly process: SimProcess;
   readonly identity: TransportIdentity;
   readonly handler: TransportHandler;
@@ -58,13 +58,13 @@ interface Endpoint {
   readonly refused: Set<string>;
 }
 
-interface Sent {
+interface SentFrame {
   /** The address that the sender used. */
   readonly address: string;
   readonly envelope: Envelope;
-  readonly from: Endpoint;
+  readonly from: SimEndpoint;
   /** `undefined` if no process listened at the address. */
-  to: Endpoint | undefined;
+  to: SimEndpoint | undefined;
   /** True while a hibernating receiver wakes up and `to` is still unknown. */
   wakes: boolean;
   /** True after one of the copies has arrived. */
@@ -100,9 +100,9 @@ export interface WiringParts {
 export class Wiring implements HostNetwork {
   readonly links: SimIdleLinks;
   readonly #parts: WiringParts;
-  readonly #endpoints = new Map<MemberId, Endpoint>();
+  readonly #endpoints = new Map<MemberId, SimEndpoint>();
   /** Messages that were sent and may still arrive. */
-  readonly #sent = new WeakMap<Envelope["message"], Sent>();
+  readonly #sent = new WeakMap<Envelope["message"], SentFrame>();
 
   constructor(parts: WiringParts) {
     this.#parts = parts;
@@ -231,7 +231,7 @@ export class Wiring implements HostNetwork {
   }
 
   #send(
-    from: Endpoint,
+    from: SimEndpoint,
     address: string,
     envelope: Envelope,
     link: Link,
@@ -253,7 +253,7 @@ export class Wiring implements HostNetwork {
   }
 
   /** Opens a link that was idle, and reports the result. */
-  #dial(own: Endpoint, address: string, link: Link): void {
+  #dial(own: SimEndpoint, address: string, link: Link): void {
     const { network, random, time } = this.#parts;
     const { from, to } = link;
     own.lost.delete(to);
@@ -282,7 +282,7 @@ export class Wiring implements HostNetwork {
     return true;
   }
 
-  #endpointAt(address: string): Endpoint | undefined {
+  #endpointAt(address: string): SimEndpoint | undefined {
     const endpoint = this.#endpoints.get(hostAt(address));
     return endpoint?.identity.address === address ? endpoint : undefined;
   }
@@ -316,7 +316,7 @@ export class Wiring implements HostNetwork {
     });
   }
 
-  #retry(from: MemberId, to: MemberId, endpoint: Endpoint): void {
+  #retry(from: MemberId, to: MemberId, endpoint: SimEndpoint): void {
     const { network, time } = this.#parts;
     time.later(RETRY_MS, { type: "dialled", host: from, about: { to } }, () => {
       if (this.#endpoints.get(from) !== endpoint) return;
@@ -332,7 +332,7 @@ export class Wiring implements HostNetwork {
     });
   }
 
-  #connected(endpoint: Endpoint, to: MemberId, target: Endpoint): void {
+  #connected(endpoint: SimEndpoint, to: MemberId, target: SimEndpoint): void {
     endpoint.lost.delete(to);
     const { address, clientAddress = null, storageId = null } = target.identity;
     const state = { type: "connected", clientAddress, storageId } as const;
@@ -340,7 +340,7 @@ export class Wiring implements HostNetwork {
   }
 
   #tell(
-    { handler, process }: Endpoint,
+    { handler, process }: SimEndpoint,
     address: string,
     state: PeerState,
   ): void {

@@ -22,17 +22,18 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import { machineError } from "../world/machine.ts";
 import type { SimMember } from "../world/member.ts";
-import { Connections, DIRECT_RATE, type Reply } from "./connections.ts";
+import { type CallResult, DIRECT_RATE, SimConnections } from "./connections.ts";
 import { CommandCaller, sendQuery } from "./named_calls.ts";
 
 /** A history entry whose operation may still be pending. */
-interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
+interface ClientRequest
+  extends HistoryEntry<unknown, unknown, unknown, unknown> {
   /**
    * Highest index seen by any operation that returned before this one began.
    */
   readonly minIndex: LogIndex;
   isOver: boolean;
-  /** See `isServed` of a {@linkcode Reply}. */
+  /** See `isServed` of a {@linkcode CallResult}. */
   isServed: boolean;
   outcome: Outcome;
   returnedAt: number;
@@ -53,7 +54,7 @@ export interface Probe {
   readonly isOk: () => boolean;
 }
 
-interface Client {
+interface SimClient {
   /** Whether the client opens its own sessions, or uses idempotency keys. */
   readonly isNumbered: boolean;
   /** Whether the client chooses the sequence numbers itself. */
@@ -78,7 +79,7 @@ interface OpenSession {
 }
 
 /** Sends a command to a member. Each further call is a retry. */
-type Ask = (target: SimMember) => Promise<Reply<Applied>>;
+type Ask = (target: SimMember) => Promise<CallResult<Applied>>;
 
 const MEMORY_COUNT = 4;
 /** Maximum number of draws to get an operation of the requested type. */
@@ -87,10 +88,10 @@ const MAX_DRAWS = 64;
 export class SimClients {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
-  readonly #clients: Client[] = [];
-  readonly #prober: Client;
-  readonly #requests: Request[] = [];
-  readonly #connections: Connections;
+  readonly #clients: SimClient[] = [];
+  readonly #prober: SimClient;
+  readonly #requests: ClientRequest[] = [];
+  readonly #connections: SimConnections;
   readonly #caller: CommandCaller;
   #serial = 0;
   #names = 0;
@@ -103,7 +104,7 @@ export class SimClients {
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
     this.#random = random;
-    this.#connections = new Connections(group, random);
+    this.#connections = new SimConnections(group, random);
     this.#caller = new CommandCaller(group, this.#connections, random);
     const { clients, sessions } = group.options;
     for (let client = 0; client < clients.count; client++) {
@@ -171,7 +172,7 @@ export class SimClients {
     this.#caller.stopping(member.handle);
   }
 
-  #think(client: Client): void {
+  #think(client: SimClient): void {
     const { clients } = this.#group.options;
     const delay = this.#random.below(clients.thinkMs + 1);
     this.#group.time.later(delay, { type: "client" }, () => {
@@ -197,7 +198,7 @@ export class SimClients {
       : this.#random.pick(members);
   }
 
-  #draw({ seen }: Client): Operation<unknown, unknown> {
+  #draw({ seen }: SimClient): Operation<unknown, unknown> {
     const { workload } = this.#group.world;
     const operation = workload.next(this.#random, this.#serial++, seen);
     const type: unknown = operation?.type;
@@ -217,7 +218,7 @@ export class SimClients {
   }
 
   #drawType(
-    client: Client,
+    client: SimClient,
     type: "command" | "query",
   ): Operation<unknown, unknown> | undefined {
     for (let i = 0; i < MAX_DRAWS; i++) {
@@ -227,7 +228,7 @@ export class SimClients {
     return undefined;
   }
 
-  #drawAll(client: Client): Operation<unknown, unknown>[] {
+  #drawAll(client: SimClient): Operation<unknown, unknown>[] {
     const first = this.#draw(client);
     if (first.type === "query") return [first];
     const operations = [first];
@@ -240,12 +241,12 @@ export class SimClients {
   }
 
   #perform(
-    client: Client,
+    client: SimClient,
     member: SimMember,
     operations: readonly Operation<unknown, unknown>[],
-  ): readonly Request[] {
+  ): readonly ClientRequest[] {
     const invokedAt = ++this.#order;
-    const requests = operations.map((operation): Request => ({
+    const requests = operations.map((operation): ClientRequest => ({
       member: member.id,
       operation,
       consistency: this.#drawConsistency(operation),
@@ -268,9 +269,9 @@ export class SimClients {
   }
 
   async #send(
-    client: Client,
+    client: SimClient,
     member: SimMember,
-    requests: readonly Request[],
+    requests: readonly ClientRequest[],
   ): Promise<void> {
     const [first] = requests;
     if (first === undefined) return;
@@ -296,9 +297,9 @@ export class SimClients {
   }
 
   async #sendOnce(
-    client: Client,
+    client: SimClient,
     member: SimMember,
-    { command, request }: { command: unknown; request: Request },
+    { command, request }: { command: unknown; request: ClientRequest },
   ): Promise<void> {
     const count = this.#group.writes.sent(command);
     const forward = !this.#random.chance(DIRECT_RATE) &&
@@ -319,9 +320,9 @@ export class SimClients {
   }
 
   async #sendQuery(
-    client: Client,
+    client: SimClient,
     member: SimMember,
-    request: Request,
+    request: ClientRequest,
   ): Promise<void> {
     if (request.operation.type !== "query") return;
     const tracked: TrackedQuery = {
@@ -374,9 +375,9 @@ export class SimClients {
 
   /** Calls a defined machine. A client with keys retries on any member. */
   async #sendNamed(
-    client: Client,
+    client: SimClient,
     member: SimMember,
-    { command, request }: { command: unknown; request: Request },
+    { command, request }: { command: unknown; request: ClientRequest },
     checks: CommandChecks,
   ): Promise<void> {
     const { forgetRate, sendCount } = this.#group.options.sessions;
@@ -419,10 +420,10 @@ export class SimClients {
    * may retry after an error. It makes at most `sendCount` attempts.
    */
   async #sendNumbered(
-    client: Client,
+    client: SimClient,
     member: SimMember,
     { command, request }: {
-      readonly request: Request;
+      readonly request: ClientRequest;
       readonly command: unknown;
     },
   ): Promise<void> {
@@ -472,7 +473,7 @@ export class SimClients {
 
   /** Assigns a command its identity once, so that every retry reuses it. */
   #prepare(
-    client: Client,
+    client: SimClient,
     command: unknown,
     sequence: number | undefined,
   ): Ask {
@@ -517,7 +518,7 @@ export class SimClients {
   }
 
   /** The next sequence number; `undefined` if the session chooses it. */
-  #number(client: Client): number | undefined {
+  #number(client: SimClient): number | undefined {
     const { renewRate, reopenRate } = this.#group.options.sessions;
     const isNew = client.isCounting
       ? client.name === undefined
@@ -544,7 +545,7 @@ export class SimClients {
   }
 
   #sessionAt(
-    client: Client,
+    client: SimClient,
     handle: GroupHandle,
     name: string | undefined,
   ): Session<unknown, unknown> {
@@ -561,8 +562,8 @@ export class SimClients {
   }
 
   #end(
-    client: Client,
-    request: Request,
+    client: SimClient,
+    request: ClientRequest,
     outcome: Outcome,
     { index, result }: Partial<Applied> = {},
   ): void {
@@ -631,8 +632,8 @@ export class SimClients {
 }
 
 function newClient(
-  kind: Pick<Client, "isAnchoring" | "isCounting" | "isNumbered">,
-): Client {
+  kind: Pick<SimClient, "isAnchoring" | "isCounting" | "isNumbered">,
+): SimClient {
   return {
     ...kind,
     seen: [],

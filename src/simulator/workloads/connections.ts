@@ -11,7 +11,7 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 
-export type Reply<T> =
+export type CallResult<T> =
   | { readonly outcome: "ok"; readonly value: T }
   | {
     readonly outcome: "notAppended" | "unknown";
@@ -41,15 +41,15 @@ interface CallLimits {
   readonly abortMs: number | undefined;
 }
 
-interface Call {
+interface OpenCall {
   readonly member: MemberId;
   readonly lose: () => void;
 }
 
-export class Connections {
+export class SimConnections {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
-  readonly #calls = new Set<Call>();
+  readonly #calls = new Set<OpenCall>();
 
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
@@ -71,7 +71,7 @@ export class Connections {
     kind: "propose" | "read",
     run: (handle: GroupHandle, signal: AbortSignal) => Promise<T>,
     limits?: CallLimits,
-  ): Promise<Reply<T>> {
+  ): Promise<CallResult<T>> {
     const { handle, host } = member;
     if (handle === undefined) {
       return Promise.resolve({ outcome: "notAppended" });
@@ -81,7 +81,7 @@ export class Connections {
     const controller = new AbortController();
     const startedAt = time.now;
     return new Promise((resolve) => {
-      const end = (reply: Reply<T>) => {
+      const end = (reply: CallResult<T>) => {
         this.#calls.delete(call);
         resolve(reply);
       };

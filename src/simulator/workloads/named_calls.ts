@@ -27,7 +27,11 @@ import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
-import { type Connections, DIRECT_RATE, type Reply } from "./connections.ts";
+import {
+  type CallResult,
+  DIRECT_RATE,
+  type SimConnections,
+} from "./connections.ts";
 import { isRecord } from "../../util/is_object.ts";
 
 /** Fraction of calls with the option `timeoutMs`. */
@@ -37,18 +41,18 @@ const SIGNAL_RATE = 0.2;
 /** A session reports these errors only after it has retried until the deadline. */
 const RETRIED = ["timeout", "noLeader", "leadershipLost"];
 
-export type Methods<Options> = Readonly<
+export type UntypedMethods<Options> = Readonly<
   Record<string, (input: unknown, options: Options) => Promise<unknown>>
 >;
 
 export class CommandCaller {
   readonly #group: SimGroup;
-  readonly #connections: Connections;
+  readonly #connections: SimConnections;
   readonly #random: SimRandom;
   readonly #orders = new WeakMap<GroupHandle, CallOrder>();
   readonly #stopping = new WeakSet<GroupHandle>();
 
-  constructor(group: SimGroup, connections: Connections, random: SimRandom) {
+  constructor(group: SimGroup, connections: SimConnections, random: SimRandom) {
     this.#group = group;
     this.#connections = connections;
     this.#random = random;
@@ -65,7 +69,7 @@ export class CommandCaller {
   async call(
     member: SimMember,
     command: TrackedCommand,
-  ): Promise<Reply<Applied>> {
+  ): Promise<CallResult<Applied>> {
     const { handle } = member;
     if (handle === undefined) return { outcome: "notAppended" };
     const { marks, options: { clients }, time, world } = this.#group;
@@ -152,7 +156,7 @@ async function sendCommand(
   call: NamedCall,
   options: CommandOptions,
 ): Promise<unknown> {
-  const commands: Methods<CommandOptions> = handle.commands;
+  const commands: UntypedMethods<CommandOptions> = handle.commands;
   const { input, name, ...identity } = call;
   const method = commands[name];
   if (method === undefined) {
@@ -169,7 +173,7 @@ export function sendQuery(
   tracked: TrackedQuery,
   options: ReadOptions,
 ): Promise<unknown> {
-  const queries: Methods<ReadOptions> = handle.queries;
+  const queries: UntypedMethods<ReadOptions> = handle.queries;
   const { query } = tracked;
   const method = isRecord(query) ? queries[String(query.name)] : undefined;
   if (method === undefined) return handle.read(tracked, options);

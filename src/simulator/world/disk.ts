@@ -151,7 +151,7 @@ interface Flush {
 }
 
 /** A write that a crash may undo. */
-interface Operation extends PendingOperation {
+interface UndoableWrite extends PendingOperation {
   /** Updates the checkers' view when the write becomes durable. */
   readonly persist?: () => void;
 }
@@ -164,7 +164,7 @@ export class SimDisk {
   readonly #groups = new Map<GroupId, GroupDisk>();
   #content: DiskContent;
   /** Operations that are not durable, oldest first. */
-  #operations: Operation[] = [];
+  #operations: UndoableWrite[] = [];
   readonly #flushes = new Set<Flush>();
   #isHung = false;
   /** Time at which the last fault ended. */
@@ -347,7 +347,7 @@ export class SimDisk {
    * rejects the write.
    */
   async #submit(
-    operation: Operation,
+    operation: UndoableWrite,
     run: () => Promise<void>,
   ): Promise<void> {
     this.#operations.push(operation);
@@ -362,7 +362,7 @@ export class SimDisk {
     }
   }
 
-  #writes(batch: readonly GroupWrite[]): Operation {
+  #writes(batch: readonly GroupWrite[]): UndoableWrite {
     const { marks } = this.#parts;
     const groups = new Set(batch.map(({ group }) => group));
     if (groups.size > 1) marks.hit("writesOfSeveralGroups");

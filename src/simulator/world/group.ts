@@ -62,8 +62,8 @@ import { AMPLE_QUOTA, Executions, Handlers } from "./handlers.ts";
 import type {
   Cluster,
   DivergenceHandler,
-  MemberOptions,
   MemberProgram,
+  SimMemberOptions,
 } from "./host.ts";
 import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
@@ -483,7 +483,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     for (const listener of this.#listeners) listener.arrives?.(packet);
   }
 
-  prepareStart(member: SimMember): MemberOptions {
+  prepareStart(member: SimMember): SimMemberOptions {
     const { options } = this.world;
     const own = options.flags[member.id - 1] ?? [];
     const flags = own[(member.life >> 1) % Math.max(1, own.length)];
@@ -515,7 +515,7 @@ export class SimGroup implements GroupContext, MemberProgram {
       id: member.id,
       ...(isInitialMember ? { members: initialMembers } : { join: true }),
       // It has the same extensions as the machine that it wraps.
-      machine: member.machine as MemberOptions["machine"],
+      machine: member.machine as SimMemberOptions["machine"],
       limits: {
         timeoutMs: options.clients.timeoutMs,
         // A host refuses a limit that its transport cannot carry.

@@ -25,7 +25,7 @@ import { SimDisk } from "./disk.ts";
 import { machineError, WatchedMachine } from "./machine.ts";
 import type { SimMember } from "./member.ts";
 
-export type MemberOptions = GroupOptions<
+export type SimMemberOptions = GroupOptions<
   unknown,
   unknown,
   TrackedQuery,
@@ -63,7 +63,7 @@ export interface MemberProgram {
   /** Set by a test that has injected divergence. Otherwise it fails the run. */
   readonly divergenceHandler: DivergenceHandler | undefined;
   /** The options that the program starts this member with. */
-  prepareStart(member: SimMember): MemberOptions;
+  prepareStart(member: SimMember): SimMemberOptions;
   started(member: SimMember, handle: GroupHandle): void;
   /** Called just before a graceful shutdown, in the same turn. */
   stopping(member: SimMember): void;
@@ -281,7 +281,7 @@ export class SimHost {
       marks.hit("memberDestroyed");
     }
     const machine = workload.machine(new Map());
-    const options: MemberOptions = { group, id, join: true, machine };
+    const options: SimMemberOptions = { group, id, join: true, machine };
     const refusal = await process.run(() =>
       raft.startGroup(options).then(() => undefined, (error) => error)
     );

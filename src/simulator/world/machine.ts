@@ -33,7 +33,7 @@ import type { AnyMachine } from "../base/workload.ts";
 import {
   describeEntry,
   type EntryEffect,
-  type Reporter,
+  type MachineRun,
   type StateDigest,
   type TrackedQuery,
 } from "../checks/machine_checks.ts";
@@ -95,7 +95,7 @@ export class WatchedMachine
   /** Index of the snapshot that the state was restored from. */
   #restoredThrough: LogIndex = 0;
   /** Identifies this machine in the checks. */
-  #reporter: Reporter;
+  #reporter: MachineRun;
   /** The latest batch of entries that the runner has started to apply. */
   #batch: readonly Entry[] = [];
   #isOpen = false;

@@ -2,8 +2,8 @@ import { assertEquals } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import {
-  type MemberState,
   planRestart,
+  type ReportedMember,
 } from "../../../src/admin/restart_plan.ts";
 import type { PlannedMember } from "../../../src/admin/schemas.ts";
 import { Journal } from "../../support/host/machines.ts";
@@ -19,7 +19,7 @@ import {
  * Describes members: `V` voter, `L` leader, `l` learner, `W` witness; `-` is not
  * ready.
  */
-function membersOf(text: string): MemberState[] {
+function membersOf(text: string): ReportedMember[] {
   return text.split(" ").map((word, at) => ({
     id: at + 1,
     role: word.startsWith("l")

@@ -496,6 +496,25 @@ describe("The library", () => {
   });
 });
 
+describe("Exported types", () => {
+  before(load);
+
+  // Otherwise, a search or an automatic import can pick the wrong one.
+  it("have names that are unique in the library", () => {
+    const declaration =
+      /^export (?:abstract )?(?:class|interface|type) (\w+)/gm;
+    const filesOf = new Map<string | undefined, string[]>();
+    for (const { path, text } of sources) {
+      if (!path.endsWith(".ts") || !isPublic(path)) continue;
+      for (const [, name] of text.matchAll(declaration)) {
+        filesOf.set(name, [...filesOf.get(name) ?? [], path]);
+      }
+    }
+    assert(filesOf.has("RawNode"));
+    assertEquals([...filesOf].filter(([, files]) => files.length > 1), []);
+  });
+});
+
 describe("Renames and removals", () => {
   before(load);
 

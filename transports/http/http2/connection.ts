@@ -20,15 +20,20 @@ import {
   MAX_FRAME_BYTES,
   type Pace,
 } from "./frames.ts";
-import { type Field, HeaderDecoder, type Headers, toHeaders } from "./hpack.ts";
+import {
+  HeaderDecoder,
+  type HeaderField,
+  type Headers,
+  toHeaders,
+} from "./hpack.ts";
 import {
   findViolation,
+  type Http2Violation,
   priorityBytes,
   readSetting,
   readUint31,
   SETTING,
   type StreamState,
-  type Violation,
 } from "./rules.ts";
 
 const NOTHING = new Uint8Array();
@@ -66,7 +71,7 @@ export interface CallHandler {
 }
 
 /** A part of a request or of a response. */
-interface Part {
+interface MessagePart {
   readonly type: number;
   readonly flags: number;
   readonly bytes: Uint8Array;
@@ -117,7 +122,7 @@ export class Http2Call {
   handler: CallHandler | undefined;
   /** The send window, relative to the initial window. */
   credit = 0;
-  readonly parts: Part[] = [];
+  readonly parts: MessagePart[] = [];
   /** True if this side has sent everything. */
   isSent = false;
   /** True if the peer has sent everything. */
@@ -298,7 +303,7 @@ export class Http2Connection {
    * Sends a part of a call. If the server buffers too many responses, it
    * cancels the calls that have been stalled longest.
    */
-  send(call: Http2Call, part: Part): void {
+  send(call: Http2Call, part: MessagePart): void {
     if (this.#calls.get(call.id) !== call) return part.sent?.();
     call.parts.push(part);
     this.#pump(call);
@@ -450,7 +455,7 @@ export class Http2Connection {
     }
   }
 
-  #decode({ content, flags }: Http2Frame): Field[] {
+  #decode({ content, flags }: Http2Frame): HeaderField[] {
     try {
       return this.#decoder.decode(content.subarray(priorityBytes(flags)));
     } catch (cause) {
@@ -470,7 +475,7 @@ export class Http2Connection {
   }
 
   /** Ends the stream or the connection in which the peer has broken a rule. */
-  #refuse(id: number, { code, reason, scope }: Violation): void {
+  #refuse(id: number, { code, reason, scope }: Http2Violation): void {
     if (scope === "connection" || id === 0) throw new Http2Error(code, reason);
     this.#streamErrors += 1;
     if (this.#streamErrors > MAX_STREAM_ERRORS) {
@@ -627,7 +632,7 @@ export class Http2Connection {
 }
 
 /** Returns `NaN` if the header is repeated, which matches no body. */
-function contentLength(fields: readonly Field[]): number | undefined {
+function contentLength(fields: readonly HeaderField[]): number | undefined {
   const found = fields.filter(([name]) => name === "content-length");
   if (found.length === 0) return undefined;
   return Number(found.map(([, value]) => value).join());

@@ -8,10 +8,10 @@
 export type Headers = ReadonlyMap<string, string>;
 
 /** The name and the value of one header. */
-export type Field = readonly [string, string];
+export type HeaderField = readonly [string, string];
 
 /** The static table (appendix A). Its indexes start at 1. */
-const STATIC_TABLE: readonly Field[] = `
+const STATIC_TABLE: readonly HeaderField[] = `
 :authority
 :method GET
 :method POST
@@ -146,7 +146,7 @@ export function encodeHeaders(
 }
 
 /** Indexes fields by their names. */
-export function toHeaders(fields: readonly Field[]): Headers {
+export function toHeaders(fields: readonly HeaderField[]): Headers {
   const headers = new Map<string, string>();
   for (const [name, value] of fields) {
     const before = headers.get(name);
@@ -158,17 +158,17 @@ export function toHeaders(fields: readonly Field[]): Headers {
 /** Decodes the headers of one connection. */
 export class HeaderDecoder {
   /** The dynamic table, oldest entry first. */
-  readonly #table: Field[] = [];
+  readonly #table: HeaderField[] = [];
   #tableBytes = 0;
   #maxTableBytes = TABLE_BYTES;
   #block: Uint8Array = new Uint8Array();
   #at = 0;
 
   /** @throws {Error} If the block is malformed. The connection must then end. */
-  decode(block: Uint8Array): Field[] {
+  decode(block: Uint8Array): HeaderField[] {
     this.#block = block;
     this.#at = 0;
-    const fields: Field[] = [];
+    const fields: HeaderField[] = [];
     let bytes = 0;
     while (this.#at < block.length) {
       const first = block[this.#at] ?? 0;
@@ -189,7 +189,7 @@ export class HeaderDecoder {
     return fields;
   }
 
-  #literal(isAdded: boolean): Field {
+  #literal(isAdded: boolean): HeaderField {
     const index = this.#integer(isAdded ? 6 : 4);
     const name = index === 0 ? this.#text() : this.#entry(index)[0];
     const entry = [name, this.#text()] as const;
@@ -201,7 +201,7 @@ export class HeaderDecoder {
     return entry;
   }
 
-  #entry(index: number): Field {
+  #entry(index: number): HeaderField {
     const entry = index <= STATIC_TABLE.length
       ? STATIC_TABLE[index - 1]
       : this.#table.at(STATIC_TABLE.length - index);
@@ -253,7 +253,7 @@ export class HeaderDecoder {
   }
 }
 
-function sizeOf([name, value]: Field): number {
+function sizeOf([name, value]: HeaderField): number {
   return name.length + value.length + ENTRY_BYTES;
 }
 

@@ -6,7 +6,7 @@
  */
 import { viewOf } from "../../../src/util/bytes.ts";
 import { ERROR, FLAG, FRAME, type Http2Frame } from "./frames.ts";
-import type { Field } from "./hpack.ts";
+import type { HeaderField } from "./hpack.ts";
 
 /** The state of a stream, as far as it limits what the peer may send. */
 export type StreamState =
@@ -33,17 +33,17 @@ export interface Stream {
   /** Bytes of the body that `content-length` still promises, if it is set. */
   readonly promised: number | undefined;
   /** The decoded content of a HEADERS frame. */
-  readonly fields: readonly Field[];
+  readonly fields: readonly HeaderField[];
 }
 
 /** A broken rule. It ends either the stream or the whole connection. */
-export interface Violation {
+export interface Http2Violation {
   readonly scope: "stream" | "connection";
   readonly code: number;
   readonly reason: string;
 }
 
-interface Check extends Violation {
+interface FrameCheck extends Http2Violation {
   /** The states in which the check applies. Default: all. */
   readonly states?: readonly StreamState[];
   fails(frame: Http2Frame, stream: Stream): boolean;
@@ -55,7 +55,7 @@ interface FrameRule {
   /** Any other length is a FRAME_SIZE_ERROR of the connection. */
   readonly hasLength?: (length: number, flags: number) => boolean;
   /** The first check that fails decides. */
-  readonly checks?: readonly Check[];
+  readonly checks?: readonly FrameCheck[];
 }
 
 /** The numbers of the settings (section 6.5.2). */
@@ -77,7 +77,7 @@ const FIELD_NAME = /^[!-9;-@[-~]+$/;
 const HTTP1_FIELD =
   /^(?:connection|keep-alive|proxy-connection|transfer-encoding|upgrade)$/;
 
-const WRONG_LENGTH: Check = {
+const WRONG_LENGTH: FrameCheck = {
   ...ofStream(ERROR.protocol, "The body differs from its content-length"),
   states: ["idle", "open"],
   fails({ content, flags, type }, { promised }) {
@@ -187,7 +187,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
 export function findViolation(
   frame: Http2Frame,
   stream: Stream,
-): Violation | undefined {
+): Http2Violation | undefined {
   const { content, flags, id, type } = frame;
   const rule = RULES[type];
   if (rule === undefined) return undefined;
@@ -225,11 +225,11 @@ export function readSetting(content: Uint8Array, setting: number): number[] {
   return values;
 }
 
-function ofStream(code: number, reason: string): Violation {
+function ofStream(code: number, reason: string): Http2Violation {
   return { scope: "stream", code, reason };
 }
 
-function ofConnection(code: number, reason: string): Violation {
+function ofConnection(code: number, reason: string): Http2Violation {
   return { scope: "connection", code, reason };
 }
 
@@ -237,7 +237,7 @@ function settingRange(
   setting: number,
   [min, max]: readonly [number, number],
   code: number,
-): Check {
+): FrameCheck {
   return {
     ...ofConnection(code, `Setting ${setting} must be from ${min} to ${max}`),
     fails: ({ content }) =>
@@ -246,7 +246,7 @@ function settingRange(
 }
 
 /** Checks that the pseudo-headers come first, each once (section 8.3). */
-function isRequestHead(fields: readonly Field[]): boolean {
+function isRequestHead(fields: readonly HeaderField[]): boolean {
   const seen: string[] = [];
   for (const [name, value] of fields) {
     if (!PSEUDO_FIELDS.includes(name) || seen.includes(name)) break;
@@ -258,7 +258,7 @@ function isRequestHead(fields: readonly Field[]): boolean {
 }
 
 /** Returns true for a valid field that is not a pseudo-header (section 8.2). */
-function isField([name, value]: Field): boolean {
+function isField([name, value]: HeaderField): boolean {
   if (name === "te") return value.toLowerCase() === "trailers";
   if (name === "content-length") return /^\d+$/.test(value);
   return FIELD_NAME.test(name) && !HTTP1_FIELD.test(name) &&

@@ -24,8 +24,8 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  AccessTokens ByteBuffer CallHandler CommandIo ConnectionLimits Connections
-  ERROR EXIT ExitCode ExitError FlagSpec Headers Http2Call Http2Connection
+  AccessTokens ByteBuffer CallHandler CliExitCode CommandIo ConnectionLimits
+  Connections ERROR EXIT ExitError FlagSpec Headers Http2Call Http2Connection
   PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange
   Throttle TlsProblem allowKeepAlive checkTlsCredentials contains
   createHttpServer dropExpired encodeHeaders exitCodeOf hasAccess hashBytes

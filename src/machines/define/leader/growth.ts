@@ -17,17 +17,21 @@ import { type Quota, RESERVE } from "../../../contracts/machine_internals.ts";
 import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { measureKeys } from "../idempotency.ts";
-import type { Row } from "../store/records.ts";
+import type { StoreRow } from "../store/records.ts";
 import { FIELDS, isInternal, type Tables } from "../store/store.ts";
 import type { Write } from "../store/writes.ts";
 import { decodeTimer, RETRY_BYTES, TIMERS } from "../timers/timer_table.ts";
 
 /** The part of the reserve that each stage may use. */
 const STAGES = { new: 0, update: 0.4, result: 0.6, timer: 1 };
-export type Stage = keyof typeof STAGES;
+export type GrowthStage = keyof typeof STAGES;
 
 /** Returns the size of the store at which a stage may no longer grow it. */
-export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
+export function findLimit(
+  store: Tables,
+  quota: Quota,
+  stage: GrowthStage,
+): number {
   if (stage === "new") return quota(1);
   // A full store still accepts idempotency keys, which must not use up the reserve.
   return quota(1 + RESERVE * STAGES[stage]) + measureKeys(store);
@@ -43,8 +47,9 @@ export function findLimit(store: Tables, quota: Quota, stage: Stage): number {
 export function measureGrowth(
   store: Tables,
   writes: readonly Write[],
-  convert = (_table: string, _key: string, row: Row): Uint8Array => row.value,
-): { bytes: number; rows: number; stage: Stage } {
+  convert = (_table: string, _key: string, row: StoreRow): Uint8Array =>
+    row.value,
+): { bytes: number; rows: number; stage: GrowthStage } {
   /** Ranges may overlap each other, and the rows that are written after them. */
   const trimmed = new Map<string, RecordTree>();
   let bytes = 0;

@@ -14,7 +14,7 @@ import { abbreviate, type Settlement } from "../timers/timers.ts";
 /** The host hashes a result in each call of `dueCommands` until it is applied. */
 export const MAX_RESULT_BYTES = 64 << 10;
 
-export type Outcome = Omit<Settlement, "id" | "attempt">;
+export type AttemptOutcome = Omit<Settlement, "id" | "attempt">;
 
 export interface TaskCall {
   readonly id: string;
@@ -30,9 +30,9 @@ export async function performTask(
   { functions, group, maxEntryBytes }: TaskHost,
   { commands }: Release,
   { attempt, controller: { signal }, id, input: raw, name, task }: TaskCall,
-): Promise<Outcome> {
-  let fault: Outcome["fault"] = "input";
-  let result: Outcome["result"];
+): Promise<AttemptOutcome> {
+  let fault: AttemptOutcome["fault"] = "input";
+  let result: AttemptOutcome["result"];
   try {
     const input = task.parse(raw);
     fault = undefined;

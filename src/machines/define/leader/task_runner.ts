@@ -29,7 +29,11 @@ import {
   scheduledTimers,
 } from "../timers/timer_table.ts";
 import { countCrashes, type Settlement } from "../timers/timers.ts";
-import { type Outcome, performTask, type TaskCall } from "./perform_task.ts";
+import {
+  type AttemptOutcome,
+  performTask,
+  type TaskCall,
+} from "./perform_task.ts";
 
 /** A plan with this many requests gets no more results, because the host hashes them. */
 const MAX_SETTLEMENTS = 32;
@@ -46,19 +50,19 @@ const ATTACH_MS = 10_000;
 const ROOM_POLL_MS = 60_000;
 
 /** An attempt that this member has begun, until its outcome is applied. */
-interface Run extends TaskCall {
+interface TaskRun extends TaskCall {
   /** No other suspect starts before this time on the clock of `dueCommands`. */
   readonly aloneUntil: number;
   /** False while the function waits for its turn, which its timeout excludes. */
   isStarted: boolean;
   deadline?: number;
-  outcome?: Outcome;
+  outcome?: AttemptOutcome;
 }
 
-type Slot = Pick<Run, "id" | "name" | "task" | "aloneUntil">;
+type TaskSlot = Pick<TaskRun, "id" | "name" | "task" | "aloneUntil">;
 
 /** `waitMs` is `Infinity` if only an applied command can change the plan. */
-interface Plan {
+interface TaskPlan {
   readonly store: Store;
   readonly now: number;
   readonly term: Term;
@@ -73,11 +77,11 @@ interface Plan {
 export class TaskRunner {
   readonly #release: Release;
   readonly #hasRoom: () => boolean;
-  readonly #runs = new Map<string, Run>();
+  readonly #runs = new Map<string, TaskRun>();
   #host: TaskHost | undefined;
   /** The latest term in which this member has worked. The signal ends the work. */
   #lead: { readonly term: Term; readonly signal: AbortSignal } | undefined;
-  /** See {@linkcode Plan}. */
+  /** See {@linkcode TaskPlan}. */
   #open: ReadonlySet<string> = new Set();
   /** The number of leadership transfers in progress. */
   #transfers = 0;
@@ -149,9 +153,9 @@ export class TaskRunner {
   }
 
   /** Starts the attempts that are committed, and returns the next requests. */
-  plan(store: Store, now: number, term: Term): Plan {
+  plan(store: Store, now: number, term: Term): TaskPlan {
     const open = new Set<string>();
-    const plan: Plan = {
+    const plan: TaskPlan = {
       store,
       now,
       term,
@@ -192,7 +196,7 @@ export class TaskRunner {
   }
 
   /** Gives the free slots of a queue to its earliest tasks, one suspect at a time. */
-  #fillSlots(plan: Plan, name: string, task: Task): void {
+  #fillSlots(plan: TaskPlan, name: string, task: Task): void {
     const { store, term } = plan;
     const runs = [...this.#runs.values()].filter((run) => run.name === name);
     let free = task.concurrency - runs.length;
@@ -222,7 +226,7 @@ export class TaskRunner {
   }
 
   /** Requests the attempt of a task that has a slot, and starts it once committed. */
-  #advance(plan: Plan, slot: Slot, dueAt: number): void {
+  #advance(plan: TaskPlan, slot: TaskSlot, dueAt: number): void {
     const { store, term } = plan;
     const { id } = slot;
     const { count, term: attemptTerm, suspension } = readAttempts(store, id);
@@ -242,7 +246,7 @@ export class TaskRunner {
     }
   }
 
-  #reviewRuns(plan: Plan): void {
+  #reviewRuns(plan: TaskPlan): void {
     const { now, store, term } = plan;
     for (const [id, run] of this.#runs) {
       const { term: attemptTerm, suspension } = readAttempts(store, id);
@@ -281,7 +285,7 @@ export class TaskRunner {
    * Calls the functions one by one, and outside the host's turn. Together, those
    * that compute for a while would hold up the heartbeats.
    */
-  #start(run: Run): void {
+  #start(run: TaskRun): void {
     const { id } = run;
     const host = this.#host as TaskHost;
     const review = () => {
@@ -306,7 +310,7 @@ export class TaskRunner {
   }
 }
 
-function checkDeadline(plan: Plan, run: Run): void {
+function checkDeadline(plan: TaskPlan, run: TaskRun): void {
   const { now } = plan;
   const { timeoutMs } = run.task;
   run.deadline ??= now + timeoutMs;
@@ -316,12 +320,16 @@ function checkDeadline(plan: Plan, run: Run): void {
   run.outcome = { error };
 }
 
-function wait(plan: Plan, ms: number): void {
+function wait(plan: TaskPlan, ms: number): void {
   plan.waitMs = Math.min(plan.waitMs, ms);
 }
 
 /** Requests an attempt, or its settlement if `end` is given. */
-function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
+function request(
+  plan: TaskPlan,
+  id: string,
+  end?: Omit<Settlement, "id">,
+): void {
   plan.open.add(id);
   if (end === undefined) plan.requests.push({ name: ATTEMPT, input: id });
   else if (end.suspension || plan.requests.length < MAX_SETTLEMENTS) {
@@ -330,6 +338,6 @@ function request(plan: Plan, id: string, end?: Omit<Settlement, "id">): void {
 }
 
 /** Deferred, because the listeners are the application's code. */
-function abort({ controller }: Run, reason: unknown): void {
+function abort({ controller }: TaskRun, reason: unknown): void {
   Promise.resolve().then(() => runDetached(() => controller.abort(reason)));
 }

@@ -10,7 +10,7 @@ import { TIMERS } from "../timers/timer_table.ts";
 import { suggestRepair } from "./repair.ts";
 
 /** Returns why the release rejects a record, or `undefined`. */
-type RowValidator = (id: RowId) => string | undefined;
+type RecordCheck = (id: RowId) => string | undefined;
 
 /** More rows than this are not worth repairing by hand. */
 const MAX_REPAIRS = 10;
@@ -55,7 +55,7 @@ export class Findings {
   }
 
   /** Validates the examples again, to avoid keeping every reason in memory. */
-  summarize(table: string, validate: RowValidator, group: number): void {
+  summarize(table: string, validate: RecordCheck, group: number): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const examples: string[] = [];

@@ -7,7 +7,7 @@ import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { measureKeyOnly, measureRecord } from "../../tree/records.ts";
 import { Rows } from "../state/transaction.ts";
 import { type Index, listRow } from "../store/indexes.ts";
-import type { Row, RowId } from "../store/records.ts";
+import type { RowId, StoreRow } from "../store/records.ts";
 import { isInternal, META, type Store } from "../store/store.ts";
 import type { Release } from "./release.ts";
 import { readCurrentIndexes } from "./release_record.ts";
@@ -72,7 +72,7 @@ export class Forecast {
   }
 
   /** @param newBytes The size of the record after its migrations, if it has any. */
-  add({ table, key }: RowId, row: Row, newBytes: number | void): void {
+  add({ table, key }: RowId, row: StoreRow, newBytes: number | void): void {
     const before = this.#before.get(table);
     if (before === undefined) return;
     const { indexes, rows } = before;

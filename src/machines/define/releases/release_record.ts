@@ -8,7 +8,7 @@
  */
 import { encodeCbor } from "../../../codec/cbor.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
-import type { Transaction } from "../state/transaction.ts";
+import type { StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
 import { FIELDS, META, readRow, type Tables } from "../store/store.ts";
@@ -67,7 +67,7 @@ export function accept(store: Tables, id: string): Write {
 export function writeReleaseRecord(
   store: Tables,
   release: Release,
-  transaction: Transaction,
+  transaction: StoreTransaction,
 ): void {
   const { current, previous } = readReleaseRecord(store);
   const own = release.fingerprint();

@@ -11,7 +11,7 @@ import { measureRecord } from "../../tree/records.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
 import { describeRecord, Rows } from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
-import type { Row } from "../store/records.ts";
+import type { StoreRow } from "../store/records.ts";
 import { FIELDS, type Tables } from "../store/store.ts";
 import { encodeBorrowed } from "../store/values.ts";
 import { decodeTimer, decodeTimerKey, TIMERS } from "../timers/timer_table.ts";
@@ -25,7 +25,7 @@ const MAX_CHAR_BYTES = 3;
  * Returns the new size of a record that has pending migrations. Throws an error that
  * names the table and the key.
  */
-export type RowCheck = (key: string, row: Row) => number | void;
+export type RowCheck = (key: string, row: StoreRow) => number | void;
 
 /** Returns `undefined` if the release accepts any row of this stored table. */
 export function createRowCheck(
@@ -116,7 +116,7 @@ export function nameAfterUpgrade(
   return dropped.includes(name) ? undefined : name;
 }
 
-function checkTimer(release: Release, key: string, row: Row): void {
+function checkTimer(release: Release, key: string, row: StoreRow): void {
   const { name, input, origin } = decodeTimer(decodeOwnCbor(row.value));
   const missing = findMissingName({ name, origin }, release);
   const refuse = (why: string) => {

@@ -18,7 +18,7 @@ const MAX_APPROVED = 16;
 const decoder = new TextDecoder();
 
 /** The property names of a row before and after a migration. */
-type Outcome = Readonly<Record<"before" | "after", readonly string[]>>;
+type PropertyChange = Readonly<Record<"before" | "after", readonly string[]>>;
 
 export function guardMigration(
   version: number,
@@ -31,7 +31,7 @@ export function guardMigration(
     runWatched(path, () => migrate(row, key));
   // The probe costs more than most migrations. Rows with the same properties
   // before and after have taken the same path, so one of them stands for all.
-  const approved: Outcome[] = [];
+  const approved: PropertyChange[] = [];
   return {
     version,
     migrate(row, key) {
@@ -46,7 +46,7 @@ export function guardMigration(
       if (!isPlainObject(migrated)) return migrated;
       const before = Object.keys(old);
       const after = Object.keys(migrated);
-      const isLike = (seen: Outcome) =>
+      const isLike = (seen: PropertyChange) =>
         isSameList(seen.before, before) && isSameList(seen.after, after);
       if (approved.some(isLike)) return migrated;
       const missing = before.filter((name) => !Object.hasOwn(migrated, name));

@@ -35,7 +35,7 @@ import type { Rows } from "./transaction.ts";
  * The type of a value, or the shapes of its properties. `null` allows anything, and
  * the type `"null"` anything but a missing value.
  */
-type Shape = string | null | ReadonlyMap<string, Shape>;
+type ValueShape = string | null | ReadonlyMap<string, ValueShape>;
 
 /** A field of a release. */
 export interface Field {
@@ -174,14 +174,14 @@ export function pinRange(name: string): Bounds {
   return toBounds({ prefix: ["initial", name] });
 }
 
-function shapeOf(value: unknown): Shape {
+function shapeOf(value: unknown): ValueShape {
   if (value === undefined) return null;
   if (!isPlainObject(value)) return typeOf(value);
   const names = Object.keys(value).sort();
   return new Map(names.map((name) => [name, shapeOf(value[name])]));
 }
 
-function assertShape(shape: Shape, value: unknown, path: string[]): void {
+function assertShape(shape: ValueShape, value: unknown, path: string[]): void {
   if (shape === null || shape === "null" && value !== undefined) return;
   const expected = typeof shape === "string" ? shape : "object";
   if (typeOf(value) !== expected) {

@@ -10,7 +10,7 @@ import {
   checkOptions,
   numberWhere,
 } from "../../../codec/options.ts";
-import { Cursor, type RecordTree } from "../../tree/record_tree.ts";
+import { type RecordTree, TreeCursor } from "../../tree/record_tree.ts";
 import { type Index, isMissing, rowKeyOf } from "../store/indexes.ts";
 import { type AnyRange, type Bounds, decodeKey } from "../store/keys.ts";
 import { createLazyPage, type Page } from "./page.ts";
@@ -96,15 +96,15 @@ export class Selection {
       .reduce((sum, bounds) => sum + rows.deleteRange(bounds), 0);
   }
 
-  first<T>(read: Reader<T>): T | undefined {
+  first<T>(read: SortKeyReader<T>): T | undefined {
     return this.scan(read, Math.min(1, this.#limit)).next().value ?? undefined;
   }
 
-  last<T>(read: Reader<T>): T | undefined {
+  last<T>(read: SortKeyReader<T>): T | undefined {
     const rows = this.#rows();
     const tree = this.#lookUp(rows, 1);
     for (const bounds of this.#narrow(rows, tree).toReversed()) {
-      const cursor = new Cursor(bounds, !this.#reverse);
+      const cursor = new TreeCursor(bounds, !this.#reverse);
       const entry = rows.advance(cursor, this.#index?.id, tree);
       if (entry !== undefined) return read(this.#keyOf(entry), rows);
     }
@@ -141,7 +141,7 @@ export class Selection {
     const keys: string[] = [];
     let last = "";
     for (const bounds of rest) {
-      const cursor = new Cursor(bounds, this.#reverse);
+      const cursor = new TreeCursor(bounds, this.#reverse);
       for (let entry; (entry = rows.advance(cursor, this.#index?.id, tree));) {
         if (keys.length === this.#limit) return { keys, last };
         this.#rows(); // Charges for the row, as in `scan`.
@@ -151,14 +151,17 @@ export class Selection {
     return { keys };
   }
 
-  *scan<T>(read: Reader<T>, limit: number = this.#limit): Generator<T, void> {
+  *scan<T>(
+    read: SortKeyReader<T>,
+    limit: number = this.#limit,
+  ): Generator<T, void> {
     const index = this.#index;
     let rows = this.#rows();
     const tree = this.#lookUp(rows, limit);
     const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
     let count = 0;
     for (const bounds of rest) {
-      const cursor = new Cursor(bounds, this.#reverse);
+      const cursor = new TreeCursor(bounds, this.#reverse);
       while (count < limit) {
         // The handler may have returned since the previous row.
         if (count > 0) rows = this.#rows();
@@ -215,7 +218,7 @@ export class Selection {
 }
 
 /** Gets the sort key of a row. */
-type Reader<T> = (key: string, rows: Rows) => T;
+type SortKeyReader<T> = (key: string, rows: Rows) => T;
 
 export function readRow<Row>(key: string, rows: Rows): Row {
   return rows.get(key) as Row;

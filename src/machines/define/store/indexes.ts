@@ -11,7 +11,7 @@ import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
 import { describeFound } from "../../../util/describe_value.ts";
 import { isInstance } from "../../../util/realm.ts";
-import { Cursor, RecordTree } from "../../tree/record_tree.ts";
+import { RecordTree, TreeCursor } from "../../tree/record_tree.ts";
 import { KEY_ONLY, measureAt, type StoredValue } from "../../tree/records.ts";
 import {
   afterPrefix,
@@ -23,7 +23,7 @@ import {
   only,
   splitKey,
 } from "./keys.ts";
-import { putRecord, type Row } from "./records.ts";
+import { putRecord, type StoreRow } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
 
 export interface Index {
@@ -39,9 +39,9 @@ export interface Index {
 export interface Indexing {
   readonly indexes: readonly Index[];
   /** True if the row has pending migrations. */
-  isOld(record: Row): boolean;
+  isOld(record: StoreRow): boolean;
   /** Returns the values of a stored row. Never throws. */
-  derive(key: string, record: Row): Listing;
+  derive(key: string, record: StoreRow): Listing;
 }
 
 /**
@@ -185,7 +185,7 @@ export class IndexSet {
   }
 
   /** Returns how a stored row is listed. */
-  listingOf(key: string, record: Row | undefined): Listing {
+  listingOf(key: string, record: StoreRow | undefined): Listing {
     if (record === undefined) return UNLISTED;
     if (!this.indexing.isOld(record)) return this.indexing.derive(key, record);
     const remembered = this.#remembered.get(key);
@@ -195,8 +195,8 @@ export class IndexSet {
   /** Follows a write to the table. */
   update(
     key: string,
-    before: Row | undefined,
-    after: Row | undefined,
+    before: StoreRow | undefined,
+    after: StoreRow | undefined,
     onWrite?: RangeListener,
   ): void {
     const { indexing } = this;
@@ -282,7 +282,7 @@ export class IndexSet {
     isOther: (key: string) => boolean,
   ): string | undefined {
     const entries = this.entriesOf(index);
-    const cursor = new Cursor({ from: values, to: values + ALL.to });
+    const cursor = new TreeCursor({ from: values, to: values + ALL.to });
     for (let entry; (entry = entries.advance(cursor)) !== undefined;) {
       if (!mustBeUnique(values)) break;
       const key = entry.slice(values.length);

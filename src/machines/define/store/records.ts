@@ -6,7 +6,7 @@
 import type { RecordTree, Written } from "../../tree/record_tree.ts";
 
 /** A stored or staged record. */
-export interface Row {
+export interface StoreRow {
   /** The version of the release that wrote it. */
   readonly revision: number;
   readonly value: Uint8Array;

@@ -7,7 +7,7 @@
 import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import type { IndexSet } from "./indexes.ts";
-import type { Row } from "./records.ts";
+import type { StoreRow } from "./records.ts";
 import { readVersions, Store, type Tables, type Versions } from "./store.ts";
 import type { RowWrite, Write } from "./writes.ts";
 
@@ -62,7 +62,7 @@ export class StagedStore implements Tables {
     return readVersions(this);
   }
 
-  get(name: string, key: string): Row | undefined {
+  get(name: string, key: string): StoreRow | undefined {
     const write = this.#staged.get(name)?.get(key);
     if (write === undefined) return this.#base(name).get(name, key);
     return write.type === "put" ? write : undefined;
@@ -124,6 +124,6 @@ export class StagedStore implements Tables {
   }
 }
 
-function measure(key: string, row: Row | undefined): number {
+function measure(key: string, row: StoreRow | undefined): number {
   return row === undefined ? 0 : measureRecord(key, row.value);
 }

@@ -10,7 +10,7 @@ import { RecordTree, type TreeCapture } from "../../tree/record_tree.ts";
 import { measureAt, type StoredValue } from "../../tree/records.ts";
 import { type Indexing, IndexSet } from "./indexes.ts";
 import { ALL, encodeKey, only } from "./keys.ts";
-import { putRecord, type Row } from "./records.ts";
+import { putRecord, type StoreRow } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
 import type { Write } from "./writes.ts";
 
@@ -29,7 +29,7 @@ export interface Tables {
   /** The names of the tables, in ascending order. */
   readonly names: readonly string[];
   readonly versions: Versions;
-  get(name: string, key: string): Row | undefined;
+  get(name: string, key: string): StoreRow | undefined;
   /** Returns the records of a table, which the caller must not change. */
   tree(name: string): RecordTree | undefined;
   /** Returns the indexes of a table, which the caller must not change. */
@@ -124,7 +124,7 @@ export class Store implements Tables {
     return this.#tables.get(name)?.bytes ?? 0;
   }
 
-  get(name: string, key: string): Row | undefined {
+  get(name: string, key: string): StoreRow | undefined {
     return this.tree(name)?.get(key);
   }
 

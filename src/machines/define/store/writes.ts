@@ -4,11 +4,11 @@
  * @module
  */
 import { isInstance } from "../../../util/realm.ts";
-import type { Row, RowId } from "./records.ts";
+import type { RowId, StoreRow } from "./records.ts";
 
 /** A write to a single row. */
 export type RowWrite =
-  | { readonly type: "put" } & RowId & Row
+  | { readonly type: "put" } & RowId & StoreRow
   | { readonly type: "delete" } & RowId;
 
 export interface RangeDelete {

@@ -23,12 +23,12 @@ import {
 const MAX_INSPECTED = 32;
 const LATE_MS = 300_000;
 
-type Tasks = ReadonlyMap<string, unknown>;
+type DeclaredTasks = ReadonlyMap<string, unknown>;
 
 /** Returns one problem for each command or task whose timers fail. */
 export function listFailedTimers(
   store: Store,
-  tasks: Tasks,
+  tasks: DeclaredTasks,
   group: number,
 ): Problem[] {
   const found = [...listQuarantined(store, tasks, group)];
@@ -58,7 +58,7 @@ export function listFailedTimers(
 /** Yields one problem for each command that has quarantined timers. */
 function* listQuarantined(
   store: Store,
-  tasks: Tasks,
+  tasks: DeclaredTasks,
   group: number,
 ): Generator<Problem, void> {
   const tree = store.tree(QUARANTINE);
@@ -87,7 +87,7 @@ function* listQuarantined(
 /** Yields one problem for each task whose queue has stalled. */
 export function* listLateTasks(
   store: Store,
-  tasks: Tasks,
+  tasks: DeclaredTasks,
   now: number,
 ): Generator<Problem, void> {
   for (const name of tasks.keys()) {

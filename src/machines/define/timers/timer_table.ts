@@ -6,7 +6,7 @@
  * @module
  */
 import type { Term } from "../../../core/types.ts";
-import type { Transaction } from "../state/transaction.ts";
+import type { StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
 import { readRow, type Store, type Tables } from "../store/store.ts";
@@ -23,7 +23,7 @@ const ATTEMPTS = "$attempts";
 export const QUARANTINE = "$quarantine";
 /** Maps a command with quarantined timers to its {@linkcode Breaker}. */
 export const BREAKERS = "$breakers";
-/** Has one row, the {@linkcode Clock}. */
+/** Has one row, the {@linkcode ScheduleClock}. */
 const CLOCK = "$timerClock";
 export const TIMER_TABLES: readonly string[] = [
   TIMERS,
@@ -93,7 +93,10 @@ interface Breaker {
  * An upper bound of the times at which the timers were scheduled, and the sort
  * key at which an unfinished rewind continues.
  */
-type Clock = { readonly latest: number; readonly cursor?: string | undefined };
+type ScheduleClock = {
+  readonly latest: number;
+  readonly cursor?: string | undefined;
+};
 
 /** Rows are stored as arrays, which omit an absent last field. */
 function encodeRow(fields: unknown[], last: unknown): unknown[] {
@@ -129,7 +132,7 @@ function decodeBreaker(row: unknown = [0, 0, ""]): Breaker {
   return { crashCount, pausedUntil, reason, lastCrash } as Breaker;
 }
 
-function decodeClock(row: unknown): Clock {
+function decodeClock(row: unknown): ScheduleClock {
   const [latest, cursor] = row as [number, string?];
   return { latest, cursor };
 }
@@ -163,7 +166,7 @@ export function readBreaker(store: Tables, name: string): Breaker {
   return decodeBreaker(readRow(store, BREAKERS, encodeKey(name)));
 }
 
-export function readClock(store: Tables): Clock {
+export function readClock(store: Tables): ScheduleClock {
   return decodeClock(readRow(store, CLOCK, CLOCK_KEY) ?? [-Infinity]);
 }
 
@@ -194,9 +197,9 @@ function sortable(whole: number): string {
 
 /** The timers as one call sees them. */
 export class TimerTable {
-  readonly #transaction: Transaction;
+  readonly #transaction: StoreTransaction;
 
-  constructor(transaction: Transaction) {
+  constructor(transaction: StoreTransaction) {
     this.#transaction = transaction;
   }
 
@@ -281,7 +284,7 @@ export class TimerTable {
     this.#set(BREAKERS, name, encodeRow(fields, breaker.lastCrash));
   }
 
-  setClock({ latest, cursor }: Clock): void {
+  setClock({ latest, cursor }: ScheduleClock): void {
     this.#transaction.rows(CLOCK).set(CLOCK_KEY, encodeRow([latest], cursor));
   }
 

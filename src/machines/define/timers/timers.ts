@@ -42,23 +42,23 @@ const HOUR_MS = 3_600_000;
 const BREAKER_THRESHOLD = 3;
 
 /** What a release can run. */
-interface Handlers {
+interface TimerHandlers {
   readonly commands: ReadonlyMap<string, unknown>;
   readonly tasks: ReadonlyMap<string, { readonly report?: string | undefined }>;
 }
 
 type FailedTimer = Timer & { readonly error: string };
-type Backoff = (retries: number) => number;
+type RetryDelay = (retries: number) => number;
 
-const afterFailure: Backoff = (retries) =>
+const afterFailure: RetryDelay = (retries) =>
   Math.min(1_000 * 2 ** retries, 60_000);
 /** Unbounded, because each retry costs a failover until the command is fixed. */
-const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
+const afterCrash: RetryDelay = (retries) => HOUR_MS * 2 ** retries;
 /** Starts lower, because unrelated failovers can also interrupt a long task. */
-const afterTaskCrash: Backoff = (retries) =>
+const afterTaskCrash: RetryDelay = (retries) =>
   Math.min(60_000 * 6 ** retries, 24 * HOUR_MS);
 /** Starts low, because the server may only have been overloaded. */
-const afterOverLimit: Backoff = (retries) =>
+const afterOverLimit: RetryDelay = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
 
 /** The outcome of an attempt at a task. */
@@ -100,7 +100,7 @@ export function truncateReason(reason: string): string {
 /** Returns the command or task that a timer needs, but the release lacks. */
 export function findMissingName(
   { name, origin: { report } = {} }: Pick<Timer, "name" | "origin">,
-  { commands, tasks }: Handlers,
+  { commands, tasks }: TimerHandlers,
 ): string | undefined {
   if (!commands.has(name) && !tasks.has(name)) return name;
   const isServed = !report || tasks.get(name)?.report || commands.has(report);
@@ -116,10 +116,10 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
 /** The decisions of one request. Each ignores a timer that no longer exists. */
 export class Timers {
   readonly #table: TimerTable;
-  readonly #release: Handlers;
+  readonly #release: TimerHandlers;
   readonly #now: number;
 
-  constructor(table: TimerTable, release: Handlers, now: number) {
+  constructor(table: TimerTable, release: TimerHandlers, now: number) {
     this.#table = table;
     this.#release = release;
     this.#now = now;
@@ -260,7 +260,7 @@ export class Timers {
     this.#table.move({ ...timer, quarantines: undefined }, this.#now, dueAt);
   }
 
-  #quarantine(timer: FailedTimer, backoff: Backoff): void {
+  #quarantine(timer: FailedTimer, backoff: RetryDelay): void {
     const { quarantines = 0 } = timer;
     const until = this.#now + backoff(quarantines);
     const quarantined = { ...timer, quarantines: quarantines + 1 };
@@ -268,7 +268,7 @@ export class Timers {
   }
 
   /** @param crash The term in which the timer crashed its leader. */
-  #recordCrash(timer: FailedTimer, backoff: Backoff, crash: Term): void {
+  #recordCrash(timer: FailedTimer, backoff: RetryDelay, crash: Term): void {
     const { error, name, quarantines } = timer;
     this.#quarantine(timer, backoff);
     // If retries counted, a few bad timers would pause the others forever.

@@ -21,8 +21,8 @@ import {
 } from "../../../../src/simulator/platform/process.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import {
-  type Methods,
   toReply,
+  type UntypedMethods,
 } from "../../../../src/simulator/workloads/named_calls.ts";
 import { sleep } from "../../../../src/util/timers.ts";
 import type { BankMark, RemoteMark } from "../marks.ts";
@@ -119,7 +119,7 @@ export function startRemoteClient(
 
   /** Starts the call synchronously. Resolves with nothing if it is aborted. */
   const send = async (
-    methods: Methods<object>,
+    methods: UntypedMethods<object>,
     call: NamedCall,
     { timeoutMs, user }: Sender,
   ): Promise<Reply | undefined> => {

@@ -23,7 +23,7 @@ import {
   decodeTimer,
   TIMERS,
 } from "../../../../src/machines/define/timers/timer_table.ts";
-import { Connections } from "../../../../src/simulator/workloads/connections.ts";
+import { SimConnections } from "../../../../src/simulator/workloads/connections.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 
 const MAX_THINK_MS = 1_000;
@@ -43,7 +43,7 @@ export function startRepairs(
 ): void {
   const { marks, time, world } = group;
   const random = group.random.fork("repairs");
-  const connections = new Connections(group, random);
+  const connections = new SimConnections(group, random);
   const draw = () => {
     const handlers = random.pick(group.members).machine?.handlers;
     if (handlers === undefined) return undefined;

@@ -7,7 +7,7 @@
 import type { Reply } from "../../../../src/contracts/named_calls.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { Connections } from "../../../../src/simulator/workloads/connections.ts";
+import { SimConnections } from "../../../../src/simulator/workloads/connections.ts";
 import { sendQuery } from "../../../../src/simulator/workloads/named_calls.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { RemoteMark } from "../marks.ts";
@@ -20,7 +20,7 @@ export function startSaltReader(
 ): void {
   const { time, world } = group;
   const random = group.random.fork("salt");
-  const connections = new Connections(group, random);
+  const connections = new SimConnections(group, random);
   let first: unknown;
   const read = async () => {
     const member = random.pick(group.members);

@@ -1,16 +1,16 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Transport } from "../../../../src/contracts/transport.ts";
-import { Connections } from "../../../../src/host/engine/connections.ts";
+import { PeerConnections } from "../../../../src/host/engine/connections.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 
-describe("Connections", () => {
+describe("PeerConnections", () => {
   const frame = [{ group: 1, message: SAMPLES.timeoutNow }];
 
   function newConnections(send: Transport["send"]) {
     const clock = new ManualClock();
-    const connections = new Connections({
+    const connections = new PeerConnections({
       address: "a:1",
       clock,
       transport: { send },

@@ -7,7 +7,7 @@ import {
 } from "@std/assert";
 import { hashText } from "../../../../src/codec/hash.ts";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
-import { type Report, tally } from "../../../../src/host/health/tally.ts";
+import { tally, type VoterReport } from "../../../../src/host/health/tally.ts";
 import { describeDivergence } from "../../../../src/host/health/divergence.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";
@@ -269,8 +269,8 @@ describe("tally()", () => {
     member: number,
     checksum: number,
     ...copiedFrom: number[]
-  ): Report => ({ member, checksum, copiedFrom });
-  const cases: [string, Report[], number, string][] = [
+  ): VoterReport => ({ member, checksum, copiedFrom });
+  const cases: [string, VoterReport[], number, string][] = [
     ["waits for a third vote", [report(1, 7), report(2, 7, 1)], 3, "open"],
     [
       "accepts copies that nobody contradicts",

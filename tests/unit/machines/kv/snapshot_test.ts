@@ -14,7 +14,7 @@ import {
 } from "../../../../src/machines/kv/mod.ts";
 import { readSnapshot } from "../../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../../src/machines/kv/leases.ts";
-import { Store } from "../../../../src/machines/kv/store.ts";
+import { RevisionStore } from "../../../../src/machines/kv/store.ts";
 import { SnapshotFrameWriter } from "../../../../src/codec/snapshot_frames.ts";
 import { joinBytes, toHex } from "../../../../src/util/bytes.ts";
 import { inChunks, readAll, utf8 } from "../../../support/rsm/support.ts";
@@ -231,7 +231,7 @@ describe("KvMachine.restore()", () => {
     const row = (key: unknown, revision: unknown = 1, lease = 0) => [
       ...[key, value, revision, 1, 1, lease],
     ];
-    const { digest } = new Store(5);
+    const { digest } = new RevisionStore(5);
     const noLeases = new Leases().digest;
     const end = [5, 5, 0, digest, noLeases];
     const long = new Uint8Array(KV_LIMITS.maxValueBytes + 1);

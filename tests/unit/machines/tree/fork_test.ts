@@ -2,10 +2,10 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import {
-  Cursor,
   type KeyEntry,
   RecordTree,
   type TreeCapture,
+  TreeCursor,
 } from "../../../../src/machines/tree/record_tree.ts";
 import { listOf, property } from "../../../support/core/properties/property.ts";
 import { present } from "../../../support/present.ts";
@@ -71,7 +71,7 @@ class Family {
 
   #probe({ model, tree }: Pair, from: number, to: number): void {
     const numberOf = (key?: string) => key && parseInt(key);
-    const below = new Cursor({ from: "", to: this.#key(to) }, true);
+    const below = new TreeCursor({ from: "", to: this.#key(to) }, true);
     const hashes = keysIn(model, from, to).map((key) =>
       present(model.get(key))[1]
     );

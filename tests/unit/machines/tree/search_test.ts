@@ -3,8 +3,8 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { putRecord } from "../../../../src/machines/define/store/records.ts";
 import {
-  Cursor,
   RecordTree,
+  TreeCursor,
 } from "../../../../src/machines/tree/record_tree.ts";
 import { listOf, property } from "../../../support/core/properties/property.ts";
 import { drawFrom } from "../../../support/random.ts";
@@ -45,7 +45,7 @@ describe("A cursor", () => {
         }
         let other = tree.fork();
         let [low, high] = [draw(40), 130 + draw(40)];
-        const cursor = new Cursor(
+        const cursor = new TreeCursor(
           { from: keyOf(low), to: keyOf(high) },
           reverse,
         );

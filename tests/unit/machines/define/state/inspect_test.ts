@@ -5,8 +5,8 @@ import { defineMachine, Table } from "../../../../../mod.ts";
 import { parseDefinition } from "../../../../../src/machines/define/releases/release.ts";
 import { StateView } from "../../../../../src/machines/define/state/state_view.ts";
 import {
-  Transaction,
-  type TransactionOptions,
+  StoreTransaction,
+  type StoreTransactionOptions,
 } from "../../../../../src/machines/define/state/transaction.ts";
 import { Store } from "../../../../../src/machines/define/store/store.ts";
 import { Leader } from "../../../../support/machines/define/support.ts";
@@ -26,8 +26,12 @@ function setUp(rowCount: number) {
   );
   const state = view.state as typeof declared;
   const store = new Store(() => undefined);
-  const begin = (options?: Partial<TransactionOptions>) =>
-    new Transaction(store, { version: 1, migrations: new Map(), ...options });
+  const begin = (options?: Partial<StoreTransactionOptions>) =>
+    new StoreTransaction(store, {
+      version: 1,
+      migrations: new Map(),
+      ...options,
+    });
   const fill = begin();
   view.run(fill, () => {
     for (let n = 0; n < rowCount; n++) state.rows.set(n, { n });
