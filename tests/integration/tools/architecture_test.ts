@@ -215,6 +215,24 @@ const walls: Readonly<Record<string, Wall>> = {
   root: { code: [...common, "core", "rsm", "host", "machines"] },
 };
 
+/** The Raft library with its adapters. All other parts are built on it. */
+const lowerStorey =
+  /^(?:mod\.ts$|storage\/|transports\/|src\/(?:codec|contracts|core|host|recovery|rsm|util)\/)/;
+
+/** The only imports from the lower storey into the upper one. */
+const upwardImports: readonly string[] = [
+  // Most programs define a machine, so the root module exports what that takes.
+  "mod.ts -> src/machines/define/define_machine.ts",
+  "mod.ts -> src/machines/define/state/field.ts",
+  "mod.ts -> src/machines/define/state/page.ts",
+  "mod.ts -> src/machines/define/state/table.ts",
+  "mod.ts -> src/machines/define/state/table_index.ts",
+  "mod.ts -> src/machines/define/store/keys.ts",
+  "mod.ts -> src/machines/define/types.ts",
+  // A dump would otherwise show the effects of a defined machine as bytes.
+  "src/recovery/dump.ts -> src/machines/define/describe_effect.ts",
+];
+
 /**
  * The layers of `src/host`. A file may import from its own layer and the layers
  * below it. Type-only imports count as well.
@@ -400,6 +418,13 @@ describe("Module graph", () => {
 
   it("has only allowed imports between parts", () => {
     assertEquals(breaches(), []);
+  });
+
+  it("has only the listed imports from the Raft library into what is built on it", () => {
+    const found = graph.imports.filter(({ from, to, isLocal }) =>
+      isLocal && lowerStorey.test(from) && !lowerStorey.test(to)
+    );
+    assertEquals(found.map(describeImport).sort(), upwardImports);
   });
 
   it("has no imports between tiers, or from tests/support into a tier", () => {
