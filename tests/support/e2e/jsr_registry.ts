@@ -1,4 +1,4 @@
-/** A stand-in for jsr.io that accepts one package from `deno publish`. */
+/** A stand-in for jsr.io that accepts packages from `deno publish`. */
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { globSync, readFileSync, statSync } from "node:fs";
@@ -8,10 +8,11 @@ import { temporaryDirectory } from "../temporary_directory.ts";
 
 /** Starts a registry, whose address belongs in `JSR_URL`. */
 export function startRegistry(): Deno.HttpServer<Deno.NetAddr> {
-  let files = new Map<string, string>();
+  const files = new Map<string, string>();
   const app = new Hono()
     .post("/api/scopes/:scope/packages/:name/versions/:version", async (c) => {
-      files = unpack(await c.req.raw.bytes());
+      const tarball = await c.req.raw.bytes();
+      for (const [path, text] of unpack(tarball)) files.set(path, text);
       return c.json({ id: "1", status: "success" });
     })
     .get("/api/scopes/:scope/packages/:name", (c) => c.json({}))
