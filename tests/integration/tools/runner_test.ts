@@ -11,9 +11,12 @@ import { runSteps } from "../../support/runner/progress.ts";
 import { type Counts, NO_COUNTS } from "../../support/runner/report.ts";
 import type { Step } from "../../support/runner/steps.ts";
 import {
+  dependsOnRuntime,
   findTests,
+  LEFT_TO_VERIFY,
   matchesName,
   RUNTIME_DEPENDENT,
+  usesRealIo,
 } from "../../support/runner/tiers.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -129,6 +132,30 @@ describe("the lists of test files", () => {
       !files.some((file) => matchesName(file, name))
     );
     assertEquals(stale, []);
+  });
+
+  it("leave only single files with real I/O to verify", () => {
+    const files = findTests("bun");
+    const stale = LEFT_TO_VERIFY.map((name) => `${name}_test.ts`)
+      .filter((file) =>
+        !files.includes(file) || !usesRealIo(file) || dependsOnRuntime(file)
+      );
+    assertEquals(stale, []);
+  });
+
+  it("need no entry to run a new test with real I/O on Bun and Node", () => {
+    const folder = join(temporaryDirectory(), "tests/unit");
+    mkdirSync(folder, { recursive: true });
+    writeFileSync(join(folder, "cluster.ts"), `export * from "./ports.ts";`);
+    writeFileSync(join(folder, "ports.ts"), `import "node:net";`);
+    const isRepeated = (source: string) => {
+      writeFileSync(join(folder, "new_test.ts"), source);
+      return dependsOnRuntime(join(folder, "new_test.ts"));
+    };
+    assertEquals(isRepeated(`import "node:fs/promises";`), true);
+    assertEquals(isRepeated(`import { start } from "./cluster.ts";`), true);
+    assertEquals(isRepeated(`start({ listen: "127.0.0.1:0" });`), true);
+    assertEquals(isRepeated(`import "node:test";`), false);
   });
 });
 

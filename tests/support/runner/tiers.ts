@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { readdirSync, statSync } from "node:fs";
-import { join, relative, sep } from "node:path";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { dirname, join, relative, sep } from "node:path";
 
 /** The runtimes that the tests run on. */
 export type Runtime = "deno" | "bun" | "node";
@@ -19,7 +19,15 @@ export const CI_SEEDS = 60;
 
 const ETCD_TESTS = "contrib/etcd/tests";
 
-/** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
+/** Code that reaches real files, sockets, threads or processes. */
+const REAL_IO: readonly RegExp[] = [
+  /"node:(?:child_process|dgram|dns|fs|http[s2]?|net|tls|worker_threads)\b/,
+  /from "(?:ws|@hono\/node-server)"|\bnew Worker\(|\bWorkerHost\./,
+  // The library opens the socket, on a port that the system chooses.
+  /(?:\.\d+|localhost|\]):0\b|\bport: 0\b|\brealIo: true/,
+];
+
+/** What CI repeats on Bun and Node even without real I/O, such as encodings. */
 export const RUNTIME_DEPENDENT: readonly string[] = [
   ...under("tests/unit", [
     "codec",
@@ -86,6 +94,124 @@ export const RUNTIME_DEPENDENT: readonly string[] = [
     "http/tls",
     "server/certificates",
     "server/leaks",
+  ]),
+];
+
+/**
+ * Tests with real I/O that only `verify` repeats on Bun and Node, because CI has
+ * no time for them. Folders are not allowed, since they would hide new tests.
+ */
+export const LEFT_TO_VERIFY: readonly string[] = [
+  ...under("tests/unit", [
+    "catalog/restore",
+    "host/member/machine_lifecycle",
+    "host/raft_host/starting",
+    "host/writes/sessions_files",
+    "machines/define/leader/tasks",
+    "storage/wal/nesting",
+    "transports/link/bulk",
+    "transports/link/faults",
+    "transports/link/link",
+    "transports/link/noise",
+    "transports/link/secret_fuzz",
+    "transports/link/secret",
+    "transports/link/versions",
+  ]),
+  ...under("tests/integration", [
+    "admin/app",
+    "admin/backups",
+    "admin/caller",
+    "admin/problem_codes",
+    "admin/problems",
+    "admin/suggested_commands",
+    "cli/admin_app",
+    "cli/cluster_commands",
+    "cli/credential_files",
+    "cli/data_commands",
+    "cli/directory_commands",
+    "cli/index_pages",
+    "cli/program",
+    "cli/purge",
+    "cli/requests",
+    "cli/restart_plan",
+    "cli/restore",
+    "cli/servers",
+    "cli/task_commands",
+    "cli/terminal",
+    "codec/shared_references",
+    "codec/wide_values",
+    "docs/engine_rules",
+    "host/engine/partition_sockets",
+    "host/engine/small_frames_sockets",
+    "host/snapshots/lossy_link",
+    "recovery/backup_set",
+    "recovery/fetch",
+    "recovery/force",
+    "recovery/frozen",
+    "recovery/hostile",
+    "recovery/repair",
+    "recovery/restore",
+    "recovery/salvage",
+    "recovery/start",
+    "recovery/survivors",
+    "rpc/call_rules",
+    "rpc/request_cost",
+    "simulator/runs/arguments",
+    "sqlite/differential",
+    "sqlite/export",
+    "sqlite/late_parts",
+    "sqlite/latency",
+    "sqlite/machine",
+    "sqlite/migrations",
+    "sqlite/operator",
+    "sqlite/orms",
+    "sqlite/overload",
+    "sqlite/purge",
+    "transports/stalled_links",
+    "verify/conformance/conformance",
+    "verify/conformance/runner",
+    "verify/mutants/mutants",
+    "workers/feed",
+    "workers/interruptions",
+    "workers/quota",
+    "workers/same_behaviour",
+    "workers/service",
+    "workers/storage_set",
+    "workers/worker_host",
+  ]),
+  ...under("tests/e2e", [
+    "chaos/chaos",
+    "examples/kv/groups/groups",
+    "examples/kv/recovery",
+    "examples/kv/websocket",
+    "machines/threads",
+  ]),
+  ...under(`${ETCD_TESTS}/integration`, [
+    "config/config",
+    "deploy/deploy",
+    "deploy/make_secrets",
+    "deploy/monitoring",
+    "etcd/clients",
+    "etcd/elections",
+    "etcd/gateway",
+    "etcd/kubernetes",
+    "etcd/leases",
+    "etcd/limits",
+    "etcd/locks",
+    "etcd/maintenance",
+    "etcd/members",
+    "etcd/monitoring",
+    "etcd/range",
+    "etcd/require_leader",
+    "etcd/server",
+    "etcd/snapshot",
+    "etcd/watch",
+    "etcd/witness",
+    "http/client_certificates",
+    "server/admin",
+    "server/credentials",
+    "server/etcd",
+    "server/program",
   ]),
 ];
 
@@ -159,7 +285,31 @@ export function findTier(path: string): Tier {
 
 /** Returns true if CI also runs the file on Bun and Node. */
 export function dependsOnRuntime(file: string): boolean {
-  return RUNTIME_DEPENDENT.some((name) => matchesName(file, name));
+  if (RUNTIME_DEPENDENT.some((name) => matchesName(file, name))) return true;
+  return findTier(file) !== "verify" &&
+    !LEFT_TO_VERIFY.some((name) => file === `${name}_test.ts`) &&
+    usesRealIo(file);
+}
+
+/**
+ * Searches a test and its helpers. The library is left out, because importing an
+ * adapter does not mean using it: that takes a directory or a port from the test.
+ */
+export function usesRealIo(file: string): boolean {
+  const paths = new Set([file]);
+  for (const path of paths) {
+    const code = readFileSync(path, "utf8");
+    if (REAL_IO.some((pattern) => pattern.test(code))) return true;
+    for (
+      const specifier of code.match(/(?<=")\.\.?\/[^"\n]+\.ts(?=")/g) ?? []
+    ) {
+      const helper = join(dirname(path), specifier);
+      if (helper.split(sep).includes("tests") && existsSync(helper)) {
+        paths.add(helper);
+      }
+    }
+  }
+  return false;
 }
 
 /** Returns the paths whose test files share a process with this one. */
