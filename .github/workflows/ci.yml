@@ -65,8 +65,8 @@ jobs:
         uses: oven-sh/setup-bun@0c5077e51419868618aeaa5fe8019c62421857d6 # v2.2.0
         with:
           bun-version: ${{ matrix.bun }}
-      # `verify` allows no skipped test, and a few tests need root.
-      - run: ${{ startsWith(matrix.task, 'verify') && 'sudo -E env "PATH=$PATH"' || '' }} deno task ${{ matrix.task }}
+      # A few integration tests need root, so the job above skips them.
+      - run: ${{ matrix.task != 'test' && 'sudo -E env "PATH=$PATH"' || '' }} deno task ${{ matrix.task }}
         env:
           # Without this variable, the tests install their pinned version of Bun.
           TEST_BUN: ${{ steps.bun.outputs.bun-path }}

@@ -59,8 +59,13 @@ jobs:
         run: |
           "$CONDA/bin/conda" create -yp /tmp/kubernetes --override-channels -c conda-forge kubernetes-server=1.34
           echo /tmp/kubernetes/bin >> "$GITHUB_PATH"
-      # A few tests mount disks and change the owners of files.
-      - run: sudo env "PATH=$PATH" "TEST_NODE_24=$TEST_NODE_24" deno task verify ${{ matrix.step }}
+      # In a user namespace, root loses its access to the files of other users.
+      - run: chmod o+x "$HOME"
+      # A few tests mount disks, change the owners of files, or limit memory. With
+      # cgroup v2, only the root cgroup can have both processes and limited children.
+      - run: |
+          echo $$ | sudo tee /sys/fs/cgroup/cgroup.procs
+          sudo env "PATH=$PATH" "TEST_NODE_24=$TEST_NODE_24" deno task verify ${{ matrix.step }}
       - if: failure()
         run: sudo chown -R "$USER" dist
       - if: failure()
