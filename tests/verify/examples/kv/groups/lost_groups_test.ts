@@ -11,7 +11,7 @@ import { startKv } from "../../../../support/e2e/examples/kv/program.ts";
 import type { TestProcess } from "../../../../support/e2e/process.ts";
 import { freePorts } from "../../../../support/ports.ts";
 import { temporaryDirectory } from "../../../../support/temporary_directory.ts";
-import { sleep } from "../../../../support/waiting.ts";
+import { until } from "../../../../support/waiting.ts";
 
 async function request(url: string, init?: RequestInit): Promise<string> {
   const response = await fetch(url, init);
@@ -116,16 +116,12 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
       err,
     );
     await start(4, "new").line(/^ready/);
-    const untilResponse = async (pattern: RegExp) => {
-      for (;;) {
+    const untilResponse = (pattern: RegExp) =>
+      until(async () => {
         const response = await fetch(`${url}/readyz?groups=all`);
-        if (pattern.test(await response.text())) return;
-        await sleep(20);
-      }
-    };
-    await untilResponse(
-      new RegExp(`Cannot serve group ${lost}: it is not ready`),
-    );
+        return pattern.test(await response.text());
+      }, { what: `see ${pattern}`, everyMs: 20 });
+    await untilResponse(/Cannot serve group 7: it is not ready/);
     const endpoint = ["--endpoint", url.slice("http://".length)];
     const deleted = await balsa(
       "groups",
