@@ -158,12 +158,14 @@ function requireOk(outcome: string, action: string): void {
 }
 
 /** Retries a call that the member sheds because of a concurrent load. */
-async function callUntilAdmitted(it: Attacker, name: string, input: unknown) {
+async function untilAdmitted(call: () => Promise<string>): Promise<string> {
   let outcome = "";
-  await until(async () =>
-    (outcome = await it.call(name, input)) !== "overloaded"
-  );
-  requireOk(outcome, `call ${name}`);
+  await until(async () => (outcome = await call()) !== "overloaded");
+  return outcome;
+}
+
+async function callUntilAdmitted(it: Attacker, name: string, input: unknown) {
+  requireOk(await untilAdmitted(() => it.call(name, input)), `call ${name}`);
 }
 
 async function emitLastEvent(it: Attacker): Promise<void> {
@@ -183,7 +185,7 @@ async function approachLimit(
   call: (count: number) => Promise<string>,
 ): Promise<number> {
   for (let count = tooMany;; count = Math.floor(0.9 * count)) {
-    const outcome = await call(count);
+    const outcome = await untilAdmitted(() => call(count));
     if (outcome !== "tooLarge") return count;
   }
 }
@@ -262,8 +264,10 @@ export const LOADS: Readonly<Record<string, Load>> = {
   "commands:failing": {
     expects: ["no", "internal"],
     problem: "handlerBug",
-    run: (it) =>
-      sustain(128, () => it.call("fail", it.pick(["refusal", "bug"]))),
+    async run(it) {
+      await sustain(128, () => it.call("fail", it.pick(["refusal", "bug"])));
+      await untilAdmitted(() => it.call("fail", "bug"));
+    },
   },
   "commands:effects": {
     run: (it) =>
