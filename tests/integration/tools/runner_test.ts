@@ -155,6 +155,8 @@ describe("the lists of test files", () => {
     assertEquals(isRepeated(`import "node:fs/promises";`), true);
     assertEquals(isRepeated(`import { start } from "./cluster.ts";`), true);
     assertEquals(isRepeated(`start({ listen: "127.0.0.1:0" });`), true);
+    assertEquals(isRepeated(`await startMember(options);`), true);
+    assertEquals(isRepeated(`import "node:sqlite";`), true);
     assertEquals(isRepeated(`import "node:test";`), false);
   });
 });
