@@ -184,6 +184,9 @@ const MEMBER_COMMANDS: Commands = {
     help: "print the members and the configuration version",
     flags: OF_GROUP,
     examples: ["", "--json"],
+    notes:
+      `ENTRIES is the last index that a member has acknowledged to this leader,
+or 0 if it has not responded since the election.`,
     run: (call) => call.send("/members", formatMembers),
   },
   add: {
@@ -251,7 +254,10 @@ const RESTART_COMMANDS: Commands = {
     takes: "[MEMBER]",
     help: "show which members can be stopped safely",
     flags: [WAIT, ...OF_HOST],
-    examples: ["", "2 --wait 5m && ssh host-2 systemctl restart orders"],
+    examples: [
+      "",
+      "host-2:9000 --wait 5m && ssh host-2 systemctl restart orders",
+    ],
     notes:
       `If you specify MEMBER, the command waits until that member is safe to stop.
 Otherwise it waits only with --wait, until any member is.
