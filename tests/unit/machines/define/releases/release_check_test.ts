@@ -307,6 +307,28 @@ describe("the check of a release", () => {
   });
 });
 
+describe("a follower that has passed its check", () => {
+  it("stays ready between turns while the old release writes", () =>
+    withTrio(release(), async ({ follower, leader, trio, world }) => {
+      await world.value(leader.commands.fill(10));
+      const upgraded = await trio.restart(follower.id, strict);
+      await world.until("the check passes", () => upgraded.status().ready);
+      const seen = new Set<boolean>();
+      const runTurns = world.clock.runScheduled.bind(world.clock);
+      world.clock.runScheduled = () => {
+        seen.add(upgraded.status().ready);
+        return runTurns();
+      };
+      // A state check among the writes makes their apply asynchronous.
+      for (let seat = 0; seat < 20; seat++) {
+        const written = leader.commands.put([seat, 1]);
+        world.clock.fireNext(Infinity);
+        await world.value(written);
+      }
+      assertEquals([...seen], [true]);
+    }, { tuning: { stateCheckMs: 1 } }));
+});
+
 describe("a group whose members all get a new release at once", () => {
   const faulty = { new: throwing, same: release({ row: NOT_FIVE }) };
   for (const [kind, newMachine] of Object.entries(faulty)) {
