@@ -47,7 +47,11 @@ describe("a restore into the wrong kind of storage", () => {
           for (const mistake of mistakes) {
             await run(`${mistake}\n${START}`);
             const log = await run(`${LOG}; rm -r data/server-1`);
-            assertMatch(log, /run balsa restore[^]*^exit code [1-9]/m, log);
+            assertMatch(
+              log,
+              /wrong restore.*--storage[^]*^exit code [1-9]/m,
+              log,
+            );
           }
           await run(`${adapt(RESTORE)}\n${START}; has_data 1`);
         }),
