@@ -36,6 +36,8 @@ export class Load {
   /** The responses that no fault can explain. */
   readonly violations: string[] = [];
   isWorking = true;
+  /** When the latest purge ended, or `Infinity` while one runs. */
+  purgeEndMs = 0;
   readonly #servers: Servers;
   readonly #random: Random;
   readonly #running: Promise<void>[] = [];
@@ -169,8 +171,12 @@ export class Load {
   async #call<T>(
     send: (options: RemoteCommandOptions) => Promise<T>,
   ): Promise<T | Failure> {
-    const attempt = (options: RemoteCommandOptions) =>
-      send(options).catch((error) => this.#recordFailure(error));
+    const attempt = (options: RemoteCommandOptions) => {
+      const startMs = performance.now();
+      return send(options).catch((error) =>
+        this.#recordFailure(error, startMs < this.purgeEndMs)
+      );
+    };
     if (this.#random.chance(0.6)) return await attempt({});
     const idempotencyKey = crypto.randomUUID();
     const first = await attempt({ idempotencyKey, timeoutMs: 1_000 });
@@ -184,8 +190,10 @@ export class Load {
     return second;
   }
 
-  #recordFailure(error: unknown): Failure {
-    if (!isRaftError(error) || !error.retryable) {
+  #recordFailure(error: unknown, overlapsPurge = false): Failure {
+    // A lagging follower gets a snapshot in which the call's result is erased.
+    const isErased = overlapsPurge && isRaftError(error, "sessionExpired");
+    if (!isRaftError(error) || !(error.retryable || isErased)) {
       this.violations.push(`${new Date().toISOString()} ${error}`);
       return "unknown";
     }

@@ -101,7 +101,9 @@ export async function runSchedule(
     const body = await servers.until("finish a job", () => erasable[length]);
     const find = () => IDS.flatMap((id) => findFiles(server(id).data, body));
     assert(find().length > 0, `Cannot find ${body} before the purge`);
+    load.purgeEndMs = Infinity;
     await operator.purge();
+    load.purgeEndMs = performance.now();
     assertEquals(find(), [], `The purge has left ${body}`);
   }
 
