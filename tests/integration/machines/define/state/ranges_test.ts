@@ -218,7 +218,12 @@ const READS: [
   [(it, range) => [...it.values(range)], (rows) => rows.map(([, row]) => row)],
   [(it, range) => [...it.entries(range)], (rows) => rows],
   [
-    (it, range) => range.limit === 0 ? [] : it.page(range).entries,
+    // A page's limit is at least 1.
+    (it, range) =>
+      it.page(range.limit === 0 ? { ...range, limit: 1 } : range).entries.slice(
+        0,
+        range.limit,
+      ),
     (rows) => rows,
   ],
 ];
