@@ -72,10 +72,9 @@ describe("Disaster recovery", () => {
       // A stall of the test machine must not trigger an election.
       const started = { deployment, flags: ["--election-timeout", "3s"] };
       await site.serve({ ...started, id: 4, data: "3", members: [4], at });
-      for (const id of [5, 6]) {
-        const data = `${id}`;
-        await site.serve({ ...started, id, data });
-      }
+      const joining = await Promise.all(
+        [5, 6].map((id) => site.serve({ ...started, id, data: `${id}` })),
+      );
       const add = [5, 6].map((id) => ({ id, address: site.raft(id) }));
       const body = JSON.stringify({ add });
       // Waits until the member is the leader.
@@ -85,6 +84,8 @@ describe("Disaster recovery", () => {
         body,
       });
       assertEquals(JSON.parse(text).voters, [4, 5, 6], text);
+      // A quorum can commit the change before the last member has caught up.
+      for (const server of joining) await server.line(/^ready /);
       for (const id of [4, 5, 6]) {
         const items = await site.list(id);
         for (const { key } of had) {
