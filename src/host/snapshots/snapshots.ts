@@ -99,6 +99,11 @@ export class Snapshots {
     return this.#sender?.problems() ?? [];
   }
 
+  /** True from {@linkcode install} until {@linkcode installed}. */
+  get isInstalling(): boolean {
+    return this.#isInstalling;
+  }
+
   /** Number of calls that wait for a snapshot, a captured state or a purge. */
   get pendingCount(): number {
     return this.taker.pendingCount + this.#purges.count;

@@ -55,11 +55,16 @@ export class FeedReader {
     });
   }
 
-  /** True while its member's budget may be holding events back. */
+  /**
+   * True while its member's budget may be holding events back, or until the turn
+   * that completes a snapshot's installation and so reports the gap.
+   */
   get isDelayed(): boolean {
     const handle = this.#visit?.member.handle;
-    return handle !== undefined &&
-      LocalGroup.memberOf(handle)?.feed.isDelaying === true;
+    const member = handle && LocalGroup.memberOf(handle);
+    if (member === undefined) return false;
+    return member.feed.isDelaying ||
+      !member.isStopped && member.snapshots.isInstalling;
   }
 
   /**
