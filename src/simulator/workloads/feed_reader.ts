@@ -56,8 +56,8 @@ export class FeedReader {
   }
 
   /**
-   * True while its member's budget may be holding events back, or until the turn
-   * that completes a snapshot's installation and so reports the gap.
+   * True while the member throttles its readers or installs a snapshot. Readers
+   * learn of a snapshot's gap only once it is installed.
    */
   get isDelayed(): boolean {
     const handle = this.#visit?.member.handle;

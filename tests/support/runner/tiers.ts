@@ -25,7 +25,7 @@ const REAL_IO: readonly RegExp[] = [
   /from "(?:ws|@hono\/node-server)"|\bnew Worker\(|\bWorkerHost\./,
   // The library opens the socket, on a port that the system chooses.
   /(?:\.\d+|localhost|\]):0\b|\bport: 0\b|\brealIo: true/,
-  // A program as a user writes it, with a port and a directory of its own.
+  // Catches tests with a hard-coded port or directory.
   /\bstartMember\(|\bnew WalStorage\(/,
 ];
 

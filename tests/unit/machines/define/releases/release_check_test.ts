@@ -307,7 +307,7 @@ describe("the check of a release", () => {
   });
 });
 
-describe("a follower that has passed its check", () => {
+describe("a follower that has passed its release check", () => {
   it("stays ready between turns while the old release writes", () =>
     withTrio(release(), async ({ follower, leader, trio, world }) => {
       await world.value(leader.commands.fill(10));
@@ -319,7 +319,7 @@ describe("a follower that has passed its check", () => {
         seen.add(upgraded.status().ready);
         return runTurns();
       };
-      // A state check among the writes makes their apply asynchronous.
+      // A batch that contains a state check is applied asynchronously.
       for (let seat = 0; seat < 20; seat++) {
         const written = leader.commands.put([seat, 1]);
         world.clock.fireNext(Infinity);
