@@ -61,7 +61,11 @@ function release({ name = "mails", isIndexed = true, ...rest }: Variant = {}) {
     commands: {
       run: { run: (state) => work(present(state[name])) },
       load: {
-        input: accepting<{ ids: number[] }>(),
+        // Both the schema and the handler change what they are given.
+        input: z.custom<{ ids: number[] }>().transform((input) => {
+          input.ids.reverse();
+          return input;
+        }),
         run: (state, input) => [input.ids.pop(), work(present(state[name]))],
       },
     },
@@ -337,7 +341,7 @@ describe("An index", () => {
         return count;
       };
       // The second run must get the input as it was sent.
-      assertEquals(await world.value(leader.commands.load({ ids: [1, 2] })), [
+      assertEquals(await world.value(leader.commands.load({ ids: [2, 1] })), [
         2,
         1,
       ]);
