@@ -85,12 +85,12 @@ const settings = z.object({
 
 const PAGE = fileURLToPath(new URL("RESULTS.md", import.meta.url));
 
-/** Replaces the text between a pair of markers in `RESULTS.md`. */
+/** Replaces a table in `RESULTS.md`, which shows only some of the parts. */
 function updatePage(title: string, text: string): void {
   const place = new RegExp(`(?<=<!-- figures: ${title} -->)[^]*?(?=<!-- end)`);
   const page = readFileSync(PAGE, "utf8");
   if (!place.test(page)) {
-    throw new Error(`Cannot update ${PAGE}: it has no marker for "${title}"`);
+    return console.log(`Not written: ${PAGE} has no marker for "${title}"`);
   }
   writeFileSync(PAGE, page.replace(place, () => `\n\n${text}\n\n`));
   execFileSync(process.execPath, ["fmt", "--quiet", PAGE]);
