@@ -57,7 +57,7 @@ export class FeedReader {
 
   /**
    * True while the member throttles its readers or installs a snapshot. Readers
-   * learn of a snapshot's gap only once it is installed.
+   * are notified of the gap only after the installation finishes.
    */
   get isDelayed(): boolean {
     const handle = this.#visit?.member.handle;

@@ -61,7 +61,7 @@ function release({ name = "mails", isIndexed = true, ...rest }: Variant = {}) {
     commands: {
       run: { run: (state) => work(present(state[name])) },
       load: {
-        // Both the schema and the handler change what they are given.
+        // Mutates the input, so a retry that reuses it returns another result.
         input: z.custom<{ ids: number[] }>().transform((input) => {
           input.ids.reverse();
           return input;
