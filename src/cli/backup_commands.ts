@@ -15,6 +15,7 @@ import {
   restore,
   verifyBackup,
 } from "../recovery/restore.ts";
+import { ToolError } from "../recovery/tool_error.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
@@ -141,6 +142,11 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
       }),
   );
   giveToOwner();
+  if (outcome.isRepeated) {
+    throw new ToolError(
+      `Cannot restore: "${path}" was already restored from this backup, and may have accepted writes since then. Start its member. To restore with other options, move the data aside and choose a deployment name that has never been used`,
+    );
+  }
   call.print({ ...outcome, directory: path }, [
     ...describeBackup(outcome),
     `restored to ${path}, a ${kind} storage, for member ${id} at ${address}, voters ${

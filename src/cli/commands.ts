@@ -444,12 +444,6 @@ const DIRECTORY_COMMANDS: Commands = {
     help: "create a new cluster from one surviving member",
     flags: [
       {
-        ...GROUP,
-        help:
-          "number of a group in the directory; repeat this flag for each group (1)",
-        repeats: true,
-      },
-      {
         name: "id",
         value: "N",
         help: "new ID of the member; choose an ID that has never been used",
@@ -460,7 +454,11 @@ const DIRECTORY_COMMANDS: Commands = {
         value: "HOST:PORT",
         help: "new Raft address of the member (the old address)",
       },
-      AS_GROUP,
+      {
+        ...GROUP,
+        help: "recover only this group; needs --as-group (all groups)",
+      },
+      { ...AS_GROUP, help: "number of that group in the new cluster" },
       {
         name: "other",
         value: "PATH",
@@ -469,6 +467,12 @@ const DIRECTORY_COMMANDS: Commands = {
         repeats: true,
       },
       SKIP_REVISIONS,
+      {
+        name: "storage-id",
+        value: "HEX",
+        help:
+          "ID of the survivor's storage, which the plan prints; required with --yes",
+      },
       YES,
       JSON_FORM,
     ],

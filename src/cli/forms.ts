@@ -27,6 +27,7 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
   USER: TEXT,
   "URL,…": TEXT,
   ID,
+  HEX: [(text) => /^[0-9a-f]{32}$/.test(text), "32 hexadecimal digits"],
   INDEX: ID,
   N: ID,
   VERSION: COUNT,

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { basename } from "node:path";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   forceNewCluster,
@@ -12,23 +13,22 @@ import {
   planForceNewCluster,
 } from "../recovery/force_new_cluster.ts";
 import { planRepair, repair, type RepairPlan } from "../recovery/repair.ts";
-import { undoReplacement } from "../recovery/replace_directory.ts";
+import {
+  finishReplacement,
+  type ReplaceReason,
+} from "../recovery/replace_directory.ts";
 import type { Invocation } from "./command.ts";
-import { type CliExitCode, EXIT } from "./exit.ts";
+import { type CliExitCode, EXIT, usage } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";
 import { withBar } from "./output.ts";
 
-const NOTHING_DONE =
-  "Nothing was changed. Run the command with --yes to apply the plan.";
 const FORGOTTEN_MEMBERS =
   "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data. If this is the directory of a worker, the host may also no longer notice that other workers are missing";
 
 /** `repair DIR` */
 export async function runRepair(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], flags, form, io } = call;
-  // Undo an interrupted repair first, because planning needs the original
-  // directory.
-  if (flags.has("yes")) await undoReplacement(directory);
+  if (await finishInterrupted(call, "repair")) return EXIT.ok;
   const plan = await planRepair(directory);
   if (!plan.isNeeded) {
     call.print(plan, [
@@ -38,7 +38,10 @@ export async function runRepair(call: Invocation): Promise<CliExitCode> {
     return EXIT.ok;
   }
   if (!flags.has("yes")) {
-    call.print(plan, [...describeRepair(plan), NOTHING_DONE]);
+    call.print(plan, [
+      ...describeRepair(plan),
+      "Nothing was changed. Run the command with --yes to apply the plan.",
+    ]);
     return EXIT.data;
   }
   if (form === "words") call.print(plan, describeRepair(plan));
@@ -48,9 +51,26 @@ export async function runRepair(call: Invocation): Promise<CliExitCode> {
     (progress) => repair(directory, progress),
   );
   call.print(outcome, [
-    `repaired: the new storage id is ${outcome.storageId}; the damaged directory is now ${outcome.kept}; the report is ${outcome.report}`,
+    `repaired: the new storage id is ${outcome.storageId}; the damaged log is now in ${outcome.kept}; the report is ${outcome.report}`,
   ]);
   return EXIT.ok;
+}
+
+/**
+ * Finishes a replacement that was interrupted while it moved files. Returns true if
+ * it was this command's, which then has nothing left to do.
+ */
+async function finishInterrupted(
+  call: Invocation,
+  reason: ReplaceReason,
+): Promise<boolean> {
+  if (!call.flags.has("yes")) return false;
+  const kept = await finishReplacement(call.args[0] ?? "");
+  if (kept === undefined || !basename(kept).includes(reason)) return false;
+  call.print({ kept }, [
+    `done: finished the interrupted command, with the options that it had; the old data is now in ${kept}`,
+  ]);
+  return true;
 }
 
 function* describeRepair(plan: RepairPlan): Generator<string> {
@@ -93,21 +113,38 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
 export async function runForce(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], flags, io } = call;
   const id = Number(call.required("id"));
-  const address = flags.get("address");
-  const groups = flags.has("group") ? call.all("group").map(Number) : [1];
+  const [group, asGroup] = [call.number("group"), call.number("as-group")];
+  if ((group === undefined) !== (asGroup === undefined)) {
+    throw usage(
+      "Cannot force a new cluster: --group and --as-group must be used together. Without them, the new cluster gets all groups",
+    );
+  }
   const options: ForceOptions = {
     directory,
-    groups: groups.map((group) => ({ group, id, address })),
-    asGroup: call.number("as-group"),
+    storageId: flags.get("storage-id"),
+    id,
+    address: flags.get("address"),
+    only: group === undefined || asGroup === undefined
+      ? undefined
+      : { group, asGroup },
     deployment: call.required("deployment"),
     others: call.all("other"),
     skipRevisions: call.number("skip-revisions"),
   };
   if (!flags.has("yes")) {
     const plan = await planForceNewCluster(options);
-    call.print(plan, [...describeForce(plan, call), NOTHING_DONE]);
+    call.print(plan, [
+      ...describeForce(plan, call),
+      `Nothing was changed. To apply the plan, add --storage-id ${plan.formerStorageId} --yes`,
+    ]);
     return EXIT.data;
   }
+  if (options.storageId === undefined) {
+    throw usage(
+      "Cannot force a new cluster: --yes needs --storage-id, so that the command cannot create a cluster on a second server. Run it without --yes to see the plan and the ID",
+    );
+  }
+  if (await finishInterrupted(call, "force")) return EXIT.ok;
   const outcome = await withBar(
     io,
     { what: "force-new-cluster" },
@@ -147,6 +184,6 @@ function* describeForce(
   for (const group of plan.leftOut) {
     yield plan.asGroup === null
       ? `group ${group} is dropped: it has no data yet. If the cluster lists it without a leader, delete it with: ${program.name} groups delete NAME --force`
-      : `group ${group} is not in the new cluster; the old directory keeps it`;
+      : `group ${group} is not in the new cluster; it stays in the old data`;
   }
 }

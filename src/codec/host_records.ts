@@ -1,7 +1,7 @@
 /**
  * The records that a host stores about itself: tombstones of destroyed members,
  * results of state comparisons, lease durations, the release that last ran, the
- * set of its storages, and the progress of a recovery.
+ * set of its storages, and the recoveries that wrote or copied its data.
  *
  * @module
  */
@@ -33,6 +33,21 @@ export interface StorageSet {
   readonly all: readonly string[];
 }
 
+/** Written before the first write of a recovery, and again after the last. */
+export interface RecoveryRecord {
+  /** Identifies the copied data: `backup DIGEST` or `storage ID`. */
+  readonly source: string;
+  readonly isFinished: boolean;
+}
+
+/** A new cluster was forced from this storage, which retires it. */
+export interface SuccessorRecord {
+  /** Name of the new deployment. */
+  readonly successor: string;
+  /** Id of the storage that got the copy. */
+  readonly storageId: string;
+}
+
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
   // The tombstone of a destroyed member.
@@ -41,8 +56,8 @@ export type HostRecord =
   // The longest lease that a member may have granted.
   | { readonly group: GroupId; readonly leaseMs: number }
   | { readonly release: number }
-  // True before the first write of a recovery, and false after the last.
-  | { readonly isRecovering: boolean }
+  | RecoveryRecord
+  | SuccessorRecord
   | StorageSet;
 
 /** Encodes a record as an entry of {@linkcode TOMBSTONE_GROUP}. */
@@ -53,7 +68,10 @@ export function hostRecordEntry(index: LogIndex, record: HostRecord): Entry {
 function toArray(record: HostRecord): unknown[] {
   if ("own" in record) return [record.own, record.all];
   if ("release" in record) return ["release", record.release];
-  if ("isRecovering" in record) return ["recovery", record.isRecovering];
+  if ("source" in record) return ["recovery", record.source, record.isFinished];
+  if ("successor" in record) {
+    return ["successor", record.successor, record.storageId];
+  }
   if ("leaseMs" in record) return ["lease", record.group, record.leaseMs];
   if ("id" in record) return [record.group, record.id];
   return [record.group, record.divergence.index, record.divergence.message];
@@ -75,8 +93,13 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
   if (tag === "release" && Number.isSafeInteger(first)) {
     return { release: first };
   }
-  if (tag === "recovery" && typeof first === "boolean") {
-    return { isRecovering: first };
+  if (typeof first === "string") {
+    if (tag === "recovery" && typeof second === "boolean") {
+      return { source: first, isFinished: second };
+    }
+    if (tag === "successor" && typeof second === "string") {
+      return { successor: first, storageId: second };
+    }
   }
   if (tag === "lease" && [first, second].every(Number.isSafeInteger)) {
     return { group: first, leaseMs: second };
@@ -91,4 +114,9 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
   if (value.length === 2) return { group, id: number };
   if (message !== null && typeof message !== "string") return undefined;
   return { group, divergence: { index: number, message } };
+}
+
+/** Explains why a storage whose recovery is not finished cannot be used. */
+export function describeInterruption({ source }: RecoveryRecord): string {
+  return `a recovery was interrupted, so the storage has only a part of the data from ${source}. Repeat the same command or start to finish it`;
 }

@@ -86,6 +86,7 @@ import { LeaderBalance } from "./membership/leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupFor, GroupHost } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
+import { hasRunSinceRecovery } from "../rsm/restore_group.ts";
 import { Tombstones } from "./startup/tombstones.ts";
 
 /** Default timeout of a request to another host, in milliseconds. */
@@ -312,12 +313,13 @@ export class LocalHost implements RaftHost, LogOwner {
   #stopping: Promise<void> | null = null;
 
   private constructor(
-    options: HostSettings & { readonly address: string },
+    options: HostSettings,
+    address: string,
     use: HostUse,
     seams: HostSeams | undefined,
     engine: HostEngine,
   ) {
-    this.address = options.address;
+    this.address = address;
     this[LOG] = engine.log;
     this.problems = engine.problems;
     this.#options = options;
@@ -326,7 +328,7 @@ export class LocalHost implements RaftHost, LogOwner {
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
     this.#discovery = new Discovery({
-      address: options.address,
+      address,
       engine,
       transport: options.transport,
       memberOf: (group) => {
@@ -388,7 +390,7 @@ export class LocalHost implements RaftHost, LogOwner {
     for (const repair of opened.repairs) {
       engine.found({ type: "repaired", repair });
     }
-    const host = new LocalHost({ ...options, address }, use, seams, engine);
+    const host = new LocalHost(options, address, use, seams, engine);
     if (opened.isDurable === false) {
       engine.problems.add(() => [FLUSH_NOT_DURABLE]);
       engine.problems.review();
@@ -567,6 +569,7 @@ export class LocalHost implements RaftHost, LogOwner {
       const restored = await restoreGroup(runner, storage, stored, clock);
       await this.#tombstones.recordRelease();
       const earlierLease = await this.#tombstones.loadLease(settings, tickMs);
+      if (found) await this.#checkRecovered(given, found);
       const parts = { hasMachine, stored, runner, restored, divergence };
       const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
@@ -589,6 +592,29 @@ export class LocalHost implements RaftHost, LogOwner {
     } finally {
       release();
     }
+  }
+
+  /**
+   * Refuses the first start after a recovery that ran on the wrong server, or on
+   * two servers.
+   */
+  async #checkRecovered(
+    settings: StartSettings,
+    stored: StoredGroup,
+  ): Promise<void> {
+    if (!this.#tombstones.isRecovered) return;
+    if (await hasRunSinceRecovery(this.#options.storage, stored)) return;
+    const { address = this.address } = this.#options;
+    if (address !== this.address) {
+      throw new RaftError(
+        "identityMismatch",
+        `Cannot start group ${stored.group}: its data was restored for the member at "${this.address}", but \`address\` is "${address}". Move the data aside, and restore it with this server's address`,
+      );
+    }
+    // The entries that make a forced member the only voter are not applied yet.
+    const { voters } = newestConf(stored).conf;
+    if (voters.length > 1 && voters.includes(stored.id)) return;
+    await this.#discovery.requireOnlyCluster(settings, stored);
   }
 
   async destroyGroup(

@@ -47,7 +47,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   const { code, name } = isObject(error) ? error : {};
   if (code === "stopped") return 0;
   if (FINAL_CODES.has(code)) return 3;
-  // A `ToolError` means that `restore` or `forceNewCluster` was refused.
+  // A `ToolError` means that a recovery was refused.
   const isUsage = isInstance(error, TypeError) ||
     isInstance(error, RangeError) ||
     name === "ToolError";

@@ -48,14 +48,10 @@ import type { DnsMembers, ListedMember } from "../host/options.ts";
 import type { GroupFor } from "../host/raft_group.ts";
 import type { HostUse } from "../host/raft_host.ts";
 import { resolveMembers } from "../host/settings.ts";
-import type {
-  ForceAtStart,
-  RestoreAtStart,
-} from "../recovery/recover_at_start.ts";
+import type { RestoreAtStart } from "../recovery/restore_at_start.ts";
 import { isRecord } from "../util/is_object.ts";
 import { onStopRequest } from "../util/signals.ts";
 import {
-  addressIn,
   MEMBER_OPTIONS,
   MEMBER_RECOVERY,
   type MemberOptions,
@@ -66,10 +62,7 @@ export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitWithError } from "./exit.ts";
 export { drainable } from "./drainable.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
-export type {
-  ForceAtStart,
-  RestoreAtStart,
-} from "../recovery/recover_at_start.ts";
+export type { RestoreAtStart } from "../recovery/restore_at_start.ts";
 
 /**
  * Options of {@linkcode startMember}.
@@ -152,9 +145,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly recovery?:
     | MemberOptions<C, R, Q, A, E>["recovery"] & {
       /**
-       * Restores this member's data from a backup, like `balsa restore`. The
-       * backup is ignored once the storage has data, so you can use the same
-       * options for every start. They also finish an interrupted restore.
+       * Restores this member's data from a backup, like `balsa restore`. Once that
+       * is done, the option does nothing, so you can pass it at every start. It
+       * also finishes an interrupted restore. A storage with any other data is
+       * refused.
        *
        * The backup becomes a new cluster with the name `deployment`, which must
        * differ from the old name. Start all of its `members` with the same
@@ -162,18 +156,6 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
        * list without ids.
        */
       readonly restore?: RestoreAtStart | undefined;
-      /**
-       * Creates a new cluster from one member's data after quorum is
-       * permanently lost, which **can lose acknowledged writes**. Read
-       * `docs/runbooks/lost-quorum.md` first, and use this option for one
-       * member only.
-       *
-       * `id` and `deployment` must be new. The data is copied, either `from`
-       * an old storage into an empty one, or within `directory`, whose old
-       * contents are renamed and kept. Later starts with the same options
-       * continue from the new data. Remove the option once the cluster runs.
-       */
-      readonly forceNewCluster?: ForceAtStart | undefined;
     }
     | undefined;
 }
@@ -199,7 +181,6 @@ const OPTIONS = z.strictObject(
       z.strictObject({
         ...MEMBER_RECOVERY,
         restore: z.optional(z.custom<RestoreAtStart>()),
-        forceNewCluster: z.optional(z.custom<ForceAtStart>()),
       }),
       {},
     ),
@@ -247,8 +228,8 @@ type Settings = z.output<typeof OPTIONS>;
  * - `machineFailed`: the state machine threw.
  * - `stopped`: the process is PID 1, as in a container, and received SIGTERM or
  *   SIGINT during a start without `signal`.
- * @throws {ToolError} If `recovery.restore` or `recovery.forceNewCluster` is
- * refused. The data is unchanged. `@balsa/raft/recovery` exports this class.
+ * @throws {ToolError} If `recovery.restore` is refused. The data is unchanged.
+ * `@balsa/raft/recovery` exports this class.
  *
  * @example A durable counter
  * ```ts
@@ -278,7 +259,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
     names: ["insecure", "listen", "memberNames", "tls"],
   });
   const { machine } = options;
-  checkRecovery(settings);
+  checkRestore(settings);
   const serve = settings.admin &&
     (await import("../admin/server.ts")).prepareServer(
       settings.admin,
@@ -288,7 +269,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
     createStorage(settings),
     createTransport(settings),
   ]);
-  const hooks = { open: await prepareRecovery(settings, storage), serve };
+  const hooks = { open: await prepareRestore(settings, storage), serve };
   const start = (signal: AbortSignal | undefined) =>
     startWithParts({ ...settings, signal, storage, transport }, machine, hooks);
   const isInit = Reflect.get(globalThis, "process")?.pid === 1;
@@ -338,28 +319,18 @@ async function createStorage(settings: Settings): Promise<Storage> {
   return new WalStorage({ directory });
 }
 
-/** Returns the function that recovers and opens the storage, if one is needed. */
-async function prepareRecovery(
+/** Returns the function that restores and opens the storage, if one is needed. */
+async function prepareRestore(
   settings: Settings,
   storage: Storage,
 ): Promise<HostUse["open"]> {
-  const { deployment, directory, group, recovery } = settings;
-  const { forceNewCluster, restore } = recovery;
-  if (restore === undefined && forceNewCluster === undefined) return undefined;
-  // `checkRecovery` has refused a recovery without an id.
+  const { deployment, directory, group, recovery: { restore } } = settings;
+  if (restore === undefined) return undefined;
+  // `checkRestore` has refused a restore without an id.
   const { id = 0, members } = recoveredMember(settings);
-  const { recoverAtStart } = await import("../recovery/recover_at_start.ts");
-  return recoverAtStart({
-    storage,
-    directory,
-    deployment,
-    group,
-    id,
-    members,
-    address: addressIn(settings),
-    restore,
-    forceNewCluster,
-  });
+  const { restoreAtStart } = await import("../recovery/restore_at_start.ts");
+  const member = { deployment, directory, group, id, members, storage };
+  return restoreAtStart(member, restore);
 }
 
 /** Returns the given transport, or else one over TCP. */
@@ -385,19 +356,14 @@ async function createTransport(settings: Settings): Promise<Transport> {
   return new TcpTransport(isOmitted ? tcp : { ...tcp, secret });
 }
 
-/** @throws {RangeError} If other options keep the member from recovering. */
-function checkRecovery(settings: Settings): void {
+/** @throws {RangeError} If other options keep the member from restoring. */
+function checkRestore(settings: Settings): void {
   const { address, join, recovery } = settings;
+  if (recovery.restore === undefined) return;
   const { id, members } = recoveredMember(settings);
-  const { forceNewCluster, restore } = recovery;
-  if (restore === undefined && forceNewCluster === undefined) return;
-  const name = restore === undefined ? "forceNewCluster" : "restore";
   const refuse = (why: string) => {
-    throw new RangeError(`${ACTION} with \`recovery.${name}\`: ${why}`);
+    throw new RangeError(`${ACTION} with \`recovery.restore\`: ${why}`);
   };
-  if (restore !== undefined && forceNewCluster !== undefined) {
-    refuse("`forceNewCluster` is set, too");
-  }
   if (join) refuse("`join` is true, but the member starts a cluster");
   const isWitness = settings.machine === undefined ||
     witnessesIn(resolveMembers(settings).seeds).some((witness) =>
@@ -408,17 +374,14 @@ function checkRecovery(settings: Settings): void {
       "only a member with a `machine` that is not a witness has data. Start a witness with an empty directory and without this option",
     );
   }
-  if (restore !== undefined && witnessesIn(members).length > 0) {
+  if (witnessesIn(members).length > 0) {
     refuse(
       "`members` has ids and a witness. Leave out the ids, or add the witness afterwards with changeMembership()",
     );
   }
-  if (restore !== undefined && !members.some((member) => member.id === id)) {
+  if (!members.some((member) => member.id === id)) {
     const own = id === undefined ? `the address "${address}"` : `member ${id}`;
     refuse(`\`members\` is not a list that contains ${own}`);
-  }
-  if (forceNewCluster !== undefined && settings.id === undefined) {
-    refuse("`id` is missing, expected an id that the old cluster never used");
   }
 }
 

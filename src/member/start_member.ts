@@ -105,7 +105,7 @@ export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
 }
 
 /** Returns the option `address`, or else the member's entry in `members`. */
-export function addressIn(
+function addressIn(
   { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
 ): string | undefined {
   return address ??

@@ -11,14 +11,13 @@ import {
 } from "../../storage/node/database_kind.ts";
 import {
   nodeFileSystem,
-  resolveLinks,
   type WalFileSystem,
 } from "../../storage/node/file_system.ts";
 import { lockHolder } from "../../storage/node/lock.ts";
 import {
   describeSwap,
+  findUnfinishedSwap,
   holdsLog,
-  unfinishedSwap,
 } from "../../storage/wal/directory.ts";
 import { readIfExists } from "../../storage/wal/durable_file.ts";
 import {
@@ -110,6 +109,7 @@ export function requireDataDirectory(
   fileSystem: WalFileSystem,
   directory: string,
 ): void {
+  refuseUnfinished(directory);
   try {
     if (holdsLog(fileSystem, directory)) return;
   } catch (cause) {
@@ -118,7 +118,6 @@ export function requireDataDirectory(
       { cause },
     );
   }
-  refuseUnfinished(directory);
   const isMissing = listIfExists(fileSystem, directory) === undefined;
   throw new RangeError(
     `Cannot use "${directory}": it ${
@@ -129,8 +128,8 @@ export function requireDataDirectory(
 
 /** @throws {ToolError} If the replacement of the directory was interrupted. */
 export function refuseUnfinished(directory: string): void {
-  const swap = unfinishedSwap(nodeFileSystem(), resolveLinks(directory));
-  if (swap !== undefined) throw new ToolError(describeSwap(directory, swap));
+  const folder = findUnfinishedSwap(nodeFileSystem(), directory);
+  if (folder !== undefined) throw new ToolError(describeSwap(folder));
 }
 
 /**

@@ -21,10 +21,11 @@ import {
   resolveLinks,
 } from "../../storage/node/file_system.ts";
 import type { Storage } from "../contracts/storage.ts";
+import { createFile } from "./create_file.ts";
 import { openReadOnly } from "./data_directory.ts";
-import { createStorage, type Fill } from "./fill_storage.ts";
+import { type NewStorage, withTarget } from "./fill_storage.ts";
 import { giveToOwner } from "./file_owner.ts";
-import { keptPath, type Replacement } from "./replace_directory.ts";
+import { keptName, type Replacement } from "./replace_directory.ts";
 import { openSource, type Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
@@ -80,21 +81,23 @@ export async function openPath(given: string): Promise<Source> {
 export async function replaceDatabase(
   kind: DatabaseKind,
   given: string,
-  prepare: (old: Source) => Promise<{ deployment: string; fill: Fill }>,
+  prepare: (old: Source) => Promise<NewStorage>,
 ): Promise<Replacement> {
   const path = resolveLinks(given);
   const part = `${path}.part`;
   const old = await openPath(path);
   let storageId: string;
   try {
-    const { deployment, fill } = await prepare(old);
+    const { deployment, write } = await prepare(old);
     await removeDatabase(part);
     const storage = databaseStorage(kind, part);
-    storageId = await createStorage(storage, deployment, fill)
-      .catch(async (error) => {
-        await removeDatabase(part);
-        throw error;
-      });
+    storageId = await withTarget(storage, deployment, async (target) => {
+      await write(target);
+      return target.opened.storageId;
+    }).catch(async (error) => {
+      await removeDatabase(part);
+      throw error;
+    });
   } finally {
     await old.storage.close();
   }
@@ -104,9 +107,9 @@ export async function replaceDatabase(
     if ([path, part].some((file) => fs.existsSync(`${file}-wal`))) {
       throw new ToolError(`Cannot replace "${path}": it is in use`);
     }
-    const kept = keptPath(path, "force");
+    const kept = `${path}.${keptName("force")}`;
     giveToOwner(part, path);
-    fs.linkSync(path, kept);
+    await duplicate(path, kept);
     await nodeFileSystem().syncDirectory(dirname(path));
     await renamePath(part, path);
     await nodeFileSystem().syncDirectory(dirname(path));
@@ -114,6 +117,21 @@ export async function replaceDatabase(
   } finally {
     await removeDatabase(part);
     await lock.release();
+  }
+}
+
+/** Gives a closed database a second name, so that its first is never missing. */
+async function duplicate(path: string, kept: string): Promise<void> {
+  try {
+    fs.linkSync(path, kept);
+  } catch {
+    // Not every file system has hard links.
+    await createFile(kept, async (part) => {
+      await fs.promises.copyFile(path, part);
+      const file = await fs.promises.open(part, "r+");
+      await file.sync().finally(() => file.close());
+    });
+    giveToOwner(kept, path);
   }
 }
 

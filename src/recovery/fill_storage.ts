@@ -3,11 +3,12 @@
  *
  * A storage cannot be renamed into place. Instead, a host record marks it as
  * incomplete from the first write to the last. A host refuses such a storage, and
- * the next attempt starts over.
+ * the next attempt starts over. The record also names the source of the data, so a
+ * finished recovery can be repeated without effect.
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { type RecoveryRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -15,75 +16,118 @@ import { appendHostRecord, readHostRecords } from "./copy_group.ts";
 import type { Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
+/** An open storage that receives data. */
+export type RecoveryTarget = Pick<Source, "opened" | "storage">;
+
 /** Writes the groups of a new cluster. */
-export type Fill = (storage: Storage, storageId: string) => Promise<void>;
+export type Fill = (target: RecoveryTarget) => Promise<void>;
 
-type OpenStorage = Pick<Source, "opened" | "storage">;
+/** A restore or a forced cluster that is ready to be written. */
+export interface Recovery extends Pick<RecoveryRecord, "source"> {
+  readonly fill: Fill;
+}
 
-/** Returns true if an interrupted recovery has left a part of its data. */
-export async function isIncomplete(open: OpenStorage): Promise<boolean> {
-  const records = await readHostRecords(open);
-  const last = records.findLast((record) => "isRecovering" in record);
-  return last?.isRecovering === true;
+/** The contents of a storage that replaces another. */
+export interface NewStorage {
+  readonly deployment: string;
+  readonly write: (target: RecoveryTarget) => Promise<unknown>;
+}
+
+/** Returns the record of the recovery that last wrote to the storage, if any. */
+export async function readRecovery(
+  target: RecoveryTarget,
+): Promise<RecoveryRecord | undefined> {
+  const records = await readHostRecords(target);
+  return records.findLast((record) => "source" in record);
+}
+
+/** Returns true if a recovery from `source` has finished in this storage. */
+export async function isRecoveredFrom(
+  target: RecoveryTarget,
+  source: string,
+): Promise<boolean> {
+  const recovery = await readRecovery(target);
+  return recovery?.isFinished === true && recovery.source === source;
+}
+
+/**
+ * Runs a recovery, or returns false if it has finished before.
+ *
+ * @throws {ToolError} If the storage has other data, which then stays unchanged.
+ */
+export async function recoverOnce(
+  target: RecoveryTarget,
+  { fill, source }: Recovery,
+): Promise<boolean> {
+  if (await isRecoveredFrom(target, source)) return false;
+  if (await hasData(target)) {
+    throw overwriteError(`The storage has data that is not from ${source}`);
+  }
+  const { opened: { groups, remaining = [] }, storage } = target;
+  await appendHostRecord(storage, { source, isFinished: false });
+  for (const group of [...groups.map(({ group }) => group), ...remaining]) {
+    if (group !== TOMBSTONE_GROUP) await storage.destroyGroup(group);
+  }
+  await fill(target);
+  await recordRelease(storage);
+  await appendHostRecord(storage, { source, isFinished: true });
+  return true;
+}
+
+/** Records that this release has written the data. */
+export async function recordRelease(storage: Storage): Promise<void> {
+  if (MINOR_RELEASE === FIRST_RELEASE) return;
+  await appendHostRecord(storage, { release: MINOR_RELEASE });
+}
+
+/**
+ * Opens the storage that receives a recovery.
+ *
+ * @throws {ToolError} If it has the data of another deployment.
+ */
+export async function openTarget(
+  storage: Storage,
+  deployment: string,
+): Promise<RecoveryTarget> {
+  const opened = await storage.open({ deployment }).catch((error) => {
+    throw isRaftError(error, "identityMismatch")
+      ? overwriteError(error.message)
+      : error;
+  });
+  return { storage, opened };
+}
+
+/** Like {@linkcode openTarget}, but closes the storage when `use` ends. */
+export async function withTarget<T>(
+  storage: Storage,
+  deployment: string,
+  use: (target: RecoveryTarget) => Promise<T>,
+): Promise<T> {
+  const target = await openTarget(storage, deployment);
+  try {
+    return await use(target);
+  } finally {
+    await storage.close();
+  }
 }
 
 /**
  * Returns true if a member has used the storage, or a recovery has finished. A
  * member that has never heard from another one has nothing to lose.
  */
-export async function hasData(open: OpenStorage): Promise<boolean> {
-  if (await isIncomplete(open)) return false;
-  const isUsed = open.opened.groups.some((stored) =>
+async function hasData(target: RecoveryTarget): Promise<boolean> {
+  if ((await readRecovery(target))?.isFinished === false) return false;
+  const isUsed = target.opened.groups.some((stored) =>
     stored.group !== TOMBSTONE_GROUP &&
     (stored.hardState.term > 0 || stored.lastIndex > 0 || stored.damage)
   );
   // Tombstones keep destroyed members from starting again (H80).
   return isUsed ||
-    (await readHostRecords(open)).some((record) => "id" in record);
+    (await readHostRecords(target)).some((record) => "id" in record);
 }
 
-/** Runs `fill` on a storage for which {@linkcode hasData} is false. */
-export async function fillStorage(
-  { opened, storage }: OpenStorage,
-  fill: Fill,
-): Promise<void> {
-  await appendHostRecord(storage, { isRecovering: true });
-  const { groups, remaining = [] } = opened;
-  for (const group of [...groups.map(({ group }) => group), ...remaining]) {
-    if (group !== TOMBSTONE_GROUP) await storage.destroyGroup(group);
-  }
-  await fill(storage, opened.storageId);
-  if (MINOR_RELEASE !== FIRST_RELEASE) {
-    await appendHostRecord(storage, { release: MINOR_RELEASE });
-  }
-  await appendHostRecord(storage, { isRecovering: false });
-}
-
-/**
- * Opens a storage, fills it and closes it. Returns its storage id.
- *
- * @throws {ToolError} If it has data, which then stays unchanged.
- */
-export async function createStorage(
-  storage: Storage,
-  deployment: string,
-  fill: Fill,
-): Promise<string> {
-  const refuse = (why: string) =>
-    new ToolError(
-      `Cannot overwrite data: move it aside, or choose an empty storage (${why})`,
-    );
-  const opened = await storage.open({ deployment }).catch((error) => {
-    throw isRaftError(error, "identityMismatch")
-      ? refuse(error.message)
-      : error;
-  });
-  const open = { storage, opened };
-  try {
-    if (await hasData(open)) throw refuse(`it belongs to "${deployment}"`);
-    await fillStorage(open, fill);
-    return opened.storageId;
-  } finally {
-    await storage.close();
-  }
+function overwriteError(reason: string): ToolError {
+  return new ToolError(
+    `Cannot overwrite data, which may include acknowledged writes. To keep using it, start the member without this recovery. To give it up, move it aside and recover under a deployment name that has never been used. ${reason}`,
+  );
 }

@@ -12,8 +12,14 @@
 import { resolve } from "node:path";
 import * as z from "zod/mini";
 import { findDatabaseKind } from "../../storage/node/database_kind.ts";
-import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import {
+  nodeFileSystem,
+  resolveLinks,
+} from "../../storage/node/file_system.ts";
+import {
+  describeInterruption,
+  TOMBSTONE_GROUP,
+} from "../codec/host_records.ts";
 import {
   callback,
   type OptionShape,
@@ -45,50 +51,33 @@ import {
 } from "./copy_group.ts";
 import { openFrozen } from "./data_directory.ts";
 import { openPath, replaceDatabase } from "./database_file.ts";
-import { type Fill, isIncomplete } from "./fill_storage.ts";
-import { FrozenFileSystem } from "./frozen_file_system.ts";
 import {
-  replaceDirectory,
-  type Replacement,
-  undoReplacement,
-} from "./replace_directory.ts";
+  type Fill,
+  type NewStorage,
+  readRecovery,
+  recoverOnce,
+} from "./fill_storage.ts";
+import { FrozenFileSystem } from "./frozen_file_system.ts";
+import { replaceDirectory, type Replacement } from "./replace_directory.ts";
 import { type Source, streamEntries } from "./source.ts";
 import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
 import { ToolError } from "./tool_error.ts";
 
-/** Selects a group and its new member. */
-export interface ForcedGroup {
-  /** Id of the group. */
-  readonly group: GroupId;
-  /**
-   * New id of the member. The group must never have had a member with this id.
-   */
+/** What the command and `forceNewClusterFrom` need to plan a new cluster. */
+export interface PlanOptions {
+  /** Name of the new deployment. It must never have been used. */
+  readonly deployment: string;
+  /** New id of the member in all groups. None of them may have used it. */
   readonly id: MemberId;
   /** Address of the member. @default {the address of the survivor} */
   readonly address?: string | undefined;
-}
-
-/** Options of {@linkcode forceNewCluster}. */
-export interface ForceOptions {
-  /** Data directory or database file of the survivor. */
-  readonly directory: string;
-  /** All groups in the directory. Groups without data can be omitted. */
-  readonly groups: readonly ForcedGroup[];
   /**
-   * New id of the group in `groups`, which must then contain a single group. The
-   * new cluster does not get the other groups. Use this option if the directory
-   * has lost a group without which the program cannot start.
-   */
-  readonly asGroup?: GroupId | undefined;
-  /** Name of the new deployment. It must differ from the old name. */
-  readonly deployment: string;
-  /**
-   * Data directories of other survivors. The operation is refused if one of
-   * them has newer data.
+   * Data directories or database files of other survivors. The operation is refused
+   * if one of them has newer data.
    */
   readonly others?: readonly string[] | undefined;
   /**
-   * Number of revisions that the state machine skips, from 1 to 10^13, so that
+   * Number of revisions that each state machine skips, from 1 to 10^13, so that
    * it never reuses the revision of a lost write, which clients may still hold
    * as an ETag. Its other counters, such as lease ids, advance by the same
    * amount.
@@ -96,26 +85,42 @@ export interface ForceOptions {
    * @default {10^12}
    */
   readonly skipRevisions?: number | undefined;
+}
+
+export const PLAN_OPTIONS: OptionShape<PlanOptions, PlanOptions> = {
+  deployment: utf8Text(),
+  id: wholeNumber(),
+  address: z.optional(utf8Text()),
+  others: z.optional(z.array(text())),
+  skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
+};
+
+/** Options of {@linkcode forceNewCluster}. */
+export interface ForceOptions extends PlanOptions {
+  /** Data directory or database file of the survivor. */
+  readonly directory: string;
+  /** Id of the only storage that the operation may use. A preview needs none. */
+  readonly storageId?: string | undefined;
+  /**
+   * Recovers only `group`, under the number `asGroup`. This helps if the storage
+   * has lost a group without which the program cannot start.
+   */
+  readonly only?:
+    | { readonly group: GroupId; readonly asGroup: GroupId }
+    | undefined;
   /** Receives the number of copied bytes of the log. */
   readonly progress?: ProgressListener | undefined;
 }
 
 const OPTIONS = z.strictObject(
   {
+    ...PLAN_OPTIONS,
     directory: text(),
-    groups: z.array(
-      z.strictObject(
-        {
-          group: wholeNumber(0),
-          id: wholeNumber(),
-          address: z.optional(utf8Text()),
-        } satisfies OptionShape<ForcedGroup>,
-      ),
-    ),
-    asGroup: z.optional(wholeNumber()),
-    deployment: utf8Text(),
-    others: z.optional(z.array(text())),
-    skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
+    storageId: z.optional(text()),
+    only: z.optional(z.strictObject({
+      group: wholeNumber(1, TOMBSTONE_GROUP - 1),
+      asGroup: wholeNumber(1, TOMBSTONE_GROUP - 1),
+    })),
     progress: z.optional(callback<ProgressListener>()),
   } satisfies OptionShape<ForceOptions>,
 );
@@ -147,6 +152,8 @@ export interface ForcedGroupPlan {
 export interface ForcePlan {
   /** Data directory of the survivor. */
   readonly directory: string;
+  /** Id of the survivor's storage. */
+  readonly formerStorageId: string;
   /** Name of the old deployment. */
   readonly formerDeployment: string;
   /** Name of the new deployment. */
@@ -192,8 +199,8 @@ export async function planForceNewCluster(
 
 /**
  * Replaces the survivor's data directory or database file with that of a new
- * cluster. The old one is renamed and kept. If the operation is interrupted, it is
- * still complete, under its old or its new name.
+ * cluster, and keeps the old data under another name. An interruption loses
+ * nothing.
  *
  * @throws The errors of {@linkcode planForceNewCluster}. The survivor's data is
  *   then unchanged.
@@ -201,14 +208,18 @@ export async function planForceNewCluster(
 export async function forceNewCluster(
   options: ForceOptions,
 ): Promise<ForceOutcome> {
-  const path = await undoReplacement(options.directory);
+  const path = resolveLinks(options.directory);
   // Check for refusals before locking the directory.
   let plan = await planForceNewCluster(options);
   // Plan again under the lock, because the data may have changed.
-  const prepare = async (log: Source) => {
+  const prepare = async (log: Source): Promise<NewStorage> => {
     plan = await planFor(log, options);
-    const fill = createFill(log, plan, options.progress);
-    return { deployment: plan.deployment, fill };
+    const recovery = {
+      source: storageSource(plan.formerStorageId),
+      fill: createFill(log, plan, options.progress),
+    };
+    const { deployment } = plan;
+    return { deployment, write: (target) => recoverOnce(target, recovery) };
   };
   const kind = await findDatabaseKind(nodeFileSystem(), path);
   const replacement = kind !== undefined
@@ -226,13 +237,18 @@ export async function forceNewCluster(
   return { ...plan, ...replacement };
 }
 
+/** Returns the `source` of a recovery from a storage. */
+export function storageSource(storageId: string): string {
+  return `storage ${storageId}`;
+}
+
 /** Returns a function that writes the planned groups into a new storage. */
 export function createFill(
   log: Source,
   plan: ForcePlan,
   progress?: ProgressListener,
 ): Fill {
-  return async (storage, storageId) => {
+  return async ({ opened: { storageId }, storage }) => {
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((entry) => entry.group === group);
       if (stored === undefined) continue;
@@ -270,92 +286,84 @@ async function copyHostRecords(
   }
 }
 
-/** @throws The errors of {@linkcode planForceNewCluster}. */
+/**
+ * @param targetId Id of the new storage, if it exists already.
+ * @throws The errors of {@linkcode planForceNewCluster}.
+ */
 export async function planFor(
   log: Source,
   options: Omit<ForceOptions, "directory">,
+  targetId?: string,
 ): Promise<ForcePlan> {
   const { directory, owner } = log;
-  const { asGroup, deployment } = options;
-  if (deployment === owner.deployment) {
-    throw new ToolError(
-      `Cannot force a new cluster: "${deployment}" is the name of the old deployment, expected a new name, which keeps old members out`,
-    );
+  const { deployment, only } = options;
+  const refusal = await findRefusal(log, options, targetId);
+  if (refusal !== undefined) {
+    throw new ToolError(`Cannot force a new cluster: ${refusal}`);
   }
-  if (await isIncomplete(log)) {
-    throw new ToolError(
-      `Cannot force a new cluster: "${directory}" is from an interrupted recovery, expected complete data`,
-    );
-  }
-  const { groups: stored } = log.opened;
+  const groups: ForcedGroupPlan[] = [];
   const leftOut: GroupId[] = [];
-  for (const { group, lastIndex } of stored) {
+  for (const stored of log.opened.groups) {
+    const { group, lastIndex } = stored;
     // Tombstones are unnecessary, because the new deployment name keeps all old
     // members out.
     if (group === TOMBSTONE_GROUP) continue;
-    const times = options.groups.filter((forced) =>
-      forced.group === group
-    ).length;
-    if (times > 1) {
-      throw new RangeError(
-        `Cannot force a new cluster: group ${group} appears twice`,
-      );
-    }
-    if (times === 1) continue;
-    if (lastIndex === 0 || asGroup !== undefined && group !== asGroup) {
+    if (lastIndex === 0 || group !== (only?.group ?? group)) {
       leftOut.push(group);
-      continue;
-    }
+    } else groups.push(await planGroup(log, stored, options));
+  }
+  if (groups.length === 0) {
+    const missing = only === undefined ? "any group" : `group ${only.group}`;
     throw new ToolError(
-      `Cannot force a new cluster: "${directory}" also contains group ${group}. Run balsa force-new-cluster with --group for each group in the directory`,
+      `Cannot force a new cluster: "${directory}" has no data of ${missing}`,
     );
   }
   const others = (options.others ?? []).map((other) => resolve(other));
-  if (asGroup !== undefined) requireRenamed(asGroup, options.groups);
-  const groups: ForcedGroupPlan[] = [];
-  for (const forced of options.groups) {
-    const found = stored.find((entry) => entry.group === forced.group);
-    if (found === undefined) {
-      throw new RangeError(
-        `Cannot force a new cluster: "${directory}" has no group ${forced.group}`,
-      );
-    }
-    groups.push(await planGroup(log, found, forced));
-  }
-  const only = asGroup === undefined ? undefined : groups[0]?.group;
-  await refuseIfBetterSurvivor(log, others, only);
+  await refuseIfBetterSurvivor(log, others, only?.group);
   return {
     directory,
+    formerStorageId: owner.storageId,
     formerDeployment: owner.deployment,
     deployment,
     groups,
-    asGroup: asGroup ?? null,
+    asGroup: only?.asGroup ?? null,
     skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
     leftOut,
   };
 }
 
-/**
- * @throws {RangeError} Unless exactly one group is given, and its id changes.
- */
-function requireRenamed(
-  asGroup: GroupId,
-  groups: readonly ForcedGroup[],
-): void {
-  const isNewId = asGroup !== TOMBSTONE_GROUP && asGroup !== groups[0]?.group;
-  if (isNewId && groups.length === 1) return;
-  throw new RangeError(
-    `Cannot force a new cluster: groups ${
-      groups.map(({ group }) => group).join(", ")
-    } would become group ${asGroup}, expected a single group that gets another id`,
+/** Returns why the plan is not for this storage, or must not run again. */
+async function findRefusal(
+  log: Source,
+  { deployment, storageId }: Pick<ForceOptions, "deployment" | "storageId">,
+  targetId: string | undefined,
+): Promise<string | undefined> {
+  const { directory, owner } = log;
+  const recovery = await readRecovery(log);
+  if (recovery?.isFinished === false) return describeInterruption(recovery);
+  if (deployment === owner.deployment) {
+    return recovery === undefined
+      ? `"${deployment}" is the name of the old deployment. Choose a new name, which keeps old members out`
+      : `"${directory}" was already recovered as "${deployment}", from ${recovery.source}. Start its member, or choose a new name to recover it again`;
+  }
+  if (owner.storageId !== (storageId ?? owner.storageId)) {
+    return `the plan is for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Apply the plan only on the chosen survivor, and let the other servers join`;
+  }
+  const isNameUsed = (await readHostRecords(log)).some((record) =>
+    "successor" in record && record.successor === deployment &&
+    record.storageId !== targetId
   );
+  return isNameUsed
+    ? `"${deployment}" was already forced from "${directory}" into another storage, and may have accepted writes. If that storage is lost, let this server join "${deployment}". To start over, stop all of its members and choose a new name`
+    : undefined;
 }
 
 async function planGroup(
   log: Source,
   stored: StoredGroup,
-  { group, id, address }: ForcedGroup,
+  { id, address }: PlanOptions,
 ): Promise<ForcedGroupPlan> {
+  const { group } = stored;
   const { conf } = newestConf(stored);
   const seen = new Set([...usedMemberIds(conf), stored.id]);
   let own = conf.addresses.find((member) => member.id === stored.id)?.address;
@@ -370,11 +378,6 @@ async function planGroup(
     }
   }
   if (conf.witnesses.includes(stored.id)) throw witnessError(group, stored.id);
-  if (stored.lastIndex === 0) {
-    throw new ToolError(
-      `Cannot force a new cluster: group ${group} has no data in "${log.directory}"`,
-    );
-  }
   const removed = [...seen].sort((a, b) => a - b);
   if (seen.has(id)) {
     throw new RangeError(

@@ -22,7 +22,7 @@ import type {
 } from "../core/types.ts";
 import { fileSize } from "./data_directory.ts";
 import { openPath } from "./database_file.ts";
-import { isIncomplete } from "./fill_storage.ts";
+import { readRecovery } from "./fill_storage.ts";
 
 /** The state of one group. */
 export interface GroupInspection {
@@ -115,7 +115,7 @@ export async function inspect(directory: string): Promise<Inspection> {
       deployment: log.owner.deployment,
       storageId: log.owner.storageId,
       heldBy: log.heldBy,
-      isIncomplete: await isIncomplete(log),
+      isIncomplete: (await readRecovery(log))?.isFinished === false,
       bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
       segments: files.filter(isSegment),
       snapshots: files.filter(isSnapshot),

@@ -2,16 +2,19 @@
  * Repairs a damaged data directory. Each group keeps its newest intact snapshot
  * and the intact entries that continue it, so damage in one group costs the
  * others nothing.
- * It writes a new directory and a report, and keeps the old directory.
+ * It writes a new log and a report, and keeps the old log.
  *
  * @module
  */
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import type { WalStorage } from "../../storage/wal/mod.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { newestConf, type StoredGroup } from "../contracts/storage.ts";
+import {
+  newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../contracts/storage.ts";
 import { allMembers } from "../core/tracker.ts";
 import type {
   AppliedConf,
@@ -28,11 +31,8 @@ import {
   type ProgressListener,
 } from "./copy_group.ts";
 import { findLockHolder } from "./data_directory.ts";
-import {
-  replaceDirectory,
-  type Replacement,
-  undoReplacement,
-} from "./replace_directory.ts";
+import { recordRelease } from "./fill_storage.ts";
+import { replaceDirectory, type Replacement } from "./replace_directory.ts";
 import {
   type DroppedData,
   findMemberId,
@@ -191,7 +191,7 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
  * Writes the usable data into a new directory, which takes the place of the
  * damaged one. The damaged directory is kept. The new directory gets a new
  * storage id, which tells the other members that votes and acknowledged
- * entries may be missing. The report is written before the directories are
+ * entries may be missing. The report is written before the files are
  * swapped.
  *
  * @throws The errors of {@linkcode planRepair}, and a {@linkcode ToolError} if no
@@ -201,7 +201,7 @@ export async function repair(
   directory: string,
   progress?: ProgressListener,
 ): Promise<RepairOutcome> {
-  const path = await undoReplacement(directory);
+  const path = resolve(directory);
   await refuseHeld(path);
   let outcome!: RepairOutcome; // `announce` runs, or the replacement fails.
   await replaceDirectory(path, "repair", async () => {
@@ -216,7 +216,7 @@ export async function repair(
     }
     return {
       deployment: log.owner.deployment,
-      fill: (storage) => copyAll(examination, storage, progress),
+      write: ({ storage }) => copyAll(examination, storage, progress),
       announce: async (replacement) => {
         const report = `${replacement.kept}.json`;
         outcome = { ...plan, ...replacement, report };
@@ -232,7 +232,7 @@ export async function repair(
 
 async function copyAll(
   { kept, log, lost }: Examination,
-  storage: WalStorage,
+  storage: Storage,
   progress: ProgressListener | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
@@ -270,4 +270,5 @@ async function copyAll(
   }
   // Members must not start again without their data (H80).
   for (const member of lost) await appendHostRecord(storage, member);
+  await recordRelease(storage);
 }

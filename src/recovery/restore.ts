@@ -7,7 +7,7 @@ import fs from "node:fs";
 import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
 import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import { holdsLog } from "../../storage/wal/directory.ts";
+import { holdsLog, KEPT_PREFIX } from "../../storage/wal/directory.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import type { BackupManifest, BackupReader } from "../codec/backup_format.ts";
 import { findLostHistory } from "../codec/backup_name.ts";
@@ -41,7 +41,12 @@ import {
 import { readSessions } from "../rsm/session_snapshot.ts";
 import { type ProgressListener, usedMemberIds } from "./copy_group.ts";
 import { refuseUnfinished } from "./data_directory.ts";
-import { createStorage, type Fill } from "./fill_storage.ts";
+import {
+  type Fill,
+  recoverOnce,
+  type Recovery,
+  withTarget,
+} from "./fill_storage.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Options of {@linkcode restore}. */
@@ -134,6 +139,8 @@ export interface RestoreOutcome extends CheckedBackup {
   readonly storageId: string;
   /** The initial configuration of the first group. */
   readonly conf: ConfState;
+  /** True if nothing was written, because this backup was restored before. */
+  readonly isRepeated: boolean;
 }
 
 /**
@@ -159,9 +166,10 @@ export async function verifyBackup(
 /**
  * Writes all groups of a backup into the storage of one member of a new cluster.
  * The backup is checked completely before anything is written. If the operation is
- * interrupted, a host refuses the storage until the same call has succeeded.
+ * interrupted, a host refuses the storage until the same call has succeeded. After
+ * that, restoring the same backup into the same storage does nothing.
  *
- * @throws {ToolError} If the storage has data, or if the backup is from a
+ * @throws {ToolError} If the storage has other data, or if the backup is from a
  * deployment with the same name and `sameDeployment` is not set. Also if it is
  * a scheduled backup beside one of an earlier, longer history of its deployment.
  * @throws {RangeError} If an option is wrong.
@@ -185,19 +193,21 @@ export async function restore(
     );
   }
   if (directory !== undefined) requireLogOrEmpty(directory);
-  const { checked, conf, fill } = await prepareRestore(options);
-  const storageId = await createStorage(storage, deployment, fill);
-  return { ...checked, storageId, conf };
+  const { checked, conf, recovery } = await prepareRestore(options);
+  return await withTarget(storage, deployment, async (target) => {
+    const isRepeated = !await recoverOnce(target, recovery);
+    return { ...checked, storageId: target.opened.storageId, conf, isRepeated };
+  });
 }
 
 /**
- * Checks a backup and the options. Returns the function that writes its groups.
+ * Checks a backup and the options, and returns the recovery that writes its groups.
  *
  * @throws The errors of {@linkcode restore}.
  */
 export async function prepareRestore(
   options: RestoreOptions,
-): Promise<{ checked: CheckedBackup; conf: ConfState; fill: Fill }> {
+): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
   const { file, id, progress, skipRevisions } = parseOptions(
     "Cannot restore",
     OPTIONS,
@@ -227,7 +237,7 @@ export async function prepareRestore(
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
   const steps = Math.ceil(skipRevisions / SKIP_STEP);
-  const fill: Fill = async (storage) => {
+  const fill: Fill = async ({ storage }) => {
     let done = 0;
     const read = await readBackup(readFile(file), async (reader) => {
       const conf = confFor(reader.manifest, digest, options);
@@ -239,7 +249,8 @@ export async function prepareRestore(
     if (read.digest === digest) return;
     throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
   };
-  return { checked, conf: confFor(manifest, digest, options), fill };
+  const recovery = { source: `backup ${digest}`, fill };
+  return { checked, conf: confFor(manifest, digest, options), recovery };
 }
 
 /**
@@ -251,15 +262,19 @@ export function requireLogOrEmpty(directory: string): void {
   refuseUnfinished(directory);
   const stats = fs.statSync(directory, { throwIfNoEntry: false });
   if (stats === undefined) return;
-  const isDirectory = stats.isDirectory();
-  const names = isDirectory ? fs.readdirSync(directory) : [];
-  // A process that is killed while it creates a log leaves these files.
-  const other = names.find((name) => !/^lock-|\.tmp$/.test(name));
-  if (isDirectory && (!other || holdsLog(nodeFileSystem(), directory))) return;
+  if (!stats.isDirectory()) {
+    throw new ToolError(
+      `Cannot use "${directory}": it is a file. For a database, pass --storage or the option \`storage\``,
+    );
+  }
+  // A process that is killed while it creates a log leaves locks and temporary
+  // files, and the root of a file system has lost+found.
+  const other = fs.readdirSync(directory).find((name) =>
+    !/^lock-|\.tmp$|^lost\+found$/.test(name) && !name.startsWith(KEPT_PREFIX)
+  );
+  if (other === undefined || holdsLog(nodeFileSystem(), directory)) return;
   throw new ToolError(
-    `Cannot use "${directory}": it ${
-      isDirectory ? `contains "${other}"` : "is a file"
-    }, expected an empty directory or none`,
+    `Cannot use "${directory}": it contains "${other}". Check the path, then move that out of the directory, or into a subdirectory "${KEPT_PREFIX}restore"`,
   );
 }
 

@@ -8,7 +8,12 @@
 import type { GroupState } from "../../storage/wal/groups.ts";
 import { readEntries, type ReadSource } from "../../storage/wal/reader.ts";
 import { SnapshotStore } from "../../storage/wal/snapshots/store.ts";
-import { parseHostRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import {
+  describeInterruption,
+  parseHostRecord,
+  type RecoveryRecord,
+  TOMBSTONE_GROUP,
+} from "../codec/host_records.ts";
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../contracts/storage.ts";
 import {
@@ -18,6 +23,7 @@ import {
   type LogIndex,
   type MemberId,
 } from "../core/types.ts";
+import { hasRunSinceRecovery } from "../rsm/restore_group.ts";
 import type { GroupTrace, GroupTraces } from "./check_segment.ts";
 import type { GroupSource } from "./copy_group.ts";
 import {
@@ -63,8 +69,8 @@ export interface Salvage extends Readable {
 /**
  * Checks all files and finds the readable part of each group.
  *
- * @throws {ToolError} If the directory has lost its identity, or opening fails
- *   for another reason than damage.
+ * @throws {ToolError} If the directory has lost its identity, if its recovery was
+ *   interrupted, or if opening fails for another reason than damage.
  */
 export async function salvage(directory: string): Promise<Salvage> {
   const traces: GroupTraces = new Map();
@@ -84,11 +90,26 @@ export async function salvage(directory: string): Promise<Salvage> {
   });
   const dropped = [...readable.dropped, ...unreadable.values()];
   const log = toReadSource(directory, view, readable.owner);
-  const groups = [
-    ...readable.groups.filter(({ stored }) => stored.group !== TOMBSTONE_GROUP),
-    ...await hostRecords(log, replay),
-  ];
+  const members = readable.groups.filter(({ stored }) =>
+    stored.group !== TOMBSTONE_GROUP
+  );
+  const { entries, recovery } = await hostRecords(log, replay);
+  // If a member has run, the recovery did finish, and damage took its last record.
+  if (recovery?.isFinished === false && !await hasAnyRun(members)) {
+    await readable.close();
+    throw new ToolError(
+      `Cannot repair "${directory}": ${describeInterruption(recovery)}`,
+    );
+  }
+  const groups = [...members, ...toHostLog(entries)];
   return { ...readable, groups, dropped, traces, verification };
+}
+
+async function hasAnyRun(groups: readonly GroupSource[]): Promise<boolean> {
+  for (const { storage, stored } of groups) {
+    if (await hasRunSinceRecovery(storage, stored)) return true;
+  }
+  return false;
 }
 
 function toReadSource(
@@ -101,30 +122,38 @@ function toReadSource(
 }
 
 /**
- * Returns the host's own log, if any of it is intact. Its entries are
- * independent, so all intact ones are kept and renumbered. The exception is the
- * pair around a recovery: the first alone would let a restore overwrite the data.
+ * Returns the intact entries of the host's own log, renumbered, because they are
+ * independent. Omits the start of a recovery, which on its own would let a restore
+ * overwrite the data. `recovery` is the last intact record of either kind.
  */
 async function hostRecords(
   log: ReadSource,
   replay: LogReplay,
-): Promise<GroupSource[]> {
-  const group = TOMBSTONE_GROUP;
-  const replayed = replay.groups.find((entry) => entry.group === group);
+): Promise<{ entries: Entry[]; recovery: RecoveryRecord | undefined }> {
+  const replayed = replay.groups.find(({ group }) => group === TOMBSTONE_GROUP);
   const entries: Entry[] = [];
+  let recovery: RecoveryRecord | undefined;
   let next = 1;
   for (const state of replayed?.fragments() ?? []) {
     const from = Math.max(next, state.firstIndex);
     const range = { from, through: state.lastIndex, maxBytes: Infinity };
     for (const entry of await readEntries(log, state, range)) {
       next = entry.index + 1;
-      if ("isRecovering" in (parseHostRecord(entry) ?? {})) continue;
+      const record = parseHostRecord(entry);
+      if (record !== undefined && "source" in record) {
+        recovery = record;
+        if (!record.isFinished) continue;
+      }
       entries.push({ ...entry, index: entries.length + 1 });
     }
   }
+  return { entries, recovery };
+}
+
+function toHostLog(entries: readonly Entry[]): GroupSource[] {
   if (entries.length === 0) return [];
   const stored = {
-    group,
+    group: TOMBSTONE_GROUP,
     id: 1,
     hardState: INITIAL_HARD_STATE,
     snapshot: { index: 0, term: 0, conf: EMPTY_CONF },

@@ -28,6 +28,7 @@ import {
   parseSnapshotName,
 } from "../../storage/wal/snapshots/snapshot_file.ts";
 import { GROUP_NAME } from "../../storage/wal/snapshots/store.ts";
+import { describeInterruption } from "../codec/host_records.ts";
 import { isRaftError, type RaftErrorCode } from "../contracts/errors.ts";
 import type { StorageRepair, StoredGroup } from "../contracts/storage.ts";
 import type { GroupId, MemberId } from "../core/types.ts";
@@ -49,6 +50,7 @@ import {
   readOwner,
   rebuildOwner,
 } from "./data_directory.ts";
+import { readRecovery } from "./fill_storage.ts";
 import type {
   FrozenFileSystem,
   UnreadableBlock,
@@ -426,8 +428,16 @@ async function tryOpen(
   try {
     const log = await openFrozen(directory, fileSystem, { asHost: true });
     const { storage, opened } = log;
+    // The caller reports damage to the host's records with that of the groups.
+    const recovery = await readRecovery(log).catch(() => undefined);
     await storage.close();
-    const verdict = { type: "opens", repairs: opened.repairs } as const;
+    const verdict: DirectoryHealth = recovery?.isFinished === false
+      ? {
+        type: "refused",
+        code: "corrupt",
+        message: describeInterruption(recovery),
+      }
+      : { type: "opens", repairs: opened.repairs };
     return { verdict, opened: opened.groups };
   } catch (error) {
     if (!isRaftError(error)) throw error;

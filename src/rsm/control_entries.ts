@@ -7,7 +7,7 @@
 import * as z from "zod/mini";
 import { encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
-import { copyBytes } from "../util/bytes.ts";
+import { copyBytes, startsWith } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
@@ -184,6 +184,13 @@ const TYPES = Object.keys(CODES) as ControlEntry["type"][];
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
   return encodeCbor([CODES[entry.type], toContent(entry)]);
+}
+
+/** Returns true if the data of a log entry is a {@linkcode SkipEntry}. */
+export function isSkipEntry(data: Uint8Array): boolean {
+  // Only the last byte holds the count, if that is small.
+  const prefix = encodeControlEntry({ type: "skip", count: 0 }).subarray(0, -1);
+  return startsWith(data, prefix);
 }
 
 /**

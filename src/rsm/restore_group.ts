@@ -5,7 +5,7 @@
  * @module
  */
 import type { BackupReader } from "../codec/backup_format.ts";
-import type { Storage } from "../contracts/storage.ts";
+import type { Storage, StoredGroup } from "../contracts/storage.ts";
 import {
   type ConfState,
   EMPTY_CONF,
@@ -14,7 +14,7 @@ import {
   type MemberId,
   type SnapshotMeta,
 } from "../core/types.ts";
-import { encodeControlEntry } from "./control_entries.ts";
+import { encodeControlEntry, isSkipEntry } from "./control_entries.ts";
 
 /**
  * Default number of revisions to skip, far more than can be lost: assigning
@@ -89,6 +89,21 @@ export function skipEntry(
 ): Entry {
   const data = encodeControlEntry({ type: "skip", count });
   return { type: "command", term: last.term, index: last.index + 1, data };
+}
+
+/**
+ * Returns true if a member has taken part in its group since a recovery wrote it.
+ * A recovery stores no vote, stores the term last, and ends with a skip entry.
+ */
+export async function hasRunSinceRecovery(
+  storage: Pick<Storage, "read">,
+  { firstIndex, group, hardState, lastIndex }: StoredGroup,
+): Promise<boolean> {
+  if (hardState.term === 0) return false;
+  if (hardState.vote !== null || lastIndex < firstIndex) return true;
+  const range = { group, from: lastIndex, through: lastIndex, maxBytes: 1 };
+  const [last] = await storage.read(range);
+  return last?.type !== "command" || !isSkipEntry(last.data);
 }
 
 /** Stores a snapshot and starts the group's log after it. */

@@ -7,7 +7,7 @@ import { basename, dirname, join } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { readIfExists, removeDurably } from "./durable_file.ts";
 import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
-import { corruption } from "../common/errors.ts";
+import { corruption, errorCode } from "../common/errors.ts";
 import { listDatabases } from "../node/database_kind.ts";
 import {
   isDenied,
@@ -70,6 +70,8 @@ export async function openDirectory(
   await isLeftOver(options);
   const lock = await fileSystem.lock(directory);
   try {
+    // A tool may have held the lock since the first check.
+    requireNoSwap(fileSystem, directory);
     if (await isLeftOver(options)) {
       // Delete the clean-shutdown marker first and the identity file last. If
       // the process is killed in between, the next start still recognizes the
@@ -97,37 +99,35 @@ export function holdsLog(
     .some((name) => name === "identity" || name.endsWith(".wal"));
 }
 
-/**
- * The two directories of an interrupted replacement. One of them must be
- * renamed to the missing path.
- */
-export interface UnfinishedSwap {
-  /** Path of the old directory, which is complete. */
-  readonly kept: string;
-  /** Path of the new directory, which is complete. */
-  readonly made: string;
-}
+/** Starts the name of a subdirectory that keeps the data from before a recovery. */
+export const KEPT_PREFIX = "before-";
 
 /**
- * Finds the old and the new directory if a recovery tool was killed between the
- * two renames that replace a directory. An empty directory counts as missing,
- * because a start script may have created it since then.
+ * Returns the subdirectory with the new log if a recovery tool was interrupted
+ * while it swapped the old files for the new ones.
  */
-export function unfinishedSwap(
+export function findUnfinishedSwap(
   fileSystem: Pick<WalFileSystem, "list">,
-  path: string,
-): UnfinishedSwap | undefined {
-  const folder = dirname(path);
-  const name = basename(path);
-  const names = namesIn(fileSystem, folder);
-  for (const kept of names) {
-    if (!kept.startsWith(`${name}.before-`)) continue;
-    const made = `${name}.new-${kept.slice(kept.lastIndexOf("-") + 1)}`;
-    if (!names.includes(made)) continue;
-    if (names.includes(name) && holdsLog(fileSystem, path)) return undefined;
-    return { kept: join(folder, kept), made: join(folder, made) };
+  directory: string,
+): string | undefined {
+  try {
+    const name = namesIn(fileSystem, directory)
+      .find((name) => /^(next|incoming)-\w+-\d{8}T\d{9}$/.test(name));
+    return name && join(directory, name);
+  } catch (error) {
+    if (errorCode(error) === "ENOTDIR") return undefined;
+    throw error;
   }
-  return undefined;
+}
+
+/** Returns the error message for a directory with an unfinished swap. */
+export function describeSwap(folder: string): string {
+  const command = basename(folder).includes("-repair-")
+    ? "repair"
+    : "force-new-cluster";
+  return `Cannot use "${
+    dirname(folder)
+  }": balsa ${command} was interrupted while it moved the files. Delete nothing, and repeat that command with --yes`;
 }
 
 /** Lists a folder. The list is empty if the process has no access. */
@@ -143,20 +143,11 @@ function namesIn(
   }
 }
 
-/**
- * Refuses to create a new log if a replacement of the directory was
- * interrupted. Otherwise, the member would start without its data.
- */
+/** Refuses a directory in which only a part of a log is in place. */
 function requireNoSwap(fileSystem: WalFileSystem, directory: string): void {
-  if (holdsLog(fileSystem, directory)) return;
-  const path = resolveLinks(directory);
-  const swap = unfinishedSwap(fileSystem, path);
-  const made = unplacedDirectory(fileSystem, path);
-  if (swap === undefined && made === undefined) return;
-  const message = swap === undefined
-    ? `Cannot use "${directory}": a recovery command was interrupted. "${made}" is the new directory, which is complete. Rename it to "${directory}", or delete it if you do not need its data`
-    : describeSwap(directory, swap);
-  throw new RaftError("corrupt", message, { file: directory });
+  const folder = findUnfinishedSwap(fileSystem, directory);
+  if (folder === undefined) return;
+  throw new RaftError("corrupt", describeSwap(folder), { file: directory });
 }
 
 /**
@@ -190,30 +181,6 @@ async function requireNoDatabase(
     `Cannot create a log in "${directory}": "${database.path}" is a ${database.kind} storage. Use that storage or another directory. After a wrong restore, move it aside and leave out --storage`,
     { file: directory },
   );
-}
-
-/**
- * Finds a new directory that a killed recovery tool did not put in place. The
- * old directory may have been deleted since then.
- */
-function unplacedDirectory(
-  fileSystem: WalFileSystem,
-  path: string,
-): string | undefined {
-  const folder = dirname(path);
-  const start = `${basename(path)}.new-`;
-  const name = namesIn(fileSystem, folder).find((name) =>
-    name.startsWith(start) && /^\d{8}T\d+$/.test(name.slice(start.length))
-  );
-  return name === undefined ? undefined : join(folder, name);
-}
-
-/** Returns the error message for an interrupted replacement. */
-export function describeSwap(
-  directory: string,
-  { kept, made }: UnfinishedSwap,
-): string {
-  return `Cannot use "${directory}": its replacement was interrupted. "${kept}" is the old directory and "${made}" is the new one, and both are complete. Rename one of them, or repeat the recovery command with --yes to start over from the old one`;
 }
 
 /**

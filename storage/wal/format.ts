@@ -15,6 +15,8 @@
  * - `snapshots/`: see `snapshots/format.ts`.
  * - `lock-*`: see `lock.ts`.
  * - `*.tmp`: an unfinished file. Ignored.
+ * - `before-*`, `part-*`, `next-*`, `incoming-*`: the folders of `balsa repair` and
+ *   `balsa force-new-cluster`, see `src/recovery/replace_directory.ts`.
  *
  * **Header** (identity file, start of each segment):
  *

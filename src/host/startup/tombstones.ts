@@ -21,11 +21,14 @@ import type {
   StoredGroup,
 } from "../../contracts/storage.ts";
 import {
+  describeInterruption,
   type Divergence,
   type HostRecord,
   hostRecordEntry,
   parseHostRecord,
+  type RecoveryRecord,
   type StorageSet,
+  type SuccessorRecord,
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
 import { type DivergenceRecord, refuseDiverged } from "../health/divergence.ts";
@@ -42,6 +45,9 @@ const PAGE_BYTES = 1 << 20;
  */
 const MAX_VOID_COUNT = 1_000;
 
+/** The records of a storage on which a host may run. */
+type OwnRecord = Exclude<HostRecord, SuccessorRecord>;
+
 const NO_DIVERGENCE: Divergence = { index: 0, message: null };
 
 /**
@@ -57,7 +63,7 @@ export class Tombstones {
   readonly #divergences = new Map<GroupId, Divergence>();
   readonly #leases = new Map<GroupId, number>();
   #release = FIRST_RELEASE;
-  #isRecovering = false;
+  #recovery: RecoveryRecord | undefined;
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
@@ -76,7 +82,8 @@ export class Tombstones {
    *
    * @throws {RaftError} `corrupt` if an entry is unreadable or missing. A
    * destroyed member could otherwise start again (H80). Also if a recovery has
-   * written only a part of the data.
+   * written only a part of the data. `identityMismatch` if a new cluster was
+   * forced from the data, because the old one could cause split brain.
    */
   async load(storage: Storage, stored: StoredGroup): Promise<void> {
     const { damage, group, lastIndex } = stored;
@@ -88,16 +95,22 @@ export class Tombstones {
       for (const entry of entries) {
         const record = parseHostRecord(entry);
         if (record === undefined) throw unreadable(entry.index);
+        if ("successor" in record) throw retired(record.successor);
         this.#apply(record);
       }
       if (entries.length === 0) throw unreadable(from);
       from += entries.length;
     }
-    if (!this.#isRecovering) return;
+    if (this.#recovery?.isFinished !== false) return;
     throw new RaftError(
       "corrupt",
-      "Cannot start a host: a recovery was interrupted, so its storage has only a part of the data. Repeat the same command, or start with the same option `recovery`",
+      `Cannot start a host: ${describeInterruption(this.#recovery)}`,
     );
+  }
+
+  /** True if a restore or a forced cluster has written the storage's data. */
+  get isRecovered(): boolean {
+    return this.#recovery !== undefined;
   }
 
   /** The groups of which a member was destroyed on this host. */
@@ -205,7 +218,7 @@ export class Tombstones {
     if (release !== this.#release) await this.#append({ release });
   }
 
-  async #append(record: HostRecord): Promise<void> {
+  async #append(record: OwnRecord): Promise<void> {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
     const create = this.#lastIndex === null ? { id: 1, snapshot } : undefined;
     const last = this.#lastIndex ?? 0;
@@ -239,10 +252,11 @@ export class Tombstones {
       ...[...this.#leases].map(([group, leaseMs]) => ({ group, leaseMs })),
       ...this.#release === FIRST_RELEASE ? [] : [{ release: this.#release }],
       ...this.#storages === undefined ? [] : [this.#storages],
+      ...this.#recovery === undefined ? [] : [this.#recovery],
     ];
   }
 
-  #apply(record: HostRecord): void {
+  #apply(record: OwnRecord): void {
     if ("own" in record) {
       this.#storages = record;
       return;
@@ -251,8 +265,8 @@ export class Tombstones {
       this.#release = record.release;
       return;
     }
-    if ("isRecovering" in record) {
-      this.#isRecovering = record.isRecovering;
+    if ("source" in record) {
+      this.#recovery = record;
       return;
     }
     const { group } = record;
@@ -280,5 +294,12 @@ function unreadable(index: number): RaftError {
   return new RaftError(
     "corrupt",
     `Cannot read the tombstones of destroyed members: entry ${index} of group ${TOMBSTONE_GROUP} is not a tombstone`,
+  );
+}
+
+function retired(successor: string): RaftError {
+  return new RaftError(
+    "identityMismatch",
+    `Cannot start a host: deployment "${successor}" was forced from this storage, so reviving the old cluster would cause split brain. Start with the new deployment and its storage`,
   );
 }

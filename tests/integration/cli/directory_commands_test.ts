@@ -2,6 +2,7 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import {
   existsSync,
+  mkdirSync,
   readdirSync,
   readFileSync,
   renameSync,
@@ -58,7 +59,7 @@ describe("balsa", () => {
     const wrong: readonly (readonly string[])[] = [
       ["inspect", ""],
       ["repair", "", "--yes"],
-      ["force-new-cluster", "a", "--group", "1", "--id", "2", "--other", ""],
+      ["force-new-cluster", "a", "--id", "2", "--other", ""],
       ["restore", "f", "--id", "1", "--address", "a:1", "--data", ""],
     ];
     for (const args of wrong) {
@@ -69,7 +70,7 @@ describe("balsa", () => {
   });
 
   it("rejects invalid addresses", async () => {
-    const force = ["force-new-cluster", "a", "--group", "1", "--id", "2"];
+    const force = ["force-new-cluster", "a", "--id", "2"];
     const restore = ["restore", "f", "--data", "d", "--id", "1"];
     for (
       const address of ["a", "a:", ":1", "a:0", "a:65536", "a b:1", "a:1x"]
@@ -111,7 +112,14 @@ describe("balsa", () => {
           "--endpoint",
           "127.0.0.1:1",
         ],
-        ["refused", 3, "force-new-cluster", log, "--id=7", "--deployment=x"],
+        [
+          "refused",
+          3,
+          "force-new-cluster",
+          log,
+          "--id=7",
+          "--deployment=orders",
+        ],
       ];
       for (const [name, wantedCode, ...args] of wanted) {
         const { code, err, out } = await balsa(...args, "--json");
@@ -342,7 +350,7 @@ describe("balsa repair", () => {
       assertEquals(fingerprint(site.directory), before);
       const done = await balsa("repair", directory, "--yes");
       assertEquals(done.code, 0);
-      assertMatch(done.out, /damaged directory is now .*before-repair-/);
+      assertMatch(done.out, /damaged log is now .*before-repair-/);
       assertEquals((await balsa("verify", directory)).code, 0);
       const again = await balsa("repair", directory, "--yes");
       assertEquals(again.code, 0);
@@ -382,17 +390,18 @@ describe("balsa repair", () => {
       }
     }));
 
-  it("resumes with --yes after being killed between its two renames", () =>
+  it("finishes with --yes after being killed while it moved the files", () =>
     withSite(async (site) => {
       const directory = await logOn(site);
       flip(middleOf(directory), 2_000);
       const { kept } = await repair(directory);
-      const timestamp = kept.slice(kept.lastIndexOf("-") + 1);
-      renameSync(directory, `${directory}.new-${timestamp}`);
+      const incoming = kept.replace("before-", "incoming-");
+      mkdirSync(incoming);
+      renameSync(join(directory, "identity"), join(incoming, "identity"));
       const asked = await balsa("repair", directory);
       assertEquals(asked.code, 3);
       assertMatch(asked.err, /was interrupted/);
-      assert(!existsSync(directory));
+      assert(existsSync(incoming));
       const { code, err } = await balsa("repair", directory, "--yes");
       assertEquals([code, err], [0, ""]);
       assertEquals((await balsa("verify", directory)).code, 0);
@@ -414,10 +423,7 @@ describe("balsa force-new-cluster", () => {
     withSite(async (site) => {
       const directory = await logOn(site);
       const before = fingerprint(site.directory);
-      const flags = [
-        ...["--group", "1", "--group", "2", "--id", "7"],
-        ...["--deployment", "orders-2"],
-      ];
+      const flags = ["--id", "7", "--deployment", "orders-2"];
       const asked = await balsa("force-new-cluster", directory, ...flags);
       assertEquals(asked.code, 3, asked.err);
       assertMatch(asked.out, /"orders" ends, "orders-2" starts/);
@@ -428,7 +434,8 @@ describe("balsa force-new-cluster", () => {
       assertMatch(asked.out, /entries 100 to 100 .*may never/);
       assertMatch(asked.out, /members 1,2 are refused permanently/);
       assertEquals(fingerprint(site.directory), before);
-      const args = [directory, ...flags, "--yes"];
+      const [, more = ""] = /To apply the plan, add (.*)/.exec(asked.out) ?? [];
+      const args = [directory, ...flags, ...more.split(" ")];
       const done = await balsa("force-new-cluster", ...args);
       assertEquals(done.code, 0, done.err);
       assertMatch(
@@ -437,20 +444,29 @@ describe("balsa force-new-cluster", () => {
       );
       const { out } = await balsa("inspect", directory);
       assertMatch(out, /group 2, member 7/);
+      const again = await balsa("force-new-cluster", ...args);
+      assertEquals(again.code, 3);
+      assertMatch(again.err, /already recovered as "orders-2"/);
     }));
 
-  it("exits with 3 if the options do not name every group of the directory", () =>
+  it("applies no plan that is incomplete, or for another storage", () =>
     withSite(async (site) => {
       const directory = await logOn(site);
-      const flags = ["--group", "1", "--id", "7", "--deployment", "new"];
-      const { code, err } = await balsa(
-        "force-new-cluster",
-        directory,
-        ...flags,
-        "--yes",
-      );
-      assertEquals(code, 3);
-      assertMatch(err, /also contains group 2/);
+      const before = fingerprint(directory);
+      const wrong = [
+        [2, /--yes needs --storage-id/],
+        [3, /the plan is for storage 0+,/, "--storage-id", "0".repeat(32)],
+        [2, /--group and --as-group/, "--group", "1"],
+      ] as const;
+      for (const [wanted, reason, ...more] of wrong) {
+        const { code, err } = await balsa(
+          ...["force-new-cluster", directory, "--id=7", "--deployment=new"],
+          ...["--yes", ...more],
+        );
+        assertEquals(code, wanted);
+        assertMatch(err, reason);
+      }
+      assertEquals(fingerprint(directory), before);
     }));
 });
 

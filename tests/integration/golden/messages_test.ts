@@ -73,7 +73,8 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
     ["83656c6561736507190168", lease],
     ["826772656c6561736502", { release: 2 }],
     ["8261618261616162", set],
-    ["82687265636f76657279f5", { isRecovering: true }],
+    ["83687265636f766572796161f5", { source: "a", isFinished: true }],
+    ["8369737563636573736f7261616162", { successor: "a", storageId: "b" }],
   ] as const;
   for (const [golden, record] of records) {
     const entry = hostRecordEntry(1, record);

@@ -1,6 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { ToolError } from "@balsa/raft/recovery";
+import { readHostRecords } from "../../../src/recovery/copy_group.ts";
+import { openPath } from "../../../src/recovery/database_file.ts";
 import {
   forceNewCluster,
   type ForceOptions,
@@ -97,7 +99,8 @@ async function writeTombstone(directory: string): Promise<void> {
 function options(site: Site, more: Partial<ForceOptions> = {}): ForceOptions {
   return {
     directory: site.path("3"),
-    groups: [{ group: 1, id: 4, address: addressOf(4) }],
+    id: 4,
+    address: addressOf(4),
     deployment: NEW,
     ...more,
   };
@@ -151,8 +154,10 @@ describe("force-new-cluster", () => {
       await stoppedTrio(site);
       await writeTombstone(site.path("3"));
       await forceNewCluster(options(site));
-      const { groups } = await inspect(site.path("3"));
-      assertEquals(groups.map(({ group }) => group), [1]);
+      const log = await openPath(site.path("3"));
+      const records = await readHostRecords(log);
+      await log.storage.close();
+      assertEquals(records.filter((record) => "id" in record), []);
     }));
 
   it("removes all old members, whatever the last configuration was", () =>
@@ -180,7 +185,8 @@ describe("force-new-cluster", () => {
         await writeLog(directory, log);
         await forceNewCluster({
           directory,
-          groups: [{ group: 1, id: 9, address: addressOf(9) }],
+          id: 9,
+          address: addressOf(9),
           deployment: NEW,
         });
         const members = [{ id: 9, address: addressOf(9) }];
@@ -206,7 +212,7 @@ describe("force-new-cluster", () => {
       await stoppedTrio(site);
       const survivor = addressOf(3);
       await forceNewCluster(options(site, {
-        groups: [{ group: 1, id: 4 }],
+        address: undefined,
       }));
       const alone = await startAlone(site, survivor);
       await fill(alone.group, "new", 3);
@@ -356,9 +362,7 @@ describe("force-new-cluster", () => {
         await refusal(site, { deployment: OLD }),
         /"orders" is the name/,
       );
-      const groups = [{ group: 1, id: 2 }];
-      assertMatch(await refusal(site, { groups }), /other than 1, 2, 3/);
-      assertMatch(await refusal(site, { groups: [] }), /also contains group 1/);
+      assertMatch(await refusal(site, { id: 2 }), /other than 1, 2, 3/);
     }));
 
   it("rejects a directory in use", () =>

@@ -2,11 +2,11 @@ import { Buffer } from "node:buffer";
 import process from "node:process";
 import { describe, it } from "node:test";
 import {
-  cpSync,
   existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
 } from "node:fs";
 import { join } from "node:path";
@@ -272,8 +272,9 @@ describe("repair", () => {
         const { kept, report } = await repair(directory);
         reports.add(report);
         // Try again with the damaged directory.
+        renameSync(kept, site.path("damaged"));
         rmSync(directory, { recursive: true });
-        cpSync(kept, directory, { recursive: true });
+        renameSync(site.path("damaged"), directory);
       }
       assertEquals(reports.size, 3);
     }));
@@ -395,9 +396,8 @@ describe("repair", () => {
       const start = () => site.start("1", "orders", { id: 1 });
       const error = await assertRejects(start, RaftError, "directory");
       assertEquals(error.code, "replacedDisk");
-      const groups = [{ group: 1, id: 4 }];
       const directory = site.path("1");
-      await forceNewCluster({ directory, groups, deployment: "orders-2" });
+      await forceNewCluster({ directory, id: 4, deployment: "orders-2" });
       const { group } = await site.start("1", "orders-2", {
         id: 4,
         address: addressOf(1),
@@ -424,9 +424,8 @@ describe("repair", () => {
       const start = () => site.start("1", "orders", { id: 1 });
       const error = await assertRejects(start, RaftError, "new cluster");
       assertEquals(error.code, "replacedDisk");
-      const groups = [{ group: 1, id: 3 }];
       const directory = site.path("1");
-      await forceNewCluster({ directory, groups, deployment: "orders-2" });
+      await forceNewCluster({ directory, id: 3, deployment: "orders-2" });
       const { group } = await site.start("1", "orders-2", {
         id: 3,
         address: addressOf(1),
@@ -454,8 +453,7 @@ describe("repair", () => {
       }
       await storage.close();
       flip(segments(directory)[1] ?? "", 2_000);
-      const groups = [{ group: 1, id: 2 }];
-      const force = { directory, groups, deployment: "orders-2" };
+      const force = { directory, id: 2, deployment: "orders-2" };
       const { groups: [saved] } = await repair(directory);
       assertEquals([saved?.others, saved?.needsNewCluster], [[], true]);
       const plan = await planForceNewCluster(force);

@@ -1,6 +1,6 @@
 /**
- * Tests the replacement of a directory. After an interruption, the old or the
- * new directory must be complete.
+ * Tests the replacement of a directory. After an interruption, the old log must be
+ * in place, or the new one must be complete.
  *
  * @module
  */
@@ -8,12 +8,11 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import fs, {
   chownSync,
+  cpSync,
   existsSync,
   lstatSync,
   mkdirSync,
   readdirSync,
-  renameSync,
-  rmSync,
   statSync,
   symlinkSync,
   writeFileSync,
@@ -26,11 +25,14 @@ import { giveToOwner } from "../../../src/recovery/file_owner.ts";
 import {
   forceNewCluster,
   type ForceOptions,
-  planForceNewCluster,
 } from "../../../src/recovery/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import { planRepair, repair } from "../../../src/recovery/repair.ts";
-import { replaceDirectory } from "../../../src/recovery/replace_directory.ts";
+import {
+  finishReplacement,
+  replaceDirectory,
+} from "../../../src/recovery/replace_directory.ts";
+import { verify } from "../../../src/recovery/verify.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { Tombstones } from "../../../src/host/startup/tombstones.ts";
@@ -45,8 +47,7 @@ import { SystemError } from "../../support/storage/wal/fake_file_system.ts";
 
 /** Options to force a new cluster from the log of {@linkcode madeLog}. */
 function optionsFor(directory: string): ForceOptions {
-  const groups = [{ group: 1, id: 7 }, { group: 2, id: 7 }];
-  return { directory, groups, deployment: "orders-2" };
+  return { directory, id: 7, deployment: "orders-2" };
 }
 
 async function madeLog(site: Site): Promise<string> {
@@ -83,50 +84,42 @@ function toolsFor(directory: string): readonly (() => Promise<unknown>)[] {
   ];
 }
 
-/** Returns the names of all files that a tool has created next to the log. */
-function besides(site: Site): string[] {
-  return readdirSync(site.directory).filter((it) => it.startsWith("log."));
+/** Returns the folders of replacements in a directory, without their timestamps. */
+function foldersIn(directory: string): string[] {
+  return readdirSync(directory).flatMap((name) =>
+    /^(\w+)-(force|repair)-\w+$/.exec(name)?.[1] ?? []
+  ).sort();
 }
 
 /**
- * Creates the files that remain if the process is killed between the two
- * renames of a replacement.
+ * Runs `work`, and calls `onChange` before each rename and each flush of a folder,
+ * with names that lack their timestamps.
  */
-async function killedBetween(site: Site): Promise<string> {
-  const directory = await madeLog(site);
-  const { kept } = await forceNewCluster(optionsFor(directory));
-  const timestamp = kept.slice(kept.lastIndexOf("-") + 1);
-  renameSync(directory, `${directory}.new-${timestamp}`);
-  return kept;
-}
-
-/**
- * Runs `work`. Returns all renames in a directory and all flushes of the
- * directory, in order. Timestamps are left out.
- */
-async function changesIn(
-  directory: string,
+async function watchChanges(
   work: () => Promise<unknown>,
-): Promise<string[]> {
-  const changes: string[] = [];
-  const handles = new Set<number>();
+  onChange: (change: string) => void,
+): Promise<void> {
+  const paths = new Map<number, fs.PathLike>();
   const { fsync, openSync, renameSync } = fs;
   const short = (path: fs.PathLike) => basename(`${path}`).replace(/-.*/, "");
   Object.assign(fs, {
     openSync: (...args: Parameters<typeof openSync>) => {
       const handle = openSync(...args);
-      if (args[0] === directory) handles.add(handle);
-      else handles.delete(handle);
+      paths.set(handle, args[0]);
       return handle;
     },
     fsync: (...args: Parameters<typeof fsync>) => {
-      if (handles.has(args[0])) changes.push("flush");
+      if (fs.fstatSync(args[0]).isDirectory()) {
+        onChange(`flush ${short(paths.get(args[0]) ?? "")}`);
+      }
       fsync(...args);
     },
-    renameSync: (from: fs.PathLike, to: fs.PathLike) => {
-      if (dirname(`${to}`) === directory) {
-        changes.push(`${short(from)} to ${short(to)}`);
-      }
+    renameSync: (from: string, to: string) => {
+      onChange(
+        basename(from) === basename(to)
+          ? `move to ${short(dirname(to))}`
+          : `rename to ${short(to)}`,
+      );
       renameSync(from, to);
     },
   });
@@ -135,7 +128,6 @@ async function changesIn(
   } finally {
     Object.assign(fs, { fsync, openSync, renameSync });
   }
-  return changes;
 }
 
 /** Returns the paths that this process has open. */
@@ -151,19 +143,21 @@ function openFiles(): string[] {
 }
 
 describe("Replacing a directory", () => {
-  it("flushes the name of the new directory before it renames the old one (H51)", () =>
+  it("makes each step durable before the next (H51)", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
-      const changes = await changesIn(
-        site.directory,
+      const changes: string[] = [];
+      await watchChanges(
         () => forceNewCluster(optionsFor(directory)),
+        (change) => {
+          if (changes.at(-1) !== change) changes.push(change);
+        },
       );
-      assertEquals(changes.slice(changes.indexOf("log.part to log.new")), [
-        "log.part to log.new",
-        "flush",
-        "log to log.before",
-        "log.new to log",
-        "flush",
+      assertEquals(changes.slice(changes.indexOf("rename to next")), [
+        ...["rename to next", "flush log"],
+        ...["move to before", "flush before", "flush log"],
+        ...["rename to incoming", "flush log"],
+        ...["move to log", "flush log", "flush incoming", "flush log"],
       ]);
     }));
 
@@ -179,7 +173,9 @@ describe("Replacing a directory", () => {
         "renameSync",
         (from: string, to: string) => {
           leftOpen.push(
-            ...openFiles().filter((it) => it.startsWith(`${from}/`)),
+            ...openFiles().filter((it) =>
+              `${it}/`.startsWith(`${from}/`) && !from.endsWith(".tmp")
+            ),
           );
           if (scanned.delete(from)) return renameSync(from, to);
           scanned.add(from);
@@ -192,7 +188,7 @@ describe("Replacing a directory", () => {
             const directory = await madeLog(site);
             await toolsFor(directory)[tool]?.();
             assertEquals(leftOpen, []);
-            assert(besides(site).some((name) => name.includes(".before-")));
+            assertEquals(foldersIn(directory), ["before"]);
           });
         }
       } finally {
@@ -201,118 +197,56 @@ describe("Replacing a directory", () => {
     },
   );
 
-  it("can be retried after a crash between its two renames, which other commands report", () =>
+  it("loses nothing, and starts no member on a mixture, after a kill at any step", () =>
     withSite(async (site) => {
-      const kept = await killedBetween(site);
-      const directory = site.path("log");
-      const before = fingerprint(kept);
-      const checks = [
-        () => inspect(directory),
-        () => planForceNewCluster(optionsFor(directory)),
-        () => planRepair(directory),
-      ];
-      for (const check of checks) {
-        const refusal = await assertRejects(
-          check,
-          ToolError,
-          "was interrupted",
-        );
-        assert(refusal.message.includes(kept));
+      const original = await madeLog(site);
+      const before = fingerprint(original);
+      const killed: string[] = [];
+      await watchChanges(() => forceNewCluster(optionsFor(original)), () => {
+        const name = `killed-${killed.length}`;
+        cpSync(original, site.path(name), {
+          recursive: true,
+          filter: (path) => !basename(path).startsWith("lock-"),
+        });
+        killed.push(site.path(name));
+      });
+      const outcomes = new Set<string>();
+      for (const directory of killed) {
+        const [swapping] = foldersIn(directory)
+          .filter((name) => name === "next" || name === "incoming");
+        if (swapping !== undefined) {
+          await assertRejects(() => openLog(directory), RaftError, "repeat");
+          for (const tool of [inspect, planRepair, verify]) {
+            await assertRejects(() => tool(directory), ToolError, "repeat");
+          }
+          await finishReplacement(directory);
+        }
+        const { deployment } = await inspect(directory);
+        outcomes.add(swapping ?? deployment);
+        if (deployment === "orders") {
+          await forceNewCluster(optionsFor(directory));
+        }
+        const { groups } = await inspect(directory);
+        assertEquals(groups.map(({ id }) => id).slice(0, 2), [7, 7]);
+        const [kept = ""] = readdirSync(directory)
+          .filter((name) => name.startsWith("before-"));
+        assertEquals(fingerprint(join(directory, kept)), before);
       }
-      assert(!existsSync(directory));
-      // A start script may create the directory again.
-      mkdirSync(directory);
-      for (const check of checks) {
-        await assertRejects(check, ToolError, "was interrupted");
-      }
-      const outcome = await forceNewCluster(optionsFor(directory));
-      assertEquals(fingerprint(outcome.kept), before);
-      const { deployment, groups } = await inspect(directory);
-      assertEquals(deployment, "orders-2");
-      assertEquals(groups.map(({ id }) => id), [7, 7]);
-      assertEquals(besides(site).length, 1);
+      assertEquals([...outcomes], ["orders", "next", "incoming", "orders-2"]);
     }));
 
-  it("prevents a member from starting with an empty directory after a crash between the two renames", () =>
-    withSite(async (site) => {
-      const kept = await killedBetween(site);
-      const directory = site.path("log");
-      const before = besides(site);
-      const error = await assertRejects(() => openLog(directory), RaftError);
-      assertEquals([error.code, error.file], ["corrupt", directory]);
-      assert(error.message.includes(kept), error.message);
-      assertEquals([existsSync(directory), besides(site)], [false, before]);
-      const link = site.path("link");
-      symlinkSync(directory, link);
-      mkdirSync(directory);
-      for (const path of [directory, link]) {
-        await assertRejects(() => openLog(path), RaftError, "was interrupted");
-      }
-      assertEquals(readdirSync(directory), []);
-      renameSync(kept, directory);
-      await (await openLog(directory)).close();
-    }));
-
-  it("refuses to create an empty log if a crash left only the new directory", () =>
-    withSite(async (site) => {
-      rmSync(await killedBetween(site), { recursive: true });
-      const directory = site.path("log");
-      const [made = ""] = besides(site);
-      const check = () => openLog(directory);
-      const error = await assertRejects(check, RaftError, "was interrupted");
-      assertEquals([error.code, error.file], ["corrupt", directory]);
-      assert(error.message.includes(site.path(made)), error.message);
-      assertEquals([existsSync(directory), besides(site)], [false, [made]]);
-      mkdirSync(directory);
-      await assertRejects(check, RaftError, "was interrupted");
-      renameSync(site.path(made), directory);
-      assertEquals((await inspect(directory)).deployment, "orders-2");
-    }));
-
-  it('uses a name with ".part" for the temporary directory', () =>
+  it("touches nothing outside the directory, and no file of another program", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
-      const names: string[] = [];
-      await replaceDirectory(directory, "test", () =>
-        Promise.resolve({
-          deployment: "orders",
-          fill: () => {
-            names.push(...besides(site));
-            return Promise.resolve();
-          },
-        }));
-      assertEquals(names.map((it) => it.replace(/-.*/, "")), ["log.part"]);
-    }));
-
-  it("keeps the old directory usable if the new one cannot be renamed", () =>
-    withSite(async (site) => {
-      const directory = await madeLog(site);
-      const before = fingerprint(directory);
-      let isEnded = false;
-      const failing = replaceDirectory(
-        directory,
-        "test",
-        () =>
-          Promise.resolve({
-            deployment: "orders",
-            fill: () => Promise.resolve(),
-            announce: ({ kept }) => {
-              mkdirSync(join(kept ?? "", "taken"), { recursive: true });
-              return Promise.resolve();
-            },
-            end: () => {
-              isEnded = true;
-              return Promise.resolve();
-            },
-          }),
-      );
-      await assertRejects(() => failing, Error);
-      assert(isEnded);
-      assertEquals(fingerprint(directory), before);
-      assertEquals(besides(site).map((it) => it.replace(/-.*/, "")), [
-        "log.before",
-      ]);
-      await (await openLog(directory)).close();
+      const { ino } = statSync(directory);
+      writeFileSync(join(directory, "secret"), "mine");
+      mkdirSync(join(directory, "part-force-20261121T115045000"));
+      const { mtimeMs } = statSync(site.directory);
+      for (const replace of toolsFor(directory)) await replace();
+      assertEquals(statSync(site.directory).mtimeMs, mtimeMs);
+      assertEquals(statSync(directory).ino, ino);
+      assert(existsSync(join(directory, "secret")));
+      assertEquals(foldersIn(directory), ["before", "before"]);
     }));
 
   it("keeps the record that a member's state has diverged", () =>
@@ -354,9 +288,9 @@ describe("Replacing a directory", () => {
   it("locks the directory before it copies anything", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
-      await replaceDirectory(directory, "test", async () => {
+      await replaceDirectory(directory, "force", async () => {
         await assertRejects(() => openLog(directory), Error, "is using it");
-        return { deployment: "orders", fill: () => Promise.resolve() };
+        return { deployment: "orders", write: () => Promise.resolve() };
       });
     }));
 
@@ -367,7 +301,7 @@ describe("Replacing a directory", () => {
       symlinkSync(directory, link);
       const { kept } = await forceNewCluster(optionsFor(link));
       assert(lstatSync(link).isSymbolicLink());
-      assert(kept.startsWith(`${directory}.before-force-`));
+      assert(kept.startsWith(join(directory, "before-force-")));
       assertEquals((await inspect(link)).deployment, "orders-2");
     }));
 
@@ -426,16 +360,28 @@ describe("repair", () => {
 });
 
 describe("restore", () => {
+  const RESTORE = {
+    file: "no.backup",
+    deployment: "orders-2",
+    id: 1,
+    members: [{ id: 1, address: "a:1" }],
+  };
+
+  it("accepts the root of a volume, whose old data is in a subdirectory", () =>
+    withSite(async (site) => {
+      for (const name of ["lost+found", "before-restore"]) {
+        mkdirSync(site.path(name));
+      }
+      const run = () => restore({ ...RESTORE, directory: site.directory });
+      await assertRejects(run, RangeError, 'Cannot read "no.backup"');
+      mkdirSync(site.path("old"));
+      await assertRejects(run, ToolError, 'contains "old"');
+    }));
+
   it("rejects a path that refers to a file instead of a directory", () =>
     withSite(async (site) => {
       writeFileSync(site.path("log"), "mine");
-      const options = {
-        file: site.path("no.backup"),
-        directory: site.path("log"),
-        deployment: "orders-2",
-        id: 1,
-        members: [{ id: 1, address: "a:1" }],
-      };
+      const options = { ...RESTORE, directory: site.path("log") };
       await assertRejects(() => restore(options), ToolError, "it is a file");
     }));
 });

@@ -166,7 +166,8 @@ describe("restore", () => {
       await forceNewCluster({
         directory: site.path("second"),
         deployment: "orders-3",
-        groups: [{ group: 1, id: 8, address: addressOf(8) }],
+        id: 8,
+        address: addressOf(8),
       });
       await run("second", "orders-3", 8);
     }));
@@ -340,7 +341,7 @@ describe("restore", () => {
       await assertRejects(
         () => into(site.directory),
         ToolError,
-        "empty directory",
+        'contains "backup"',
       );
     }));
 
@@ -446,7 +447,7 @@ describe("force-new-cluster", () => {
       assert(snapshot !== null && snapshot !== undefined);
       await forceNewCluster({
         directory: site.path("3"),
-        groups: [{ group: 1, id: 4 }],
+        id: 4,
         deployment: "orders-2",
       });
       const { groups: [after] } = await inspect(site.path("3"));

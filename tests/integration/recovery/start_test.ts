@@ -1,25 +1,16 @@
-/** Tests of the options `restore` and `forceNewCluster` of `startMember`. */
+/** Tests of the option `recovery.restore` of `startMember`. */
 import { Buffer } from "node:buffer";
-import {
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import {
   assert,
   assertEquals,
-  assertNotEquals,
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
 import { ToolError } from "@balsa/raft/recovery";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import type {
   KvAnswer,
@@ -31,7 +22,6 @@ import {
   addressOf,
   contents,
   fill,
-  fingerprint,
   initialMembers,
   type KvGroup,
   type Site,
@@ -89,20 +79,6 @@ async function makeBackup(site: Site): Promise<Options> {
   writeFileSync(site.path("backup"), Buffer.concat(parts));
   await site.stop(old);
   return { recovery: { restore: { file: site.path("backup") } } };
-}
-
-/**
- * Starts two members, writes three keys and stops both members. The directory
- * of member 1 is "data". Returns the option that turns it into a new cluster.
- */
-async function makeSurvivor(site: Site): Promise<Options> {
-  const members = initialMembers(2);
-  const one = await site.start("data", "orders", { id: 1, members });
-  const two = await site.start("lost", "orders", { id: 2, members });
-  await fill(one.group, "old", 3);
-  await site.stop(two, one);
-  const { storageId } = await inspect(site.path("data"));
-  return { recovery: { forceNewCluster: { storageId } } };
 }
 
 /** Returns the names of the site's files that begin with "data". */
@@ -237,7 +213,10 @@ describe("startMember() with restore", () => {
       await other.ready;
       await other.stop();
       const error = await assertRejects(() => run(site, options), ToolError);
-      assertStringIncludes(error.message, "it has no data of group 1");
+      assertStringIncludes(error.message, "data that is not from backup");
+      site.destroy("data");
+      await run(site, { ...options, group: 2 });
+      await assertRejects(() => run(site, options), ToolError, "lacks group 1");
       rmSync(site.path("data"), { recursive: true });
       mkdirSync(site.path("data"));
       writeFileSync(site.path("data/notes"), "mine");
@@ -245,17 +224,18 @@ describe("startMember() with restore", () => {
       assertEquals(readdirSync(site.path("data")), ["notes"]);
     }));
 
-  it("refuses a missing directory whose replacement was interrupted", () =>
+  it("refuses data that is not from its backup", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
-      mkdirSync(site.path("data.before-repair-20261121T115045"));
-      mkdirSync(site.path("data.new-20261121T115045"));
-      await assertRejects(
-        () => run(site, options),
-        ToolError,
-        "was interrupted",
-      );
-      assertEquals(existsSync(site.path("data")), false);
+      // This cluster was bootstrapped by mistake, before the option was set.
+      assertEquals(await run(site, {}, "new", 1), 1);
+      await assertRejects(() => run(site, options), ToolError, "overwrite");
+      site.destroy("data");
+      assertEquals(await run(site, options), 3);
+      site.destroy("old");
+      await makeBackup(site);
+      await assertRejects(() => run(site, options), ToolError, "overwrite");
+      assertEquals(await run(site, {}), 3);
     }));
 
   it("writes nothing if another option is invalid", () =>
@@ -267,10 +247,6 @@ describe("startMember() with restore", () => {
         [{ join: true }, "`join` is true"],
         [{ members: undefined }, "not a list that contains member 4"],
         [{ members: [{ id: 4, address: "" }] }, "members[0].address"],
-        [
-          { recovery: { restore, forceNewCluster: { storageId: "" } } },
-          "`forceNewCluster` is set",
-        ],
         [
           { recovery: { restore: { ...restore, files: 1 } } },
           'there is no option "recovery.restore.files"',
@@ -284,98 +260,5 @@ describe("startMember() with restore", () => {
         assertStringIncludes(error.message, message);
         assertEquals(dataNames(site), []);
       }
-    }));
-});
-
-describe("startMember() with forceNewCluster", () => {
-  it("forces a new cluster only on the first start", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      assertEquals(await run(site, options, "new", 2), 5);
-      const { deployment, storageId } = await inspect(site.path("data"));
-      assertEquals(deployment, "orders-2");
-      assertNotEquals(
-        storageId,
-        options.recovery?.forceNewCluster?.storageId,
-      );
-      assertEquals(await run(site, options), 5);
-      assertEquals((await inspect(site.path("data"))).storageId, storageId);
-      assertEquals(dataNames(site).length, 2, "the old directory is kept once");
-    }));
-
-  it("removes directories left behind by killed processes", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      mkdirSync(site.path("data.part-20261121T115045"));
-      mkdirSync(site.path("data.new-20261121T115046"));
-      mkdirSync(site.path("data.part-mine"));
-      assertEquals(await run(site, options), 3);
-      const left = dataNames(site).filter((name) => !name.includes(".before-"));
-      assertEquals(left, ["data", "data.part-mine"]);
-    }));
-
-  it("changes nothing if the directory has another storage id", () =>
-    withSite(async (site) => {
-      await makeSurvivor(site);
-      const before = fingerprint(site.path("data"));
-      const storageId = "0".repeat(32);
-      const error = await assertRejects(
-        () => start(site, { recovery: { forceNewCluster: { storageId } } }),
-        ToolError,
-      );
-      assertStringIncludes(error.message, `expected ${storageId}`);
-      assertEquals(fingerprint(site.path("data")), before);
-      assertEquals(dataNames(site), ["data"]);
-    }));
-
-  it("changes nothing if the deployment name or member id is reused", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      const before = fingerprint(site.path("data"));
-      const same = { ...options, deployment: "orders" };
-      await assertRejects(() => start(site, same), ToolError, "a new name");
-      const used = { ...options, id: 2, members: initialMembers(2) };
-      await assertRejects(() => start(site, used), RangeError, "is not new");
-      assertEquals(fingerprint(site.path("data")), before);
-      assertEquals(dataNames(site), ["data"]);
-    }));
-
-  it("refuses a copy of the old directory", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      site.copy("data", "copy");
-      await run(site, options, "new", 2);
-      site.destroy("data");
-      renameSync(site.path("copy"), site.path("data"));
-      await assertRejects(() => run(site, options), ToolError, "already done");
-      assertEquals((await inspect(site.path("data"))).deployment, "orders");
-    }));
-
-  it("never creates an empty group if the directory is missing", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      renameSync(site.path("data"), site.path("moved"));
-      await assertRejects(() => start(site, options), RangeError, "data");
-      assertEquals(dataNames(site), []);
-    }));
-
-  it("starts over from the old directory after an interrupted replacement", () =>
-    withSite(async (site) => {
-      const options = await makeSurvivor(site);
-      site.copy("data", "copy");
-      await forceNewCluster({
-        directory: site.path("copy"),
-        groups: [{ group: 1, id: 4 }],
-        deployment: "orders-2",
-      });
-      // The process has renamed the old directory, but not the new one.
-      const timestamp = "20261121T115045";
-      renameSync(
-        site.path("data"),
-        site.path(`data.before-force-${timestamp}`),
-      );
-      renameSync(site.path("copy"), site.path(`data.new-${timestamp}`));
-      assertEquals(await run(site, options), 3);
-      assertEquals(dataNames(site).length, 2);
     }));
 });

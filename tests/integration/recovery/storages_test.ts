@@ -1,7 +1,14 @@
 /** Tests restoring a backup and forcing a new cluster on every kind of storage. */
-import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
+import fs, {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+} from "node:fs";
 import { writeFile } from "node:fs/promises";
-import { describe, it } from "node:test";
+import { describe, it, mock } from "node:test";
 import {
   assert,
   assertEquals,
@@ -29,9 +36,12 @@ import {
   type Site,
   withSite,
 } from "../../support/recovery/support.ts";
+import { SystemError } from "../../support/storage/wal/fake_file_system.ts";
 
 type Kind = "wal" | "sqlite" | "deno-kv";
 type Recovery = ServerMemberOptions<never, never, never, never>["recovery"];
+/** Starts the new member on a storage, after a recovery into it. */
+type Recover = (open: () => Storage) => Promise<KvGroup>;
 
 const DATABASES = ["sqlite", "deno-kv"] as const;
 const KINDS = ["wal", ...DATABASES] as const;
@@ -42,6 +52,7 @@ const NEW = {
 };
 /** Half of them are in a snapshot, and half in the log. */
 const KEY_COUNT = 6;
+const INTERRUPTED = "a recovery was interrupted";
 
 function pathOf(site: Site, kind: Kind, name: string): string {
   return site.path(kind === "wal" ? name : `${name}/raft.db`);
@@ -71,19 +82,14 @@ function start(
   });
 }
 
-/** Starts the new member, adds `more` keys, and returns how many it has. */
+/** Adds `more` keys, stops the member, and returns how many it had. */
 async function countKeys(
-  site: Site,
-  storage: Storage,
-  { more = 0, recovery }: { more?: number; recovery?: Recovery } = {},
+  starting: Promise<KvGroup>,
+  more = 0,
 ): Promise<number> {
-  const member = await start(site, storage, { recovery });
-  try {
-    await fill(member, "new", more);
-    return (await contents(member)).size;
-  } finally {
-    await member.stop();
-  }
+  await using member = await starting;
+  await fill(member, "new", more);
+  return (await contents(member)).size;
 }
 
 /** Leaves a backup, and the data of one of two members in "old". */
@@ -100,15 +106,40 @@ async function loseCluster(site: Site, kind: Kind): Promise<void> {
   await Promise.all([one.stop(), two.stop()]);
 }
 
-/** The two recoveries, as options of `startMember`. */
-function recoveries(site: Site, old: Kind): Record<string, () => Recovery> {
-  return {
-    restore: () => ({ restore: { file: site.path("backup") } }),
-    force: () => ({
-      forceNewCluster: {
-        from: { storage: storageAt(site, old, "old"), deployment: "orders" },
+/** Returns the plan that forces the new cluster from "old". */
+async function forcePlan(site: Site, old: Kind) {
+  const { storageId } = await inspect(pathOf(site, old, "old"));
+  return (storage: Storage) =>
+    forceNewClusterFrom({
+      from: {
+        storage: storageAt(site, old, "old"),
+        deployment: "orders",
+        storageId,
       },
-    }),
+      storage,
+      deployment: NEW.deployment,
+      id: NEW.id,
+      address: addressOf(NEW.id),
+    });
+}
+
+/** The ways to recover from code, which a program repeats at each start. */
+async function recoveries(
+  site: Site,
+  old: Kind,
+): Promise<Record<string, Recover>> {
+  const file = site.path("backup");
+  const force = await forcePlan(site, old);
+  return {
+    option: (open) => start(site, open(), { recovery: { restore: { file } } }),
+    async restore(open) {
+      await restore({ ...NEW, file, storage: open() });
+      return await start(site, open());
+    },
+    async force(open) {
+      await force(open());
+      return await start(site, open());
+    },
   };
 }
 
@@ -138,39 +169,45 @@ function crashingAt(step: number, storage: Storage): Storage {
   return guard(storage, ["write", "destroyGroup", "snapshotWriter"]);
 }
 
-describe("A recovery at the start of a member", () => {
+describe("A recovery from code", () => {
   for (const [at, old] of KINDS.entries()) {
     const kind = KINDS[(at + 1) % KINDS.length] ?? old;
 
     it(`copies from ${old} to ${kind}, and only once`, () =>
       withSite(async (site) => {
         await loseCluster(site, old);
-        for (const [name, options] of Object.entries(recoveries(site, old))) {
+        const ways = Object.entries(await recoveries(site, old));
+        for (const [name, recover] of ways) {
           const run = (more: number) =>
-            countKeys(site, storageAt(site, kind, name), {
-              more,
-              recovery: options(),
-            });
+            countKeys(recover(() => storageAt(site, kind, name)), more);
           assertEquals([await run(2), await run(0)], [8, 8]);
         }
+        site.destroy("old");
+        const [, force] = present(ways.at(-1));
+        await countKeys(force(() => storageAt(site, kind, "force")));
+        assert(!existsSync(site.path("old")));
       }));
 
     it(`survives crashes at every step on ${kind}`, () =>
       withSite(async (site) => {
         await loseCluster(site, old);
-        const before = (await inspect(pathOf(site, old, "old"))).groups;
-        for (const [name, options] of Object.entries(recoveries(site, old))) {
+        site.copy("old", "original");
+        const oldGroup = async () =>
+          (await inspect(pathOf(site, old, "old"))).groups[0];
+        const before = await oldGroup();
+        const { force, option } = await recoveries(site, old);
+        for (const [name, recover] of Object.entries({ force, option })) {
           let step = 1;
           for (;; step++) {
             const folder = `${name}-${step}`;
+            const path = pathOf(site, kind, folder);
             const storage = () => storageAt(site, kind, folder);
+            const run = (open = storage) => countKeys(present(recover)(open));
             const crash = (step: number) =>
-              countKeys(site, crashingAt(step, storage()), {
-                recovery: options(),
-              }).catch(() => {});
+              run(() => crashingAt(step, storage())).catch(() => {});
             await crash(step);
-            if (!(await inspect(pathOf(site, kind, folder))).isIncomplete) {
-              assertEquals(await countKeys(site, storage()), KEY_COUNT);
+            if (!(await inspect(path)).isIncomplete) {
+              assertEquals(await countKeys(start(site, storage())), KEY_COUNT);
               break;
             }
             // The second attempt crashes too, while it deletes or writes.
@@ -178,17 +215,41 @@ describe("A recovery at the start of a member", () => {
             await assertRejects(
               () => start(site, storage()),
               RaftError,
-              "a recovery was interrupted",
+              INTERRUPTED,
             );
-            const recovery = options();
-            assertEquals(
-              await countKeys(site, storage(), { recovery }),
-              KEY_COUNT,
-            );
+            if (kind === "wal") await assertToolsReportInterruption(path);
+            assertEquals(await run(), KEY_COUNT);
+            assertEquals(await oldGroup(), before);
+            // Only one cluster with this name can be forced from a storage.
+            site.destroy("old");
+            site.copy("original", "old");
           }
           assertGreater(step, 6);
         }
-        assertEquals((await inspect(pathOf(site, old, "old"))).groups, before);
+      }));
+
+    it(`retires the old ${old} storage`, () =>
+      withSite(async (site) => {
+        await loseCluster(site, old);
+        const force = await forcePlan(site, old);
+        await force(storageAt(site, kind, "new"));
+        const options = { id: 1, deployment: "orders" };
+        await assertRejects(
+          () => start(site, storageAt(site, old, "old"), options),
+          RaftError,
+          "split brain",
+        );
+        site.destroy("new");
+        await assertRejects(
+          () => force(storageAt(site, kind, "new")),
+          ToolError,
+          "already forced",
+        );
+        const directory = pathOf(site, old, "old");
+        await forceNewCluster({ directory, id: 4, deployment: "orders-3" });
+        const third = { deployment: "orders-3" };
+        const starting = start(site, storageAt(site, old, "old"), third);
+        assertEquals(await countKeys(starting), KEY_COUNT);
       }));
   }
 
@@ -199,33 +260,48 @@ describe("A recovery at the start of a member", () => {
       const members = initialMembers(2);
       await (await start(site, storage(), { id: 1, members })).stop();
       const recovery = { restore: { file: site.path("backup") } };
-      assertEquals(await countKeys(site, storage(), { recovery }), KEY_COUNT);
+      const starting = start(site, storage(), { recovery });
+      assertEquals(await countKeys(starting), KEY_COUNT);
     }));
 
   it("refuses to force a cluster without a separate old storage", () =>
     withSite(async (site) => {
       const storage = storageAt(site, "sqlite", "new");
-      const from = { storage, deployment: "orders" };
-      for (const forceNewCluster of [{}, { storageId: "0" }, { from }]) {
-        const options = { recovery: { forceNewCluster } };
+      const from = { storage, deployment: "orders", storageId: "0" };
+      await assertRejects(
+        () => forceNewClusterFrom({ from, storage, deployment: "new", id: 4 }),
+        RangeError,
+        "must differ",
+      );
+    }));
+
+  it("refuses to force a cluster from a storage that the plan does not name", () =>
+    withSite(async (site) => {
+      await loseCluster(site, "wal");
+      const force = await forcePlan(site, "wal");
+      for (const other of ["lost", undefined]) {
+        site.destroy("old");
+        if (other !== undefined) site.copy(other, "old");
         await assertRejects(
-          () => start(site, storage, options),
-          RangeError,
-          "`from`",
+          () => force(storageAt(site, "wal", "new")),
+          ToolError,
+          "the plan is for storage",
         );
       }
     }));
-
-  it("refuses to force a cluster from an empty storage", () =>
-    withSite(async (site) => {
-      const recovery = recoveries(site, "sqlite")["force"]?.();
-      await assertRejects(
-        () => start(site, storageAt(site, "wal", "new"), { recovery }),
-        ToolError,
-        "is empty",
-      );
-    }));
 });
+
+/** Checks `verify` and `repair`, on the log and on a damaged copy of it. */
+async function assertToolsReportInterruption(directory: string): Promise<void> {
+  const { verdict } = await verify(directory);
+  assert(verdict.type === "refused" && verdict.message.includes(INTERRUPTED));
+  const damaged = `${directory}-damaged`;
+  cpSync(directory, damaged, { recursive: true });
+  rmSync(`${damaged}/identity`);
+  for (const path of [directory, damaged]) {
+    await assertRejects(() => repair(path), ToolError, INTERRUPTED);
+  }
+}
 
 describe("The tools", () => {
   for (const kind of DATABASES) {
@@ -239,7 +315,8 @@ describe("The tools", () => {
         assertEquals(entries.at(-1)?.index, before.groups[0]?.lastIndex);
         const options = {
           directory,
-          groups: [{ group: 1, id: 4, address: addressOf(4) }],
+          id: 4,
+          address: addressOf(4),
           deployment: NEW.deployment,
         };
         await assertRejects(
@@ -251,7 +328,24 @@ describe("The tools", () => {
         const { kept } = await forceNewCluster(options);
         assertEquals((await inspect(kept)).groups, before.groups);
         const storage = storageAt(site, kind, "old");
-        assertEquals(await countKeys(site, storage), KEY_COUNT);
+        assertEquals(await countKeys(start(site, storage)), KEY_COUNT);
+      }));
+
+    it(`replace a ${kind} database on a file system without hard links`, () =>
+      withSite(async (site) => {
+        await loseCluster(site, kind);
+        const directory = pathOf(site, kind, "old");
+        const { groups } = await inspect(directory);
+        const link = mock.method(fs, "linkSync", () => {
+          throw new SystemError("EPERM", directory);
+        });
+        const { kept } = await forceNewCluster({
+          directory,
+          id: NEW.id,
+          deployment: NEW.deployment,
+        }).finally(() => link.mock.restore());
+        assertEquals((await inspect(kept)).groups, groups);
+        assertEquals((await inspect(directory)).deployment, NEW.deployment);
       }));
 
     it(`say what to do with a ${kind} database that they cannot use`, () =>
@@ -291,15 +385,14 @@ describe("The tools", () => {
         await loseCluster(site, kind);
         await restoreTo(site, "new");
         const storage = () => storageAt(site, kind, "new");
-        await countKeys(site, storage(), { more: 1 });
-        for (const deployment of [NEW.deployment, "orders-3"]) {
-          await assertRejects(
-            () => restoreTo(site, "new", deployment),
-            ToolError,
-            "move it aside",
-          );
-        }
-        assertEquals(await countKeys(site, storage()), KEY_COUNT + 1);
+        await countKeys(start(site, storage()), 1);
+        assert((await restoreTo(site, "new")).isRepeated);
+        await assertRejects(
+          () => restoreTo(site, "new", "orders-3"),
+          ToolError,
+          "Cannot overwrite data",
+        );
+        assertEquals(await countKeys(start(site, storage())), KEY_COUNT + 1);
       }));
 
     it(`restore a ${kind} storage that no other kind starts empty beside`, () =>
@@ -326,7 +419,10 @@ describe("The tools", () => {
             if (other !== "wal") assertEquals(error.code, "identityMismatch");
           }
         }
-        assertEquals(await countKeys(site, storageAt(site, kind, "new")), 6);
+        assertEquals(
+          await countKeys(start(site, storageAt(site, kind, "new"))),
+          6,
+        );
       }));
   }
 
@@ -359,16 +455,9 @@ describe("The tools", () => {
           );
         }
       }
-      await forceNewClusterFrom({
-        from: {
-          storage: storageAt(site, "sqlite", "old"),
-          deployment: "orders",
-        },
-        storage: storageAt(site, "sqlite", "new"),
-        deployment: NEW.deployment,
-        id: 4,
-      });
-      await using host = await open("new", NEW.deployment);
+      const force = await forcePlan(site, "sqlite");
+      await force(storageAt(site, "sqlite", "new"));
+      await using host = await open("new", NEW.deployment, NEW.id);
       for (const group of [1, 2]) {
         const member = await host.startGroup({
           group,
@@ -384,7 +473,7 @@ describe("The tools", () => {
       const directory = site.path("new");
       const options = { ...NEW, file: site.path("backup"), directory };
       await restore(options);
-      await countKeys(site, storageAt(site, "wal", "new"), { more: 1 });
+      await countKeys(start(site, storageAt(site, "wal", "new")), 1);
       const { file } = present((await inspect(directory)).segments[0]);
       const bytes = readFileSync(file);
       bytes[bytes.lastIndexOf("recovery")] = 0;

@@ -85,8 +85,7 @@ function optionsFor(
   name: string,
   more: Partial<ForceOptions> = {},
 ): ForceOptions {
-  const groups = [{ group: 1, id: 900 }];
-  return { directory: site.path(name), groups, deployment: NEW, ...more };
+  return { directory: site.path(name), id: 900, deployment: NEW, ...more };
 }
 
 /** Returns the error message and checks that nothing was changed. */
@@ -173,27 +172,14 @@ describe("force-new-cluster", () => {
         await storage.close();
       }
       const options = {
-        groups: [{ group: 57, id: 900 }],
-        asGroup: 1,
+        only: { group: 57, asGroup: 1 },
         others: [site.path("1"), site.path("2")],
       };
-      const wrong = [
-        { groups: [...options.groups, { group: 80, id: 900 }] },
-        { asGroup: 57 },
-        { asGroup: 80 },
-      ];
-      const reasons = [
-        /57, 80 would become group 1,/,
-        /another id/,
-        /group 80/,
-      ];
-      for (const [at, more] of wrong.entries()) {
-        const message = await refusal(
-          site,
-          optionsFor(site, "3", { ...options, ...more }),
-        );
-        assertMatch(message, reasons[at] ?? /^$/);
-      }
+      const only = { group: 58, asGroup: 1 };
+      assertMatch(
+        await refusal(site, optionsFor(site, "3", { only })),
+        /no data of group 58/,
+      );
       const older = { ...options, others: [site.path("3")] };
       assertMatch(
         await refusal(site, optionsFor(site, "2", older)),
@@ -205,10 +191,10 @@ describe("force-new-cluster", () => {
       // The old directory still contains the other group.
       const rest = {
         directory: outcome.kept,
-        groups: [{ group: 80, id: 9 }],
+        only: { group: 80, asGroup: 1 },
       };
       const { leftOut } = await forceNewCluster(
-        optionsFor(site, "3", { ...rest, asGroup: 1 }),
+        optionsFor(site, "3", rest),
       );
       assertEquals(leftOut, [57]);
     }));
@@ -234,12 +220,10 @@ describe("force-new-cluster", () => {
       const others = (count: number) => new Map([[7, noops(count)]]);
       await write(site, "2", { id: 2, entries: noops(3), others: others(4) });
       await write(site, "3", { id: 3, entries: noops(4), others: others(3) });
-      const groups = [1, 7].map((group) => ({ group, id: 900 }));
       for (const [own, other, group] of [["2", "3", 1], ["3", "2", 7]]) {
         const message = await refusal(
           site,
           optionsFor(site, `${own}`, {
-            groups,
             others: [site.path(`${other}`)],
           }),
         );
@@ -249,7 +233,7 @@ describe("force-new-cluster", () => {
           "No directory",
         );
       }
-      await forceNewCluster(optionsFor(site, "3", { groups }));
+      await forceNewCluster(optionsFor(site, "3"));
     }));
 
   it("ignores tombstones", () =>
@@ -278,14 +262,6 @@ describe("force-new-cluster", () => {
       assertMatch(message, /process \d+ is using ".*2", stop it first/);
     }));
 
-  it("rejects a group that is named twice", () =>
-    withSite(async (site) => {
-      await write(site, "3", { id: 3, entries: noops(3) });
-      const groups = [{ group: 1, id: 900 }, { group: 1, id: 901 }];
-      const message = await refusal(site, optionsFor(site, "3", { groups }));
-      assertMatch(message, /group 1 appears twice/);
-    }));
-
   it("omits groups that the survivor was still joining", () =>
     withSite(async (site) => {
       const log = { id: 3, entries: noops(3), joining: [2, 7] };
@@ -293,7 +269,7 @@ describe("force-new-cluster", () => {
       const plan = await forceNewCluster(optionsFor(site, "3"));
       assertEquals(plan.leftOut, [2, 7]);
       const { groups } = await inspect(site.path("3"));
-      assertEquals(groups.map(({ group }) => group), [1]);
+      assertEquals(groups.map(({ group }) => group), [1, TOMBSTONE_GROUP]);
       assertEquals(await lives(site, "3"), [900]);
     }));
 

@@ -260,7 +260,7 @@ const takers: readonly Taker[] = [
     call: (options) =>
       forceNewCluster({
         directory: "none",
-        groups: [],
+        id: 4,
         deployment: "next",
         ...options,
       }),

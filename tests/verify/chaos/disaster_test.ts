@@ -61,7 +61,7 @@ describe("Disaster recovery", () => {
       assert(had.length > acknowledged.length / 3, `${had.length} survived`);
       const { kept } = await forceNewCluster({
         directory: site.path("3"),
-        groups: [{ group: 1, id: 4 }],
+        id: 4,
         deployment: "kv-2",
       });
       assertEquals((await verify(kept)).verdict.type, "opens");

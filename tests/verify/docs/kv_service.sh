@@ -36,6 +36,3 @@ has_data() {
 }
 
 catch_up() { has_data "$@"; }
-
-# Prints the flags that "Hosts with several groups" asks for.
-group_flags() { balsa inspect "$1" | sed -n 's/^group \([0-9]*\), member .*/--group \1/p'; }

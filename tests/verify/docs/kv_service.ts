@@ -22,7 +22,6 @@ export function kvOnStorage(kind: StorageKind): Variant {
         .replace(
           /^orders\.backup: .*\n/,
           (line) => line + NAMED_GROUP.repeat(2),
-        )
-        .replaceAll(/balsa force-new-cluster (\S+)/g, "$& $(group_flags $1)"),
+        ),
   };
 }

@@ -43,7 +43,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
     openssl rand -hex 256000 >value
     order @value
     until grep 'cannot take a snapshot' "$(cat units/1)"; do sleep 0.5; done
-    rm -r data/*.before-*`,
+    rm -r data/*/before-*`,
   "Data corruption": `
     cluster
     for value in 1 2 3; do

@@ -1,6 +1,6 @@
 /** Tests mistakes and crashes during the recovery runbooks, and their code. */
 import { describe, it } from "node:test";
-import { assertMatch, assertNotEquals } from "@std/assert";
+import { assertMatch } from "@std/assert";
 import {
   findBlock,
   LOST_QUORUM_PAGE,
@@ -61,9 +61,12 @@ describe("a restore into the wrong kind of storage", () => {
 
 describe("Recover from code", () => {
   const service = Deno.readTextFileSync("tests/support/e2e/docs/orders.ts");
-  const program = service.replace(
+  const imports = `import { readFileSync } from "node:fs";
+    import { forceNewClusterFrom } from "@balsa/raft/recovery";`;
+  const program = imports + service.replace(
     /^const member = .*?exitWithError\);$/ms,
     findBlock(LOST_QUORUM_PAGE, "startMember")
+      .replace(/"[0-9a-f]{32}"/, 'readFileSync("storage-id", "utf8").trim()')
       .replace("await startMember", "const member = $&"),
   );
 
@@ -73,7 +76,7 @@ describe("Recover from code", () => {
       SHELL,
       () =>
         withSite(onStorage(kind).prelude, async (run) => {
-          assertNotEquals(program, service);
+          assertMatch(program, /await forceNewClusterFrom/);
           const start = `(
             ORDERS="${Deno.execPath()} run -A --config $ROOT/deno.json main.ts"
             ssh server-3 systemctl start orders
@@ -82,6 +85,7 @@ describe("Recover from code", () => {
           await run(`cat >main.ts <<'END'\n${program}\nEND
             cluster; lose 1 2
             ssh server-3 systemctl stop orders
+            ${onStorage(kind).adapt("storage_id data/server-3 >storage-id")}
             mv data/server-3 data/old
             ${start}
             tea=$(fetch 127.0.0.1:8003/orders --data tea | grep -oP '(?<="result":)[0-9]+')
@@ -114,12 +118,13 @@ const TOOLS: Readonly<Record<string, Tool>> = {
     command: RESTORE,
     reset: "rm -rf data/*",
     firstFile: "server-1",
-    finished: /Cannot overwrite data.*"orders-2"/,
+    finished: /already restored/,
   },
   "force-new-cluster": {
-    command: findBlock(LOST_QUORUM_PAGE, "--yes\n").replace("-3", "-1"),
+    command: findBlock(LOST_QUORUM_PAGE, "--deployment orders-2 \\")
+      .replace("-3", "-1"),
     reset: "rm -rf data/*; cp -a survivor data/server-1",
-    firstFile: "*.part*",
+    firstFile: "*part*",
     finished: /Cannot force a new cluster.*"orders-2"/,
   },
 };
@@ -146,7 +151,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
               balsa backup orders.backup
               ${KILL}; lose 2 3; cp -a data/server-1 survivor
               printf "DEPLOYMENT=orders-2\\nJOIN=true\\n" >>server-1.env`);
-            // Expand the flags once, because a kill can move the survivor away.
+            // Expand the storage id once, because the command changes it.
             const command = (await run(`echo ${adapt(tool.command)}`))
               .replace("balsa", "$BALSA");
             // Loading the program takes longer than its work, so skip that part.

@@ -1,4 +1,5 @@
 /** Uses the tools for operators on the data of a defined machine. */
+import { inspect } from "../../../src/recovery/inspect.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import {
@@ -79,7 +80,8 @@ describe("the data of a defined machine", () => {
     const directory = cluster.memberDirectory(1);
     await run("verify", directory);
     await run(
-      ...["force-new-cluster", directory, "--group", "1", "--id", "4"],
+      ...["force-new-cluster", directory, "--id", "4"],
+      ...["--storage-id", (await inspect(directory)).storageId],
       ...["--deployment", "rescued", "--yes"],
     );
 

@@ -158,8 +158,7 @@ async function checkNewCluster(directory: string): Promise<void> {
   await Promise.all([survivor.stop(), lost.stop()]);
 
   const [deployment, id] = ["second", 3];
-  const groups = [{ group: 1, id, address: `member:${id}` }];
-  await forceNewCluster({ directory, deployment, groups });
+  await forceNewCluster({ directory, deployment, id, address: `member:${id}` });
   await assertItems(start(directory, { deployment, id }), ["kept"]);
 }
 

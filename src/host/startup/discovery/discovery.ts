@@ -6,7 +6,7 @@
 import { parseWith } from "../../../codec/parse.ts";
 import type { GroupId } from "../../../core/types.ts";
 import { RaftError } from "../../../contracts/errors.ts";
-import type { StoredGroup } from "../../../contracts/storage.ts";
+import { newestConf, type StoredGroup } from "../../../contracts/storage.ts";
 import type { HostEngine } from "../../engine/turns.ts";
 import type { Member } from "../../member/member.ts";
 import type { FirstOptions, StartSettings } from "../../options.ts";
@@ -32,6 +32,8 @@ export interface DiscoveryOptions
 export class Discovery {
   readonly #options: DiscoveryOptions;
   readonly #searches = new Map<GroupId, Search>();
+  /** The responses for the groups that are in `requireOnlyCluster`. */
+  readonly #recovered = new Map<GroupId, Probed>();
   readonly #closing = new AbortController();
 
   constructor(options: DiscoveryOptions) {
@@ -81,6 +83,43 @@ export class Discovery {
       (search) => search.survey(),
     );
     return whyStranded({ conf: snapshot.conf, id, term }, survey) !== undefined;
+  }
+
+  /**
+   * Asks the other hosts in `members` once, before a recovered member starts as
+   * the only voter. None of them can have joined it yet, so one that has data
+   * belongs to a second cluster with the same name.
+   *
+   * @throws {RaftError} `identityMismatch` in that case.
+   */
+  async requireOnlyCluster(
+    settings: StartSettings,
+    stored: StoredGroup,
+  ): Promise<void> {
+    const { group, members, seeds = members, signal } = settings;
+    const { addresses, clusterId, removed, version } = newestConf(stored).conf;
+    // Two members that start at the same time must find each other too.
+    this.#recovered.set(group, {
+      type: "member",
+      clusterId,
+      term: stored.hardState.term,
+      isLeader: false,
+      hasCommitted: true,
+      version,
+      members: addresses,
+      removed,
+    });
+    const { findings } = await this.#withSearch(
+      { ...settings, seeds },
+      signal,
+      (search) => search.survey(),
+    ).finally(() => this.#recovered.delete(group));
+    const other = findings.find(({ type }) => type === "member");
+    if (other === undefined) return;
+    throw new RaftError(
+      "identityMismatch",
+      `Cannot start group ${group} from recovered data: "${other.address}" already has this group in the same deployment, and a second cluster would cause split brain. Recover on one server only. On the others, move the data aside and join`,
+    );
   }
 
   /**
@@ -144,6 +183,8 @@ export class Discovery {
   #handleProbe(group: GroupId): Probed {
     const member = this.#options.memberOf(group);
     if (member !== undefined) return probeResponse(member);
+    const recovered = this.#recovered.get(group);
+    if (recovered !== undefined) return recovered;
     const members = this.#searches.get(group)?.members;
     return members === undefined
       ? { type: "absent" }

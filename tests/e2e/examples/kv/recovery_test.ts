@@ -63,7 +63,8 @@ const recoveries: Readonly<
   "force-new-cluster": async ({ survivor, member }) => {
     await forceNewCluster({
       directory: survivor,
-      groups: [{ group: 1, id: member.id, address: member.address }],
+      id: member.id,
+      address: member.address,
       deployment: "new",
     });
     return survivor;

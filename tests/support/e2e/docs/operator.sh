@@ -13,6 +13,8 @@ balsa() {
     BALSA_TOKEN_FILE=${BALSA_TOKEN_FILE:-admin-token} $BALSA "$@"
 }
 
+storage_id() { balsa inspect "$1" | sed -n 's/.*, storage id //p'; }
+
 # Starts a server, which continues in the background once it is ready or has
 # refused to bootstrap. All servers end when the test closes the pipe `alive`, even
 # if the test crashes.
@@ -112,7 +114,7 @@ full_disk() {
   until [ -e data/mounted ]; do kill -0 $!; sleep 0.1; done
   ln -s "$PWD"/large/* data
   cluster
-  old=data/server-1.before-repair-20261121T115102417
+  old=data/server-1/before-repair-20261121T115102417
   mkdir "$old"
   dd if=/dev/zero of=data/reserve bs=1k count="$1"
   dd if=/dev/zero of="$old/1.wal" bs=64k || true

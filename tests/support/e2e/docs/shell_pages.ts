@@ -163,7 +163,11 @@ class Site {
     );
     // orders.ts listens on loopback, without the TLS that a network needs.
     let code = `${operator}\n${this.#prelude}\n${
-      commands.replaceAll("https://10.", "http://10.")
+      commands.replaceAll("https://10.", "http://10.").replace(
+        // Each run has its own storage ids.
+        /(force-new-cluster (\S+)[^;]*?--storage-id) [0-9a-f]{32}/,
+        "$1 $(storage_id $2)",
+      )
     }`;
     for (const [at, { loopback, port, subnet }] of ADDRESSES.entries()) {
       const shown = new RegExp(`${subnet}(\\d|\\$n):${port}`, "g");

@@ -59,7 +59,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
       file: "src/host/startup/tombstones.ts",
-      find: `if (!this.#isRecovering) return;`,
+      find: `if (this.#recovery?.isFinished !== false) return;`,
       replace: `if (this.#lastIndex !== null) return;`,
     }],
   },
@@ -70,19 +70,86 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
       file: "src/recovery/fill_storage.ts",
-      find: `if (await isIncomplete(open)) return false;`,
+      find:
+        `if ((await readRecovery(target))?.isFinished === false) return false;`,
       replace: ``,
     }],
   },
   {
     id: "recovery-overwrites-data",
     hazard: "–",
-    what: "a recovery runs again although its member has accepted writes",
-    tests: ["tests/integration/recovery/storages_test.ts"],
+    what: "a recovery overwrites data that has accepted writes",
+    tests: ["tests/integration/recovery/start_test.ts"],
     patches: [{
       file: "src/recovery/fill_storage.ts",
       find: `return isUsed ||`,
       replace: `return isUsed &&`,
+    }],
+  },
+  {
+    id: "force-on-any-storage",
+    hazard: "–",
+    what: "a plan creates a cluster on a server that it is not for",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/recovery/force_new_cluster.ts",
+      find: `(storageId ?? owner.storageId)`,
+      replace: `(owner.storageId ?? storageId)`,
+    }],
+  },
+  {
+    id: "force-reuses-a-name",
+    hazard: "–",
+    what: "a server that has lost its new storage forces a second cluster",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/recovery/force_new_cluster.ts",
+      find: `record.storageId !== targetId`,
+      replace: `record.storageId === targetId`,
+    }],
+  },
+  {
+    id: "retired-storage-starts",
+    hazard: "–",
+    what: "the survivor can revive the old cluster",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/host/startup/tombstones.ts",
+      find: `throw retired(record.successor);`,
+      replace: `continue;`,
+    }],
+  },
+  {
+    id: "recovery-starts-a-second-cluster",
+    hazard: "–",
+    what: "two servers that were recovered separately both accept writes",
+    tests: ["tests/integration/recovery/mistakes_test.ts"],
+    patches: [{
+      file: "src/host/raft_host.ts",
+      find: `await this.#discovery.requireOnlyCluster(settings, stored);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "restore-takes-another-address",
+    hazard: "–",
+    what: "data that was restored on the wrong server starts there",
+    tests: ["tests/integration/recovery/mistakes_test.ts"],
+    patches: [{
+      file: "src/host/raft_host.ts",
+      find: `if (address !== this.address) {`,
+      replace: `if (address === undefined) {`,
+    }],
+  },
+  {
+    id: "repair-finishes-a-recovery",
+    hazard: "–",
+    what: "a repair makes the data of an interrupted recovery look complete",
+    tests: ["tests/integration/recovery/storages_test.ts"],
+    patches: [{
+      file: "src/recovery/salvage.ts",
+      find: `!await hasAnyRun(members)`,
+      replace: `await hasAnyRun(members)`,
     }],
   },
   {

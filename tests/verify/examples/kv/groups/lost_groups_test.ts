@@ -85,6 +85,7 @@ it("a server that has lost group 1 keeps its other groups, and one can become gr
     const forced = await balsa(
       ...["force-new-cluster", data, "--group", `${rest}`, "--id", "4"],
       ...["--deployment", "new", "--as-group", "1", "--yes"],
+      ...["--storage-id", (await inspect(data)).storageId],
     );
     assertEquals(forced.code, 0, forced.err);
     await start(4, "new").line(/^ready/);
@@ -107,7 +108,8 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
       await storage.write([{ group: 1, entries: [], conf: applied }]);
     });
     const { err, out } = await balsa(
-      ...["force-new-cluster", data, "--group", "1", "--id", "4"],
+      ...["force-new-cluster", data, "--id", "4"],
+      ...["--storage-id", (await inspect(data)).storageId],
       ...["--deployment", "new", "--yes"],
     );
     assertMatch(

@@ -1,0 +1,110 @@
+/**
+ * Restores a backup when a member starts. The restore runs only once, so
+ * restarting with the same options is safe.
+ *
+ * @module
+ */
+import fs from "node:fs";
+import * as z from "zod/mini";
+import {
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+} from "../codec/options.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import type { OpenedStorage, Storage } from "../contracts/storage.ts";
+import type { GroupId } from "../core/types.ts";
+import { MAX_SKIP } from "../rsm/restore_group.ts";
+import {
+  openTarget,
+  readRecovery,
+  recoverOnce,
+  type RecoveryTarget,
+} from "./fill_storage.ts";
+import {
+  prepareRestore,
+  requireLogOrEmpty,
+  type RestoreOptions,
+} from "./restore.ts";
+import { ToolError } from "./tool_error.ts";
+
+/** Selects the backup from which a member starts. */
+export interface RestoreAtStart
+  extends Pick<RestoreOptions, "file" | "sameDeployment" | "skipRevisions"> {}
+
+const OPTIONS = z.object({
+  recovery: z.object({
+    restore: z.strictObject(
+      {
+        file: text(),
+        sameDeployment: z.optional(z.boolean()),
+        skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
+      } satisfies OptionShape<RestoreAtStart>,
+    ),
+  }),
+});
+
+/** The member that starts. */
+interface RestoredMember
+  extends Pick<RestoreOptions, "deployment" | "id" | "members"> {
+  readonly storage: Storage;
+  /** Set if `storage` is the write-ahead log of the option `directory`. */
+  readonly directory: string | undefined;
+  readonly group: GroupId;
+}
+
+/**
+ * Returns a function that opens the storage, and restores its data if necessary.
+ * That function throws a `ToolError` if the restore is refused, and if the storage
+ * lacks the group, which the member would otherwise create empty.
+ *
+ * @throws {TypeError | RangeError} If an option is wrong.
+ */
+export function restoreAtStart(
+  { directory, storage, ...member }: RestoredMember,
+  restore: RestoreAtStart,
+): () => Promise<OpenedStorage> {
+  parseOptions("Cannot start a member", OPTIONS, { recovery: { restore } });
+  return async () => {
+    if (directory !== undefined) requireLogOrEmpty(directory);
+    const target = await openTarget(storage, member.deployment);
+    try {
+      return await restoreOnce(target, { ...member, ...restore });
+    } catch (error) {
+      // A failure of `close` must not mask the original error.
+      await storage.close().catch(() => {});
+      throw error;
+    }
+  };
+}
+
+/** Returns the contents of the storage after the restore. */
+async function restoreOnce(
+  target: RecoveryTarget,
+  options: RestoreOptions & { readonly group: GroupId },
+): Promise<OpenedStorage> {
+  const { file, group } = options;
+  const { opened, storage } = target;
+  // The backup may be deleted once it is restored.
+  const isDone = (await readRecovery(target))?.isFinished === true &&
+    !fs.existsSync(file);
+  const recovery = isDone
+    ? undefined
+    : (await prepareRestore(options)).recovery;
+  if (recovery !== undefined && await recoverOnce(target, recovery)) {
+    // A storage is opened only once, so read what `open` would return now.
+    const groups = await Promise.all(
+      [group, TOMBSTONE_GROUP].map((id) => storage.readGroup(id)),
+    );
+    return {
+      ...opened,
+      groups: groups.flatMap((stored) => stored ?? []),
+      remaining: [],
+    };
+  }
+  if (opened.groups.some((stored) => stored.group === group)) return opened;
+  throw new ToolError(
+    `Cannot start a member: the storage is not empty, but lacks group ${group}`,
+  );
+}
