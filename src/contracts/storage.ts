@@ -305,6 +305,11 @@ export interface StorageObserver {
  *     already stored. A crash may lose some of the stored bytes, but it never
  *     mixes the bytes of different snapshots.
  *
+ * **Lost files.** A storage that keeps files resolves a write only after it has
+ * confirmed that the write went into the files that `open` would read. If one was
+ * removed, moved or replaced, the write fails as in rule 7, and the storage keeps
+ * what it can of the earlier ones. The contract suite cannot test this.
+ *
  * **Order of calls.** `open` comes first and `close` comes last. The first
  * write of a group creates the group. A destroyed group is created again only
  * after `destroyGroup` has resolved.

@@ -158,20 +158,20 @@ export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
 export async function findLockHolder(
   directory: string,
 ): Promise<number | null> {
-  await refuseDatabase(directory);
+  refuseDatabase(directory);
   requireDataDirectory(nodeFileSystem(), directory);
   return await lockHolder(directory) ?? null;
 }
 
 /** @throws {RangeError} If the path is or contains a key-value storage. */
-async function refuseDatabase(path: string): Promise<void> {
+function refuseDatabase(path: string): void {
   const fileSystem = nodeFileSystem();
-  if (await findDatabaseKind(fileSystem, path)) {
+  if (findDatabaseKind(path)) {
     throw new RangeError(
       `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. balsa dump reads and checks its entries. If it is damaged, replace the member or restore a backup`,
     );
   }
-  const [database] = await listDatabases(fileSystem, path);
+  const [database] = listDatabases(fileSystem, path);
   if (database === undefined || holdsLog(fileSystem, path)) return;
   throw new RangeError(
     `Cannot use "${path}": its data is in the key-value storage "${database.path}", expected the path of that file`,

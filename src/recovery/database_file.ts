@@ -54,7 +54,7 @@ export function databaseStorage(kind: DatabaseKind, path: string): Storage {
  */
 export async function openPath(given: string): Promise<Source> {
   const path = resolve(given);
-  const kind = await findDatabaseKind(nodeFileSystem(), path);
+  const kind = findDatabaseKind(path);
   if (kind === undefined) return await openReadOnly(path);
   const file = resolveLinks(path);
   const kv = await ENGINES[kind].open(file);

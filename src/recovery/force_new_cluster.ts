@@ -12,10 +12,7 @@
 import { resolve } from "node:path";
 import * as z from "zod/mini";
 import { findDatabaseKind } from "../../storage/node/database_kind.ts";
-import {
-  nodeFileSystem,
-  resolveLinks,
-} from "../../storage/node/file_system.ts";
+import { resolveLinks } from "../../storage/node/file_system.ts";
 import {
   describeInterruption,
   TOMBSTONE_GROUP,
@@ -221,7 +218,7 @@ export async function forceNewCluster(
     const { deployment } = plan;
     return { deployment, write: (target) => recoverOnce(target, recovery) };
   };
-  const kind = await findDatabaseKind(nodeFileSystem(), path);
+  const kind = findDatabaseKind(path);
   const replacement = kind !== undefined
     ? await replaceDatabase(kind, path, prepare)
     : await replaceDirectory(path, "force", async () => {

@@ -10,7 +10,8 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import {
   type DatabaseKind,
-  findDatabaseKind,
+  fileBytes,
+  findKindBySchema,
   listDatabases,
 } from "../node/database_kind.ts";
 import {
@@ -19,6 +20,7 @@ import {
   resolveLinks,
   syncAncestors,
 } from "../node/file_system.ts";
+import { type FileCheck, pinFile, watchFolders } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
@@ -28,8 +30,9 @@ export { resolveLinks };
  * Creates a missing file and its folder, and makes the folder durable. A power
  * loss could otherwise remove it with all commits in it (H51).
  *
- * @throws {RaftError} `storageFailed`, or `identityMismatch` if the member's data
- * is probably in another kind of storage.
+ * @throws {RaftError} `storageFailed`, `corrupt` if only the file's journal is
+ * there, or `identityMismatch` if the member's data is probably in another kind
+ * of storage.
  */
 export async function createDatabaseFile(
   file: string,
@@ -41,7 +44,7 @@ export async function createDatabaseFile(
   if (holdsLog(place)) {
     throw wrongKind(file, `"${place}" holds a write-ahead log`);
   }
-  const other = (await listDatabases(fileSystem, place))
+  const other = listDatabases(fileSystem, place)
     .find((database) => database.kind !== kind);
   if (other) {
     throw wrongKind(file, `"${other.path}" is a ${other.kind} storage`);
@@ -62,6 +65,9 @@ export async function createDatabaseFile(
         `"${file}.lock" belongs to a ${other} storage`,
       );
     }
+    requireNoOrphanedJournal(resolveLinks(file));
+    // Our lock would make the file look like a storage of this kind.
+    if (!existsSync(`${file}.lock`)) requireKind(file, kind);
     const made = fileSystem.makeDirectory(directory);
     // SQLite would let every user read the file. Its journals inherit this mode.
     if (!existsSync(file)) writeFileSync(file, "", { flag: "a", mode: 0o600 });
@@ -69,6 +75,17 @@ export async function createDatabaseFile(
   } catch (error) {
     throw failed(`create "${file}"`, error);
   }
+}
+
+/** SQLite would delete the journal, which may hold every write. */
+function requireNoOrphanedJournal(file: string): void {
+  const journal = `${file}-wal`;
+  if (fileBytes(file) > 0 || fileBytes(journal) === 0) return;
+  throw new RaftError(
+    "corrupt",
+    `Cannot open "${file}": it is missing or empty, but its journal "${journal}" holds writes. Put the database back, or move the journal along with it: "old.db" needs "old.db-wal". Delete the journal only if you no longer need that database`,
+    { file: journal, offset: 0 },
+  );
 }
 
 /** Returns `undefined` if the path does not exist. */
@@ -81,16 +98,9 @@ function holdsLog(directory: string): boolean {
     readdirSync(directory).some((name) => name.endsWith(".wal"));
 }
 
-/**
- * Call this with the lock, because reading the file releases SQLite's own.
- *
- * @throws {RaftError} `identityMismatch` if the file belongs to the other engine.
- */
-export async function requireKind(
-  file: string,
-  kind: DatabaseKind,
-): Promise<void> {
-  const found = await findDatabaseKind(nodeFileSystem(), file) ?? kind;
+/** @throws {RaftError} `identityMismatch` if the file belongs to the other engine. */
+export function requireKind(file: string, kind: DatabaseKind): void {
+  const found = findKindBySchema(file) ?? kind;
   if (found !== kind) throw wrongKind(file, `it is a ${found} storage`);
 }
 
@@ -100,6 +110,35 @@ function wrongKind(file: string, why: string): RaftError {
     `Cannot open "${file}": ${why}. Use that storage or another folder. After a wrong restore, move it aside and pass the --storage of this member`,
     { file },
   );
+}
+
+/**
+ * Returns a check that an open database and its journal are still in place.
+ *
+ * When it fails, the engine must close the database at once, because a journal
+ * that was removed exists only as long as its descriptor. Closing copies it into
+ * the database. If the database itself is gone, SQLite touches neither file.
+ */
+export function guardDatabase(path: string): FileCheck {
+  const given = resolve(path);
+  const file = resolveLinks(given);
+  const journal = `${file}-wal`;
+  const advice =
+    "Put it back beside its -wal file and restart, or replace the member if it is gone";
+  // A link in the file's place would make a restart look for another journal.
+  const checks = [pinFile(file, { advice, followsLinks: false })];
+  if (given !== file) checks.push(pinFile(given, { advice }));
+  // `:memory:` has no journal, and a custom driver may keep it elsewhere.
+  if (existsSync(journal)) {
+    checks.push(pinFile(journal, {
+      followsLinks: false,
+      advice:
+        "Restart the member. Programs such as sqlite3 remove this file if the member's own process has read or copied the database, so take a backup instead",
+    }));
+  }
+  return watchFolders([dirname(given), dirname(file)], () => {
+    for (const check of checks) check();
+  });
 }
 
 /** Returns `OrderedKv.problems` for a database file. */
@@ -117,7 +156,7 @@ export function folderProblems(file: string): () => Problem[] {
 export async function lockDatabase(path: string): Promise<DirectoryLock> {
   await createDatabaseFile(path, "sqlite");
   const fileSystem = nodeFileSystem();
-  const folder = `${path}.lock`;
+  const folder = resolve(`${path}.lock`);
   try {
     fileSystem.makeDirectory(folder);
     return await fileSystem.lock(folder);

@@ -18,6 +18,7 @@ import {
   text,
 } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fullError, lockedError } from "./errors.ts";
 import { isFlushDurable } from "../common/durability.ts";
@@ -116,11 +117,12 @@ export async function openSqliteKv(
   const lock = await folder?.lockDatabase(path);
   let database: SqliteDatabase | undefined;
   try {
-    await folder?.requireKind(path, "sqlite");
     return guarded(path, () => {
       database = driver(path);
       setUp(database, path);
-      return new SqliteKv(database, path, lock, folder?.folderProblems(path));
+      const problems = folder?.folderProblems(path);
+      const checkFiles = folder?.guardDatabase(path);
+      return new SqliteKv(database, path, lock, problems, checkFiles);
     });
   } catch (error) {
     try {
@@ -202,6 +204,9 @@ class SqliteKv implements OrderedKv {
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
   readonly #table: SqlTable;
+  readonly #checkFiles: FileCheck | undefined;
+  /** Set once the database is closed, which happens early if it loses a file. */
+  #refusal: RaftError | undefined;
   #isClosed = false;
 
   constructor(
@@ -209,7 +214,9 @@ class SqliteKv implements OrderedKv {
     path: string,
     lock: DirectoryLock | undefined,
     problems: OrderedKv["problems"],
+    checkFiles: FileCheck | undefined,
   ) {
+    this.#checkFiles = checkFiles;
     this.problems = problems;
     this.name = path;
     this.#lock = lock;
@@ -247,6 +254,7 @@ class SqliteKv implements OrderedKv {
         throw error;
       }
     });
+    this.#confirmFiles();
   }
 
   /** Rewrites the file, because even `secure_delete` leaves copies of moved rows. */
@@ -263,21 +271,39 @@ class SqliteKv implements OrderedKv {
           `Cannot purge "${this.name}": on Deno, VACUUM needs unrestricted permissions (-A)`;
         throw new RaftError("unsupported", message, { cause });
       }
+      // The journal may be all that is left of a database that was replaced.
+      this.#confirmFiles();
       checkpointWal(this.#database);
     });
+    this.#confirmFiles();
   }
 
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
     try {
-      guarded(this.name, () => {
-        this.#table.finalize();
-        this.#database.close();
-      });
+      this.#disconnect(closedError(this.name));
     } finally {
       await this.#lock?.release();
     }
+  }
+
+  #confirmFiles(): void {
+    try {
+      this.#checkFiles?.();
+    } catch (error) {
+      this.#disconnect(failed(`use "${this.name}"`, error));
+      throw this.#refusal;
+    }
+  }
+
+  #disconnect(refusal: RaftError): void {
+    if (this.#refusal !== undefined) return;
+    this.#refusal = refusal;
+    guarded(this.name, () => {
+      this.#table.finalize();
+      this.#database.close();
+    });
   }
 
   #rollBack(): void {
@@ -289,7 +315,7 @@ class SqliteKv implements OrderedKv {
   }
 
   #requireOpen(): void {
-    if (this.#isClosed) throw closedError(this.name);
+    if (this.#refusal !== undefined) throw this.#refusal;
   }
 }
 

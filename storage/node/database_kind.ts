@@ -2,11 +2,15 @@
  * Recognizes the files of the built-in key-value engines, so that no storage
  * starts empty beside the data of another.
  *
+ * Only SQLite may open a database file. Closing any other descriptor of it
+ * releases this process's locks, and another program then deletes the journal.
+ *
  * @module
  */
+import fs from "node:fs";
 import { join } from "node:path";
-import { viewOf } from "../../src/util/bytes.ts";
-import { readFully, type WalFileSystem } from "./file_system.ts";
+import process from "node:process";
+import type { WalFileSystem } from "./file_system.ts";
 
 /** The engines that keep their rows in one file, as `balsa restore` names them. */
 export type DatabaseKind = "sqlite" | "deno-kv";
@@ -16,50 +20,92 @@ const TABLES: readonly (readonly [DatabaseKind, string])[] = [
   ["sqlite", "balsa_rows"],
   ["deno-kv", "migration_state"],
 ];
-const MAGIC = "SQLite format 3\0";
-const PAGE_SIZE_AT = 16;
-const MAX_PAGE_BYTES = 32 << 10;
+const MIN_PAGE_BYTES = 512;
 
-/**
- * Reads the schema on the first page of a file. Returns `undefined` for any other
- * file, and for a path that cannot be read.
- */
-export async function findDatabaseKind(
-  fileSystem: WalFileSystem,
-  path: string,
-): Promise<DatabaseKind | undefined> {
-  try {
-    const file = fileSystem.open(path, "read");
-    const buffer = new Uint8Array(MAX_PAGE_BYTES);
-    const start = await readFully(fileSystem, file, buffer, 0)
-      .finally(() => fileSystem.close(file));
-    const pageBytes = viewOf(start).getUint16(PAGE_SIZE_AT);
-    const page = new TextDecoder().decode(start.subarray(0, pageBytes));
-    if (!page.startsWith(MAGIC)) return undefined;
-    return TABLES.find(([, table]) => page.includes(table))?.[0];
-  } catch {
-    return undefined;
-  }
+/** The part of `node:sqlite` and `bun:sqlite` that reads a schema. */
+interface SchemaReader {
+  prepare(sql: string): { all(): { name: string }[]; finalize?(): void };
+  close(): void;
+}
+
+/** Returns `undefined` for any other file, and for a path that cannot be read. */
+export function findDatabaseKind(path: string): DatabaseKind | undefined {
+  return findKindByLock(path) ?? findKindBySchema(path);
 }
 
 /** Returns the key-value storages in a directory, or none if it cannot be listed. */
-export async function listDatabases(
-  fileSystem: WalFileSystem,
+export function listDatabases(
+  fileSystem: Pick<WalFileSystem, "list">,
   directory: string,
-): Promise<{ readonly path: string; readonly kind: DatabaseKind }[]> {
+): { readonly path: string; readonly kind: DatabaseKind }[] {
   let names: readonly string[];
   try {
     names = fileSystem.list(directory);
   } catch {
     return [];
   }
-  const found = [];
-  // Only a storage has this lock. Reading one of the application's own databases
-  // would release SQLite's lock on it.
-  for (const name of names.filter((name) => names.includes(`${name}.lock`))) {
-    const path = join(directory, name);
-    const kind = await findDatabaseKind(fileSystem, path);
-    if (kind !== undefined) found.push({ path, kind });
+  return names.filter((name) => names.includes(`${name}.lock`))
+    .flatMap((name) => {
+      const path = join(directory, name);
+      const kind = findKindByLock(path);
+      return kind === undefined ? [] : [{ path, kind }];
+    });
+}
+
+/**
+ * The lock of SQLite is a folder, and that of Deno KV an empty file. The sizes
+ * rule out other programs' files, such as `Gemfile` and `Gemfile.lock`.
+ */
+function findKindByLock(path: string): DatabaseKind | undefined {
+  try {
+    const bytes = fileBytes(path);
+    if (bytes === 0 || bytes % MIN_PAGE_BYTES !== 0) return undefined;
+    const lock = fs.statSync(`${path}.lock`);
+    if (lock.isDirectory()) return "sqlite";
+    return lock.size === 0 ? "deno-kv" : undefined;
+  } catch {
+    return undefined;
   }
-  return found;
+}
+
+/**
+ * Asks the runtime's SQLite, without changing the file or its journal. Returns
+ * `undefined` if the runtime has none.
+ */
+export function findKindBySchema(path: string): DatabaseKind | undefined {
+  try {
+    // SQLite deletes the journal of an empty database.
+    if (fileBytes(path) === 0) return undefined;
+    // A writer would apply and delete a journal. Without one, a writer is
+    // tidier, because a reader leaves an empty journal behind.
+    const hasJournal = ["-wal", "-journal"].some((suffix) =>
+      fs.existsSync(fs.realpathSync(path) + suffix)
+    );
+    const database = connect(path, hasJournal);
+    try {
+      const statement = database.prepare("SELECT name FROM sqlite_schema");
+      const names = statement.all().map(({ name }) => name);
+      statement.finalize?.();
+      return TABLES.find(([, table]) => names.includes(table))?.[0];
+    } finally {
+      database.close();
+    }
+  } catch {
+    return undefined;
+  }
+}
+
+function connect(path: string, readOnly: boolean): SchemaReader {
+  const [module, name, options] = "Bun" in globalThis
+    ? ["bun:sqlite", "Database", { readonly: readOnly, readwrite: !readOnly }]
+    : ["node:sqlite", "DatabaseSync", { readOnly }];
+  const driver = Reflect.get(process.getBuiltinModule(module) ?? {}, name);
+  return Reflect.construct(driver, [path, options]);
+}
+
+/** Returns 0 if the path is missing or is not a file. */
+export function fileBytes(path: string): number {
+  if (!fs.existsSync(path)) return 0;
+  const stats = fs.statSync(path);
+  return stats.isFile() ? stats.size : 0;
 }

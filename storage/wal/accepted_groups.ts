@@ -131,6 +131,15 @@ export class AcceptedGroups {
     return file && this.#options.store.reader(file);
   }
 
+  /** Lists the paths of the snapshots that a restart would begin with. */
+  *currentSnapshotFiles(): Generator<string> {
+    for (const [group, { contents }] of this.#incarnations) {
+      const file = this.#files(group)
+        .find(({ meta }) => isSameSnapshot(meta, contents.snapshot));
+      if (file !== undefined) yield file.path;
+    }
+  }
+
   /** Deletes the snapshot of a group that is not installed yet, if any. */
   async dropUninstalled(group: GroupId): Promise<void> {
     const incarnation = this.#incarnations.get(group);

@@ -63,7 +63,7 @@ export async function openDirectory(
   const { fileSystem, directory, deployment } = options;
   requireNoSwap(fileSystem, directory);
   requireNotNested(fileSystem, directory);
-  await requireNoDatabase(fileSystem, directory);
+  requireNoDatabase(fileSystem, directory);
   const made = fileSystem.makeDirectory(directory);
   // Throws if another deployment uses the directory. This check must also run
   // before locking, because locking creates a file in the directory.
@@ -169,12 +169,9 @@ function requireNotNested(fileSystem: WalFileSystem, directory: string): void {
 }
 
 /** Refuses to create a log beside a key-value storage, which has the data. */
-async function requireNoDatabase(
-  fileSystem: WalFileSystem,
-  directory: string,
-): Promise<void> {
+function requireNoDatabase(fileSystem: WalFileSystem, directory: string): void {
   if (holdsLog(fileSystem, directory)) return;
-  const [database] = await listDatabases(fileSystem, directory);
+  const [database] = listDatabases(fileSystem, directory);
   if (database === undefined) return;
   throw new RaftError(
     "identityMismatch",

@@ -156,6 +156,8 @@ export class LogTail {
   }
 
   async #removeShutdownMarker(): Promise<void> {
+    // The directory may belong to another log by now.
+    this.#active.confirm?.();
     await removeShutdownMarker(this.#options.place);
     this.#hasShutdownMarker = false;
   }
@@ -215,6 +217,8 @@ export class LogTail {
       // the next segment could vanish in a power failure.
       this.#options.assertReliable();
       await this.#putMark(FRAME.sealed);
+      // A copy in its place lacks the seal, so a restart would end there.
+      this.#active.confirm?.();
     } catch (error) {
       // Return the unused segment, so that its file is closed with the log.
       this.#supply.giveBack(next);

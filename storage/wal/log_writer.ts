@@ -13,11 +13,15 @@ import type { GroupId } from "../../src/core/types.ts";
 import { failed } from "../common/errors.ts";
 import { FrameBuilder } from "./frame_builder.ts";
 import { type LogObserver, LogTail, type LogTailOptions } from "./log_tail.ts";
+import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import type { RecoveredLog } from "./recovery.ts";
 
 /** Unsynced batches are written as soon as they exceed this size. */
 const LAZY_BYTES = 1 << 20;
+
+/** Limits the pause of a check on a host with thousands of snapshots. */
+const FILES_PER_CHECK = 32;
 
 /** Options of {@linkcode LogWriter}. */
 export interface LogWriterOptions
@@ -27,6 +31,8 @@ export interface LogWriterOptions
    * to the writer.
    */
   readonly lock: Pick<DirectoryLock, "confirm" | "observe">;
+  /** Lists the files that a restart needs besides the active segment. */
+  readonly neededFiles: () => Iterator<string>;
   /** Called once if the writer fails. */
   readonly onFailure: (error: RaftError) => void;
 }
@@ -43,6 +49,7 @@ export class LogWriter {
   readonly #lock: LogWriterOptions["lock"];
   readonly #tail: LogTail;
   readonly #queue: IoQueue;
+  readonly #checkFiles: FileCheck | undefined;
   /** Takes new records. */
   #pending: UnwrittenFrame;
   /** The frame that is being written. Empty between two writes. */
@@ -69,6 +76,18 @@ export class LogWriter {
       assertReliable: () => {
         if (this.failure !== undefined) throw this.failure;
       },
+    });
+    const { directory, fileSystem } = options.place;
+    let files: Iterator<string> | undefined;
+    this.#checkFiles = fileSystem.watch?.([directory], () => {
+      this.#tail.active.confirm?.();
+      files ??= options.neededFiles();
+      for (let count = 0; files && count < FILES_PER_CHECK; count++) {
+        const { done, value } = files.next();
+        if (done) files = undefined;
+        // These files never change, so a copy will do. They only have to exist.
+        else fileSystem.pin?.(value);
+      }
     });
     lock.observe?.((error) => this.fail(error));
   }
@@ -184,6 +203,20 @@ export class LogWriter {
     throw failed("purge the log", "there is no room for another segment");
   }
 
+  /**
+   * Call this before files are created or removed outside the log.
+   *
+   * @throws {RaftError} If writing has failed, or the log has lost a file.
+   */
+  requireIntact(): void {
+    try {
+      this.#checkFiles?.();
+    } catch (error) {
+      this.fail(error);
+    }
+    if (this.failure !== undefined) throw this.failure;
+  }
+
   /** Writes all pending records and the clean-shutdown marker. Never rejects. */
   async close(): Promise<void> {
     this.flush().catch(noop);
@@ -193,6 +226,7 @@ export class LogWriter {
         // If another process has taken the lock and appended to the log, the
         // marker would be wrong.
         this.#lock.confirm();
+        this.#checkFiles?.();
         await this.#tail.markShutdown();
       }
     } catch (error) {
@@ -231,11 +265,16 @@ export class LogWriter {
   /** Runs synchronously up to the first flush. */
   async #write(): Promise<void> {
     const { builder, groups } = this.#writing;
-    if (builder.isEmpty) return groups.clear();
+    if (builder.isEmpty) {
+      groups.clear();
+      // Snapshots rely on a flush too.
+      return this.#checkFiles?.();
+    }
     this.#lock.confirm();
     await this.#tail.write(builder, () => groups.clear());
     // Do not acknowledge a write that a new lock holder may have missed.
     this.#lock.confirm();
+    this.#checkFiles?.();
     builder.clear();
     this.#tail.prepareAhead();
   }

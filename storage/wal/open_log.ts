@@ -16,6 +16,8 @@ import { AcceptedGroups } from "./accepted_groups.ts";
 import { Compactor } from "./compaction.ts";
 import { openDirectory } from "./directory.ts";
 import type { GroupState, GroupTable } from "./groups.ts";
+import { identityPath } from "./identity.ts";
+import { segmentPath } from "./segment.ts";
 import { SealedSegments } from "./sealed_segments.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { LogWriter } from "./log_writer.ts";
@@ -166,11 +168,20 @@ function assemble(
     recordSeed,
     hold: (held) => segments.hold(held),
   };
-  const writer = new LogWriter(recovered, {
+  const writer: LogWriter = new LogWriter(recovered, {
     ...settings,
     place,
     recordSeed,
     lock,
+    *neededFiles() {
+      yield identityPath(place.directory);
+      for (const { sequence } of segments.sealed) {
+        const mayBeDeleted = sequence === segments.sealed[0]?.sequence &&
+          groups.live.recordsIn(sequence) === 0;
+        if (!mayBeDeleted) yield segmentPath(place.directory, sequence);
+      }
+      yield* accepted.currentSnapshotFiles();
+    },
     onFailure: (error) => observer.failed(error),
   });
   const compactor = new Compactor({

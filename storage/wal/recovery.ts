@@ -407,5 +407,6 @@ function toSegment(target: ScanTarget, scan?: SegmentScan): Segment {
   const { sequence, path, file, seed, headerBytes, size } = target;
   const { base = headerBytes, end = headerBytes } = scan ?? {};
   const capacity = Math.max(size, headerBytes);
-  return { sequence, path, file, seed, headerBytes, capacity, base, end };
+  const open = { path, file, confirm: target.fileSystem.pin?.(path) };
+  return { ...open, sequence, seed, headerBytes, capacity, base, end };
 }

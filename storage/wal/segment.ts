@@ -19,6 +19,7 @@ import {
   writeFully,
   writeFullyLater,
 } from "../node/file_system.ts";
+import type { FileCheck } from "../node/file_guard.ts";
 
 const INDEX_NAME = /^\d{16}\.idx(\.tmp)?$/;
 const SEGMENT_NAME = /^(\d{16})\.wal$/;
@@ -43,6 +44,8 @@ export interface Segment {
   readonly path: string;
   /** Open for reading and writing. Closed when the segment is full. */
   readonly file: FileHandle;
+  /** Checks that `path` still leads to `file`. */
+  readonly confirm: FileCheck | undefined;
   /** Seed of the frame checksums. */
   readonly seed: number;
   readonly headerBytes: number;
@@ -163,18 +166,22 @@ export async function createSegment(
   await removeIfExists(fileSystem, temporary);
   const file = fileSystem.open(temporary, "create");
   try {
+    const confirmTemporary = fileSystem.pin?.(temporary);
     writeFully(fileSystem, file, header, 0);
     const from = layout === "hole"
       ? Math.max(header.length, capacity - 1)
       : header.length;
     await fillWithZeros(fileSystem, file, from, capacity);
     await fileSystem.sync(file);
+    confirmTemporary?.();
     await retryWhileHeld(() => fileSystem.rename(temporary, path));
+    const confirm = fileSystem.pin?.(path);
     await fileSystem.syncDirectory(directory);
     return {
       sequence,
       path,
       file,
+      confirm,
       seed: headerSeed(header),
       headerBytes: header.length,
       capacity: Math.max(capacity, header.length),

@@ -79,7 +79,7 @@ export class SegmentSupply {
       this.#spare ??= this.#make(active);
       const spare = await this.#spare;
       this.#spare = undefined;
-      if (spare === undefined) continue;
+      if (spare === undefined || !this.#isInPlace(spare)) continue;
       this.#frames = 0;
       this.#bytes = 0;
       return spare;
@@ -98,6 +98,18 @@ export class SegmentSupply {
     if (spare !== undefined) this.#options.place.fileSystem.close(spare.file);
   }
 
+  /** Closes a spare that is lost. It has no data yet, so another will do. */
+  #isInPlace(spare: Segment): boolean {
+    try {
+      spare.confirm?.();
+      return true;
+    } catch (error) {
+      this.#error = error;
+      this.#options.place.fileSystem.close(spare.file);
+      return false;
+    }
+  }
+
   async #make(active: Segment): Promise<Segment | undefined> {
     const { place, segmentBytes, onFailure } = this.#options;
     const { base, sequence, capacity } = active;
@@ -107,6 +119,8 @@ export class SegmentSupply {
       CHECKPOINT_FACTOR * base,
     );
     try {
+      // The directory may belong to another log by now.
+      active.confirm?.();
       const spare = await createSegment(place, sequence + 1, {
         capacity: nextCapacity(capacity, segmentBytes, wantedBytes),
         layout: isLarge ? "hole" : "zeros",

@@ -202,7 +202,7 @@ export class WalStorage implements Storage {
     options?: SnapshotWriterOptions,
   ): Promise<SnapshotWriter> {
     const { accepted, writer } = this.#lifecycle.require();
-    if (writer.failure !== undefined) throw writer.failure;
+    writer.requireIntact();
     return await accepted.writer(group, meta, options);
   }
 

@@ -18,6 +18,7 @@ import {
   encodeSnapshotFooter,
   sealChunk,
 } from "./format.ts";
+import type { FileCheck } from "../../node/file_guard.ts";
 import { ChunkReader } from "./chunk_reader.ts";
 
 /**
@@ -47,6 +48,7 @@ interface WritePosition {
 export class TemporaryFile {
   readonly #fileSystem: WalFileSystem;
   readonly #file: FileHandle;
+  readonly #confirm: FileCheck | undefined;
   readonly #seed: number;
   readonly #at: WritePosition;
   #unsyncedBytes = 0;
@@ -58,6 +60,7 @@ export class TemporaryFile {
   ) {
     this.#fileSystem = place.fileSystem;
     this.#file = file;
+    this.#confirm = place.fileSystem.pin?.(place.path);
     this.#seed = headerSeed(place.header);
     this.#at = at;
   }
@@ -67,13 +70,14 @@ export class TemporaryFile {
     const { fileSystem, header, path } = place;
     const file = fileSystem.open(path, "create");
     try {
+      const at = { position: header.length, offset: 0, checksum: 0 };
+      const temporary = new TemporaryFile(place, file, at);
       await writeFullyLater(fileSystem, file, header, 0);
+      return temporary;
     } catch (error) {
       fileSystem.close(file);
       throw error;
     }
-    const position = header.length;
-    return new TemporaryFile(place, file, { position, offset: 0, checksum: 0 });
   }
 
   /**
@@ -129,6 +133,12 @@ export class TemporaryFile {
     const bytes = encodeSnapshotFooter(footer, this.#seed);
     await writeFullyLater(this.#fileSystem, this.#file, bytes, position);
     await this.sync();
+    try {
+      this.#confirm?.();
+    } catch (cause) {
+      // Unlike a `RaftError`, this fails only the snapshot.
+      throw new Error("Its temporary file was removed or replaced", { cause });
+    }
     return { checksum: sum };
   }
 

@@ -87,8 +87,10 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: WRITER,
       find: `this.#lock.confirm();
+    this.#checkFiles?.();
     builder.clear();`,
-      replace: `builder.clear();`,
+      replace: `this.#checkFiles?.();
+    builder.clear();`,
     }],
   },
   {
@@ -128,10 +130,8 @@ const NAME_MUTANTS: readonly Mutant[] = [
     tests: CRASH_TESTS,
     patches: [{
       file: SEGMENT,
-      find: `await retryWhileHeld(() => fileSystem.rename(temporary, path));
-    await fileSystem.syncDirectory(directory);`,
-      replace:
-        `await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
+      find: `await fileSystem.syncDirectory(directory);`,
+      replace: ``,
     }],
   },
   {
@@ -142,9 +142,8 @@ const NAME_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: SEGMENT,
       find: `await fileSystem.sync(file);
-    await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
-      replace:
-        `await retryWhileHeld(() => fileSystem.rename(temporary, path));`,
+    confirmTemporary?.();`,
+      replace: `confirmTemporary?.();`,
     }],
   },
   {

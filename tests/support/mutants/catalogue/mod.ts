@@ -21,6 +21,7 @@ import { FRAGMENTATION_BUGS } from "./fragmentation.ts";
 import { HOSTS } from "./hosts.ts";
 import { KV_MACHINE_BUGS } from "./kv_machine.ts";
 import { KV_STORAGE_BUGS } from "./kv_storage.ts";
+import { LOST_FILE_BUGS } from "./lost_files.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
@@ -67,6 +68,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RECOVERY_BUGS,
   ...KV_MACHINE_BUGS,
   ...KV_STORAGE_BUGS,
+  ...LOST_FILE_BUGS,
   ...ACCESS_BUGS,
   ...FRAGMENTATION_BUGS,
 ];

@@ -170,7 +170,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
       file: "storage/wal/directory.ts",
-      find: `await requireNoDatabase(fileSystem, directory);`,
+      find: `requireNoDatabase(fileSystem, directory);`,
       replace: ``,
     }],
   },

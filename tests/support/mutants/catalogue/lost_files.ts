@@ -1,0 +1,124 @@
+/**
+ * Bugs in the defences against files that are removed, moved or replaced.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const LOST_FILE_BUGS: readonly Mutant[] = [
+  {
+    id: "lost-sqlite-file-unnoticed",
+    hazard: "H143",
+    what: "SQLite acknowledges commits to files that a restart would not read",
+    tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `this.#checkFiles?.();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lost-deno-kv-file-unnoticed",
+    hazard: "H143",
+    what: "Deno KV acknowledges commits to files that a restart would not read",
+    tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
+    patches: [{
+      file: "storage/kv/deno.ts",
+      find: `this.#checkFiles();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lost-journal-unnoticed",
+    hazard: "H143",
+    what: "the engines check the database, but not its journal",
+    tests: ["tests/e2e/storage/interference_test.ts"],
+    patches: [{
+      file: "storage/kv/database_folder.ts",
+      find: `if (existsSync(journal)) {`,
+      replace: `if (!existsSync(journal)) {`,
+    }],
+  },
+  {
+    id: "orphaned-journal-deleted",
+    hazard: "H144",
+    what: "a new database is created beside the journal of one that was moved",
+    tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
+    patches: [{
+      file: "storage/kv/database_folder.ts",
+      find: `requireNoOrphanedJournal(resolveLinks(file));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-empties-the-last-journal",
+    hazard: "H143",
+    what:
+      "a purge empties the journal although a copy has replaced the database",
+    tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `this.#confirmFiles();
+      checkpointWal`,
+      replace: `checkpointWal`,
+    }],
+  },
+  {
+    id: "lost-segment-unnoticed",
+    hazard: "H143",
+    what: "the log acknowledges writes although it has lost a file",
+    tests: ["tests/e2e/storage/interference_test.ts"],
+    patches: [{
+      file: "storage/wal/log_writer.ts",
+      find: `this.#checkFiles?.();
+    builder.clear();`,
+      replace: `builder.clear();`,
+    }],
+  },
+  {
+    id: "lost-spare-segment-used",
+    hazard: "H143",
+    what: "the log continues in a spare segment that was removed",
+    tests: ["tests/e2e/storage/interference_test.ts"],
+    patches: [{
+      file: "storage/wal/segment_supply.ts",
+      find: ` || !this.#isInPlace(spare)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "replaced-snapshot-published",
+    hazard: "H143",
+    what: "an incomplete copy of a temporary file becomes the snapshot",
+    tests: ["tests/e2e/storage/interference_test.ts"],
+    patches: [{
+      file: "storage/wal/snapshots/temporary_file.ts",
+      find: `this.#confirm?.();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "replaced-scratch-copy-unnoticed",
+    hazard: "H143",
+    what: "a SQL write succeeds although its changes went into another file",
+    tests: ["tests/integration/sqlite/traps_test.ts"],
+    patches: [{
+      file: "src/sqlite/scratch.ts",
+      find: `this.#checkFiles?.();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "coarse-timestamp-trusted",
+    hazard: "H143",
+    what:
+      "a change goes unnoticed because it leaves its folder's timestamp as it was",
+    tests: ["tests/integration/storage/node/file_guard_test.ts"],
+    patches: [{
+      file: "storage/node/file_guard.ts",
+      find: `checkedAtMs >= settledAtMs && `,
+      replace: ``,
+    }],
+  },
+];
