@@ -11,6 +11,7 @@
  */
 import * as fs from "node:fs";
 import { join } from "node:path";
+import { type FileCheck, pinFile } from "../../storage/node/file_guard.ts";
 import { removePath } from "../../storage/node/file_system.ts";
 import { crc32 } from "../codec/checksum.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -27,6 +28,10 @@ const SHRINK_BYTES = 8 << 20;
 const FLUSH_BYTES = 8 << 20;
 
 export const PREFETCH_BLOCKS: number = 16 * RUN_BLOCKS;
+
+/** Ends the error for a cache file that another program has taken away. */
+export const CACHE_ADVICE =
+  "No data is lost. If this recurs, restart the member, which rebuilds the file";
 
 /** Yields to the event loop. */
 export function pause(clock: Clock): Promise<void> {
@@ -94,6 +99,8 @@ export class CacheDirectory {
 /** A reference-counted file, deleted when its last user releases it. */
 export class CacheFile {
   readonly path: string;
+  /** SQLite opens the file by its path, whereas we use a descriptor. */
+  readonly confirm: FileCheck;
   readonly #directory: CacheDirectory;
   readonly #descriptor: number;
   #userCount = 1;
@@ -106,6 +113,7 @@ export class CacheFile {
     this.#directory = directory;
     this.#descriptor = fs.openSync(path, "wx+", mode);
     directory.files.add(this);
+    this.confirm = pinFile(path, { advice: CACHE_ADVICE });
   }
 
   get size(): number {

@@ -166,6 +166,7 @@ export class SqliteMachine
     // FTS5 would check the file against its outdated cache, and report damage.
     if (/(?:integrity|quick)_check/i.test(statement[0])) this.#closeReader();
     try {
+      if (this.#reader === undefined) this.state.file.confirm();
       this.#reader ??= new Connection(
         this.state.file.path,
         "read",

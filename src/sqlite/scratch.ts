@@ -9,10 +9,16 @@
  */
 import { closeSync, existsSync, openSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
+import {
+  type FileCheck,
+  pinFile,
+  watchFolders,
+} from "../../storage/node/file_guard.ts";
 import { viewOf } from "../util/bytes.ts";
 import { Connection, type ConnectionOptions } from "./connection.ts";
 import { findDefects } from "./defects.ts";
 import {
+  CACHE_ADVICE,
   type CacheDirectory,
   type CacheFile,
   PREFETCH_BLOCKS,
@@ -46,6 +52,8 @@ export class Scratch {
   #isolated: "failed" | "succeeded" | undefined;
   #created: CacheFile | undefined;
   #connection: Connection | undefined;
+  /** Checks that we read the same files as the connection writes. */
+  #checkFiles: FileCheck | undefined;
   /** Blocks below this number match the state, except those in `#stale`. */
   #copiedCount = 0;
   readonly #stale = new Set<number>();
@@ -66,12 +74,7 @@ export class Scratch {
   }
 
   get connection(): Connection {
-    this.#connection ??= new Connection(
-      this.#file.path,
-      "write",
-      this.#options,
-    );
-    return this.#connection;
+    return this.#connection ?? this.#connect();
   }
 
   invalidate(block: number): void {
@@ -173,6 +176,8 @@ export class Scratch {
    */
   collect(oldCount: number): { blockCount: number; blocks: Uint32Array } {
     const touched = this.#blocksInWal(this.connection.checkpoint());
+    // Otherwise, a round could succeed without its changes.
+    this.#checkFiles?.();
     let blockCount = oldCount;
     if (touched.size > 0 || this.isImport) {
       blockCount = Math.ceil(this.#file.size / BLOCK_BYTES);
@@ -253,6 +258,21 @@ export class Scratch {
     } finally {
       closeSync(wal);
     }
+  }
+
+  #connect(): Connection {
+    const file = this.#file;
+    const connection = new Connection(file.path, "write", this.#options);
+    this.#connection = connection;
+    this.#checkFiles = file.confirm;
+    // SQLite creates the WAL of a new database at the first read.
+    connection.control("PRAGMA schema_version");
+    const confirmWal = pinFile(`${file.path}-wal`, { advice: CACHE_ADVICE });
+    this.#checkFiles = watchFolders([this.#directory.path], () => {
+      file.confirm();
+      confirmWal();
+    });
+    return connection;
   }
 
   #disconnect(): void {

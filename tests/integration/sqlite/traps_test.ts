@@ -1,9 +1,18 @@
 /** The mistakes that a shared, replicated connection invites. */
-import { assertEquals, assertRejects } from "@std/assert";
-import { chmodSync, statSync } from "node:fs";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  chmodSync,
+  copyFileSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from "node:fs";
+import { execFileSync } from "node:child_process";
+import process from "node:process";
 import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
-import { RaftError } from "@balsa/raft";
+import { isRaftError, RaftError } from "@balsa/raft";
 import {
   type DatabaseOptions,
   openDatabase,
@@ -58,6 +67,58 @@ describe("The files of a database", () => {
     await using db = await openDatabase(alone({ directory }));
     await assertValues(db, [1]);
   });
+
+  const interferences: Record<string, (path: string) => void> = {
+    copied: (path) => copyFileSync(path, `${path}.copy`),
+    removed: (path) => rmSync(path),
+    replaced(path) {
+      copyFileSync(path, `${path}.copy`);
+      renameSync(`${path}.copy`, path);
+    },
+    opened(path) {
+      copyFileSync(path, `${path}.copy`);
+      if (path.endsWith("-wal")) return;
+      const script =
+        `const { DatabaseSync } = process.getBuiltinModule("node:sqlite");
+        const database = new DatabaseSync(${JSON.stringify(path)});
+        database.exec("SELECT * FROM t");
+        database.close();`;
+      const flag = "Deno" in globalThis ? "eval" : "-e";
+      execFileSync(process.execPath, [flag, script], { stdio: "ignore" });
+    },
+  };
+  for (const [what, interfere] of Object.entries(interferences)) {
+    it(`lose no acknowledged write if one is ${what} (H143)`, async () => {
+      for (const name of [/^state.*db$/, /^scratch.*db$/, /-wal$/]) {
+        const directory = temporaryDirectory();
+        const cache = `${directory}/sqlite-cache`;
+        const written = [0];
+        {
+          await using db = await open({ directory });
+          await db.run(INSERT, [0]);
+          const file = readdirSync(cache).find((file) => name.test(file));
+          interfere(`${cache}/${present(file)}`);
+          for (const value of [1, 2, 3]) {
+            try {
+              await db.run(INSERT, [value]);
+              written.push(value);
+            } catch (error) {
+              assert(what !== "copied" && isRaftError(error, "storageFailed"));
+            }
+          }
+          assertEquals(written.at(-1), 3);
+          await assertValues(db, written).catch((error) => {
+            assert(
+              what !== "copied" && error.message.includes("was re"),
+              error,
+            );
+          });
+        }
+        await using db = await openDatabase(alone({ directory }));
+        await assertValues(db, written);
+      }
+    });
+  }
 });
 
 describe("A statement", () => {
