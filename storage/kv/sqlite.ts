@@ -83,8 +83,8 @@ const LIMITS: KvLimits = {
 
 const SET_UP = [
   "PRAGMA busy_timeout = 0",
-  // A row of 1 KiB fits into a page of this size without an overflow page.
-  "PRAGMA page_size = 8192",
+  // A small commit writes three whole pages, so larger pages slow it down.
+  "PRAGMA page_size = 4096",
   "PRAGMA locking_mode = EXCLUSIVE",
 ] as const;
 

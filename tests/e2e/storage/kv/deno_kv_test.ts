@@ -15,9 +15,11 @@ import { KvStorage } from "../../../../storage/kv/mod.ts";
 import { openDenoKv } from "../../../../storage/kv/deno.ts";
 import {
   checkRefusedOpenings,
+  checkSmallWrites,
   checkUnflushedCommit,
   inFiles,
 } from "../../../support/storage/kv/engines.ts";
+import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const temporaryFile = () => `${temporaryDirectory()}/raft.kv`;
@@ -76,8 +78,16 @@ describe("KvStorage in Deno KV", () => {
     kv.close();
     const engine = await openDenoKv(path);
     assertEquals(await engine.get(Uint8Array.of(1)), Uint8Array.of(2));
+    // Long values are split at this length.
+    assertEquals(engine.limits.valueBytes, 4096);
     await engine.close();
   });
+
+  it(
+    "reads no large rows for a small write",
+    requires("linux"),
+    () => checkSmallWrites((directory) => openDenoKv(`${directory}/raft.kv`)),
+  );
 
   it("retries a commit while another connection locks the database", async () => {
     const path = temporaryFile();

@@ -25,10 +25,12 @@ import {
 import { STRIDE } from "../../../support/effort.ts";
 import {
   checkRefusedOpenings,
+  checkSmallWrites,
   checkUnflushedCommit,
   inFiles,
   openSqlite,
 } from "../../../support/storage/kv/engines.ts";
+import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 /**
@@ -38,7 +40,6 @@ import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 function limited(pages: number): (path: string) => SqliteDatabase {
   return (path) => {
     const database = runtimeDriver()(path);
-    database.exec("PRAGMA page_size = 8192");
     database.exec(`PRAGMA max_page_count = ${pages}`);
     return database;
   };
@@ -112,6 +113,12 @@ describe("openSqliteKv", () => {
     await checkUnflushedCommit((path) => openSqliteKv({ path }));
   });
 
+  it(
+    "reads no large rows for a small write",
+    requires("linux"),
+    () => checkSmallWrites(openSqlite),
+  );
+
   it("creates the folder of the database", async () => {
     const folder = temporaryDirectory();
     await (await openSqlite(join(folder, "data", "member-1"))).close();
@@ -132,7 +139,7 @@ describe("openSqliteKv", () => {
     const folder = temporaryDirectory();
     const path = join(folder, "raft.db");
     const storage = new KvStorage({
-      open: () => openSqliteKv({ path, driver: limited(100) }),
+      open: () => openSqliteKv({ path, driver: limited(200) }),
     });
     await storage.open({ deployment: DEPLOYMENT });
     await storage.write([createGroup(1), append(1, [command(1, 1)])]);
@@ -155,7 +162,7 @@ describe("openSqliteKv", () => {
       new KvStorage({
         open: () => openSqliteKv({ path, driver: limited(pages) }),
       });
-    const first = storage(40);
+    const first = storage(80);
     await first.open({ deployment: DEPLOYMENT });
     await first.write([createGroup(1)]);
     let index = 0;

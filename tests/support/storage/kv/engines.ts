@@ -8,11 +8,15 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import type { EngineUnderTest } from "../../../../src/testing/suites/engine_fixture.ts";
 import {
+  append,
   checkRejects,
+  command,
   createGroup,
+  DEPLOYMENT,
+  metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../../storage/kv/sqlite.ts";
@@ -112,4 +116,37 @@ export async function checkRefusedOpenings(open: EngineOpener): Promise<void> {
 
 function isData(path: string): boolean {
   return !path.endsWith(".db.lock");
+}
+
+/**
+ * Checks that large rows do not slow down later small writes. An engine that
+ * compares keys with such rows reads them from its files, which Linux counts.
+ */
+export async function checkSmallWrites(open: EngineOpener): Promise<void> {
+  const bytesRead = () =>
+    Number(/rchar: (\d+)/.exec(readFileSync("/proc/self/io", "utf8"))?.[1]);
+  for (const large of ["snapshot", "commands"]) {
+    const directory = temporaryDirectory();
+    const storage = new KvStorage({ open: () => open(directory) });
+    await storage.open({ deployment: DEPLOYMENT });
+    await storage.write([createGroup(1), append(1, [command(1, 1)])]);
+    let index = 1;
+    const write = (bytes: number) =>
+      storage.write([append(1, [command(1, ++index, bytes)])]);
+    if (large === "snapshot") {
+      const writer = await storage.snapshotWriter(1, metaAt(1, 1));
+      await writer.write(new Uint8Array(4 << 20));
+      await writer.commit();
+    } else for (let count = 0; count < 4; count++) await write(1 << 20);
+    const costs: number[] = [];
+    while (costs.length < 41) {
+      const before = bytesRead();
+      await write(300);
+      costs.push(bytesRead() - before);
+    }
+    await storage.close();
+    // The median leaves out checkpoints.
+    const median = costs.sort((a, b) => a - b)[20] ?? NaN;
+    assert(median < 64 << 10, `a write read ${median} bytes after ${large}`);
+  }
 }

@@ -3,6 +3,8 @@ import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
+import type { SnapshotWriter } from "../../../../src/contracts/storage.ts";
+import { isSameBytes, joinBytes } from "../../../../src/util/bytes.ts";
 import {
   append,
   command,
@@ -453,5 +455,122 @@ describe("KvStorage with an unfinished snapshot (H65, H66)", () => {
     const short = await last.snapshotWriter(1, meta, { token: "a" });
     assertEquals(short.offset, 252);
     await last.close();
+  });
+});
+
+describe("KvStorage with many chunks of a snapshot per commit", () => {
+  const limits = { valueBytes: 4096 };
+  const CHUNK_BYTES = 4092;
+  const data = Uint8Array.from({ length: 200_000 }, (_, at) => at % 251);
+  const meta = metaAt(9, 3);
+  const begin = (storage: KvStorage) =>
+    storage.snapshotWriter(1, meta, { token: "a" });
+
+  async function withGroup(kv: MemoryKv): Promise<KvStorage> {
+    const storage = await opened(kv);
+    await storage.write([createGroup(1)]);
+    return storage;
+  }
+
+  /** Writes the data up to `end` in pieces that are smaller than a chunk. */
+  async function feed(writer: SnapshotWriter, end: number): Promise<void> {
+    for (let at = writer.offset; at < end; at += 1000) {
+      await writer.write(data.subarray(at, Math.min(end, at + 1000)));
+    }
+  }
+
+  async function read(storage: KvStorage, from = 0): Promise<Uint8Array[]> {
+    const reader = await storage.snapshotReader(1);
+    const pieces = [];
+    for await (const piece of reader?.chunks(from) ?? []) pieces.push(piece);
+    reader?.release?.();
+    return pieces;
+  }
+
+  /** Completes and checks the snapshot. Returns the offset where it resumed. */
+  async function resume(kv: MemoryKv): Promise<number> {
+    const storage = await opened(kv);
+    const writer = await begin(storage);
+    const { offset } = writer;
+    await feed(writer, data.length);
+    await writer.commit();
+    assert(isSameBytes(joinBytes(await read(storage)), data), "wrong data");
+    await storage.close();
+    return offset;
+  }
+
+  it("writes and reads them in batches", async () => {
+    const counts: number[] = [];
+    const kv = new MemoryKv({
+      limits,
+      onCommit: (_, rows) => {
+        counts.push(rows.filter(({ key }) => key[9] === PART.snapshots).length);
+      },
+    });
+    const storage = await withGroup(kv);
+    const writer = await begin(storage);
+    await feed(writer, data.length);
+    await writer.commit();
+    assertEquals(counts.filter((count) => count > 0), [16, 16, 16, 1]);
+    assertEquals((await read(storage)).length, 4);
+    for (const from of [1, CHUNK_BYTES, 16 * CHUNK_BYTES, 199_999, 200_000]) {
+      const found = joinBytes(await read(storage, from));
+      assert(isSameBytes(found, data.subarray(from)), `wrong from ${from}`);
+    }
+    await storage.close();
+  });
+
+  it("resumes exactly where the writer was suspended", async () => {
+    for (const chunks of [0, 1, 15, 16, 17, 32]) {
+      for (const end of [0, 1].map((more) => chunks * CHUNK_BYTES + more)) {
+        const kv = new MemoryKv({ limits });
+        const storage = await withGroup(kv);
+        const writer = await begin(storage);
+        await feed(writer, end);
+        await writer.suspend();
+        kv.crash();
+        assertEquals(await resume(kv), end);
+      }
+    }
+  });
+
+  it("resumes after the last batch if the process crashes", async () => {
+    for (const [written, kept] of [[15, 0], [16, 16], [47, 32]] as const) {
+      const kv = new MemoryKv({ limits });
+      await feed(await begin(await withGroup(kv)), written * CHUNK_BYTES + 1);
+      kv.crash();
+      assertEquals(await resume(kv), kept * CHUNK_BYTES);
+    }
+  });
+
+  it("fails only the snapshot, whichever batch finds the disk full (H56)", async () => {
+    for (const ending of ["commit", "suspend"] as const) {
+      for (let failing = 1; failing <= 4; failing++) {
+        let batches = 0;
+        const kv = new MemoryKv({
+          limits,
+          onCommit: (_, rows) => {
+            const hasChunks = rows.some(({ key, type }) =>
+              type === "set" && key[9] === PART.snapshots
+            );
+            if (hasChunks && ++batches === failing) {
+              throw new SystemError("ENOSPC", "commit");
+            }
+          },
+        });
+        const storage = await withGroup(kv);
+        const writer = await begin(storage);
+        const error = await assertRejects(async () => {
+          await feed(writer, data.length);
+          await writer[ending]();
+        }, RaftError);
+        assertEquals(error.code, "snapshotFailed");
+        assertEquals(await storage.snapshotReader(1), undefined);
+        await storage.write([append(1, [command(1, 1)])]);
+        await rest(kv);
+        await storage.close();
+        assertEquals(await resume(kv), 0);
+      }
+    }
   });
 });
