@@ -214,6 +214,20 @@ describe("KvStorage on a synchronous engine", () => {
     }
     await storage.close();
   });
+
+  it("waits for no timer if the event loop turns by itself", async () => {
+    const storage = await opened(new MemoryKv());
+    await storage.write([createGroup(1)]);
+    for (let index = 1; index <= 5; index++) {
+      await sleep(20);
+      let hasFired = false;
+      const timer = setTimeout(() => hasFired = true, 0);
+      await storage.write([append(1, [command(1, index)])]);
+      clearTimeout(timer);
+      assert(!hasFired, "the write waited for a timer");
+    }
+    await storage.close();
+  });
 });
 
 describe("KvStorage with concurrent writes that replace each other", () => {
