@@ -24,6 +24,8 @@ export class Flusher {
   readonly #yielder = new EventLoopYielder();
   /** Number of rows that were written since the last sweep began. */
   #writtenRows = 0;
+  /** True if the engine may have space to return, also from an earlier run. */
+  #mayShrink = true;
   #isClosing = false;
 
   constructor(target: JournalTarget, groups: KvGroupTable) {
@@ -120,8 +122,18 @@ export class Flusher {
     const garbage = await this.#groups.findGarbage();
     if (garbage.length === 0) return 0;
     await commitInBatches(this.#target, garbage);
+    this.#mayShrink = true;
     await this.#yielder.yieldIfDue();
     return garbage.length;
+  }
+
+  /** Has the engine return some space, and queues the next step. */
+  async #shrink(): Promise<undefined> {
+    if (!this.#mayShrink || this.#isClosing) return;
+    this.#mayShrink = await this.#target.kv.shrink?.() ?? false;
+    if (!this.#mayShrink) return;
+    await this.#yielder.yieldIfDue();
+    this.#sweepLater();
   }
 
   #sweepLater(): void {
@@ -132,7 +144,7 @@ export class Flusher {
   /**
    * Removes at least as many obsolete rows as were written, so that they do not
    * accumulate under a steady load. Yields to queued changes before it removes
-   * more.
+   * more. The engine shrinks only afterwards, or it would move obsolete rows.
    */
   readonly #sweep = async (): Promise<undefined> => {
     let due = this.#writtenRows;
@@ -140,7 +152,7 @@ export class Flusher {
     do {
       try {
         const count = await this.#removeGarbage();
-        if (count === 0) return;
+        if (count === 0) return await this.#shrink();
         due -= count;
       } catch (error) {
         // Even deleting needs disk space, so leave the rows to a later sweep.

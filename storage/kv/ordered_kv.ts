@@ -96,7 +96,8 @@ export interface KvLimits {
  * 8. Arguments may be views into larger buffers. The caller does not modify them
  *    until the call settles, and the engine does not keep them longer. The
  *    engine never modifies arrays that it has returned.
- * 9. `purge` keeps all current rows, even if it rejects with `unsupported`.
+ * 9. `purge` keeps all current rows, even if it rejects with `unsupported`. So
+ *    does `shrink`.
  * 10. After `close`, every call rejects except another `close`. The data can be
  *     opened again after `close` or a crash.
  */
@@ -144,6 +145,15 @@ export interface OrderedKv {
    * only the purge fails. After any other error, the storage accepts no writes.
    */
   purge?(): Promise<void>;
+  /**
+   * Returns some free space to the file system, in a step that is short enough
+   * for writes to wait. The storage calls it after it has deleted rows, and again
+   * as long as it resolves with `true`. No commit runs meanwhile.
+   *
+   * @throws {Error} After `ENOSPC`, the storage tries again later. After any other
+   * error, it accepts no more writes.
+   */
+  shrink?(): Promise<boolean>;
   /** Closes the engine and releases the data. Idempotent. */
   close(): Promise<void>;
 }

@@ -81,10 +81,16 @@ const LIMITS: KvLimits = {
   batchOps: 100_000,
 };
 
+const PAGE_BYTES = 4096;
+/** The default size of the log between two snapshots of a small state. */
+const SPARE_PAGES = (64 << 20) / PAGE_BYTES;
+/** Pages that one step of `shrink` returns, and at most moves. */
+const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
+
 const SET_UP = [
   "PRAGMA busy_timeout = 0",
   // A small commit writes three whole pages, so larger pages slow it down.
-  "PRAGMA page_size = 4096",
+  `PRAGMA page_size = ${PAGE_BYTES}`,
   "PRAGMA locking_mode = EXCLUSIVE",
 ] as const;
 
@@ -94,7 +100,8 @@ const HARDEN = [
   // settings flush it, and have no effect elsewhere.
   "PRAGMA fullfsync = ON",
   "PRAGMA checkpoint_fullfsync = ON",
-  "PRAGMA journal_size_limit = 67108864",
+  // The journal normally has 4 MiB. It is cut back after a larger commit.
+  "PRAGMA journal_size_limit = 16777216",
 ] as const;
 
 /**
@@ -136,6 +143,10 @@ export async function openSqliteKv(
 
 function setUp(database: SqliteDatabase, path: string): void {
   for (const pragma of SET_UP) database.exec(pragma);
+  // This mode can only be chosen before the first page is written.
+  if (readCount(database, "page_count") === 0) {
+    database.exec("PRAGMA auto_vacuum = INCREMENTAL");
+  }
   // The file may belong to another application, so check it before the next
   // pragma modifies it.
   database.exec("BEGIN IMMEDIATE");
@@ -177,10 +188,26 @@ function checkpointWal(database: SqliteDatabase): void {
 function isEmpty(database: SqliteDatabase, path: string): boolean {
   const own = "SELECT name FROM sqlite_schema WHERE name = 'balsa_rows'";
   if (readOne(database, own, "name") !== undefined) return false;
-  const pages = readOne(database, "PRAGMA page_count", "page_count");
   // A new database already has one page.
-  if (typeof pages === "number" && pages <= 1) return true;
+  if (readCount(database, "page_count") <= 1) return true;
   throw damaged(path, "it has content, but not the table of a storage");
+}
+
+/**
+ * True if more pages are free than a steady load fills again before the next
+ * compaction: a new snapshot, and a log that may be as large as that.
+ */
+function isMostlyFree(database: SqliteDatabase): boolean {
+  const free = readCount(database, "freelist_count");
+  const used = readCount(database, "page_count") - free;
+  return free > SPARE_PAGES + 2 * used;
+}
+
+function readCount(
+  database: SqliteDatabase,
+  pragma: "page_count" | "freelist_count",
+): number {
+  return Number(readOne(database, `PRAGMA ${pragma}`, pragma));
 }
 
 /** Returns a field of the first row of a query. */
@@ -203,6 +230,8 @@ class SqliteKv implements OrderedKv {
   readonly problems: OrderedKv["problems"];
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
+  /** True from when the file is mostly free until it has no free pages. */
+  #isShrinking = false;
   readonly #table: SqlTable;
   readonly #checkFiles: FileCheck | undefined;
   /** Set once the database is closed, which happens early if it loses a file. */
@@ -255,6 +284,30 @@ class SqliteKv implements OrderedKv {
       }
     });
     this.#confirmFiles();
+  }
+
+  // deno-lint-ignore require-await -- a rejection, never a throw
+  async shrink(): Promise<boolean> {
+    this.#requireOpen();
+    this.#lock?.confirm();
+    const database = this.#database;
+    return guarded(this.name, () => {
+      if (!this.#isShrinking && !isMostlyFree(database)) return false;
+      // The checkpoint cuts off the pages of the previous step. It also lets this
+      // step reuse the journal from its start, which works on a full disk.
+      database.exec("PRAGMA wal_checkpoint(RESTART)");
+      const free = readCount(database, "freelist_count");
+      // The statement yields a row per page, and Deno's `exec` stops at the first.
+      const sql = `PRAGMA incremental_vacuum(${SHRINK_PAGES})`;
+      const statement = database.prepare(sql);
+      try {
+        statement.all();
+      } finally {
+        statement.finalize?.();
+      }
+      this.#isShrinking = readCount(database, "freelist_count") < free;
+      return this.#isShrinking;
+    });
   }
 
   /** Rewrites the file, because even `secure_delete` leaves copies of moved rows. */

@@ -56,6 +56,7 @@ export class EngineFixture implements StorageUnderTest {
       limits: kv.limits,
       isExclusive: kv.isExclusive,
       ...kv.purge && { purge: kv.purge.bind(kv) },
+      ...kv.shrink && { shrink: kv.shrink.bind(kv) },
       get: (key) => kv.get(key),
       list: (range) => kv.list(range),
       commit: (operations, guard) => {

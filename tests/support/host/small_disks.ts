@@ -40,11 +40,11 @@ export function replaceOperations(
 }
 
 /** Mounts a small tmpfs. The test must declare `requires("mounts")`. */
-export function mountSmallDisk(): SmallDisk {
+export function mountSmallDisk(mib = SMALL_MIB): SmallDisk {
   const directory = mkdtempSync(join(tmpdir(), "balsa-full-"));
   const mount = (...args: string[]) =>
     execFileSync("mount", args, { stdio: "ignore" });
-  mount("-t", "tmpfs", "-o", `size=${SMALL_MIB}m`, "balsa", directory);
+  mount("-t", "tmpfs", "-o", `size=${mib}m`, "balsa", directory);
   return {
     directory,
     fileSystem: nodeFileSystem(),

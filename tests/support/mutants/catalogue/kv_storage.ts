@@ -43,6 +43,29 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "rows-of-a-suspended-snapshot-lost",
+    hazard: "–",
+    what: "a suspended writer forgets the chunks that wait for a commit",
+    tests: ["tests/unit/storage/kv/kv_storage_test.ts"],
+    patches: [{
+      file: "storage/kv/snapshots.ts",
+      find: `await this.#store();
+      await this.#target.keep();`,
+      replace: `await this.#target.keep();`,
+    }],
+  },
+  {
+    id: "rows-shrunk-after-every-compaction",
+    hazard: "–",
+    what: "SQLite returns space that a steady load needs again",
+    tests: ["tests/integration/storage/kv/sqlite_space_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `SPARE_PAGES + 2 * used`,
+      replace: `SPARE_PAGES`,
+    }],
+  },
+  {
     id: "rows-not-synced",
     hazard: "–",
     what: "SQLite acknowledges a commit before it is durable",

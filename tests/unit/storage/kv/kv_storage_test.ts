@@ -358,6 +358,36 @@ describe("KvStorage with obsolete rows", () => {
     await storage.close();
   });
 
+  it("has the engine shrink once they are gone, even if the disk was full", async () => {
+    const data = new MemoryKv({ limits: SMALL_LIMITS });
+    /** The number of entries at each call. */
+    const calls: (number | undefined)[] = [];
+    const outcomes: (boolean | "full")[] = [];
+    const shrink = () => {
+      calls.push(count(data).get(PART.entries));
+      const outcome = outcomes.shift() ?? false;
+      return outcome === "full"
+        ? Promise.reject(new SystemError("ENOSPC", "shrink"))
+        : Promise.resolve(outcome);
+    };
+    const storage = storageOn(data, {
+      open: async () => ({ ...bound(await data.open()), shrink }),
+    });
+    await storage.open({ deployment: DEPLOYMENT });
+    await storage.write([createGroup(1), append(1, commands(1, 1, 50))]);
+    await store(storage, 40);
+    await rest(data);
+    outcomes.push(true, "full", true, false);
+    await storage.compact(1, 40);
+    await rest(data);
+    for (const index of [51, 52]) {
+      await storage.write([append(1, [command(1, index)])]);
+      await rest(data);
+    }
+    assertEquals(calls, [50, 10, 10, 11, 11]);
+    await storage.close();
+  });
+
   it("removes them when reopened after a crash", async () => {
     const data = new MemoryKv({ limits: SMALL_LIMITS });
     const storage = await opened(data);
