@@ -17,6 +17,8 @@ import type { KvRow, RowSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
 
 const HEAD_BYTES = 17;
+/** Shared by all entries, because a new buffer costs more than filling it. */
+const HEAD = new Uint8Array(HEAD_BYTES);
 
 /** How a storage splits entries into rows. */
 export interface EntryRows {
@@ -34,16 +36,15 @@ export function encodeEntry(
   const payload = entryPayload(entry);
   const chunkBytes = valueBytes - ROW_OVERHEAD_BYTES;
   const firstBytes = Math.min(payload.length, chunkBytes - HEAD_BYTES);
-  const head = new Uint8Array(HEAD_BYTES);
-  const view = viewOf(head);
-  head[0] = ENTRY_CODE[entry.type];
+  const view = viewOf(HEAD);
+  HEAD[0] = ENTRY_CODE[entry.type];
   setU64(view, 1, entry.term);
   view.setUint32(9, payload.length, true);
   const isCut = firstBytes < payload.length;
   view.setUint32(13, isCut ? crc32(payload) : 0, true);
   const keyOf = (chunk: number) =>
     numberedKey(group, PART.entries, entry.index, chunk);
-  const rows = [codec.set(keyOf(0), head, payload.subarray(0, firstBytes))];
+  const rows = [codec.set(keyOf(0), HEAD, payload.subarray(0, firstBytes))];
   for (let at = firstBytes; at < payload.length; at += chunkBytes) {
     const chunk = payload.subarray(at, at + chunkBytes);
     rows.push(codec.set(keyOf(rows.length), chunk));
