@@ -13,6 +13,7 @@ import process from "node:process";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import * as z from "zod";
+import { measureAdapters } from "./adapters.ts";
 import { measureDistant } from "./distant.ts";
 import { preparePeers } from "./go.ts";
 import { measureGroups } from "./groups.ts";
@@ -33,7 +34,8 @@ import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
   ...["library", "machines", "rows", "rpc", "groups", "workers"] as const,
-  ...["server", "memory", "failover", "runtimes", "secret"] as const,
+  ...["server", "adapters", "memory", "failover"] as const,
+  ...["runtimes", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
 const MORE = ["postgres", "distant", "sqlite", "sqlite-large"] as const;
@@ -47,6 +49,7 @@ const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
   groups: measureGroups,
   workers: measureWorkers,
   server: measureServers,
+  adapters: measureAdapters,
   memory: measureMemory,
   failover: measureFailover,
   runtimes: measureRuntimes,

@@ -43,23 +43,35 @@ async function stopAll(children: readonly Child[]): Promise<void> {
 
 const IDS = [1, 2, 3];
 
+/** Settings of the key-value example that differ from its defaults. */
+export interface ExampleOptions {
+  readonly hasSecret?: boolean;
+  readonly storage?: "wal" | "sqlite" | "deno-kv";
+  readonly transport?: "tcp" | "http" | "websocket";
+}
+
 /** Starts three members of the key-value example. */
 export async function startExample(
   runtime: Runtime,
   directory: string,
-  { hasSecret }: { hasSecret?: boolean } = {},
+  { hasSecret, storage = "wal", transport = "tcp" }: ExampleOptions = {},
 ): Promise<Subject> {
   const ports = await freePorts(IDS.length);
-  const flags: string[] = [];
+  const flags = ["--storage", storage, "--transport", transport];
+  // Unlike the others, this transport does not know that it listens on loopback.
+  if (transport === "websocket") flags.push("--insecure");
   if (hasSecret) {
     const secret = join(await makeDirectory(directory, "."), "secret");
     await writeFile(secret, crypto.randomUUID());
     flags.push("--secret-file", secret);
   }
-  const children = await startMembers(runtime, "kv", directory, (at) => [
-    ...["--http", `127.0.0.1:${ports[at]}`],
-    ...flags,
-  ]);
+  const children = await startMembers(
+    runtime,
+    "kv",
+    directory,
+    (at) => ["--http", `127.0.0.1:${ports[at]}`, ...flags],
+    transport === "websocket" ? "ws://" : "",
+  );
   return await clusterSubject("kv", ports, children);
 }
 
@@ -82,8 +94,10 @@ async function startMembers(
   program: "kv" | "etcd",
   directory: string,
   flagsAt: (position: number) => string[],
+  scheme = "",
 ): Promise<Child[]> {
-  const raft = (await freePorts(IDS.length)).map((port) => `127.0.0.1:${port}`);
+  const raft = (await freePorts(IDS.length))
+    .map((port) => `${scheme}127.0.0.1:${port}`);
   const members = IDS.map((id, at) => `${id}=${raft[at]}`).join(",");
   const children = await Promise.all(IDS.map(async (id, at) => {
     const data = await makeDirectory(directory, `member-${id}`);
