@@ -103,6 +103,10 @@ const PREREQUISITES = {
     isMet: () => onPath("openssl"),
     remedy: "sudo apt-get install openssl",
   },
+  sqlite3: {
+    isMet: () => onPath("sqlite3"),
+    remedy: "sudo apt-get install sqlite3",
+  },
   procps: {
     isMet: () => onPath("pgrep", "ps"),
     remedy: "sudo apt-get install procps",

@@ -29,6 +29,15 @@ const SITUATIONS: Readonly<Record<string, string>> = {
       curl --silent --data-binary @value 127.0.0.1:8002/orders
       sleep 1
     done`,
+  // A dropped table leaves free pages, as deleted rows do.
+  "Shrink a database": `
+    for id in 1 2 3; do echo STORAGE=deno-kv >server-$id.env; done
+    cluster
+    ssh server-1 systemctl stop orders
+    sqlite3 data/server-1/deno-kv.db \
+      'CREATE TABLE old AS SELECT zeroblob(20000000); DROP TABLE old'
+    test "$(du -sm data/server-1 | cut -f1)" -gt 15
+    ssh server-1 systemctl start orders`,
   "The state machine failed": `
     export BUG=throw
     cluster
@@ -90,7 +99,13 @@ const PAGES = [
 describePages("the runbooks and deployment pages", {
   pages: PAGES,
   situations: SITUATIONS,
-  outcomes: RECOVERY.outcomes,
+  outcomes: {
+    ...RECOVERY.outcomes,
+    "Shrink a database": `
+      has_data 1
+      test "$(du -sm data/server-1 | cut -f1)" -lt 5`,
+  },
+  needs: ["sqlite3"],
   shared: SHARED,
   prelude:
     `deno() { shift; "${Deno.execPath()}" run --config $ROOT/deno.json "$@"; }`,
