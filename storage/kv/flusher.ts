@@ -73,6 +73,7 @@ export class Flusher {
     this.#isClosing = true;
     await this.flushChunks().catch(noop);
     await this.#queue.idle();
+    this.#yielder.stop();
   }
 
   readonly #writeChanges = async (): Promise<undefined> => {

@@ -215,6 +215,38 @@ describe("KvStorage on a synchronous engine", () => {
     await storage.close();
   });
 
+  it("leaves no timer behind", async () => {
+    const timers = new Set<unknown>();
+    const { setTimeout, clearTimeout } = globalThis;
+    Object.assign(globalThis, {
+      setTimeout(callback: () => void, ms: number) {
+        const timer = setTimeout(() => {
+          timers.delete(timer);
+          callback();
+        }, ms);
+        timers.add(timer);
+        return timer;
+      },
+      clearTimeout(timer: ReturnType<typeof setTimeout>) {
+        timers.delete(timer);
+        clearTimeout(timer);
+      },
+    });
+    try {
+      const data = new MemoryKv();
+      const storage = await opened(data);
+      await storage.write([createGroup(1), append(1, [command(1, 1)])]);
+      const writer = await storage.snapshotWriter(1, metaAt(1, 1));
+      await writer.write(new Uint8Array(10));
+      await writer.commit();
+      await storage.close();
+      await inspect(data);
+      assertEquals(timers.size, 0);
+    } finally {
+      Object.assign(globalThis, { setTimeout, clearTimeout });
+    }
+  });
+
   it("waits for no timer if the event loop turns by itself", async () => {
     const storage = await opened(new MemoryKv());
     await storage.write([createGroup(1)]);
