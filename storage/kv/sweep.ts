@@ -56,16 +56,17 @@ export async function findGarbage(
   return found;
 }
 
+/**
+ * Returns the ranges that usually have the most rows first. Writes wait for each
+ * step of a sweep, and every empty range costs it a call of the engine.
+ */
 function garbageRanges(
   kv: OrderedKv,
   group: GroupId,
   { root, ids, hasPartial }: Kept,
 ): KvKeyRange[] {
   if (root === undefined) return [partsRange(group, group + 1)];
-  const size = kv.limits.valueBytes - ROW_OVERHEAD_BYTES;
-  const ranges = LINKED.map((part) =>
-    chunkRange(group, PART[part], Math.ceil(root.links[part].bytes / size))
-  );
+  const ranges = [numberedRange(group, PART.entries, 0, root.firstIndex)];
   if (!hasPartial) {
     const start = partialKey(group);
     ranges.push({ start, end: numberedRange(group, PART.snapshots, 0).start });
@@ -76,8 +77,11 @@ function garbageRanges(
     from = id + 1;
   }
   ranges.push(numberedRange(group, PART.snapshots, from));
-  const { firstIndex, lastIndex } = root;
-  ranges.push(numberedRange(group, PART.entries, 0, firstIndex));
-  ranges.push(numberedRange(group, PART.entries, lastIndex + 1));
+  ranges.push(numberedRange(group, PART.entries, root.lastIndex + 1));
+  const size = kv.limits.valueBytes - ROW_OVERHEAD_BYTES;
+  for (const part of LINKED) {
+    const count = Math.ceil(root.links[part].bytes / size);
+    ranges.push(chunkRange(group, PART[part], count));
+  }
   return ranges;
 }

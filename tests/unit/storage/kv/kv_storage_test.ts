@@ -390,6 +390,33 @@ describe("KvStorage with obsolete rows", () => {
     await storage.close();
   });
 
+  it("lists one range per step while it removes compacted entries", async () => {
+    const data = new MemoryKv({ limits: SMALL_LIMITS });
+    let lists = 0;
+    const storage = storageOn(data, {
+      async open() {
+        const kv = await data.open();
+        const list: OrderedKv["list"] = (range) => {
+          lists++;
+          return kv.list(range);
+        };
+        return { ...bound(kv), list };
+      },
+    });
+    await storage.open({ deployment: DEPLOYMENT });
+    const steps = 50;
+    const last = steps * SMALL_LIMITS.batchOps;
+    await storage.write([createGroup(1), append(1, commands(1, 1, last))]);
+    await store(storage, last);
+    await rest(data);
+    lists = 0;
+    await storage.compact(1, last);
+    await rest(data);
+    assertEquals(count(data).get(PART.entries), undefined);
+    assert(lists < steps + 10, `${steps} steps listed ${lists} ranges`);
+    await storage.close();
+  });
+
   it("has the engine shrink once they are gone, even if the disk was full", async () => {
     const data = new MemoryKv({ limits: SMALL_LIMITS });
     /** The number of entries at each call. */
