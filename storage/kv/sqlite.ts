@@ -293,6 +293,8 @@ class SqliteKv implements OrderedKv {
     const database = this.#database;
     return guarded(this.name, () => {
       if (!this.#isShrinking && !isMostlyFree(database)) return false;
+      // The journal may be all that is left of a database that was replaced.
+      this.#confirmFiles();
       // The checkpoint cuts off the pages of the previous step. It also lets this
       // step reuse the journal from its start, which works on a full disk.
       database.exec("PRAGMA wal_checkpoint(RESTART)");

@@ -1,8 +1,9 @@
 /** Tests how SQLite returns free space to the file system. */
 import { describe, it } from "node:test";
-import { statSync, writeFileSync } from "node:fs";
+import { rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
   append,
   command,
@@ -123,6 +124,16 @@ describe("the free space of SQLite", () => {
     } finally {
       await kv.close().finally(unmount);
     }
+  });
+
+  it("is not returned once the database has lost its file", async () => {
+    const directory = temporaryDirectory();
+    const kv = await openSqlite(directory);
+    await fill(kv, range(0, 70));
+    await remove(kv, range(0, 70));
+    rmSync(join(directory, "raft.db"));
+    await assertRejects(async () => await kv.shrink?.(), RaftError);
+    await kv.close();
   });
 
   it("stays in a file that another program has created", async () => {
