@@ -118,5 +118,5 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
 
 /** Explains why a storage whose recovery is not finished cannot be used. */
 export function describeInterruption({ source }: RecoveryRecord): string {
-  return `a recovery was interrupted, so the storage has only a part of the data from ${source}. Repeat the same command or start to finish it`;
+  return `a recovery was interrupted, so the storage has only a part of the data from ${source}. To finish it, repeat the same command, or restart with the same options`;
 }

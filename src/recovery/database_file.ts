@@ -23,7 +23,7 @@ import {
 import type { Storage } from "../contracts/storage.ts";
 import { createFile } from "./create_file.ts";
 import { openReadOnly } from "./data_directory.ts";
-import { type NewStorage, withTarget } from "./fill_storage.ts";
+import { type NewStorage, writeStorage } from "./fill_storage.ts";
 import { giveToOwner } from "./file_owner.ts";
 import { keptName, type Replacement } from "./replace_directory.ts";
 import { openSource, type Source } from "./source.ts";
@@ -88,13 +88,10 @@ export async function replaceDatabase(
   const old = await openPath(path);
   let storageId: string;
   try {
-    const { deployment, write } = await prepare(old);
+    const next = await prepare(old);
     await removeDatabase(part);
     const storage = databaseStorage(kind, part);
-    storageId = await withTarget(storage, deployment, async (target) => {
-      await write(target);
-      return target.opened.storageId;
-    }).catch(async (error) => {
+    storageId = await writeStorage(storage, next).catch(async (error) => {
       await removeDatabase(part);
       throw error;
     });

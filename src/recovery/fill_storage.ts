@@ -61,7 +61,7 @@ export async function recoverOnce(
 ): Promise<boolean> {
   if (await isRecoveredFrom(target, source)) return false;
   if (await hasData(target)) {
-    throw overwriteError(`The storage has data that is not from ${source}`);
+    throw overwriteError(`the storage has data that is not from ${source}`);
   }
   const { opened: { groups, remaining = [] }, storage } = target;
   await appendHostRecord(storage, { source, isFinished: false });
@@ -91,7 +91,7 @@ export async function openTarget(
 ): Promise<RecoveryTarget> {
   const opened = await storage.open({ deployment }).catch((error) => {
     throw isRaftError(error, "identityMismatch")
-      ? overwriteError(error.message)
+      ? overwriteError(`the path is taken (${error.message})`)
       : error;
   });
   return { storage, opened };
@@ -111,6 +111,17 @@ export async function withTarget<T>(
   }
 }
 
+/** Writes a storage that will replace another, and returns its id. */
+export function writeStorage(
+  storage: Storage,
+  { deployment, write }: NewStorage,
+): Promise<string> {
+  return withTarget(storage, deployment, async (target) => {
+    await write(target);
+    return target.opened.storageId;
+  });
+}
+
 /**
  * Returns true if a member has used the storage, or a recovery has finished. A
  * member that has never heard from another one has nothing to lose.
@@ -128,6 +139,6 @@ async function hasData(target: RecoveryTarget): Promise<boolean> {
 
 function overwriteError(reason: string): ToolError {
   return new ToolError(
-    `Cannot overwrite data, which may include acknowledged writes. To keep using it, start the member without this recovery. To give it up, move it aside and recover under a deployment name that has never been used. ${reason}`,
+    `Cannot overwrite data: ${reason}. That data may include acknowledged writes. To keep using it, start the member without this recovery. To give it up, move it aside and recover under a deployment name that has never been used`,
   );
 }

@@ -4,7 +4,7 @@
  *
  * The survivor's whole log becomes committed, and the survivor becomes the only
  * member, under a new id. All earlier ids are refused permanently. The new
- * directory has a different deployment name and storage id, so members of the
+ * storage has a different deployment name and storage id, so members of the
  * old cluster fail the handshake.
  *
  * @module

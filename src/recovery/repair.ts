@@ -188,11 +188,10 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
 }
 
 /**
- * Writes the usable data into a new directory, which takes the place of the
- * damaged one. The damaged directory is kept. The new directory gets a new
- * storage id, which tells the other members that votes and acknowledged
- * entries may be missing. The report is written before the files are
- * swapped.
+ * Writes the usable data into a new log, and keeps the damaged one in a
+ * subdirectory. The new log gets a new storage id, which tells the other members
+ * that votes and acknowledged entries may be missing. The report is written before
+ * the files are swapped.
  *
  * @throws The errors of {@linkcode planRepair}, and a {@linkcode ToolError} if no
  *   repair is needed.

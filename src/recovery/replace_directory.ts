@@ -30,7 +30,7 @@ import {
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { requireDataDirectory } from "./data_directory.ts";
 import { giveToOwner } from "./file_owner.ts";
-import { type NewStorage, withTarget } from "./fill_storage.ts";
+import { type NewStorage, writeStorage } from "./fill_storage.ts";
 
 /** The files and folders of a log. All others stay where they are. */
 const LOG_NAME = /^(identity|closed|snapshots|\d{16}\.(wal|idx))(\.tmp)?$/;
@@ -39,8 +39,8 @@ const PART_NAME = /^part-\w+-\d{8}T\d{9}$/;
 /** The command that replaces a storage. It is part of the kept copy's name. */
 export type ReplaceReason = "force" | "repair";
 
-/** Describes the contents of a new directory. */
-export interface NewDirectory extends NewStorage {
+/** The contents of a new log, and the hooks around its move. */
+export interface NewLog extends NewStorage {
   /** Called when the new log is complete, but before it is moved into place. */
   readonly announce?: ((replacement: Replacement) => Promise<void>) | undefined;
   /** Closes the source of the data, before anything is moved into place. */
@@ -75,7 +75,7 @@ export function keptName(reason: ReplaceReason): string {
 export async function replaceDirectory(
   directory: string,
   reason: ReplaceReason,
-  prepare: () => Promise<NewDirectory>,
+  prepare: () => Promise<NewLog>,
 ): Promise<Replacement> {
   const path = resolveLinks(directory);
   requireDataDirectory(nodeFileSystem(), path);
@@ -124,15 +124,11 @@ export async function finishReplacement(
 async function writeLog(
   directory: string,
   made: string,
-  { deployment, write }: NewStorage,
+  next: NewStorage,
 ): Promise<string> {
   // Interrupted attempts could otherwise fill the disk.
   await removeParts(directory);
-  const storage = new WalStorage({ directory: made });
-  return await withTarget(storage, deployment, async (target) => {
-    await write(target);
-    return target.opened.storageId;
-  });
+  return await writeStorage(new WalStorage({ directory: made }), next);
 }
 
 /** Puts the log in `folder` in place, and returns the path of the old one. */

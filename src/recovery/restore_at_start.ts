@@ -23,6 +23,7 @@ import {
   type RecoveryTarget,
 } from "./fill_storage.ts";
 import {
+  BACKUP_SOURCE,
   prepareRestore,
   requireLogOrEmpty,
   type RestoreOptions,
@@ -87,7 +88,8 @@ async function restoreOnce(
   const { file, group } = options;
   const { opened, storage } = target;
   // The backup may be deleted once it is restored.
-  const isDone = (await readRecovery(target))?.isFinished === true &&
+  const { isFinished = false, source = "" } = await readRecovery(target) ?? {};
+  const isDone = isFinished && source.startsWith(BACKUP_SOURCE) &&
     !fs.existsSync(file);
   const recovery = isDone
     ? undefined

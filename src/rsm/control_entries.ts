@@ -188,7 +188,7 @@ export function encodeControlEntry(entry: ControlEntry): Uint8Array {
 
 /** Returns true if the data of a log entry is a {@linkcode SkipEntry}. */
 export function isSkipEntry(data: Uint8Array): boolean {
-  // Only the last byte holds the count, if that is small.
+  // A count of 0 takes one byte, and all skip entries share the bytes before it.
   const prefix = encodeControlEntry({ type: "skip", count: 0 }).subarray(0, -1);
   return startsWith(data, prefix);
 }

@@ -128,7 +128,7 @@ export function guardDatabase(path: string): FileCheck {
   // A link in the file's place would make a restart look for another journal.
   const checks = [pinFile(file, { advice, followsLinks: false })];
   if (given !== file) checks.push(pinFile(given, { advice }));
-  // `:memory:` has no journal, and a custom driver may keep it elsewhere.
+  // A custom driver may keep the journal elsewhere.
   if (existsSync(journal)) {
     checks.push(pinFile(journal, {
       followsLinks: false,

@@ -128,7 +128,7 @@ export class Flusher {
     return garbage.length;
   }
 
-  /** Has the engine return some space, and queues the next step. */
+  /** Asks the engine to return some space, and queues the next step. */
   async #shrink(): Promise<undefined> {
     if (!this.#mayShrink || this.#isClosing) return;
     this.#mayShrink = await this.#target.kv.shrink?.() ?? false;

@@ -82,9 +82,9 @@ const LIMITS: KvLimits = {
 };
 
 const PAGE_BYTES = 4096;
-/** The default size of the log between two snapshots of a small state. */
+/** Free pages to keep, because the log grows to 64 MiB between snapshots. */
 const SPARE_PAGES = (64 << 20) / PAGE_BYTES;
-/** Pages that one step of `shrink` returns, and at most moves. */
+/** Maximum number of pages that one step of `shrink` frees. */
 const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
 
 const SET_UP = [

@@ -18,7 +18,7 @@ import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
-import { type FileCheck, pinFile, watchFolders } from "./file_guard.ts";
+import { type FileCheck, pinFile } from "./file_guard.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 import { retryWhileHeld } from "./retry.ts";
 import { isInstance } from "../../src/util/realm.ts";
@@ -55,8 +55,6 @@ export interface WalFileSystem {
   checkPermissions?(path: string): readonly Problem[];
   /** See {@linkcode pinFile}. Absent if no other program can reach the files. */
   pin?(path: string): FileCheck;
-  /** See {@linkcode watchFolders}. Present if `pin` is. */
-  watch?(folders: readonly string[], check: FileCheck): FileCheck;
   /** Opens a file. */
   open(path: string, mode: OpenMode): FileHandle;
   /** Closes a file. */
@@ -114,7 +112,6 @@ export function nodeFileSystem(): WalFileSystem {
     },
     checkPermissions,
     pin: pinFile,
-    watch: watchFolders,
     open: (path, mode) => fs.openSync(path, FLAGS[mode], 0o600),
     close: (file) => fs.closeSync(file),
     size: (file) => fs.fstatSync(file).size,

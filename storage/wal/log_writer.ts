@@ -13,7 +13,7 @@ import type { GroupId } from "../../src/core/types.ts";
 import { failed } from "../common/errors.ts";
 import { FrameBuilder } from "./frame_builder.ts";
 import { type LogObserver, LogTail, type LogTailOptions } from "./log_tail.ts";
-import type { FileCheck } from "../node/file_guard.ts";
+import { type FileCheck, watchFolders } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import type { RecoveredLog } from "./recovery.ts";
 
@@ -79,7 +79,7 @@ export class LogWriter {
     });
     const { directory, fileSystem } = options.place;
     let files: Iterator<string> | undefined;
-    this.#checkFiles = fileSystem.watch?.([directory], () => {
+    this.#checkFiles = fileSystem.pin && watchFolders([directory], () => {
       this.#tail.active.confirm?.();
       files ??= options.neededFiles();
       for (let count = 0; files && count < FILES_PER_CHECK; count++) {

@@ -93,7 +93,7 @@ spec:
             - --etcd=0.0.0.0:2379
             - --http=0.0.0.0:8000
             - --advertise=$(POD).kv-members:8000
-            # The tools for recovery cannot replace a mount point.
+            # Every user may be able to write to the root of the volume.
             - --data=/data/member
             # At most a third and a tenth of the memory limit below. Change all
             # three together.

@@ -137,7 +137,9 @@ export class TemporaryFile {
       this.#confirm?.();
     } catch (cause) {
       // Unlike a `RaftError`, this fails only the snapshot.
-      throw new Error("Its temporary file was removed or replaced", { cause });
+      throw new Error("The snapshot's temporary file was removed or replaced", {
+        cause,
+      });
     }
     return { checksum: sum };
   }

@@ -25,8 +25,6 @@ const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
   "src/simulator/base/workload.ts": ["src/simulator/world/releases.ts"],
   "src/sqlite/types.ts": ["src/sqlite/mod.ts"],
   "storage/kv/kv_storage.ts": ["storage/common/options.ts"],
-  "src/recovery/force_from.ts": ["src/recovery/force_new_cluster.ts"],
-  "src/recovery/recover_at_start.ts": ["src/recovery/force_new_cluster.ts"],
   "storage/wal/options.ts": ["storage/common/options.ts"],
 };
 
