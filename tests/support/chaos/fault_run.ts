@@ -30,6 +30,8 @@ export interface FaultRunOptions extends MemberOptions {
    */
   readonly seed: number;
   readonly clients: number;
+  /** The example's `--storage`. @default {"wal"} */
+  readonly storage?: string;
   /** The run injects each fault whose name contains one of these texts. */
   readonly faults: readonly string[];
   /** Set on a loaded machine, to tolerate slow writes and leader changes. */
@@ -84,6 +86,7 @@ export async function runFaults(
     flags: [
       ...CLIENT_FLAGS,
       ...["--timeout", "2s", "--segment-bytes", "4096"],
+      ...["--storage", options.storage ?? "wal"],
       ...isCompacting(options) ? SMALL_LOG : [],
     ],
     network,
@@ -117,12 +120,14 @@ async function play(run: Run): Promise<FaultRunReport> {
   await clients.writeBoundarySizes();
   clients.start(options.clients);
   for (const fault of faults) await inject(fault, run);
-  const countCut = () =>
-    cluster.ids.filter((id) => hasCutLog(cluster.memberDirectory(id))).length;
+  const countCut = async () => {
+    const cut = await Promise.all(cluster.ids.map((id) => hasCutLog(run, id)));
+    return cut.filter(Boolean).length;
+  };
   // The clients still write, so a slow member soon compacts its log too.
   const deadline = performance.now() + WAIT_TIMEOUT_MS;
   while (
-    isCompacting(options) && countCut() < cluster.ids.length &&
+    isCompacting(options) && await countCut() < cluster.ids.length &&
     performance.now() < deadline
   ) await sleep(100);
   const violations = await clients.verify();
@@ -131,14 +136,22 @@ async function play(run: Run): Promise<FaultRunReport> {
     violations,
     missed,
     storedSizes,
-    cutLogs: countCut(),
+    cutLogs: await countCut(),
     ...clients.history.counts,
   };
 }
 
-/** Returns true if the first segment of the log has been removed. */
-function hasCutLog(directory: string): boolean {
-  return readdirSync(directory).filter((name) => name.endsWith(".wal"))
+/** Returns true if the start of the log, or its first segment, has been removed. */
+async function hasCutLog(
+  { cluster, options }: Run,
+  id: number,
+): Promise<boolean> {
+  if ((options.storage ?? "wal") !== "wal") {
+    return ((await cluster.view(id))?.firstIndex ?? 1) > 1;
+  }
+  return readdirSync(cluster.memberDirectory(id)).filter((name) =>
+    name.endsWith(".wal")
+  )
     .every((name) => Number.parseInt(name, 10) > 1);
 }
 

@@ -161,6 +161,19 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed} --busy --network`],
   }),
   campaign({
+    name: "chaos:databases",
+    description: "Kill, pause and cut off members on SQLite and on Deno KV",
+    requires: ["namespaces"],
+    program: CHAOS,
+    // With an even seed, the members take snapshots all the time.
+    runs: (seed) =>
+      ["sqlite", "deno-kv"].map((storage) =>
+        `--seed ${
+          2 * seed
+        } --busy --network --storage ${storage} --faults killed,paused,cut,killed`
+      ),
+  }),
+  campaign({
     name: "chaos:partial",
     description: "Keep writing while links fail in part, on each transport",
     requires: ["namespaces"],

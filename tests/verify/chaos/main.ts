@@ -10,14 +10,15 @@ import process from "node:process";
 import { requires } from "../../support/requires.ts";
 import { isTransport } from "../../support/e2e/examples/kv/cluster.ts";
 import { buildProgram, isForm } from "../../support/e2e/examples/kv/program.ts";
-import { RUNTIMES } from "../../support/e2e/runtimes.ts";
+import { bundleOf } from "../../../tools/programs.ts";
+import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { runFaults } from "../../support/chaos/fault_run.ts";
 import { DELAY_FAULT } from "../../support/chaos/faults.ts";
 import { isSandboxed, runInSandbox } from "../../support/e2e/network.ts";
 
 const USAGE = `deno task chaos [--network] [--faults WORDS,WORDS]
   [--runtime deno|bun|node|exe|mixed]
-  [--transport tcp|http|websocket] [--tls]
+  [--transport tcp|http|websocket] [--tls] [--storage wal|sqlite|deno-kv]
   [--seconds N] [--seed N] [--clients N] [--busy]
 
 With --runtime mixed, each member runs on another runtime. --tls turns on mutual
@@ -31,6 +32,7 @@ async function main(): Promise<number> {
     options: {
       runtime: { type: "string", default: "deno" },
       transport: { type: "string", default: "tcp" },
+      storage: { type: "string", default: "wal" },
       tls: { type: "boolean", default: false },
       seconds: { type: "string", default: "300" },
       seed: { type: "string", default: `${Date.now() % 1_000_000}` },
@@ -41,20 +43,21 @@ async function main(): Promise<number> {
       help: { type: "boolean", default: false },
     },
   });
-  const { runtime, transport } = values;
+  const { runtime, storage, transport } = values;
   const hasProxy = transport === "websocket" && values.tls;
   if (
     values.help || !(runtime === "mixed" || isForm(runtime)) ||
-    !isTransport(transport) || (hasProxy && values.network)
+    !isTransport(transport) || (hasProxy && values.network) ||
+    (storage === "deno-kv" && runtime !== "deno")
   ) {
     console.error(USAGE);
     return values.help ? 0 : 2;
   }
   if (hasProxy && requires("nginx").skip) return 1;
   // The sandbox cannot download what the build needs.
-  const programs = (runtime === "mixed" ? RUNTIMES : [runtime]).map(
-    buildProgram,
-  );
+  const programs = storage === "deno-kv"
+    ? [commandFor("deno", "--unstable-kv", bundleOf("examples/kv/main.ts"))]
+    : (runtime === "mixed" ? RUNTIMES : [runtime]).map(buildProgram);
   const faults = values.faults.split(",");
   if (values.network && !isSandboxed) {
     if (requires("namespaces").skip) return 1;
@@ -76,10 +79,11 @@ async function main(): Promise<number> {
     ? " with TLS"
     : "";
   console.log(
-    `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
+    `runtime ${runtime}, storage ${storage}, transport ${transport}${security}, seed ${seed}`,
   );
   const report = await runFaults({
     programs,
+    storage,
     transport,
     hasTls: values.tls,
     seed,

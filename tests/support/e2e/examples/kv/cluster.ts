@@ -52,6 +52,7 @@ export interface MemberView {
   readonly leader: number | null;
   readonly commit: number;
   readonly applied: number;
+  readonly firstIndex: number;
 }
 
 export class KvCluster extends ProcessCluster {
