@@ -11,8 +11,9 @@ import type { Problem } from "../../src/contracts/problems.ts";
 import {
   type DatabaseKind,
   fileBytes,
-  findKindBySchema,
+  findKindByTables,
   listDatabases,
+  listTables,
 } from "../node/database_kind.ts";
 import {
   checkPermissions,
@@ -98,10 +99,20 @@ function holdsLog(directory: string): boolean {
     readdirSync(directory).some((name) => name.endsWith(".wal"));
 }
 
-/** @throws {RaftError} `identityMismatch` if the file belongs to the other engine. */
+/**
+ * @throws {RaftError} `identityMismatch` if the file belongs to the other engine,
+ * or `corrupt` if it belongs to another application.
+ */
 export function requireKind(file: string, kind: DatabaseKind): void {
-  const found = findKindBySchema(file) ?? kind;
-  if (found !== kind) throw wrongKind(file, `it is a ${found} storage`);
+  const tables = listTables(file);
+  const found = findKindByTables(tables);
+  if (found === kind || tables.length === 0) return;
+  if (found !== undefined) throw wrongKind(file, `it is a ${found} storage`);
+  throw new RaftError(
+    "corrupt",
+    `Cannot read "${file}": it has content, but not the table of a storage`,
+    { file, offset: 0 },
+  );
 }
 
 function wrongKind(file: string, why: string): RaftError {
@@ -122,15 +133,15 @@ function wrongKind(file: string, why: string): RaftError {
 export function guardDatabase(path: string): FileCheck {
   const given = resolve(path);
   const file = resolveLinks(given);
-  const journal = `${file}-wal`;
   const advice =
     "Put it back beside its -wal file and restart, or replace the member if it is gone";
   // A link in the file's place would make a restart look for another journal.
   const checks = [pinFile(file, { advice, followsLinks: false })];
   if (given !== file) checks.push(pinFile(given, { advice }));
-  // A custom driver may keep the journal elsewhere.
-  if (existsSync(journal)) {
-    checks.push(pinFile(journal, {
+  // Without the shared index, another program would checkpoint from a stale one.
+  // A custom driver may keep both files elsewhere.
+  for (const path of [`${file}-wal`, `${file}-shm`].filter(existsSync)) {
+    checks.push(pinFile(path, {
       followsLinks: false,
       advice:
         "Restart the member. Programs such as sqlite3 remove this file if the member's own process has read or copied the database, so take a backup instead",

@@ -3,10 +3,10 @@
  * 22.13 or later, `bun:sqlite` on Bun, or a custom driver.
  *
  * The database is in WAL mode with `synchronous=FULL`: a commit that has
- * resolved survives a power loss. The database is locked exclusively while it
- * is open, and the lock ends with the process. The drivers are synchronous, so
- * a commit blocks the event loop while the disk works. The storage in
- * `@balsa/raft/storage/wal` does not block it.
+ * resolved survives a power loss. A lock beside the file keeps other members
+ * out, and ends with the process. The drivers are synchronous, so a commit blocks
+ * the event loop while the disk works. The storage in `@balsa/raft/storage/wal`
+ * does not block it.
  *
  * @module
  */
@@ -87,11 +87,15 @@ const SPARE_PAGES = (64 << 20) / PAGE_BYTES;
 /** Maximum number of pages that one step of `shrink` frees. */
 const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
 
+/** How long a commit waits while another program writes to the database. */
+const BUSY_MS = 5_000;
+
+// The locking mode stays NORMAL. EXCLUSIVE would keep the journal's index private,
+// so once this process has lost its lock, another program would corrupt the data.
 const SET_UP = [
   "PRAGMA busy_timeout = 0",
   // A small commit writes three whole pages, so larger pages slow it down.
   `PRAGMA page_size = ${PAGE_BYTES}`,
-  "PRAGMA locking_mode = EXCLUSIVE",
 ] as const;
 
 const HARDEN = [
@@ -159,24 +163,20 @@ function setUp(database: SqliteDatabase, path: string): void {
     );
   }
   for (const pragma of HARDEN) database.exec(pragma);
-  // The first access takes the exclusive lock, which lasts until `close`.
   database.exec("BEGIN IMMEDIATE");
   if (isNew) database.exec(CREATE_TABLE);
   database.exec("COMMIT");
-  checkpointWal(database);
+  // A process killed after a failed flush may have left its last commit only in
+  // the page cache. Without this checkpoint, a power loss would make SQLite
+  // discard that commit and all later ones in the WAL (H44).
+  if (!emptyJournal(database)) {
+    throw lockedError(path, "another process has it open");
+  }
 }
 
-/**
- * A process killed after a failed flush may have left its last commit only in
- * the page cache. Without this checkpoint, a power loss would make SQLite
- * discard that commit and all later ones in the WAL (H44).
- */
-function checkpointWal(database: SqliteDatabase): void {
-  const sql = "PRAGMA wal_checkpoint(TRUNCATE)";
-  if (readOne(database, sql, "busy") === 0) return;
-  throw new Error(
-    "Cannot use the database: SQLite cannot move its log to the database file",
-  );
+/** Checkpoints the whole journal. False if another connection prevents that. */
+function emptyJournal(database: SqliteDatabase): boolean {
+  return readOne(database, "PRAGMA wal_checkpoint(TRUNCATE)", "busy") === 0;
 }
 
 /**
@@ -274,7 +274,7 @@ class SqliteKv implements OrderedKv {
     this.#requireOpen();
     this.#lock?.confirm();
     guarded(this.name, () => {
-      this.#database.exec("BEGIN IMMEDIATE");
+      this.#begin();
       try {
         this.#table.apply(operations, guard);
         this.#database.exec("COMMIT");
@@ -304,6 +304,10 @@ class SqliteKv implements OrderedKv {
       const statement = database.prepare(sql);
       try {
         statement.all();
+      } catch (error) {
+        // Another program is writing. The next sweep tries again.
+        if (primaryCode(error) === "BUSY") return false;
+        throw error;
       } finally {
         statement.finalize?.();
       }
@@ -317,10 +321,16 @@ class SqliteKv implements OrderedKv {
   async purge(): Promise<void> {
     this.#requireOpen();
     this.#lock?.confirm();
+    const inUse = () =>
+      new RaftError(
+        "unsupported",
+        `Cannot purge "${this.name}": another program is using it. Close that program and try again`,
+      );
     guarded(this.name, () => {
       try {
         this.#database.exec("VACUUM");
       } catch (cause) {
+        if (primaryCode(cause) === "BUSY") throw inUse();
         if (!messageOf(cause).includes("too many attached")) throw cause;
         const message =
           `Cannot purge "${this.name}": on Deno, VACUUM needs unrestricted permissions (-A)`;
@@ -328,7 +338,7 @@ class SqliteKv implements OrderedKv {
       }
       // The journal may be all that is left of a database that was replaced.
       this.#confirmFiles();
-      checkpointWal(this.#database);
+      if (!emptyJournal(this.#database)) throw inUse();
     });
     this.#confirmFiles();
   }
@@ -359,6 +369,21 @@ class SqliteKv implements OrderedKv {
       this.#table.finalize();
       this.#database.close();
     });
+  }
+
+  /** Only a commit waits for other programs, because waiting blocks the event loop. */
+  #begin(): void {
+    try {
+      this.#database.exec("BEGIN IMMEDIATE");
+    } catch (error) {
+      if (primaryCode(error) !== "BUSY") throw error;
+      this.#database.exec(`PRAGMA busy_timeout = ${BUSY_MS}`);
+      try {
+        this.#database.exec("BEGIN IMMEDIATE");
+      } finally {
+        this.#database.exec("PRAGMA busy_timeout = 0");
+      }
+    }
   }
 
   #rollBack(): void {

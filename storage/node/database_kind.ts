@@ -30,7 +30,7 @@ interface SchemaReader {
 
 /** Returns `undefined` for any other file, and for a path that cannot be read. */
 export function findDatabaseKind(path: string): DatabaseKind | undefined {
-  return findKindByLock(path) ?? findKindBySchema(path);
+  return findKindByLock(path) ?? findKindByTables(listTables(path));
 }
 
 /** Returns the key-value storages in a directory, or none if it cannot be listed. */
@@ -68,14 +68,21 @@ function findKindByLock(path: string): DatabaseKind | undefined {
   }
 }
 
+/** Returns `undefined` unless the tables are those of an engine. */
+export function findKindByTables(
+  names: readonly string[],
+): DatabaseKind | undefined {
+  return TABLES.find(([, table]) => names.includes(table))?.[0];
+}
+
 /**
- * Asks the runtime's SQLite, without changing the file or its journal. Returns
- * `undefined` if the runtime has none.
+ * Asks the runtime's SQLite, without changing the file or its journal. The list is
+ * empty if the runtime has none, or if the file cannot be read.
  */
-export function findKindBySchema(path: string): DatabaseKind | undefined {
+export function listTables(path: string): string[] {
   try {
     // SQLite deletes the journal of an empty database.
-    if (fileBytes(path) === 0) return undefined;
+    if (fileBytes(path) === 0) return [];
     // A writer would apply and delete a journal. Without one, a writer is
     // tidier, because a reader leaves an empty journal behind.
     const hasJournal = ["-wal", "-journal"].some((suffix) =>
@@ -86,12 +93,12 @@ export function findKindBySchema(path: string): DatabaseKind | undefined {
       const statement = database.prepare("SELECT name FROM sqlite_schema");
       const names = statement.all().map(({ name }) => name);
       statement.finalize?.();
-      return TABLES.find(([, table]) => names.includes(table))?.[0];
+      return names;
     } finally {
       database.close();
     }
   } catch {
-    return undefined;
+    return [];
   }
 }
 

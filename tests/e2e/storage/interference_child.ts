@@ -1,7 +1,7 @@
 /**
  * Writes to storages while their files are interfered with, prints what each has
- * acknowledged, and kills itself. Arguments: `run SCENARIOS_FILE`, or `open FILE`
- * to act as the `sqlite3` shell.
+ * acknowledged, and kills itself. Arguments: `run SCENARIOS_FILE`, or `open FILE` and
+ * `checkpoint FILE` to act as the `sqlite3` shell.
  *
  * @module
  */
@@ -32,7 +32,8 @@ export interface Step {
   /**
    * `replace` puts a current copy in the file's place, and `revert` one that
    * lacks a write. `link` moves the file and leaves a symbolic link. `open` runs
-   * SQLite, and `neighbor` opens a storage beside the file.
+   * SQLite, `checkpoint` also empties the journal and never closes it, and
+   * `neighbor` opens a storage beside the file.
    */
   readonly action:
     | "read"
@@ -43,6 +44,7 @@ export interface Step {
     | "link"
     | "remove"
     | "open"
+    | "checkpoint"
     | "neighbor";
   /** True if the storage's own process does it. */
   readonly isInside: boolean;
@@ -136,11 +138,11 @@ async function interfere(
   if (action === "rename" || action === "link") mv(path, aside);
   if (action === "link") fs.symlinkSync(aside, path);
   if (action === "remove") rm(path);
-  if (action === "open") {
+  if (action === "open" || action === "checkpoint") {
     const [program = "", ...args] = JSON.parse(
       process.env["BALSA_CHILD_COMMAND"] ?? "",
     );
-    spawnSync(program, [...args, "open", path]);
+    spawnSync(program, [...args, action, path]);
   }
   if (action === "neighbor") {
     for (const kind of ["wal", scenario.kind] as const) {
@@ -206,9 +208,13 @@ async function run(scenario: Scenario): Promise<Outcome> {
 }
 
 async function main([mode, path = ""]: string[]): Promise<void> {
-  if (mode === "open") {
+  if (mode !== "run") {
     const database = runtimeDriver()(path);
     database.exec("SELECT name FROM sqlite_schema");
+    if (mode === "checkpoint") {
+      database.exec("PRAGMA wal_checkpoint(TRUNCATE)");
+      process.kill(process.pid, "SIGKILL");
+    }
     return void database.close();
   }
   const outcomes = [];

@@ -24,11 +24,11 @@ import {
   storageIn,
 } from "./interference_child.ts";
 
-const DATABASE = ["raft.db", "raft.db-wal"];
+const DATABASE = ["raft.db", "raft.db-wal", "raft.db-shm"];
 const FILES: Record<Kind, readonly string[]> = {
   "wal": ["active", "sealed", "spare", "identity", "index", "snapshot", "part"],
   "sqlite": DATABASE,
-  "deno-kv": [...DATABASE, "raft.db-shm", "raft.db.lock"],
+  "deno-kv": [...DATABASE, "raft.db.lock"],
 };
 const READS = ["read", "copy"] as const;
 const CHANGES = ["replace", "revert", "rename", "link", "remove"] as const;
@@ -64,10 +64,14 @@ function generate(kind: Kind, share: number): Step[][] {
   if (kind === "wal") return all;
   const open = step("raft.db", "open", false);
   // Recent versions of SQLite also respect the lock on this file.
-  const shared = kind === "deno-kv" ? [step("raft.db-shm", "read")] : [];
+  const shared = [step("raft.db-shm", "read")];
+  const checkpoint = step("raft.db", "checkpoint", false);
   return [
     ...all,
     [open],
+    [checkpoint],
+    [step("raft.db", "copy"), checkpoint],
+    [step("raft.db", "copy"), ...shared, checkpoint],
     [step("raft.db", "read"), ...shared, open],
     [step("raft.db", "copy"), ...shared, open],
     [step("raft.db", "copy", false), open],
@@ -85,9 +89,9 @@ function isHarmless(steps: readonly Step[]): boolean {
       first.action !== "neighbor";
     return !releasesLocks;
   }
-  if (action === "read" || action === "copy") return true;
+  if (["read", "copy", "checkpoint"].includes(action)) return true;
   if (
-    ["spare", "index", "part", "raft.db-shm", "raft.db.lock"].includes(file)
+    ["spare", "index", "part", "raft.db.lock"].includes(file)
   ) {
     return true;
   }
@@ -142,7 +146,7 @@ async function check(scenario: Scenario, outcome: Outcome): Promise<void> {
     if (action === "rename") assertEquals(found, "corrupt");
     fs.renameSync(aside, path);
     found = await restart(kind, directory);
-  } else if (action === "remove" && file !== "raft.db-wal") {
+  } else if (action === "remove" && !file.startsWith("raft.db-")) {
     return assertEquals(found, "corrupt");
   } else if (action === "revert" && file === "active") {
     // The last write existed only in the file that was replaced.

@@ -47,6 +47,17 @@ for (const [kind, open] of Object.entries(ENGINES)) {
       return folder;
     }
 
+    it("leave the database of another application as it is", async () => {
+      const folder = temporaryDirectory();
+      const path = join(folder, "app.db");
+      const database = runtimeDriver()(path);
+      database.exec("CREATE TABLE users (name TEXT)");
+      database.close();
+      const before = readFiles(folder);
+      await assertRejects(() => open(path), RaftError, "not the table");
+      assertEquals(readFiles(folder), before);
+    });
+
     it("keep a journal whose database is missing or empty", async () => {
       for (const isEmpty of [false, true]) {
         const folder = await leaveKilled();
@@ -168,5 +179,28 @@ describe("findDatabaseKind", () => {
       assertEquals(findDatabaseKind(path), undefined);
       assertEquals(readFiles(folder), before);
     }
+  });
+});
+
+describe("SQLite beside another connection", () => {
+  it("keeps writing, and fails only a purge", async () => {
+    const path = join(temporaryDirectory(), "raft.db");
+    const kv = await openSqlite(path);
+    const other = runtimeDriver()(path);
+    for (const [key, begin] of ["BEGIN", "BEGIN IMMEDIATE"].entries()) {
+      await set(kv, key);
+      other.exec(begin);
+      const count = other.prepare("SELECT count(*) FROM balsa_rows");
+      count.get();
+      count.finalize?.();
+      const purge = async () => await kv.purge?.();
+      const error = await assertRejects(purge, RaftError, "another program");
+      assertEquals(error.code, "unsupported");
+      if (begin === "BEGIN") await set(kv, 2);
+      other.exec("COMMIT");
+    }
+    other.close();
+    await kv.close();
+    await assertHolds(openSqlite(path), 2);
   });
 });

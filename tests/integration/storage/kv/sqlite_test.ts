@@ -130,7 +130,7 @@ describe("openSqliteKv", () => {
     const error = await assertRejects(
       () => openSqliteKv({ path, driver: busy }),
       RaftError,
-      "move its log",
+      "another process has it open",
     );
     assertEquals(error.code, "storageFailed");
   });
@@ -225,7 +225,7 @@ describe("openSqliteKv", () => {
         return value;
       },
     );
-    assertEquals(modes, [2, "wal", "exclusive"]);
+    assertEquals(modes, [2, "wal", "normal"]);
     await kv.close();
   });
 

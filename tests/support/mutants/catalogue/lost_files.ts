@@ -30,14 +30,25 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "private-journal-index",
+    hazard: "H143",
+    what: "another program's checkpoint silently drops the later commits",
+    tests: ["tests/e2e/storage/interference_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `const SET_UP = [`,
+      replace: `const SET_UP = ["PRAGMA locking_mode = EXCLUSIVE",`,
+    }],
+  },
+  {
     id: "lost-journal-unnoticed",
     hazard: "H143",
     what: "the engines check the database, but not its journal",
     tests: ["tests/e2e/storage/interference_test.ts"],
     patches: [{
       file: "storage/kv/database_folder.ts",
-      find: `if (existsSync(journal)) {`,
-      replace: `if (!existsSync(journal)) {`,
+      find: `.filter(existsSync)`,
+      replace: `.slice(2)`,
     }],
   },
   {
@@ -60,8 +71,8 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     patches: [{
       file: "storage/kv/sqlite.ts",
       find: `this.#confirmFiles();
-      checkpointWal`,
-      replace: `checkpointWal`,
+      if (!emptyJournal`,
+      replace: `if (!emptyJournal`,
     }],
   },
   {
