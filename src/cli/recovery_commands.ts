@@ -166,6 +166,9 @@ function* describeForce(
   { program }: Invocation,
 ): Generator<string> {
   yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
+  for (const name of plan.successors) {
+    yield `warning: "${name}" was already forced from this storage. Stop it for good, and note that its writes are not in the new cluster`;
+  }
   for (const group of plan.groups) {
     const { commit, lastIndex, lastTerm } = group;
     yield `group ${group.group}: member ${group.formerId} becomes member ${group.id} at ${group.address}, the only member`;

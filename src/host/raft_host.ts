@@ -569,7 +569,7 @@ export class LocalHost implements RaftHost, LogOwner {
       const restored = await restoreGroup(runner, storage, stored, clock);
       await this.#tombstones.recordRelease();
       const earlierLease = await this.#tombstones.loadLease(settings, tickMs);
-      if (found) await this.#checkRecovered(given, found);
+      const isAlone = found && await this.#checkRecovered(given, found);
       const parts = { hasMachine, stored, runner, restored, divergence };
       const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
@@ -583,6 +583,7 @@ export class LocalHost implements RaftHost, LogOwner {
       }
       const local = this.#run<C, R, Q, A, E>(member);
       this.#discovery.watch(given, member);
+      if (isAlone) this.#discovery.watchForOtherCluster(given, member);
       return local;
     } catch (error) {
       this.#engine.memory.loading.delete(runner);
@@ -595,26 +596,31 @@ export class LocalHost implements RaftHost, LogOwner {
   }
 
   /**
-   * Refuses the first start after a recovery that ran on the wrong server, or on
-   * two servers.
+   * Refuses data from a recovery that ran on the wrong server, or on two. Returns
+   * true for a recovered member that is the only voter.
    */
   async #checkRecovered(
     settings: StartSettings,
     stored: StoredGroup,
-  ): Promise<void> {
-    if (!this.#tombstones.isRecovered) return;
-    if (await hasRunSinceRecovery(this.#options.storage, stored)) return;
+  ): Promise<boolean> {
+    // A recovery writes no empty group, so this one was added later.
+    if (!this.#tombstones.isRecovered || stored.lastIndex === 0) return false;
+    const hasRun = await hasRunSinceRecovery(this.#options.storage, stored);
     const { address = this.address } = this.#options;
-    if (address !== this.address) {
+    if (!hasRun && address !== this.address) {
       throw new RaftError(
         "identityMismatch",
         `Cannot start group ${stored.group}: its data was restored for the member at "${this.address}", but \`address\` is "${address}". Move the data aside, and restore it with this server's address`,
       );
     }
-    // The entries that make a forced member the only voter are not applied yet.
     const { voters } = newestConf(stored).conf;
-    if (voters.length > 1 && voters.includes(stored.id)) return;
-    await this.#discovery.requireOnlyCluster(settings, stored);
+    // The entries that make a forced member a voter are applied at its first start.
+    const isOnlyVoter = voters.includes(stored.id)
+      ? voters.length === 1
+      : !hasRun;
+    if (!isOnlyVoter) return false;
+    await this.#discovery.requireOnlyCluster(settings, stored, hasRun);
+    return true;
   }
 
   async destroyGroup(

@@ -8,7 +8,11 @@
  *
  * @module
  */
-import { type RecoveryRecord, TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import {
+  type RecoveryRecord,
+  type SuccessorRecord,
+  TOMBSTONE_GROUP,
+} from "../codec/host_records.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -39,6 +43,15 @@ export async function readRecovery(
 ): Promise<RecoveryRecord | undefined> {
   const records = await readHostRecords(target);
   return records.findLast((record) => "source" in record);
+}
+
+/** Returns the deployments that `forceNewClusterFrom` has created from a storage. */
+export async function readSuccessors(
+  source: RecoveryTarget,
+): Promise<SuccessorRecord[]> {
+  return (await readHostRecords(source)).filter((record) =>
+    "successor" in record
+  );
 }
 
 /** Returns true if a recovery from `source` has finished in this storage. */

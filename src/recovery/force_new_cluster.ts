@@ -52,6 +52,7 @@ import {
   type Fill,
   type NewStorage,
   readRecovery,
+  readSuccessors,
   recoverOnce,
 } from "./fill_storage.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
@@ -155,6 +156,8 @@ export interface ForcePlan {
   readonly formerDeployment: string;
   /** Name of the new deployment. */
   readonly deployment: string;
+  /** Deployments that were forced from this storage before. They may still run. */
+  readonly successors: readonly string[];
   /** The groups of the new cluster. */
   readonly groups: readonly ForcedGroupPlan[];
   /** New id of the only group. `null` if all groups keep their ids. */
@@ -322,6 +325,7 @@ export async function planFor(
     formerStorageId: owner.storageId,
     formerDeployment: owner.deployment,
     deployment,
+    successors: (await readSuccessors(log)).map(({ successor }) => successor),
     groups,
     asGroup: only?.asGroup ?? null,
     skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
@@ -344,10 +348,10 @@ async function findRefusal(
       : `"${directory}" was already recovered as "${deployment}", from ${recovery.source}. Start its member, or choose a new name to recover it again`;
   }
   if (owner.storageId !== (storageId ?? owner.storageId)) {
-    return `the plan is for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Apply the plan only on the chosen survivor, and let the other servers join`;
+    return `it is meant for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Check the path. If this server is not the chosen survivor, leave out this step or call, and let it join`;
   }
-  const isNameUsed = (await readHostRecords(log)).some((record) =>
-    "successor" in record && record.successor === deployment &&
+  const isNameUsed = (await readSuccessors(log)).some((record) =>
+    record.successor === deployment &&
     record.storageId !== targetId
   );
   return isNameUsed

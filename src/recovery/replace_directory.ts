@@ -31,6 +31,7 @@ import { WalStorage } from "../../storage/wal/mod.ts";
 import { requireDataDirectory } from "./data_directory.ts";
 import { giveToOwner } from "./file_owner.ts";
 import { type NewStorage, writeStorage } from "./fill_storage.ts";
+import { ToolError } from "./tool_error.ts";
 
 /** The files and folders of a log. All others stay where they are. */
 const LOG_NAME = /^(identity|closed|snapshots|\d{16}\.(wal|idx))(\.tmp)?$/;
@@ -79,6 +80,7 @@ export async function replaceDirectory(
 ): Promise<Replacement> {
   const path = resolveLinks(directory);
   requireDataDirectory(nodeFileSystem(), path);
+  requireMovable(path);
   const lock = await lockDirectory(path);
   try {
     const kept = join(path, keptName(reason));
@@ -118,6 +120,16 @@ export async function finishReplacement(
   } finally {
     await removeParts(path).finally(() => lock.release());
   }
+}
+
+/** A mount point cannot be renamed, so the swap could never finish. */
+function requireMovable(directory: string): void {
+  const path = join(directory, "snapshots");
+  const stats = fs.lstatSync(path, { throwIfNoEntry: false });
+  if (stats === undefined || stats.dev === fs.statSync(directory).dev) return;
+  throw new ToolError(
+    `Cannot move "${path}": it is a mount point. Copy the data directory, and use the copy`,
+  );
 }
 
 /** Writes a new log into `made`, and returns its storage id. */

@@ -49,9 +49,6 @@ import {
 } from "./fill_storage.ts";
 import { ToolError } from "./tool_error.ts";
 
-/** Precedes the digest of a backup in the `source` of its recovery. */
-export const BACKUP_SOURCE = "backup ";
-
 /** Options of {@linkcode restore}. */
 export interface RestoreOptions {
   /** Path of the backup file. */
@@ -252,7 +249,7 @@ export async function prepareRestore(
     if (read.digest === digest) return;
     throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
   };
-  const recovery = { source: BACKUP_SOURCE + digest, fill };
+  const recovery = { source: `backup ${digest}`, fill };
   return { checked, conf: confFor(manifest, digest, options), recovery };
 }
 

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import fs from "node:fs";
 import * as z from "zod/mini";
 import {
   type OptionShape,
@@ -17,13 +16,12 @@ import type { OpenedStorage, Storage } from "../contracts/storage.ts";
 import type { GroupId } from "../core/types.ts";
 import { MAX_SKIP } from "../rsm/restore_group.ts";
 import {
+  isRecoveredFrom,
   openTarget,
-  readRecovery,
   recoverOnce,
   type RecoveryTarget,
 } from "./fill_storage.ts";
 import {
-  BACKUP_SOURCE,
   prepareRestore,
   requireLogOrEmpty,
   type RestoreOptions,
@@ -87,14 +85,12 @@ async function restoreOnce(
 ): Promise<OpenedStorage> {
   const { file, group } = options;
   const { opened, storage } = target;
-  // The backup may be deleted once it is restored.
-  const { isFinished = false, source = "" } = await readRecovery(target) ?? {};
-  const isDone = isFinished && source.startsWith(BACKUP_SOURCE) &&
-    !fs.existsSync(file);
-  const recovery = isDone
-    ? undefined
-    : (await prepareRestore(options)).recovery;
-  if (recovery !== undefined && await recoverOnce(target, recovery)) {
+  // The path identifies the restore, because the file may be deleted afterwards,
+  // or overwritten with a backup of the new cluster.
+  const source = `backup "${file}"`;
+  if (!await isRecoveredFrom(target, source)) {
+    const { fill } = (await prepareRestore(options)).recovery;
+    await recoverOnce(target, { fill, source });
     // A storage is opened only once, so read what `open` would return now.
     const groups = await Promise.all(
       [group, TOMBSTONE_GROUP].map((id) => storage.readGroup(id)),

@@ -455,7 +455,7 @@ describe("balsa force-new-cluster", () => {
       const before = fingerprint(directory);
       const wrong = [
         [2, /--yes needs --storage-id/],
-        [3, /the plan is for storage 0+,/, "--storage-id", "0".repeat(32)],
+        [3, /is meant for storage 0+,/, "--storage-id", "0".repeat(32)],
         [2, /--group and --as-group/, "--group", "1"],
       ] as const;
       for (const [wanted, reason, ...more] of wrong) {

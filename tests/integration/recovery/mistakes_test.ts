@@ -8,7 +8,7 @@
 import { existsSync, mkdirSync, renameSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError, RaftError, type Storage } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
@@ -28,6 +28,7 @@ import {
   type Site,
   withSite,
 } from "../../support/recovery/support.ts";
+import { until } from "../../support/waiting.ts";
 
 const KINDS = ["wal", "sqlite", "deno-kv"] as const;
 const SERVERS = [1, 2, 3];
@@ -257,6 +258,38 @@ describe("An operator's mistakes during a recovery", () => {
         RaftError,
         "restored for the member at",
       );
+    }));
+
+  it("stop the second cluster to restart, if they have missed each other", () =>
+    withServers("wal", async (servers) => {
+      for (const server of [1, 2]) {
+        await servers.restore(server, "new", server);
+        await servers.start(server, "new");
+        await fill(present(servers.members[0]), `${server}`, 1);
+        await servers.stop(server);
+      }
+      await servers.start(2, "new");
+      await assertRejects(
+        () => servers.startOrReject(1, "new"),
+        RaftError,
+        "second cluster",
+      );
+    }));
+
+  it("stop a running second cluster when the first one returns", () =>
+    withServers("wal", async (servers) => {
+      await servers.restore(1, "new", 1);
+      await servers.restore(2, "new", 2);
+      {
+        await using first = await servers.startOrReject(1, "new");
+        await using _third = await servers.startOrReject(3, "new");
+        await until(() => first.status().conf.voters.length === 2 || undefined);
+        await fill(first, "first", 1);
+      }
+      await using second = await servers.startOrReject(2, "new");
+      await Promise.all([1, 3].map((server) => servers.start(server, "new")));
+      assertMatch((await second.closed).message, /second cluster/);
+      await fill(present(servers.members[0]), "more", 1);
     }));
 
   it("start at most one of two clusters, even at the same time", () =>

@@ -11,6 +11,8 @@ import {
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
 import { ToolError } from "@balsa/raft/recovery";
+import { WalStorage } from "@balsa/raft/storage/wal";
+import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import type {
   KvAnswer,
@@ -234,8 +236,43 @@ describe("startMember() with restore", () => {
       assertEquals(await run(site, options), 3);
       site.destroy("old");
       await makeBackup(site);
-      await assertRejects(() => run(site, options), ToolError, "overwrite");
-      assertEquals(await run(site, {}), 3);
+      assertEquals(await run(site, options), 3, "its file is not read again");
+      site.copy("backup", "other");
+      const other = { recovery: { restore: { file: site.path("other") } } };
+      await assertRejects(() => run(site, other), ToolError, "overwrite");
+    }));
+
+  it("lets the host restart with a group that it has yet to join", () =>
+    withSite(async (site) => {
+      await run(site, await makeBackup(site));
+      const members = [{ id: 1, address: addressOf(1) }];
+      const other = await site.start("other", "orders-2", { id: 1, members });
+      const storage = new WalStorage({ directory: site.path("data") });
+      await storage.open({ deployment: "orders-2" });
+      const create = {
+        id: 2,
+        snapshot: { index: 0, term: 0, conf: EMPTY_CONF },
+      };
+      await storage.write([{ group: 2, create, entries: [] }]);
+      await storage.close();
+      await fill(
+        await other.host.startGroup({
+          group: 2,
+          id: 1,
+          members,
+          machine: new KvMachine(),
+        }),
+        "a",
+        1,
+      );
+      await using joined = await start(site, {
+        group: 2,
+        id: undefined,
+        address: addressOf(4),
+        members: [addressOf(1)],
+        join: true,
+      });
+      assertEquals((await contents(joined)).size, 1);
     }));
 
   it("writes nothing if another option is invalid", () =>

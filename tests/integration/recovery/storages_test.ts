@@ -285,7 +285,7 @@ describe("A recovery from code", () => {
         await assertRejects(
           () => force(storageAt(site, "wal", "new")),
           ToolError,
-          "the plan is for storage",
+          "is meant for storage",
         );
       }
     }));

@@ -117,6 +117,20 @@ export function whyStranded(
   return isSame(own, members) ? undefined : "the initial members have changed";
 }
 
+/**
+ * Returns true if a host cannot be in the cluster of a member. Two clusters that
+ * were forced from the same one share its id, and usually their first member's.
+ */
+export function isOtherCluster(
+  { address, clusterId, members }: FoundMember,
+  own: { readonly clusterId: number; readonly id: MemberId },
+): boolean {
+  const itself = members.find((member) => member.address === address);
+  // A host that has just joined may not know its cluster yet.
+  if (itself === undefined) return false;
+  return clusterId !== own.clusterId || itself.id === own.id;
+}
+
 function wait(reason: string): Decision {
   return { type: "wait", reason };
 }

@@ -13,12 +13,12 @@ import type { FirstOptions, StartSettings } from "../../options.ts";
 import { GROUP_ID } from "../../settings.ts";
 import { joinSignals, unlessAborted } from "../../../util/aborts.ts";
 import { sleep } from "../../../util/timers.ts";
-import { whyStranded } from "./decision.ts";
+import { isOtherCluster, type Survey, whyStranded } from "./decision.ts";
 import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
 import { handleJoin, probeResponse } from "./responses.ts";
 import { Search, type SearchOptions } from "./search.ts";
 
-/** Milliseconds between the probes of a member that has no entries yet. */
+/** Milliseconds between the probes of a running member. */
 const WATCH_MS = 2_000;
 
 export interface DiscoveryOptions
@@ -87,14 +87,15 @@ export class Discovery {
 
   /**
    * Asks the other hosts in `members` once, before a recovered member starts as
-   * the only voter. None of them can have joined it yet, so one that has data
-   * belongs to a second cluster with the same name.
+   * the only voter, which needs nobody's consent to accept writes.
    *
-   * @throws {RaftError} `identityMismatch` in that case.
+   * @param hasRun False at its first start, before which no host can have joined.
+   * @throws {RaftError} `identityMismatch` if one belongs to a second cluster.
    */
   async requireOnlyCluster(
     settings: StartSettings,
     stored: StoredGroup,
+    hasRun: boolean,
   ): Promise<void> {
     const { group, members, seeds = members, signal } = settings;
     const { addresses, clusterId, removed, version } = newestConf(stored).conf;
@@ -114,12 +115,11 @@ export class Discovery {
       signal,
       (search) => search.survey(),
     ).finally(() => this.#recovered.delete(group));
-    const other = findings.find(({ type }) => type === "member");
-    if (other === undefined) return;
-    throw new RaftError(
-      "identityMismatch",
-      `Cannot start group ${group} from recovered data: "${other.address}" already has this group in the same deployment, and a second cluster would cause split brain. Recover on one server only. On the others, move the data aside and join`,
+    const other = findings.find((found) =>
+      found.type === "member" &&
+      (!hasRun || isOtherCluster(found, { clusterId, id: stored.id }))
     );
+    if (other !== undefined) throw secondClusterError(group, other.address);
   }
 
   /**
@@ -130,27 +130,60 @@ export class Discovery {
   watch<C, R, Q, A>(settings: StartSettings, member: Member<C, R, Q, A>): void {
     const { core } = member;
     if (settings.seeds === undefined || core.lastIndex > 0) return;
+    this.#poll(settings, member, () => core.lastIndex === 0, (survey) => {
+      const reason = whyStranded(core, survey);
+      return reason === undefined ? undefined : new RaftError(
+        "stranded",
+        `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
+      );
+    });
+  }
+
+  /**
+   * Stops a recovered member if, while it is the only voter, another host turns out
+   * to lead a second cluster. That host was unreachable when the member started.
+   */
+  watchForOtherCluster<C, R, Q, A>(
+    settings: StartSettings,
+    member: Member<C, R, Q, A>,
+  ): void {
+    const { group, members, seeds = members } = settings;
+    if (seeds === undefined) return;
+    const { core, id } = member;
+    const isAlone = () =>
+      core.conf.voters.length === 1 || !core.conf.voters.includes(id);
+    this.#poll({ ...settings, seeds }, member, isAlone, ({ findings }) => {
+      const own = { clusterId: core.conf.clusterId, id };
+      const other = findings.find((found) =>
+        found.type === "member" && found.isLeader && isOtherCluster(found, own)
+      );
+      return other && secondClusterError(group, other.address);
+    });
+  }
+
+  /** Surveys the other hosts as long as `isNeeded`, and fails the member on an error. */
+  #poll<C, R, Q, A>(
+    settings: StartSettings,
+    member: Member<C, R, Q, A>,
+    isNeeded: () => boolean,
+    findError: (survey: Survey) => RaftError | undefined,
+  ): void {
     const { clock, tasks } = this.#options.engine;
     const ending = new AbortController();
     member.ended.then(() => ending.abort());
-    const watching = this.#withSearch(
+    const polling = this.#withSearch(
       settings,
       ending.signal,
       async (search, signal) => {
         for (;;) {
           await sleep(WATCH_MS, { clock, signal });
-          if (signal.aborted || core.lastIndex > 0) return;
-          const survey = await search.survey();
-          const reason = whyStranded(core, survey);
-          if (reason === undefined || core.lastIndex > 0) continue;
-          throw new RaftError(
-            "stranded",
-            `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
-          );
+          if (signal.aborted || !isNeeded()) return;
+          const error = findError(await search.survey());
+          if (error !== undefined && isNeeded()) throw error;
         }
       },
     );
-    tasks.start(watching, (error) => {
+    tasks.start(polling, (error) => {
       if (member.phase === "running") member.fail(error);
     });
   }
@@ -190,4 +223,11 @@ export class Discovery {
       ? { type: "absent" }
       : { type: "empty", members };
   }
+}
+
+function secondClusterError(group: GroupId, address: string): RaftError {
+  return new RaftError(
+    "identityMismatch",
+    `Cannot run group ${group} on recovered data: "${address}" has a second cluster with the same deployment name, which is split brain. Choose one of the two, although both may have accepted writes. On the servers of the other, move the data aside and join`,
+  );
 }

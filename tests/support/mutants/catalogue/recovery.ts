@@ -126,7 +126,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
       file: "src/host/raft_host.ts",
-      find: `await this.#discovery.requireOnlyCluster(settings, stored);`,
+      find:
+        `await this.#discovery.requireOnlyCluster(settings, stored, hasRun);`,
       replace: ``,
     }],
   },
@@ -137,7 +138,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
       file: "src/host/raft_host.ts",
-      find: `if (address !== this.address) {`,
+      find: `if (!hasRun && address !== this.address) {`,
       replace: `if (address === undefined) {`,
     }],
   },
