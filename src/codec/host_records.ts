@@ -35,7 +35,7 @@ export interface StorageSet {
 
 /** Written before the first write of a recovery, and again after the last. */
 export interface RecoveryRecord {
-  /** Identifies the copied data: `backup DIGEST`, `backup "PATH"` or `storage ID`. */
+  /** Identifies the copied data: `backup DIGEST [in "PATH"]` or `storage ID`. */
   readonly source: string;
   readonly isFinished: boolean;
 }

@@ -16,8 +16,8 @@ import type { OpenedStorage, Storage } from "../contracts/storage.ts";
 import type { GroupId } from "../core/types.ts";
 import { MAX_SKIP } from "../rsm/restore_group.ts";
 import {
-  isRecoveredFrom,
   openTarget,
+  readRecovery,
   recoverOnce,
   type RecoveryTarget,
 } from "./fill_storage.ts";
@@ -85,12 +85,19 @@ async function restoreOnce(
 ): Promise<OpenedStorage> {
   const { file, group } = options;
   const { opened, storage } = target;
-  // The path identifies the restore, because the file may be deleted afterwards,
-  // or overwritten with a backup of the new cluster.
-  const source = `backup "${file}"`;
-  if (!await isRecoveredFrom(target, source)) {
-    const { fill } = (await prepareRestore(options)).recovery;
-    await recoverOnce(target, { fill, source });
+  // The path counts too, because the file may be deleted afterwards, or overwritten
+  // with a backup of the new cluster.
+  const suffix = ` in "${file}"`;
+  const last = await readRecovery(target);
+  const done = last?.isFinished ? last.source : "";
+  const recovery = done.endsWith(suffix)
+    ? undefined
+    : (await prepareRestore(options)).recovery;
+  if (recovery !== undefined && !done.startsWith(recovery.source)) {
+    await recoverOnce(target, {
+      ...recovery,
+      source: recovery.source + suffix,
+    });
     // A storage is opened only once, so read what `open` would return now.
     const groups = await Promise.all(
       [group, TOMBSTONE_GROUP].map((id) => storage.readGroup(id)),

@@ -461,6 +461,9 @@ function damaged(path: string, what: string, cause?: unknown): RaftError {
   return new RaftError("corrupt", `Cannot read "${path}": ${what}`, options);
 }
 
+/** SQLite reports this if it finds no space for the `-shm` file. */
+const IOERR_SHMSIZE = 4874;
+
 const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
   [5, "BUSY"],
   [6, "LOCKED"],
@@ -473,6 +476,7 @@ const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
 function primaryCode(error: unknown): string | undefined {
   for (const name of ["errcode", "errno"]) {
     const number = readField(error, name);
+    if (number === IOERR_SHMSIZE) return "FULL";
     if (typeof number === "number") return PRIMARY_CODES.get(number & 0xff);
   }
   const code = readField(error, "code");

@@ -234,6 +234,9 @@ describe("startMember() with restore", () => {
       await assertRejects(() => run(site, options), ToolError, "overwrite");
       site.destroy("data");
       assertEquals(await run(site, options), 3);
+      const moved = { restore: { file: site.path("moved") } };
+      site.copy("backup", "moved");
+      assertEquals(await run(site, { recovery: moved }), 3);
       site.destroy("old");
       await makeBackup(site);
       assertEquals(await run(site, options), 3, "its file is not read again");

@@ -4,7 +4,12 @@
  *
  * @module
  */
-import type { ConfState, MemberId, Term } from "../../../core/types.ts";
+import type {
+  ConfState,
+  MemberAddress,
+  MemberId,
+  Term,
+} from "../../../core/types.ts";
 import { isSame } from "../../../util/is_same.ts";
 import { numberedByAddress, toInitialMembers } from "../../initial_members.ts";
 import type { InitialMember } from "../../options.ts";
@@ -118,17 +123,20 @@ export function whyStranded(
 }
 
 /**
- * Returns true if a host cannot be in the cluster of a member. Two clusters that
- * were forced from the same one share its id, and usually their first member's.
+ * Returns true if a host cannot be in the cluster of a lone voter. Two clusters that
+ * were forced from the same one share its id, so only their leaders tell them apart.
+ * A follower's configuration may be outdated.
  */
 export function isOtherCluster(
-  { address, clusterId, members }: FoundMember,
-  own: { readonly clusterId: number; readonly id: MemberId },
+  { address, clusterId, isLeader, members }: FoundMember,
+  own: MemberAddress & { readonly clusterId: number },
 ): boolean {
-  const itself = members.find((member) => member.address === address);
   // A host that has just joined may not know its cluster yet.
-  if (itself === undefined) return false;
-  return clusterId !== own.clusterId || itself.id === own.id;
+  if (!members.some((member) => member.address === address)) return false;
+  const knowsOwn = members.some((member) =>
+    member.id === own.id && member.address === own.address
+  );
+  return clusterId !== own.clusterId || isLeader && !knowsOwn;
 }
 
 function wait(reason: string): Decision {

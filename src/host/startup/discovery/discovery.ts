@@ -115,9 +115,10 @@ export class Discovery {
       signal,
       (search) => search.survey(),
     ).finally(() => this.#recovered.delete(group));
+    const own = { address: this.#options.address, clusterId, id: stored.id };
     const other = findings.find((found) =>
       found.type === "member" &&
-      (!hasRun || isOtherCluster(found, { clusterId, id: stored.id }))
+      (!hasRun || isOtherCluster(found, own))
     );
     if (other !== undefined) throw secondClusterError(group, other.address);
   }
@@ -153,7 +154,11 @@ export class Discovery {
     const isAlone = () =>
       core.conf.voters.length === 1 || !core.conf.voters.includes(id);
     this.#poll({ ...settings, seeds }, member, isAlone, ({ findings }) => {
-      const own = { clusterId: core.conf.clusterId, id };
+      const own = {
+        address: this.#options.address,
+        clusterId: core.conf.clusterId,
+        id,
+      };
       const other = findings.find((found) =>
         found.type === "member" && found.isLeader && isOtherCluster(found, own)
       );
