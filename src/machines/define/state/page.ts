@@ -20,7 +20,10 @@ import { INSPECT } from "./inspect.ts";
 export interface Page<Key, Row, After = Key> {
   /** At most `limit` keys and rows, in the order of the scan. */
   entries: [key: Key, row: Row][];
-  /** The `after` of the next page. Absent if no more rows are in the range. */
+  /**
+   * The `after` of the next page. Absent if no more rows are in the range. Whoever
+   * gets it can read the key of the last entry, and on an index, its indexed values.
+   */
   next?: After;
 }
 

@@ -12,8 +12,14 @@ import {
 } from "../../../codec/options.ts";
 import { type RecordTree, TreeCursor } from "../../tree/record_tree.ts";
 import { type Index, isMissing, rowKeyOf } from "../store/indexes.ts";
-import { type AnyRange, type Bounds, decodeKey } from "../store/keys.ts";
+import {
+  type AnyRange,
+  type Bounds,
+  decodeKey,
+  narrowBounds,
+} from "../store/keys.ts";
 import { createLazyPage, type Page } from "./page.ts";
+import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
 
 const ROW_COUNT = numberWhere(
@@ -51,12 +57,16 @@ export class Selection {
 
   /**
    * @param encode Returns the intervals of sort keys, in ascending order.
+   * @param resume Returns the sort key that `after` stands for, if there is one.
+   * With it, `after` is a cursor. Otherwise it is a bound, which `encode` applies.
    * @throws {TypeError | RangeError} If the range is invalid.
+   * @throws {HandlerError} If the cursor is invalid.
    */
   constructor(
     rows: () => Rows,
     range: AnyRange,
     encode: () => Bounds[],
+    resume?: (after: unknown) => string | undefined,
     index?: Index,
   ) {
     const action = describeAction(index);
@@ -66,17 +76,31 @@ export class Selection {
     this.#reverse = range.reverse ?? false;
     this.#offset = range.offset ?? 0;
     this.#limit = range.limit ?? Infinity;
-    const intervals = hasMissingPart(range) ? [] : encode();
-    this.#intervals = this.#reverse ? intervals.reverse() : intervals;
-    if (!index && mixesShapes(range)) {
+    let intervals = hasMissingPart(range) ? [] : encode();
+    // A cursor is no bound, so the second page is allowed whenever the first is.
+    const { from, prefix, to } = range;
+    const bounds = resume ? { from, prefix, to } : range;
+    if (!index && mixesShapes(bounds)) {
       throw new TypeError(
         `${action}: the prefix is an array, so each bound must be one too`,
       );
     }
-    if (!lacksPrefix(range, index)) return;
-    throw new TypeError(
-      `${action}: an open range over keys of several parts needs a prefix. Add the parts that it stays in, such as prefix: [tenant], or prefix: [] for all rows`,
-    );
+    if (lacksPrefix(bounds, index)) {
+      throw new TypeError(
+        `${action}: an open range over keys of several parts needs a prefix. Add the parts that it stays in, such as prefix: [tenant], or prefix: [] for all rows`,
+      );
+    }
+    if (resume && range.after !== undefined) {
+      const after = resume(range.after);
+      if (after === undefined || !contains(intervals, after)) {
+        throw invalidPosition(action);
+      }
+      const reverse = this.#reverse;
+      intervals = intervals.map(({ from, to }) =>
+        narrowBounds({ from, to, after, reverse })
+      );
+    }
+    this.#intervals = this.#reverse ? intervals.reverse() : intervals;
   }
 
   count(): number {
@@ -232,9 +256,14 @@ function describeAction(index: Index | undefined): string {
   return index ? `Cannot use the index ${index.id}` : "Cannot select rows";
 }
 
+/** From outside the range, a cursor would give the first page again, or an empty one. */
+function contains(intervals: readonly Bounds[], sortKey: string): boolean {
+  return intervals.some(({ from, to }) => sortKey >= from && sortKey < to);
+}
+
 /**
  * `{ to: [tenant, date] }` would include all earlier tenants. `after` does not
- * close a range, because it comes from a caller, and the first page has none.
+ * close a range, because it may come from a caller.
  */
 function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
   const { after, from, prefix, to } = range;

@@ -13,6 +13,7 @@ import type { Index } from "../store/indexes.ts";
 import {
   ALL,
   type AnyRange,
+  type CursorRange,
   decodeKey,
   encodeKey,
   encodeStoredKey,
@@ -298,9 +299,13 @@ export class Table<
 
   /**
    * Returns up to `limit` entries of a range. If more follow, `next` is the last
-   * key of the page: pass it as `after`, with the same bounds and no `offset`, to continue. Compare
-   * it with `undefined`, because `0` and `""` are keys too.
+   * key of the page: pass it as `after`, with the same range and no `offset`, to
+   * continue. Compare it with `undefined`, because `0` and `""` are keys too.
    *
+   * `next` discloses that key, even if your query leaves its row out.
+   *
+   * @throws {HandlerError} `invalidPosition` if `after` is not a key within the
+   * range, such as one of another tenant. Its row need not exist.
    * @throws {RangeError} If `limit` is 0.
    *
    * @example A query that lists all users, 50 at a time
@@ -320,8 +325,14 @@ export class Table<
    * });
    * ```
    */
-  page(range: KeyRange<Key> = {}): Page<Key, Row> {
-    return this.#select(range).page((key) => decodeKey(key) as Key);
+  page(range: CursorRange<Key> = {}): Page<Key, Row> {
+    const rows = () => this.#rows("read");
+    const encode = () => {
+      const { from, prefix, to }: AnyRange = range;
+      return [toBounds({ from, prefix, to })];
+    };
+    return new Selection(rows, range, encode, tryEncodeKey)
+      .page((key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode Table.entries}, but does not read the rows. */
@@ -350,5 +361,13 @@ export class Table<
     throw new TypeError(
       "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",
     );
+  }
+}
+
+function tryEncodeKey(key: unknown): string | undefined {
+  try {
+    return encodeKey(key);
+  } catch {
+    return undefined;
   }
 }

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { HandlerError } from "../../../contracts/named_calls.ts";
 import {
   checkLength,
   encodeValue,
@@ -14,12 +13,16 @@ import {
   afterPrefix,
   type AnyRange,
   type Bounds,
+  type CursorRange,
   decodeKey,
-  type KeyRange,
-  MAX_KEY_LENGTH,
   narrowBounds,
 } from "../store/keys.ts";
 import type { Page } from "./page.ts";
+import {
+  formatPosition,
+  parsePosition,
+  type PositionScope,
+} from "./position.ts";
 import { readEntry, readRow, Selection } from "./selection.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -111,20 +114,20 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
 
   /** Returns the first result of {@linkcode TableIndex.entries}. */
   first(
-    range: KeyRange<Present<Values>, string> = {},
+    range: CursorRange<Present<Values>, string> = {},
   ): [key: Key, row: Row] | undefined {
     return this.#select(range).first(readEntry<Key, Row>);
   }
 
   /** Returns the last result of {@linkcode TableIndex.entries}, without scanning. */
   last(
-    range: KeyRange<Present<Values>, string> = {},
+    range: CursorRange<Present<Values>, string> = {},
   ): [key: Key, row: Row] | undefined {
     return this.#select(range).last(readEntry<Key, Row>);
   }
 
   /** Returns the number of rows in a range, without reading them. */
-  count(range: KeyRange<Present<Values>, string> = {}): number {
+  count(range: CursorRange<Present<Values>, string> = {}): number {
     return this.#select(range).count();
   }
 
@@ -135,36 +138,59 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
    * values. Rows that have left the range by their turn are skipped.
    */
   entries(
-    range: KeyRange<Present<Values>, string> = {},
+    range: CursorRange<Present<Values>, string> = {},
   ): Generator<[key: Key, row: Row], void> {
     return this.#select(range).scan(readEntry<Key, Row>);
   }
 
   /**
    * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
-   * text: pass it as `after`, with the same bounds and no `offset`, to continue. It stays valid
-   * when its row is changed or deleted.
+   * text: pass it as `after`, with the same range and no `offset`, to continue.
    *
+   * **`next` is not secret.** It spells out the indexed values and the key of the
+   * page's last row, even if your query leaves that row or these values out. See
+   * `docs/guides/indexes.md` for how to page without disclosing them.
+   *
+   * It stays valid on every member, when its row is changed or deleted, and in
+   * releases that keep the names of the table and the index, and its `on`.
+   *
+   * @throws {HandlerError} `invalidPosition` if `after` is not a `next` of this
+   * group, index, `prefix` and direction, or lies outside `from` and `to`.
    * @throws {RangeError} If `limit` is 0.
    */
-  page(range: KeyRange<Present<Values>, string> = {}): Page<Key, Row, string> {
-    return this.#select(range).page(formatPosition);
+  page(
+    range: CursorRange<Present<Values>, string> = {},
+  ): Page<Key, Row, string> {
+    return this.#select(range).page((entry) =>
+      formatPosition(this.#toScope(range), entry)
+    );
   }
 
   /** Like {@linkcode TableIndex.entries}, but yields only the keys, and reads no rows. */
-  keys(range: KeyRange<Present<Values>, string> = {}): Generator<Key, void> {
+  keys(range: CursorRange<Present<Values>, string> = {}): Generator<Key, void> {
     return this.#select(range).scan((key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode TableIndex.entries}, but yields only the rows. */
-  values(range: KeyRange<Present<Values>, string> = {}): Generator<Row, void> {
+  values(
+    range: CursorRange<Present<Values>, string> = {},
+  ): Generator<Row, void> {
     return this.#select(range).scan(readRow<Row>);
   }
 
   #select(range: AnyRange): Selection {
     const index = this.#index;
     const encode = () => toIntervals(index, range);
-    return new Selection(this.#rows, range, encode, index);
+    const resume = (after: unknown) =>
+      parsePosition(this.#toScope(range), after);
+    return new Selection(this.#rows, range, encode, resume, index);
+  }
+
+  /** Leaves out `from` and `to`, which may follow the clock from page to page. */
+  #toScope({ prefix = [], reverse = false }: AnyRange): PositionScope {
+    const { id, on } = this.#index;
+    const { origin } = this.#rows();
+    return [origin, id, on, reverse, encodeBound(this.#index, prefix)];
   }
 }
 
@@ -193,51 +219,25 @@ function toIntervals(index: Index, range: AnyRange): Bounds[] {
  * @throws {HandlerError} If it is too long.
  */
 export function toIndexBounds(
-  { id, name, on }: Index,
-  { after, from, prefix, reverse, to }: AnyRange,
+  index: Index,
+  { from, prefix, to }: AnyRange,
 ): Bounds {
-  const action = `Cannot use the index ${id}`;
-  const encode = (values: unknown) => {
-    if (values === undefined) return undefined;
-    if (Array.isArray(values) && values.length <= on.length) {
-      let bound = "t";
-      for (const value of values) bound += encodeValue(id, value);
-      return checkLength({ id, name }, bound);
-    }
-    throw new TypeError(
-      `${action}: each bound must be an array of at most ${on.length} values`,
-    );
-  };
   return narrowBounds({
-    from: encode(from),
-    to: encode(to),
-    prefix: encode(prefix),
-    after: after === undefined ? after : parsePosition(action, after),
-    reverse,
+    from: encodeBound(index, from),
+    to: encodeBound(index, to),
+    prefix: encodeBound(index, prefix),
   });
 }
 
-/** Escapes an entry, so that it is safe in a URL or a header. */
-function formatPosition(entry: string): string {
-  return entry.replace(
-    /[^\w.-]/g,
-    (unit) => `~${unit.charCodeAt(0).toString(36)}~`,
-  );
-}
-
-/** An entry holds the values and a key, and an escape has up to six characters. */
-const MAX_POSITION_LENGTH = 6 * 2 * (MAX_KEY_LENGTH + 2);
-
-/** @throws {HandlerError} Not a bug, because a position comes from a caller. */
-function parsePosition(action: string, position: unknown): string {
-  if (
-    typeof position !== "string" || position.length > MAX_POSITION_LENGTH ||
-    !/^t[\w.~-]+$/.test(position)
-  ) {
-    const message = `${action}: after is not the next of a page`;
-    throw new HandlerError("invalidPosition", message);
+function encodeBound(index: Index, values: unknown): string | undefined {
+  if (values === undefined) return undefined;
+  const { id, on } = index;
+  if (Array.isArray(values) && values.length <= on.length) {
+    let bound = "t";
+    for (const value of values) bound += encodeValue(id, value);
+    return checkLength(index, bound);
   }
-  const unescape = (_: string, code: string) =>
-    String.fromCharCode(Number.parseInt(code, 36));
-  return position.replace(/~(\w{1,4})~/g, unescape);
+  throw new TypeError(
+    `Cannot use the index ${id}: each bound must be an array of at most ${on.length} values`,
+  );
 }

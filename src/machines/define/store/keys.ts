@@ -37,7 +37,7 @@ export type KeyStart<Key> = Key extends readonly [...infer Start, unknown]
  *
  * Over tuple keys, and over an index of several values, a range with a bound needs
  * either a `prefix` or both `from` and `to`, so that it cannot run on into another
- * tenant.
+ * tenant. On an index, and in `page`, `after` does not count as a bound.
  *
  * As in SQL, `null` and `undefined` are neither equal to, below nor above any
  * value. A `prefix`, `from` or `to` that contains one selects nothing.
@@ -54,8 +54,8 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
   readonly to?: KeyStart<Key> | undefined;
   /**
    * Continues after the last row of a page, in the direction of the scan. Pass the
-   * page's `next`. A table takes any key, but on an index, other text
-   * fails with the `HandlerError` `invalidPosition`.
+   * page's `next`. On an index, anything else fails with the `HandlerError`
+   * `invalidPosition`. A table takes any key, but its `page` only one in the range.
    */
   readonly after?: After | undefined;
   /** Starts at the highest key. @default {false} */
@@ -67,7 +67,19 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
 } & PrefixIfOpen<Key>;
 
 /**
- * Makes a missing prefix a type error. At run time, only page two would fail.
+ * A {@linkcode KeyRange} whose `after` is a cursor, and so needs no prefix.
+ *
+ * @internal
+ */
+export type CursorRange<Key, After = KeyStart<Key>> =
+  | KeyRange<Key, After>
+  | (Omit<KeyRange<Key, After>, "from" | "to"> & {
+    readonly from?: undefined;
+    readonly to?: undefined;
+  });
+
+/**
+ * Makes a missing prefix a type error, even if the bound is often `undefined`.
  *
  * @internal
  */

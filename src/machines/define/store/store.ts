@@ -16,10 +16,15 @@ import type { Write } from "./writes.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
 export const FIELDS = "$fields";
-/** The versions of the data, and the progress of a migration. */
+/** The origin and versions of the data, and the progress of a migration. */
 export const META = "$meta";
 /** The key in {@linkcode META} of `[stored, oldest]`, see `MachineVersions`. */
 export const VERSIONS_KEY: string = encodeKey("versions");
+/**
+ * The key in {@linkcode META} of the group's first history ID. Unlike the group's
+ * number, it differs between clusters. Unlike the current ID, it survives a restore.
+ */
+export const ORIGIN_KEY: string = encodeKey("origin");
 
 /** See `MachineVersions`. */
 export type Versions = { readonly stored: number; readonly oldest: number };

@@ -66,7 +66,12 @@ export function hooksOf(
 
 /** Sets the time limit of a member with this election timeout. */
 export function limitTime(machine: object, electionMs = 1_000): void {
-  hooksOf(machine).attach({ electionMs, group: 1, reviewProblems() {} });
+  hooksOf(machine).attach({
+    electionMs,
+    group: 1,
+    historyId: () => null,
+    reviewProblems() {},
+  });
 }
 
 export async function snapshotBytes(

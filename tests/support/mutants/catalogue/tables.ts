@@ -12,6 +12,9 @@ const MODEL_TESTS = ["tests/integration/machines/define/model_test.ts"];
 const HARM_TESTS = [
   "tests/unit/machines/define/leader/harmful_handlers_test.ts",
 ];
+const CURSOR_TESTS = [
+  "tests/integration/machines/define/state/cursors_test.ts",
+];
 const TIMER_TESTS = ["tests/unit/machines/define/timers/timers_test.ts"];
 const CHECK_TESTS = [
   "tests/unit/machines/define/releases/release_check_test.ts",
@@ -335,6 +338,94 @@ export const TABLES: readonly Mutant[] = [
     patches: [{
       file: `${DEFINE}/calls.ts`,
       find: `, isBug: true`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "cursor-of-another-group",
+    hazard: "–",
+    what: "an index accepts the cursor of another group",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/table_index.ts`,
+      find: `[origin, id, on,`,
+      replace: `[typeof origin, id, on,`,
+    }],
+  },
+  {
+    id: "cursor-of-another-index",
+    hazard: "–",
+    what: "an index accepts the cursor of another one with the same `on`",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/table_index.ts`,
+      find: `[origin, id, on,`,
+      replace: `[origin, typeof id, on,`,
+    }],
+  },
+  {
+    id: "cursor-outlives-its-order",
+    hazard: "–",
+    what: "a cursor survives a release that changes `on`",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/table_index.ts`,
+      find: `id, on, reverse,`,
+      replace: `id, on.length, reverse,`,
+    }],
+  },
+  {
+    id: "cursor-of-another-direction",
+    hazard: "–",
+    what: "a cursor continues in the other direction",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/table_index.ts`,
+      find: `on, reverse, encodeBound`,
+      replace: `on, typeof reverse, encodeBound`,
+    }],
+  },
+  {
+    id: "cursor-of-another-prefix",
+    hazard: "–",
+    what: "a cursor continues under a wider prefix",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/table_index.ts`,
+      find: `encodeBound(this.#index, prefix)`,
+      replace: `typeof prefix`,
+    }],
+  },
+  {
+    id: "cursor-outside-its-range",
+    hazard: "–",
+    what: "a cursor from outside the range gives the first page again",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/selection.ts`,
+      find: `sortKey >= from && sortKey < to`,
+      replace: `from < to && sortKey < to`,
+    }],
+  },
+  {
+    id: "cursor-counts-as-a-bound",
+    hazard: "–",
+    what: "the second page of tuple keys needs a prefix",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/selection.ts`,
+      find: `resume ? { from, prefix, to } : range`,
+      replace: `{ ...range, from, prefix, to }`,
+    }],
+  },
+  {
+    id: "origin-follows-the-history",
+    hazard: "–",
+    what: "a restore invalidates the cursors that the state holds",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/leader/fork_state.ts`,
+      find: `repaired.versions.stored === 0 && `,
       replace: ``,
     }],
   },

@@ -76,8 +76,6 @@ describe("A range", () => {
         () => index.count({ to }),
         // @ts-expect-error The page would run on into bolt
         () => users.keys({ after: users.first()?.[0] }),
-        // @ts-expect-error The page would run on into bolt
-        () => index.keys({ after: index.page({ limit: 1 }).next }),
       ];
       for (const mistake of mistakes) {
         assertThrows(mistake, TypeError, "prefix: []");
@@ -154,8 +152,8 @@ const range = fc.record({
   ),
   from: sometimes(bound),
   to: fc.oneof(bound, sometimes(bound)),
-  // The number of a row, because tables and indexes have different cursors.
-  after: sometimes(fc.nat(20)),
+  // The size of the previous page, because tables and indexes have different cursors.
+  after: sometimes(fc.integer({ min: 1, max: 6 })),
   reverse: sometimes(fc.boolean()),
   offset: sometimes(small),
   limit: sometimes(fc.nat(6)),
@@ -171,21 +169,30 @@ function compare(values: Parts, bound: Parts): number {
 }
 
 /** Returns the rows of a range, or `undefined` if it must be refused. */
-function select(entries: Entry[], drawn: Drawn, isByRow: boolean) {
+function select(
+  entries: Entry[],
+  drawn: Drawn,
+  isByRow: boolean,
+  isCursor = false,
+) {
   const { after = Infinity, from, limit, offset, prefix, reverse, to } = drawn;
   const valuesOf = ([key, { x, y }]: Entry) => isByRow ? [x, y] : key;
   const orderOf = (it: Entry) =>
     [...valuesOf(it), ...it[0]].map((part) => part ?? -1);
   const rows = [...new Map(entries.map((it) => [`${it[0]}`, it])).values()]
     .sort((one, other) => compare(orderOf(one), orderOf(other)));
-  if (!prefix && !(from && to) && (from || to || rows[after])) return undefined;
-  const found = rows.filter((row, at) =>
+  if (!prefix && !(from && to) && (from || to)) return undefined;
+  const found = rows.filter((row) =>
     (!prefix || compare(valuesOf(row), prefix) === 0) &&
     (!from || compare(valuesOf(row), from) >= 0) &&
-    (!to || compare(valuesOf(row), to) < 0) &&
-    (!rows[after] || (reverse ? at < after : at > after))
+    (!to || compare(valuesOf(row), to) < 0)
   );
-  return (reverse ? found.reverse() : found).slice(offset).slice(0, limit);
+  if (reverse) found.reverse();
+  if (found.length > after) {
+    if (!prefix && !from && !isCursor) return undefined;
+    found.splice(0, after);
+  }
+  return found.slice(offset).slice(0, limit);
 }
 
 const VIEWS = ["plain", "points", "byKey", "byRow"] as const;
@@ -197,13 +204,22 @@ function viewOf(given: State, name: typeof VIEWS[number]): View {
 }
 
 function resolve(view: View, drawn: Drawn): KeyRange<Key> {
-  const limit = 1 + (drawn.after ?? Infinity);
-  // The last row is no page's `next`, unless the scan is reversed.
-  const after = limit <= view.count()
-    ? view.page({ limit }).next ?? view.page({ limit: 1, reverse: true }).next
-    : undefined;
+  let after: Key | undefined;
+  try {
+    const previous = { ...drawn, after, offset: 0, limit: drawn.after };
+    after = view.page(previous as KeyRange<Key>).next;
+  } catch (error) {
+    // The caller checks that the range is refused.
+    if (!(error instanceof TypeError)) throw error;
+  }
   const options = Object.entries({ ...drawn, after });
   return Object.fromEntries(options.filter(([, value]) => value !== undefined));
+}
+
+/** A page's limit is at least 1. */
+function readPage(view: View, range: KeyRange<Key>): Entry[] {
+  return view.page(range.limit === 0 ? { ...range, limit: 1 } : range).entries
+    .slice(0, range.limit);
 }
 
 /** Each method, and what it returns for the selected rows. */
@@ -217,15 +233,7 @@ const READS: [
   [(it, range) => [...it.keys(range)], (rows) => rows.map(([key]) => key)],
   [(it, range) => [...it.values(range)], (rows) => rows.map(([, row]) => row)],
   [(it, range) => [...it.entries(range)], (rows) => rows],
-  [
-    // A page's limit is at least 1.
-    (it, range) =>
-      it.page(range.limit === 0 ? { ...range, limit: 1 } : range).entries.slice(
-        0,
-        range.limit,
-      ),
-    (rows) => rows,
-  ],
+  [readPage, (rows) => rows],
 ];
 
 function put({ plain, points }: State, entries: Entry[]): void {
@@ -238,8 +246,9 @@ function assertReads(given: State, entries: Entry[], drawn: Drawn): void {
   for (const name of VIEWS) {
     const view = viewOf(given, name);
     const range = resolve(view, drawn);
-    const rows = select(entries, drawn, name === "byRow");
     for (const [read, expect] of READS) {
+      const isCursor = name.startsWith("by") || read === readPage;
+      const rows = select(entries, drawn, name === "byRow", isCursor);
       if (rows) {
         assertEquals(read(view, range), expect(rows), `${name}: ${read}`);
       } else assertThrows(() => read(view, range), TypeError, "prefix: []");

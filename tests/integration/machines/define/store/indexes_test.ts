@@ -229,7 +229,8 @@ describe("An index", () => {
       for (const after of ["t-", "tsa", "t~1ekf~"]) {
         for (const reverse of [false, true]) {
           const scan = { prefix: ["b"] as const, after, reverse };
-          assertEquals(mails.index("byTo").first(scan), undefined);
+          const error = assertThrows(() => mails.index("byTo").first(scan));
+          assertCode(error, "invalidPosition");
         }
       }
     });
