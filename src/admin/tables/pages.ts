@@ -16,6 +16,11 @@ import {
 } from "../../machines/define/browse.ts";
 import { KEYS } from "../../machines/define/idempotency.ts";
 import { computeEtag } from "../../machines/define/releases/repair.ts";
+import {
+  addChecksum,
+  type PositionScope,
+  removeChecksum,
+} from "../../machines/define/state/position.ts";
 import { toIndexBounds } from "../../machines/define/state/table_index.ts";
 import {
   ALL,
@@ -78,13 +83,13 @@ const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
   },
 });
 
-/** @throws {HttpError} 404 for an unknown table or index, and 400 for a malformed key. */
+/** @throws {HttpError} 404 for an unknown table or index, and 400 for a malformed key or cursor. */
 export async function readPage(
   source: TableSource,
   query: PageQuery,
   admit: Admit = (work) => Promise.resolve(work()),
 ): Promise<PageBody> {
-  const { after = "", index, limit = MAX_PAGE_ROWS, table } = query;
+  const { index, limit = MAX_PAGE_ROWS, table } = query;
   if (table === KEYS) {
     const message =
       `Cannot browse ${KEYS}: the keys are stored only as digests`;
@@ -95,12 +100,15 @@ export async function readPage(
   const { from, to } = index === undefined
     ? await findBounds(source, query)
     : await findIndexBounds(source, query, tables);
+  const on = tables.find(({ name }) => name === table)?.indexes
+    ?.find(({ name }) => name === index)?.on;
+  const scope = [table, index, on, query.key, query.prefix ?? ""];
   // UTF-8 could not represent a key with a lone surrogate.
-  const start = successor(Buffer.from(after, "base64url").toString("utf16le"));
+  const start = successor(readCursor(scope, query).toString("utf16le"));
   const range = { table, index, from: start > from ? start : from, to, limit };
   const { last, remaining, rows } = await source.scan(range);
   const { describe, ...layout } = LAYOUTS.get(table) ?? ROWS;
-  const next = Buffer.from(last, "utf16le").toString("base64url");
+  const next = formatCursor(scope, Buffer.from(last, "utf16le"));
   return {
     ...layout,
     rows: await admit(() =>
@@ -112,6 +120,26 @@ export async function readPage(
     remaining,
     next: remaining > 0 ? next : undefined,
   };
+}
+
+export function formatCursor(scope: PositionScope, position: Buffer): string {
+  return addChecksum(scope, position.toString("base64url"));
+}
+
+/**
+ * Returns no bytes for the first page.
+ *
+ * @throws {HttpError} 400, unless `after` comes from a page of this scope.
+ */
+export function readCursor(
+  scope: PositionScope,
+  { after, table }: PageQuery,
+): Buffer {
+  const text = after ? removeChecksum(scope, after) : "";
+  if (text !== undefined) return Buffer.from(text, "base64url");
+  const message =
+    `Cannot read ${table}: \`after\` is not the \`next\` of one of its pages`;
+  throw new HttpError(400, "badRequest", message);
 }
 
 export function requireTable(names: string[], table: string): void {

@@ -11,7 +11,7 @@ import { quoteName, quoteText } from "../../codec/sql_text.ts";
 import type { SqlAccess } from "../../contracts/sql_access.ts";
 import { MAX_PAGE_ROWS } from "../../machines/define/browse.ts";
 import { HttpError } from "../http_error.ts";
-import { requireTable } from "./pages.ts";
+import { formatCursor, readCursor, requireTable } from "./pages.ts";
 import type { PageQuery, TableReader } from "./schemas.ts";
 
 const MAX_COUNT = 10_000;
@@ -69,7 +69,7 @@ export function readSqlTables(db: SqlAccess, timeoutMs: number): TableReader {
         remaining,
         isCapped: remaining === MAX_COUNT,
         next: remaining > 0
-          ? Buffer.from(last).toString("base64url")
+          ? formatCursor([table, key], Buffer.from(last))
           : undefined,
       };
     },
@@ -104,7 +104,7 @@ function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
     throw refuse("to filter an SQL table, use balsa sql");
   }
   if (!query.after) return undefined;
-  const parts = Buffer.from(query.after, "base64url").toString().split(",");
+  const parts = readCursor([query.table, key], query).toString().split(",");
   const isValid = parts.every((part) => LITERAL.test(part));
   if (isValid && parts.length === key.length) return parts;
   throw refuse("`after` is not the `next` of one of its pages");

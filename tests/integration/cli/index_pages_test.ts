@@ -83,6 +83,17 @@ describe("balsa data --index", () => {
         [rest.rows[0].key, rest.rows.length, rest.next],
         [["a", 1_000], 50, undefined],
       );
+      for (
+        const query of [
+          `bySent&prefix=b&after=${next}`,
+          `byTo&prefix=a&after=${next}`,
+          `bySent&prefix=a&after=${next.slice(0, -4)}`,
+          "bySent&prefix=a&after=test",
+        ]
+      ) {
+        const path = `GET /data/rows?table=mails&index=${query}`;
+        assertEquals((await call(app, path)).status, 400, query);
+      }
       assertEquals(new Set(await find(member, "byTo")).size, 1_099);
       // The entries are small, but the limit is on the rows.
       const large = { to: "x", isSent: true, text: "x".repeat(100_000) };

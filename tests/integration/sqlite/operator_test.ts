@@ -8,6 +8,7 @@ import { adminApp } from "@balsa/raft/admin";
 import { type Database, openDatabase } from "@balsa/raft/sqlite";
 import { getRequestListener } from "@hono/node-server";
 import type { Hono } from "hono";
+import { formatCursor } from "../../../src/admin/tables/pages.ts";
 import { BALSA } from "../../../src/cli/commands.ts";
 import { balsa, runAs, withServer } from "../../support/cli/run.ts";
 import { alone, assertValues } from "./members.ts";
@@ -230,10 +231,15 @@ describe("balsa data on a database", () => {
         }
         assertEquals(after, undefined);
       }
-      assertEquals(
-        (await get({ table: "t", after: btoa("0 OR 1") })).status,
-        400,
-      );
+      const { next } = await (await get({ table: "shadowed", limit: "1" }))
+        .json();
+      // Anyone can compute the checksum, so it is no defense against injection.
+      const forge = (text: string) =>
+        formatCursor(["t", [["rowid", 0]]], Buffer.from(text));
+      assertEquals((await get({ table: "t", after: forge("0") })).status, 200);
+      for (const after of [next, forge("0 OR 1")]) {
+        assertEquals((await get({ table: "t", after })).status, 400);
+      }
       assertMatch(await run(["data"]), /^0: .*shadowed +7\nt +10000\+/s);
       assertMatch(await run(["data", "t"]), /\n50\n10000\+ more/);
       assertMatch(await run(["data", "t", "--key", "1"]), /^1: .*balsa sql/);
