@@ -6,7 +6,6 @@
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
 import { STORAGE } from "../codec/storage_option.ts";
-import type { Storage } from "../contracts/storage.ts";
 import { appendHostRecord } from "./copy_group.ts";
 import {
   type Fill,
@@ -16,31 +15,12 @@ import {
 } from "./fill_storage.ts";
 import {
   createFill,
+  type ForceFromOptions,
   PLAN_OPTIONS,
   planFor,
-  type PlanOptions,
   storageSource,
 } from "./force_new_cluster.ts";
 import { openSource } from "./source.ts";
-
-/** Options of {@linkcode forceNewClusterFrom}. */
-export interface ForceFromOptions extends PlanOptions {
-  /** The survivor's data. */
-  readonly from: {
-    /** Its storage, of any kind. */
-    readonly storage: Storage;
-    /** Name of the old deployment. */
-    readonly deployment: string;
-    /**
-     * The id that `balsa inspect` prints, and `storage.open()` returns. Any other
-     * storage is refused, so the same call cannot create a cluster on a second
-     * server.
-     */
-    readonly storageId: string;
-  };
-  /** Another storage, of any kind and without data. */
-  readonly storage: Storage;
-}
 
 const OPTIONS = z.strictObject(
   {

@@ -61,8 +61,23 @@ import { type Source, streamEntries } from "./source.ts";
 import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
 import { ToolError } from "./tool_error.ts";
 
-/** What the command and `forceNewClusterFrom` need to plan a new cluster. */
-export interface PlanOptions {
+/** Options of `forceNewClusterFrom`. */
+export interface ForceFromOptions {
+  /** The survivor's data. */
+  readonly from: {
+    /** Its storage, of any kind. */
+    readonly storage: Storage;
+    /** Name of the old deployment. */
+    readonly deployment: string;
+    /**
+     * The id that `balsa inspect` prints, and `storage.open()` returns. Any other
+     * storage is refused, so the same call cannot create a cluster on a second
+     * server.
+     */
+    readonly storageId: string;
+  };
+  /** Another storage, of any kind and without data. */
+  readonly storage: Storage;
   /** Name of the new deployment. It must never have been used. */
   readonly deployment: string;
   /** New id of the member in all groups. None of them may have used it. */
@@ -84,6 +99,9 @@ export interface PlanOptions {
    */
   readonly skipRevisions?: number | undefined;
 }
+
+/** What the command and `forceNewClusterFrom` both need to plan a new cluster. */
+type PlanOptions = Omit<ForceFromOptions, "from" | "storage">;
 
 export const PLAN_OPTIONS: OptionShape<PlanOptions, PlanOptions> = {
   deployment: utf8Text(),

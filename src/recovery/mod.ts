@@ -30,7 +30,8 @@
  */
 export type { ProgressListener } from "./copy_group.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
-export { type ForceFromOptions, forceNewClusterFrom } from "./force_from.ts";
+export { forceNewClusterFrom } from "./force_from.ts";
+export type { ForceFromOptions } from "./force_new_cluster.ts";
 export {
   type CheckedBackup,
   restore,
