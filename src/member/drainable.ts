@@ -7,6 +7,7 @@
 
 /** Process-wide, like the signals that begin a shutdown. */
 let runningDrains = 0;
+let uploadWaits = 0;
 /** The pending responses to requests whose body may still be arriving. */
 const uploads = new Set<unknown>();
 
@@ -16,9 +17,26 @@ export function beginDrain(): () => void {
   return () => runningDrains--;
 }
 
-/** Ignores later uploads, which could otherwise delay the caller forever. */
-export function untilUploadsEnd(): Promise<unknown> {
-  return Promise.allSettled(uploads);
+/**
+ * Waits for the running uploads, and refuses new ones meanwhile. These would
+ * either delay the caller forever, or be cut off when it closes the server.
+ *
+ * @param limit Ends the wait early, in case an upload stalls.
+ */
+export async function finishUploads(
+  limit: (ended: Promise<unknown>) => Promise<unknown>,
+): Promise<void> {
+  uploadWaits++;
+  await limit(Promise.allSettled(uploads)).finally(() => uploadWaits--);
+}
+
+/** The body has the form that `connect()` takes as a cue to try elsewhere. */
+function refuseUpload(): Response {
+  const message = "Cannot accept the request: the server is closing";
+  return Response.json(
+    { error: { code: "stopped", message, outcome: "notAppended" } },
+    { status: 503, headers: { connection: "close", "retry-after": "1" } },
+  );
 }
 
 /**
@@ -28,6 +46,9 @@ export function untilUploadsEnd(): Promise<unknown> {
  * Closing a keep-alive connection unannounced fails any request that is on its
  * way, and the client cannot tell whether a write took effect. The header makes
  * clients reconnect, or move to another member, before the server closes.
+ *
+ * `Deno.serve` keeps accepting connections until its last upload has finished.
+ * Meanwhile, a new request with a body gets 503 without reaching the handler.
  *
  * @param handler Gets the server's arguments unchanged, as `app.fetch` of Hono
  * expects.
@@ -50,6 +71,9 @@ export function drainable<
   handler: (request: Request, ...rest: Rest) => Result | Promise<Result>,
 ): (request: Request, ...rest: Rest) => Promise<Result> {
   return async (request, ...rest) => {
+    if (uploadWaits > 0 && request.body !== null) {
+      return refuseUpload() as Result;
+    }
     const pending = handler(request, ...rest);
     if (request.method !== "GET") uploads.add(pending);
     let response: Result;

@@ -28,7 +28,7 @@ import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { beginDrain, untilUploadsEnd } from "./drainable.ts";
+import { beginDrain, finishUploads } from "./drainable.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
 import { isNodeServer, type NodeServer, ServerDrain } from "./node_server.ts";
 import { startWatchdog } from "./watchdog.ts";
@@ -339,7 +339,7 @@ class Shutdown {
       await this.#drain?.closed(this.#done.signal);
     } else if (server !== undefined && "shutdown" in server) {
       // Unlike the other servers, Deno's would cut them off.
-      await this.#within(this.#settings.graceMs, untilUploadsEnd());
+      await finishUploads((all) => this.#within(this.#settings.graceMs, all));
       await server.shutdown();
     } else await server?.stop();
   }

@@ -12,6 +12,7 @@ import {
 import { drainable, shutDownOnSignal } from "@balsa/raft/member";
 import { Hono } from "hono";
 import { beginDrain } from "../../../src/member/drainable.ts";
+import { withResolvers } from "../../../src/util/tasks.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { startNativeServer } from "../../support/native_server.ts";
 import { freeAddress } from "../../support/ports.ts";
@@ -82,6 +83,44 @@ describe("shutDownOnSignal() with the runtime's server", () => {
         assertMatch(text, CLOSE);
       }
       assertEquals(stored.length, clients.length);
+    }));
+
+  it("finishes each upload that it has begun, while new ones keep coming", () =>
+    withService(async (service) => {
+      const upload = (text: string) =>
+        service.connect().send(post("/own", call(text)).slice(0, -1));
+      const closing = withResolvers<void>();
+      const options = { drainMs: 0, close: () => closing.resolve() };
+      const shutDown = prepare(service, options);
+      const first = upload("first");
+      await until(() => service.countRequests() === 1);
+      const ended = shutDown();
+      await closing.promise;
+
+      // Deno's port stays open, and the other servers refuse the connection.
+      const late = upload("late");
+      await late.answer;
+      assertEquals(service.countRequests(), 1);
+      if ("Deno" in globalThis) {
+        assertEquals(statusOf(late.text), 503, late.text);
+        assertMatch(late.text, /"outcome":"notAppended"/);
+        assertEquals(statusOf(await service.connect().ask(LIVEZ)), 200);
+      }
+      await late.end();
+      await first.send("}").answer;
+      assertEquals(statusOf(first.text), 200, first.text);
+      assertEquals(await ended, 0);
+    }));
+
+  it("gives up on an upload that stalls", () =>
+    withService(async (service) => {
+      const shutDown = prepare(service, { drainMs: 0, graceMs: 10 });
+      service.connect().send(post("/own", call("a")).slice(0, -1));
+      await until(() => service.countRequests() === 1);
+      assertEquals(await shutDown(), 0);
+      const other = drainable(() => new Response());
+      const request = new Request("http://a/", { method: "PUT", body: "a" });
+      assertEquals((await other(request)).status, 200);
     }));
 
   it("closes the port and the idle connections", () =>
