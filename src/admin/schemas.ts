@@ -175,6 +175,8 @@ export const errorSchema = z.object({
     message: z.string(),
     /** For a change, whether it may still take effect. */
     outcome: z.enum(["notAppended", "unknown"]).optional(),
+    /** The `data` of a `HandlerError`. */
+    data: z.unknown().optional(),
   }),
 });
 export type ErrorBody = z.infer<typeof errorSchema>;

@@ -5,6 +5,7 @@
  */
 import * as z from "zod";
 import {
+  callResultSchema,
   type PageBody,
   pageSchema,
   parseKeyText,
@@ -91,13 +92,15 @@ export function acceptRelease(call: Invocation): Promise<CliExitCode> {
 export async function runCall(call: Invocation): Promise<CliExitCode> {
   const [name, input] = call.args;
   const [kind, caller] = [call.flags.get("kind"), call.flags.get("caller")];
-  const { result } = await call.servers.read(
+  const body = await call.servers.read(
     "/data/call",
-    z.object({ result: z.unknown().optional() }),
+    callResultSchema,
     jsonPost({ name, kind, caller, input: parseJson(input) }),
   );
+  const { result } = body;
   if (call.form === "json") call.io.out(JSON.stringify({ result }));
-  else call.io.out(result === undefined ? "done" : formatJson(result, 2));
+  else if (result !== undefined) call.io.out(formatJson(result, 2));
+  else call.io.out(body.kind === "query" ? "undefined" : "done");
   return EXIT.ok;
 }
 

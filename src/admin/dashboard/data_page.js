@@ -338,7 +338,8 @@ $("#call").onsubmit = (event) => {
     const input = text === "" ? undefined : JSON.parse(text);
     const path = `/groups/${place.group}/data/call`;
     const response = await post(path, { kind, name, input, caller }, signal);
-    showResult(stringify((await response.json()).result, 2) || "Done");
+    const nothing = kind === "query" ? "undefined" : "Done";
+    showResult(stringify((await response.json()).result, 2) || nothing);
     if (kind === "command") browse(place);
   };
   const title = `Run ${name}${caller ? ` as ${stringify(caller)}` : ""}`;

@@ -414,8 +414,10 @@ async function check(response) {
   if (response.ok) return;
   tokenField.hidden = response.status !== 401 && response.status !== 403;
   const { error } = await response.json().catch(() => ({}));
+  const { data, message = `The server responded with ${response.status}` } =
+    error ?? {};
   throw new Error(
-    error?.message ?? `The server responded with ${response.status}`,
+    data === undefined ? message : `${message}; data: ${JSON.stringify(data)}`,
   );
 }
 

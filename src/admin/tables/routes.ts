@@ -40,6 +40,7 @@ import {
 import { describeFailure, HttpError, requireQuorum } from "../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {
+  callResultSchema,
   pageQuery,
   pageSchema,
   sqlOutputSchema,
@@ -172,7 +173,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     summary:
       "Runs a command or query, on behalf of `caller` if given. `kind` is needed if both have the name",
     request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
-    responses: returns(z.object({ result: z.unknown().optional() })),
+    responses: returns(callResultSchema),
   }, async (c) => {
     const member = findMember(c, view);
     const call = c.req.valid("json");
@@ -193,11 +194,9 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
       : caller === undefined
       ? await run()
       : await audit(c, member, action, run, "operatorRead");
+    const kind = methods === member.commands ? "command" : "query";
     return await bodies.admit(() =>
-      c.json(
-        result === undefined ? {} : { result: toExactJson(result) },
-        200,
-      )
+      c.json({ kind, result: toOptionalJson(result) } as const, 200)
     );
   });
 }
@@ -273,7 +272,13 @@ function refuseCall(error: unknown): never {
   const isBug = error instanceof HandlerBugError;
   if (!isBug && !(error instanceof HandlerError)) throw error;
   const message = `The handler threw ${error.code}: ${error.message}`;
-  throw new HttpError(422, isBug ? "handlerBug" : "handlerError", message);
+  if (isBug) throw new HttpError(422, "handlerBug", message);
+  const details = { data: toOptionalJson(error.data) };
+  throw new HttpError(422, "handlerError", message, { details });
+}
+
+function toOptionalJson(value: unknown): unknown {
+  return value === undefined ? undefined : toExactJson(value);
 }
 
 /** A query changes nothing, so its outcome is never unknown. */

@@ -74,3 +74,10 @@ export function parseKeyText(text: string): unknown {
     return text;
   }
 }
+
+/** Response of `POST /data/call`. */
+export const callResultSchema = z.object({
+  kind: z.enum(["command", "query"]),
+  /** Missing if the handler returned `undefined`. */
+  result: z.unknown().optional(),
+});

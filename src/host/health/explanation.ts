@@ -28,7 +28,13 @@ const SILENT_MS = 3_000;
 const ELECTING = "no member is leader: an election is in progress";
 
 /** These problems come first, because they can cause all other reasons. */
-const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed", "linkStalled"];
+const ROOT_CAUSES = [
+  "machineStalled",
+  "stateUnconfirmed",
+  "linkStalled",
+  "releaseRefused",
+  "releaseOutdated",
+];
 
 /** What a member knows in addition to its status. */
 interface Observations {

@@ -85,6 +85,7 @@ for (const isMounted of [true, false]) {
             const input = multibyteText(size);
             const call = JSON.stringify({ name: "add", input });
             assertEquals(await post("/data/call", call), [200, {
+              kind: "command",
               result: at + 1,
             }]);
             const stored = await member.queries.last();

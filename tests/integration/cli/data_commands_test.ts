@@ -1,7 +1,13 @@
 /** Browses and repairs a named group with `balsa`, through the admin app. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { describe, it } from "node:test";
-import { defineMachine, type GroupOf, RaftHost, Table } from "@balsa/raft";
+import {
+  defineMachine,
+  type GroupOf,
+  HandlerError,
+  RaftHost,
+  Table,
+} from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
 import {
@@ -178,6 +184,49 @@ describe("balsa data", () => {
     }));
 });
 
+describe("balsa call", () => {
+  const echo = { input: z.unknown(), run: (_: unknown, it: unknown) => it };
+  const refuse = {
+    input: z.unknown(),
+    run(_: unknown, data: unknown) {
+      throw new HandlerError("no", "Refused", data);
+    },
+  };
+  const newEcho = defineMachine({
+    state: {},
+    commands: { echo, refuse },
+    queries: { echo, refuse },
+  });
+  const VALUES = 'null false 0 "" [] {} {"$bigint":"0"} {"$map":[]} {"free":3}';
+
+  for (const [kind, nothing] of [["query", "undefined"], ["command", "done"]]) {
+    it(`shows each result of a ${kind}, and the data of its error`, async () => {
+      await using cluster = await startTestCluster(newEcho, { size: 1 });
+      const { fetch } = adminApp(await cluster.leader(), { insecure: true });
+      const listener = getRequestListener(fetch, {
+        overrideGlobalObjects: false,
+      });
+      await withServer(listener, async (address) => {
+        const run = (...args: string[]) =>
+          balsa("call", ...args, `--kind=${kind}`, "--endpoint", address);
+        assertEquals((await run("echo")).out, nothing);
+        assertEquals((await run("echo", "--json")).out, "{}");
+        assertMatch((await run("refuse")).err, /Refused$/);
+        for (const json of VALUES.split(" ")) {
+          const value = JSON.parse(json);
+          assertEquals(JSON.parse((await run("echo", json)).out), value);
+          const { out } = await run("echo", json, "--json");
+          assertEquals(JSON.parse(out), { result: value });
+          const { code, err } = await run("refuse", json);
+          assertEquals([code, err.split("; data: ")[1]], [1, json]);
+          const refused = await run("refuse", json, "--json");
+          assertEquals(JSON.parse(refused.err).error.data, value);
+        }
+      });
+    });
+  }
+});
+
 describe("balsa release accept", () => {
   const newCalendar = (from: Date) =>
     defineMachine({
@@ -189,6 +238,17 @@ describe("balsa release accept", () => {
         },
       },
     });
+
+  it("is the first thing that explain suggests", () =>
+    withVirtualTime(async () => {
+      await using cluster = await startTestCluster(newCalendar(new Date(0)));
+      await cluster.member(1).commands.add(new Date(0));
+      const member = await cluster.restart(1, newCalendar(new Date(1)));
+      await until(() => member.status().versions?.problem !== undefined);
+      await Promise.all([cluster.crash(2), cluster.crash(3)]);
+      await until(() => member.explain().reasons.length > 1);
+      assertMatch(`${member.explain().reasons[0]}`, /^releaseRefused: /);
+    }));
 
   it("takes the command from the refusal, and makes the member serve", async () => {
     const [now, later] = [new Date(), new Date(Date.now() + 1)];
