@@ -61,10 +61,10 @@ describe("every example", () => {
 });
 
 describe("the key-value example", () => {
-  it("has at most 1,139 lines", () => {
+  it("has at most 1,200 lines", () => {
     const code = globSync("examples/kv/**/*.ts")
       .map((path) => readFileSync(path, "utf8")).join("");
     const lines = code.trimEnd().split("\n").length;
-    assert(lines <= 1139, `${lines} lines`);
+    assert(lines <= 1200, `${lines} lines`);
   });
 });

@@ -29,7 +29,9 @@ interface Call extends RequestInit {
 
 type Members = Awaited<ReturnType<typeof startMembers>>;
 
-async function startMembers(options: Partial<Settings>) {
+type GroupOptions = Pick<Parameters<typeof startCatalog>[1], "sessions">;
+
+async function startMembers(options: Partial<Settings>, group: GroupOptions) {
   const network = new MemoryNetwork({ schedule: setImmediate });
   const closing = new AbortController();
   const addresses = IDS.map((id) => `member-${id}:1`);
@@ -45,6 +47,7 @@ async function startMembers(options: Partial<Settings>) {
     });
     const machine = new KvMachine({ history: HISTORY });
     const catalog = await startCatalog(host, {
+      ...group,
       id,
       members: addresses,
       machine,
@@ -88,10 +91,11 @@ async function startMembers(options: Partial<Settings>) {
 function onMembers(
   test: (members: Members) => Promise<void>,
   options: Partial<Settings> = {},
+  group: GroupOptions = {},
 ): () => Promise<void> {
   return () =>
     withVirtualTime(async () => {
-      const members = await startMembers(options);
+      const members = await startMembers(options, group);
       await test(members).finally(members.stop);
     });
 }
@@ -119,6 +123,7 @@ async function assertError(
   return error.outcome;
 }
 
+const withKey = (key: string) => ({ headers: { "idempotency-key": key } });
 const asJson = (value: unknown) => ({ body: JSON.stringify(value) });
 
 describe("The example's keys", () => {
@@ -215,18 +220,116 @@ describe("The example's keys", () => {
       assertEquals([last.items.length, last.next], [1, null]);
     }),
   );
+});
+
+describe("The example's Idempotency-Key", () => {
+  const MINUTE = 60_000;
+  const UUID = "8e03978e-40d5-43e8-bc93-6894a57f9324";
 
   it(
-    "are written once for each Idempotency-Key",
-    onMembers(async ({ call }) => {
-      const headers = { "idempotency-key": "till/7" };
-      for (const to of IDS) {
-        const retry = call("PUT /kv/a", { body: "1", headers, to });
-        assertEquals(await json(retry), { revision: 1 });
+    "can be any text, and applies racing copies once in each group",
+    onMembers(async ({ call, member }) => {
+      await json(call("PUT /kv/a"));
+      await text(call("POST /clusters", asJson({ clusterId: 2 })));
+      const other = present(await member(1).catalog.open("2"));
+      const random = fc.sample(fc.string(), scaled(100)).map((it) => `<${it}>`);
+      const keys = [UUID, "till/7", "till/07", "ä", "k".repeat(256), ...random];
+      let { revision } = member(1).machine;
+      for (const [at, key] of [...new Set(keys)].entries()) {
+        const init = withKey(key);
+        const race = (line: string) =>
+          Promise.all(IDS.map((to) => text(call(line, { ...init, to }))));
+        const first = JSON.stringify({ revision: ++revision });
+        assertEquals(await race("PUT /kv/a"), [first, first, first], key);
+        await assertError(call("PUT /kv/b", init), 422, "sequenceReused");
+        await race("PUT /cluster/2?key=a&value=1");
+        const answer = await other.read({ type: "get", key: "a" });
+        assertEquals(answer.type === "get" && answer.item?.revision, at + 1);
       }
-      const changed = call("PUT /kv/a", { body: "2", headers });
-      await assertError(changed, 422, "sequenceReused");
     }),
+  );
+
+  it(
+    "does not create a deleted group again",
+    onMembers(async ({ call, member }) => {
+      const init = { ...asJson({ clusterId: 2 }), ...withKey(UUID) };
+      for (const to of IDS) {
+        assertEquals(
+          (await call("POST /clusters", { ...init, to })).status,
+          200,
+        );
+      }
+      await member(1).catalog.delete("2");
+      const { error } = await (await call("POST /clusters", init)).json();
+      assertEquals(error.code, "groupDeleted");
+    }),
+  );
+
+  it(
+    "is refused rather than applied twice while the table overflows",
+    onMembers(
+      async ({ call, follower, isolate, leader, member }) => {
+        const { catalog } = member(follower);
+        const put = (key: string, to = follower) =>
+          call("PUT /kv/a", { ...withKey(key), to });
+        /** Makes the log long enough for a checkpoint. */
+        const fillLog = async () => {
+          const command = { type: "delete", key: "missing" } as const;
+          for (let round = 0; round < 20; round++) {
+            const propose = () => catalog.member.propose(command);
+            await Promise.all(Array.from({ length: 500 }, propose));
+          }
+        };
+        /** Uses new keys until one is refused, and returns the others. */
+        const flood = async (name: string) => {
+          const keys: string[] = [];
+          while ((await put(`${name}${keys.length}`, leader)).ok) {
+            assert(
+              keys.push(`${name}${keys.length}`) < 100,
+              "nothing is refused",
+            );
+          }
+          return keys;
+        };
+        const assertNoneApplies = async (keys: string[]) => {
+          const list = () => json(call("GET /kv", { to: follower }));
+          const { items } = await list();
+          for (const key of keys) {
+            assert([200, 409].includes((await put(key)).status));
+          }
+          assertEquals((await list()).items, items);
+        };
+        // Sleeping would simulate each heartbeat. The virtual time restores `Date`.
+        const skip = (ms: number) => {
+          const { now } = Date;
+          Date.now = () => now() + ms;
+        };
+
+        const old = await flood("a");
+        await fillLog();
+        await assertError(put("new"), 409, "sessionExpired");
+        await json(put("till/0"));
+        await json(call("PUT /kv/a"));
+        skip(9 * MINUTE);
+        await assertNoneApplies(old);
+
+        skip(MINUTE);
+        const recent = await flood("b");
+        assert(recent.length >= 10, `${recent}`);
+        await fillLog();
+        await assertNoneApplies(recent);
+        // The new checkpoint is in use, and the new leader has both.
+        isolate(leader);
+        await sleep(5_000);
+        await assertNoneApplies(recent);
+        const { items } = await json(call("GET /kv", { to: follower }));
+        assertEquals(items.map(({ key }: { key: string }) => key), ["a"]);
+      },
+      {},
+      {
+        sessions: { maxClients: 5, maxRetiredClients: 5 },
+      },
+    ),
   );
 });
 
@@ -244,7 +347,8 @@ describe("The example's errors", () => {
         ["PUT /kv/a", { headers: { "if-match": "1" } }],
         ["PUT /kv/a", { headers: { "if-none-match": '"1"' } }],
         ["PUT /kv/a", { headers: { "if-match": '"1"', "if-none-match": "*" } }],
-        ["PUT /kv/a", { headers: { "idempotency-key": "no-sequence" } }],
+        ["PUT /kv/a", withKey("")],
+        ["PUT /kv/a", withKey("k".repeat(257))],
         ["POST /txn", asJson({ then: [{ put: "\udc00reserved", value: "" }] })],
         ["POST /txn", asJson({ than: [] })],
         ["POST /txn", asJson({ then: [{ put: "a", value: "not base64" }] })],

@@ -18,6 +18,7 @@ import { ERASURE_BUGS } from "./erasure.ts";
 import { FEED_BUGS } from "./feed.ts";
 import { FLOW } from "./flow.ts";
 import { FRAGMENTATION_BUGS } from "./fragmentation.ts";
+import { FRONT_END_BUGS } from "./front_ends.ts";
 import { HOSTS } from "./hosts.ts";
 import { KV_MACHINE_BUGS } from "./kv_machine.ts";
 import { KV_STORAGE_BUGS } from "./kv_storage.ts";
@@ -71,4 +72,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...LOST_FILE_BUGS,
   ...ACCESS_BUGS,
   ...FRAGMENTATION_BUGS,
+  ...FRONT_END_BUGS,
 ];
