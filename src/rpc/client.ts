@@ -38,6 +38,7 @@ import { getOrAdd } from "../util/maps.ts";
 import { bypassProxy } from "../util/proxy.ts";
 import type { ConnectOptions } from "./http.ts";
 import { type Client, createHttpClient } from "./http_client.ts";
+import { findPools } from "./stream_pools.ts";
 
 export {
   type InputIssue,
@@ -134,6 +135,7 @@ export function connect<NewMachine extends () => unknown>(
     addresses,
     clock: systemClock(),
     fetch: fetch ?? createFetch(),
+    findPools: () => findPools(addresses, fetch !== undefined),
     headers,
     sharing: fetch === undefined ? scope : "none",
   }) as never;

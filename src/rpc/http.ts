@@ -26,6 +26,7 @@ import {
   ROUTE,
   TIMEOUT_MS,
 } from "./protocol.ts";
+import type { StreamPool } from "./stream_pools.ts";
 
 /** Options of `connect`. */
 export interface ConnectOptions {
@@ -41,7 +42,8 @@ export interface ConnectOptions {
   /**
    * Sends the requests, for example with cookies or through a service binding.
    * It might add another user's credentials to each one, so calls then never
-   * share a request.
+   * share a request. On Deno over HTTP/2, more than 80 live queries and feeds
+   * then take turns.
    *
    * @default {the global fetch}
    */
@@ -57,6 +59,8 @@ export interface HttpContext {
   readonly addresses: readonly string[];
   readonly clock: Clock;
   readonly fetch: NonNullable<ConnectOptions["fetch"]>;
+  /** Returns the pools in which a new stream needs a slot. */
+  readonly findPools?: () => readonly StreamPool[];
   readonly headers: ConnectOptions["headers"];
   /**
    * Which calls may share a request: those of the same `task` or `microtask`
@@ -99,7 +103,7 @@ export async function readHeaders(
 }
 
 export function request(
-  { fetch }: HttpContext,
+  { fetch }: Pick<HttpContext, "fetch">,
   url: string,
   given: HeaderRecord,
   signal: AbortSignal,

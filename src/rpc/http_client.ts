@@ -62,7 +62,8 @@ export interface Client<C, Q, E> {
    * The iteration ends without an error if the signal aborts. Otherwise, it throws
    * the first error of `queries`, including `forbidden` at a renewal, and
    * `unreachable`, `noLeader` or `timeout` after 10 s in which no member could serve
-   * it. After a `retryable` error, you can iterate again.
+   * it. It throws `overloaded` if the process has so many streams that it gets no turn
+   * for 10 s. After a `retryable` error, you can iterate again.
    */
   readonly live: LiveMethods<Q, Pick<LiveOptions, "signal">>;
   /**
@@ -70,7 +71,7 @@ export interface Client<C, Q, E> {
    * Once connected, it outlasts any outage, and resumes without gap or duplicate.
    *
    * @throws {RaftError} `compacted` if the members no longer have the next event,
-   * `forbidden`, or the error of a call if the first connection fails.
+   * `forbidden`, or the error of a live query if the first connection fails.
    */
   watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
 }

@@ -28,14 +28,15 @@ export async function* follow<E>(
   while (!signal.aborted) {
     // Even a hidden tab connects once, to learn where its feed begins.
     if (hasConnected) await untilVisible(signal);
-    const turn = await takeTurn(context, signal);
+    const timeoutMs = hasConnected ? Infinity : TIMEOUT_MS;
+    const turn = await takeTurn(context, signal, timeoutMs);
     const query = after === undefined
       ? ""
       : `?${new URLSearchParams({ after })}`;
     const messages = openStream(context, failover, {
       search: query,
       headers: () => readHeaders(context, turn.signal),
-      deadline: hasConnected ? Infinity : clock.now() + TIMEOUT_MS,
+      deadline: clock.now() + timeoutMs,
       signal: turn.signal,
       turn,
     });

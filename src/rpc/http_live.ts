@@ -181,10 +181,11 @@ class SharedStream {
   async run(): Promise<void> {
     const { clock } = this.#http;
     const { signal } = this.#closing;
-    const turn = await takeTurn(this.#http, signal);
+    let turn: Turn | undefined;
     let error: unknown;
     let isConnected = false;
     try {
+      turn = await takeTurn(this.#http, signal);
       do {
         // The queries that begin in this task share the request.
         await new Promise<void>((resolve) => clock.schedule(resolve));
@@ -193,7 +194,7 @@ class SharedStream {
     } catch (thrown) {
       error = thrown;
     }
-    turn.end();
+    turn?.end();
     await sleep(backoffMs(0) * clock.random(), { clock, signal });
     const isOutage = isRaftError(error) && error.retryable &&
       !needsOtherRelease(error.code);

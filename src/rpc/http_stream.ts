@@ -98,10 +98,12 @@ async function* listen(
   });
   try {
     const given = await headers();
+    if (turn.admit) await turn.admit(signal);
     signal.throwIfAborted();
     const url = address + ROUTE + search;
+    const { fetch = context.fetch } = turn;
     const response = await withTimeout(
-      request(context, url, given, signal, body),
+      request({ fetch }, url, given, signal, body),
     );
     const type = response.headers.get("content-type");
     const isStream = type?.startsWith("text/event-stream");

@@ -1,15 +1,19 @@
 /**
- * Shares a browser's connections among the streams of all its tabs.
+ * Keeps streams from using up the connections that calls need. If there are too
+ * many streams, they take turns. They resume where they have ended, so nothing is
+ * lost.
  *
- * Over HTTP/1.1, a browser opens six connections to a server, and queues all other
- * requests. So a hidden tab holds no stream, and the visible ones take turns if
- * there are too many. Streams resume where they have ended, so nothing is lost.
+ * Over HTTP/1.1, a browser opens six connections to a server for all its tabs, so
+ * a hidden tab holds no stream. For the other runtimes, see `stream_pools.ts`.
  *
  * @module
  */
+import { RaftError } from "../contracts/errors.ts";
 import { joinSignals, untilAborted } from "../util/aborts.ts";
-import { sleep } from "../util/timers.ts";
+import { sleep, within } from "../util/timers.ts";
 import type { HttpContext } from "./http.ts";
+import { TIMEOUT_MS } from "./protocol.ts";
+import { StreamPool } from "./stream_pools.ts";
 
 /** The permission to hold one stream. */
 export interface Turn {
@@ -17,6 +21,10 @@ export interface Turn {
   readonly signal: AbortSignal;
   /** True while ending the turn would waste a connection or a download. */
   isBusy: boolean;
+  /** Waits for room for a request that lasts until `attempt` aborts. */
+  admit?: (attempt: AbortSignal) => Promise<unknown>;
+  /** Replaces the client's `fetch` for the requests of this turn. */
+  fetch?: HttpContext["fetch"];
   end(): void;
 }
 
@@ -56,27 +64,90 @@ export async function untilVisible(signal: AbortSignal): Promise<void> {
   if (isHidden()) await untilAborted(startTurn(signal).signal);
 }
 
-/** Waits for a free connection, or until the signal aborts. */
+/**
+ * Waits for a free connection, or until the signal aborts.
+ *
+ * @throws {RaftError} `overloaded` if a pool has had no slot for `timeoutMs`.
+ */
 export async function takeTurn(
-  { addresses, clock }: HttpContext,
+  http: HttpContext,
   ended: AbortSignal,
+  timeoutMs: number = TIMEOUT_MS,
 ): Promise<Turn> {
   const turn = startTurn(ended);
-  if (!isBrowserPage()) return turn;
-  const { signal } = turn;
-  const name = `balsa ${new URL(`${addresses[0]}`).origin} `;
-  const hasWaiters = await holdLock(name, signal).catch(() =>
-    announce(name, signal)
-  );
+  if (isBrowserPage()) {
+    const { signal } = turn;
+    const name = `balsa ${new URL(`${http.addresses[0]}`).origin} `;
+    const hasWaiters = await holdLock(name, signal).catch(() =>
+      announce(name, signal)
+    );
+    endWhenDue(http, turn, signal, hasWaiters);
+    return turn;
+  }
+  try {
+    await holdSlots(http, turn, timeoutMs);
+  } catch (error) {
+    turn.end();
+    if (!ended.aborted) throw error;
+  }
+  return turn;
+}
+
+/** Holds a slot in each pool until the turn ends, or turns out to need none. */
+async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
+  const { clock, fetch } = http;
+  const pools = http.findPools?.() ?? [];
+  const [first] = pools;
+  if (first === undefined) return;
+  const { init, remedy, size } = first.options;
+  const unneeded = new AbortController();
+  const { signal } = joinSignals(turn.signal, unneeded.signal);
+  const hold = async (held: AbortSignal) => {
+    for (const pool of pools) await pool.hold(held);
+  };
+  await within(hold(signal), timeoutMs, { clock, signal }, () =>
+    new RaftError(
+      "overloaded",
+      `Cannot open a stream: too many live queries and feeds are waiting for the ${size} streams that this process can hold without blocking its calls; ${remedy}`,
+    ));
+  turn.fetch = (url, given) =>
+    Promise.resolve(fetch(url, { ...given, ...init })).then((response) => {
+      if (response.ok && !first.isUsedBy(response)) unneeded.abort();
+      return response;
+    });
+  // A pool for streams alone has no waiters, and no calls to protect.
+  if (init !== undefined) return;
+  // While a member is silent, the failover asks others too. Each such request
+  // borrows another slot, until it inherits that of the turn.
+  const own = new StreamPool({ size: 1 });
+  turn.admit = (attempt) => {
+    const mustBorrow = own.isFull && !signal.aborted;
+    const inherited = own.hold(attempt);
+    if (!mustBorrow) return Promise.resolve();
+    const returned = new AbortController();
+    inherited.then(() => returned.abort());
+    const borrowed = hold(joinSignals(returned.signal, attempt).signal);
+    return Promise.race([inherited, borrowed]);
+  };
+  endWhenDue(http, turn, signal, () => pools.some((pool) => pool.hasWaiters));
+}
+
+/** Ends the turn in favor of another stream, unless the signal aborts first. */
+function endWhenDue(
+  { clock }: HttpContext,
+  turn: Turn,
+  signal: AbortSignal,
+  hasWaiters: () => boolean | Promise<boolean>,
+): void {
   const watch = async () => {
-    for (let turns = 1; !signal.aborted; turns++) {
+    for (let turns = 1;; turns++) {
       await sleep(TURN_MS, { clock, signal });
+      if (signal.aborted) return;
       const mustEnd = await hasWaiters() || isHidden();
       if (mustEnd && (!turn.isBusy || turns >= MAX_BUSY_TURNS)) turn.end();
     }
   };
   watch().catch(turn.end);
-  return turn;
 }
 
 /** The turn ends when the page is hidden or shown. */

@@ -617,6 +617,7 @@ describe("A program", () => {
       "src/rpc/http_stream.ts",
       "src/rpc/protocol.ts",
       "src/rpc/shared_request.ts",
+      "src/rpc/stream_pools.ts",
       "src/rpc/stream_turns.ts",
     ]);
   });

@@ -4,8 +4,11 @@
  *
  * @module
  */
+import { connect } from "../../../src/rpc/client.ts";
 import { MAX_BODY_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
+import { startHttp2Proxy } from "../../support/rpc/http2_proxy.ts";
+import { Consumer } from "../../support/rpc/inbox.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   ANONYMOUS,
@@ -18,7 +21,7 @@ import {
   sustain,
   SUSTAIN_MS,
 } from "./attacker.ts";
-import type { Shape } from "./machine.ts";
+import type { newService, Shape } from "./machine.ts";
 
 export interface Load {
   run(attacker: Attacker): Promise<unknown>;
@@ -463,6 +466,48 @@ export const LOADS: Readonly<Record<string, Load>> = {
         await it.call("fill", { ...rows, bytes: 100 + round });
         await it.receive(streams, "x".repeat(100 + round));
       }
+    },
+  },
+  "live:users": {
+    expects: ["ok", "received"],
+    async run(it) {
+      // These are the limits of HAProxy, nginx and `Deno.serve`.
+      using proxy = await startHttp2Proxy(
+        it.leader.rpc,
+        it.pick([100, 128, 200]),
+      );
+      let user = "";
+      const { commands, live } = connect<typeof newService>(proxy.url, {
+        headers: () => ({ user }),
+      });
+      const users = Array.from(Array(it.about(220)), (_, at) => `user${at}`);
+      const views: Consumer<number>[] = [];
+      for (user of users) {
+        views.push(new Consumer(live.total()));
+        await sleep(1);
+      }
+      for (let round = 0; round < 3; round++) {
+        let total = Infinity;
+        user = it.pick(users);
+        const outcome = await untilAdmitted(() =>
+          commands.add()
+            .then((sum) => (total = sum, "ok"), (error) => error.code)
+        );
+        requireOk(outcome, "send a command beside the live queries");
+        it.count(outcome);
+        await Promise.all(views.map(async (view) => {
+          const isCurrent = () => (view.results.at(-1) ?? 0) >= total;
+          await until(() => isCurrent() || view.end !== undefined, {
+            everyMs: 100,
+          });
+          // In a mixture, other loads may hold all the room for readers.
+          if (view.end !== "overloaded") {
+            requireOk(`${view.end ?? "ok"}`, "follow a query");
+          }
+          it.count(`${view.end ?? "received"}`);
+        }));
+      }
+      await Promise.all(views.map((view) => view.stop()));
     },
   },
   "live:slow": {

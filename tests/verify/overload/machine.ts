@@ -112,6 +112,7 @@ export const newService = defineMachine({
   },
   queries: {
     note: (state) => state.note,
+    total: (state) => state.total,
     cursor: (_state, _: void, { cursor }) => cursor,
     think: { input: z.number(), run: (_, ms) => spin(ms) },
     inspect: { input: z.unknown(), run() {} },

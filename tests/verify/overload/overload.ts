@@ -4,8 +4,9 @@
  *
  * @module
  */
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "../../../src/rpc/client.ts";
+import { CA } from "../../support/certificates.ts";
 import { ProcessCluster } from "../../support/e2e/cluster.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import { RpcClient } from "../../support/e2e/rpc.ts";
@@ -95,12 +96,14 @@ export async function runLoads(
 
   const maxBytes = MAX_BYTES + (loads.length - 1) * FURTHER_LOAD_BYTES;
   const observer = new Observer(cluster, members, term, maxBytes);
+  const authority = `${cluster.directory}/ca.pem`;
+  writeFileSync(authority, CA);
   // The attacker must not take the cores from the members.
   await using attacker = new TestProcess([
     ...["nice", "-n", "10"],
     ...programs.attacker,
     ...[JSON.stringify(target), `${seed}`, ...names],
-  ]);
+  ], { env: { DENO_CERT: authority } });
   const outcomes = await observer.observe(outcomesOf(attacker));
   const { peakBytes, slowestMs, turns } = observer;
   const violations = observer.evaluate(loads, outcomes);

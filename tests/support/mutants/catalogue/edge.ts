@@ -97,6 +97,61 @@ export const EDGE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "streams-fill-the-pool",
+    hazard: "–",
+    what: "streams take the connections that calls need",
+    tests: ["tests/integration/rpc/many_streams_test.ts"],
+    patches: [{
+      file: "src/rpc/stream_pools.ts",
+      find: `if (this.isFull) this.#waiting.add(admit);`,
+      replace: `if (this.hasWaiters) this.#waiting.add(admit);`,
+    }],
+  },
+  {
+    id: "stream-retries-fill-the-pool",
+    hazard: "–",
+    what: "a stream asks a second member without a slot for that request",
+    tests: ["tests/integration/rpc/many_streams_test.ts"],
+    patches: [{
+      file: "src/rpc/stream_turns.ts",
+      find: `if (!mustBorrow) return`,
+      replace: `if (mustBorrow || own.isFull) return`,
+    }],
+  },
+  {
+    id: "streams-keep-their-slots",
+    hazard: "–",
+    what: "a stream never gives way to a waiting one",
+    tests: ["tests/integration/rpc/many_streams_test.ts"],
+    patches: [{
+      file: "src/rpc/stream_turns.ts",
+      find: `pools.some((pool) => pool.hasWaiters)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "stream-waits-silently",
+    hazard: "–",
+    what: "a live query waits for a slot without a deadline",
+    tests: ["tests/integration/rpc/many_streams_test.ts"],
+    patches: [{
+      file: "src/rpc/stream_turns.ts",
+      find: `hold(signal), timeoutMs,`,
+      replace: `hold(signal), Infinity,`,
+    }],
+  },
+  {
+    id: "streams-take-needless-turns",
+    hazard: "–",
+    what: "streams over HTTP/1.1 count against the limit of HTTP/2",
+    tests: ["tests/integration/rpc/many_streams_test.ts"],
+    patches: [{
+      file: "src/rpc/stream_turns.ts",
+      find: `unneeded.abort();`,
+      replace: `void unneeded;`,
+    }],
+  },
+  {
     id: "rpc-reads-stale",
     hazard: "§6.4",
     what: "a remote query is not linearizable by default",
