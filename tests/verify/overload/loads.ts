@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { connect } from "../../../src/rpc/client.ts";
 import { MAX_BODY_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
@@ -476,37 +477,35 @@ export const LOADS: Readonly<Record<string, Load>> = {
         it.leader.rpc,
         it.pick([100, 128, 200]),
       );
-      let user = "";
+      const current = new AsyncLocalStorage<string>();
       const { commands, live } = connect<typeof newService>(proxy.url, {
-        headers: () => ({ user }),
+        headers: () => ({ user: current.getStore() ?? "mallory" }),
       });
-      const users = Array.from(Array(it.about(220)), (_, at) => `user${at}`);
       const views: Consumer<number>[] = [];
-      for (user of users) {
-        views.push(new Consumer(live.total()));
-        await sleep(1);
+      const receive = async (total: number) => {
+        const isDone = ({ end, results }: Consumer<number>) =>
+          end !== undefined || (results.at(-1) ?? -1) >= total;
+        await until(() => views.every(isDone), { everyMs: 20 });
+        // In a mixture, other loads may hold all the room for readers.
+        const lost = views.find(({ end }) => end && end !== "overloaded");
+        requireOk(`${lost?.end ?? "ok"}`, "follow a query");
+      };
+      const follow = () => new Consumer(live.total());
+      // Users arrive in groups, because the attacker gets little CPU time.
+      for (const count = it.about(220); views.length < count;) {
+        views.push(current.run(`user${views.length}`, follow));
+        if (views.length % 10 === 1) await receive(0);
       }
       for (let round = 0; round < 3; round++) {
-        let total = Infinity;
-        user = it.pick(users);
+        let total = 0;
         const outcome = await untilAdmitted(() =>
-          commands.add()
-            .then((sum) => (total = sum, "ok"), (error) => error.code)
+          commands.add().then((sum) => (total = sum, "ok"), ({ code }) => code)
         );
         requireOk(outcome, "send a command beside the live queries");
         it.count(outcome);
-        await Promise.all(views.map(async (view) => {
-          const isCurrent = () => (view.results.at(-1) ?? 0) >= total;
-          await until(() => isCurrent() || view.end !== undefined, {
-            everyMs: 100,
-          });
-          // In a mixture, other loads may hold all the room for readers.
-          if (view.end !== "overloaded") {
-            requireOk(`${view.end ?? "ok"}`, "follow a query");
-          }
-          it.count(`${view.end ?? "received"}`);
-        }));
+        await receive(total);
       }
+      for (const { end } of views) it.count(`${end ?? "received"}`);
       await Promise.all(views.map((view) => view.stop()));
     },
   },
