@@ -45,7 +45,7 @@ export type RaftErrorCode =
    * work.
    */
   | "tooSlow"
-  /** Too much work is pending. Back off and retry. */
+  /** Too much work is pending, or a client has too many streams. Back off and retry. */
   | "overloaded"
   /** The state machine rejected a command or query. Correct the input. */
   | "invalidCommand"

@@ -314,6 +314,7 @@ const privateRegistries: readonly string[] = [
   "src/machines/define/state/table.ts bindings",
   "src/machines/define/state/table.ts declaredSchemas",
   "src/member/drainable.ts uploads",
+  "src/rpc/stream_pools.ts sharedPools",
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
   "src/util/aborts.ts watches",
