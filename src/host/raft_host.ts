@@ -574,12 +574,8 @@ export class LocalHost implements RaftHost, LogOwner {
       const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
-        const { group, id, snapshot } = stored;
-        // Delete a superseded member, or what a failed `destroyGroup` has left.
-        if (this.#stored.delete(group)) this.#stopped.add(group);
-        if (this.#stopped.has(group)) await storage.destroyGroup(group);
-        await this.#write({ group, create: { id, snapshot }, entries: [] });
-        if (this.#stopping !== null) await storage.destroyGroup(group);
+        await this.#create(stored);
+        if (this.#stopping !== null) await storage.destroyGroup(stored.group);
       }
       const local = this.#run<C, R, Q, A, E>(member);
       this.#discovery.watch(given, member);
@@ -593,6 +589,14 @@ export class LocalHost implements RaftHost, LogOwner {
     } finally {
       release();
     }
+  }
+
+  async #create({ group, id, snapshot }: StoredGroup): Promise<void> {
+    const { storage } = this.#options;
+    // Delete a superseded member, or what a failed `destroyGroup` has left.
+    if (this.#stored.delete(group)) this.#stopped.add(group);
+    if (this.#stopped.has(group)) await storage.destroyGroup(group);
+    await this.#write({ group, create: { id, snapshot }, entries: [] });
   }
 
   /**
