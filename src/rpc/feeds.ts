@@ -12,7 +12,7 @@ import { joinBytes } from "../util/bytes.ts";
 import { addCount } from "../util/maps.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep, within } from "../util/timers.ts";
-import { describeError, invalid } from "./bodies.ts";
+import { describeError, EVENT_HEADERS, invalid } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
 import { CHUNK_BYTES, EventCache, formatEvent } from "./event_cache.ts";
 import { PING_MS } from "./protocol.ts";
@@ -34,7 +34,7 @@ export interface FeedMember extends MemberAccess {
 }
 
 /** Writes whole events in chunks that may end anywhere, and waits for the reader. */
-type WriteEvents = (
+export type WriteEvents = (
   chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
 ) => Promise<void>;
 
@@ -60,13 +60,6 @@ export const MAX_READERS = 4_096;
 const WRITE_MS = 0.1;
 /** A shorter pause is not worth a timer. */
 const MIN_PAUSE_MS = 5;
-
-const HEADERS = {
-  "content-type": "text/event-stream",
-  "cache-control": "no-store, no-transform",
-  // Otherwise, nginx holds events back.
-  "x-accel-buffering": "no",
-};
 
 const utf8 = new TextEncoder();
 
@@ -130,7 +123,7 @@ export class RemoteFeeds {
     if (held + weight > MAX_READERS - this.#readerCount) {
       throw new RaftError("overloaded", "Cannot stream: too many readers");
     }
-    const headers = { ...HEADERS };
+    const headers = { ...EVENT_HEADERS };
     if (request.method === "HEAD") return new Response(null, { headers });
     let drop = noop;
     const { readable, writable } = pipe ?? new TransformStream({

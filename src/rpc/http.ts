@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { createParser } from "eventsource-parser";
 import { decodeResponse } from "../codec/client_cbor.ts";
 import { fromOwnJson } from "../codec/json.ts";
 import {
@@ -16,12 +17,14 @@ import { LocalError } from "../util/fetch_errors.ts";
 import { isObject } from "../util/is_object.ts";
 import { proxyHint } from "../util/proxy.ts";
 import { isPlainObject } from "../util/realm.ts";
+import { noop } from "../util/tasks.ts";
 import { within } from "../util/timers.ts";
 import type { Attempt, Failure } from "./failover.ts";
 import {
   CBOR_TYPE,
   LENGTH_HEADER,
   type ResponseBody,
+  type ResponsePart,
   type Result,
   ROUTE,
   TIMEOUT_MS,
@@ -138,20 +141,80 @@ export async function readBody(
     const body = isCbor
       ? decodeResponse(bytes) as ResponseBody
       : parseBody(new TextDecoder().decode(bytes));
-    const { error, index = 0, results } = body;
-    if (results === undefined) return error ? { error } : {};
-    if (results.length !== count || !Number.isSafeInteger(index)) return {};
-    // JSON omits a value that is `undefined`.
-    const read = (result: Result | null) =>
-      readResult(
-        !isCbor && isPlainObject(result)
-          ? { value: undefined, ...result }
-          : result,
-      );
-    return { ...body, results: results.map(read) };
+    return checkBody(body, count, isCbor);
   } catch {
     return {};
   }
+}
+
+export function hasParts({ headers, status }: Response): boolean {
+  const type = headers.get("content-type") ?? "";
+  return status === 200 && type.startsWith("text/event-stream");
+}
+
+/** Yields the parts of a response, with each result at the position of its call. */
+export async function* readParts(
+  response: Response,
+  { onHeartbeat, signal }: Attempt,
+  count: number,
+): AsyncIterable<ResponsePart> {
+  const events: string[] = [];
+  const parser = createParser({
+    onEvent: ({ data, event }) => event === undefined && events.push(data),
+  });
+  for await (const text of readText(response, signal)) {
+    onHeartbeat();
+    parser.feed(text);
+    for (const data of events.splice(0)) {
+      const body = parseBody(data) as ResponsePart;
+      const { positions } = body;
+      const { results } = checkBody(body, positions?.length);
+      if (!results || !positions.every((at) => at >>> 0 === at && at < count)) {
+        throw new TypeError("Found a malformed part of a response");
+      }
+      const placed: (Result | null)[] = [];
+      results.forEach((result, at) => placed[positions[at] as number] = result);
+      yield { ...body, results: placed };
+    }
+  }
+}
+
+async function* readText(
+  response: Response,
+  signal: AbortSignal,
+): AsyncIterable<string> {
+  // Some platforms have no streams.
+  const reader = response.body?.getReader?.();
+  if (reader === undefined) return yield await response.text();
+  const decoder = new TextDecoder();
+  try {
+    // A custom `fetch` may ignore the signal.
+    while (!signal.aborted) {
+      const { done, value } = await reader.read();
+      if (done) return;
+      yield decoder.decode(value, { stream: true });
+    }
+  } finally {
+    reader.cancel().catch(noop);
+  }
+}
+
+function checkBody(
+  body: ResponseBody,
+  count: number,
+  isCbor = false,
+): ResponseBody {
+  const { error, index = 0, results } = body;
+  if (results === undefined) return error ? { error } : {};
+  if (results.length !== count || !Number.isSafeInteger(index)) return {};
+  // JSON omits a value that is `undefined`.
+  const read = (result: Result | null) =>
+    readResult(
+      !isCbor && isPlainObject(result)
+        ? { value: undefined, ...result }
+        : result,
+    );
+  return { ...body, results: results.map(read) };
 }
 
 function readResult(result: Result | null): Result | null {

@@ -6,12 +6,15 @@
 import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 import { joinBytes } from "../util/bytes.ts";
+import { noop } from "../util/tasks.ts";
 import type { RpcGroup } from "../host/access.ts";
 import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
 import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
-import type { StreamContent } from "./feeds.ts";
+import { formatEvent } from "./event_cache.ts";
+import type { StreamContent, WriteEvents } from "./feeds.ts";
 import type { LargeBodies } from "./large_bodies.ts";
+import type { DecidedCalls, PendingDecisions } from "./pending_decisions.ts";
 import type { RequestBody, Result } from "./protocol.ts";
 
 /** A stream counts as one more reader for so many queries, or characters of input. */
@@ -20,12 +23,16 @@ const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
 interface LiveRequest extends RequestBody {
-  readonly admissions: readonly CallDecision[];
+  readonly first: DecidedCalls;
+  /** The queries that join the stream later. */
+  readonly pending: PendingDecisions;
   /** The identity whose share of the limits the stream uses. */
   readonly caller: string;
   /** Of the body. */
   readonly length: number;
 }
+
+type AddQuery = (at: number, call: NamedCall) => void;
 
 const utf8 = new TextEncoder();
 
@@ -33,15 +40,11 @@ const utf8 = new TextEncoder();
 export function streamResults(
   member: RpcGroup,
   large: LargeBodies,
-  { admissions, caller, calls, hints, length }: LiveRequest,
+  { caller, calls, first, hints, length, pending }: LiveRequest,
 ): StreamContent {
   const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
-  const admitted = new Map<number, NamedCall>();
-  admissions.forEach((admission, at) =>
-    isAdmitted(admission) && admitted.set(at, admission)
-  );
-  const unanswered = new Set(admitted.keys());
+  const answered = new Set<number>();
   const encode = async (result: Result, at: number) => {
     const json = large.encode(
       result,
@@ -51,8 +54,9 @@ export function streamResults(
     const digest = await large.digest(json, caller);
     // Until a whole event arrives, the client keeps trying other members, whose
     // downloads would compete on a slow link.
-    const ping = unanswered.size === admitted.size ? PING : "";
-    const isFirst = unanswered.delete(at);
+    const ping = answered.size === 0 ? PING : "";
+    const isFirst = !answered.has(at);
+    answered.add(at);
     // The client needs to know that its result still holds.
     if (digest === seen[at]) {
       return isFirst ? [utf8.encode(formatResult(at))] : [];
@@ -84,17 +88,69 @@ export function streamResults(
     // A read barrier for every ping would keep the group from quiescing.
     isCurrent: () => live.isCurrent,
     async send(write, signal) {
-      const refusals = formatRefusals(admissions);
-      if (refusals !== "") await write([utf8.encode(refusals)]);
-      for await (const body of live.follow(admitted, signal, format)) {
-        await write(body);
+      // A late refusal must not interrupt the chunks of a result.
+      let written = Promise.resolve();
+      const writeInTurn: WriteEvents = (chunks) =>
+        written = written.then(() => write(chunks));
+      const admitted = new Map<number, NamedCall>();
+      await admit(first, (at, call) => admitted.set(at, call), writeInTurn);
+      const onStart = (add: AddQuery) => {
+        // A write fails only when the stream has ended.
+        if (!first.isLast) admitRest(pending, add, writeInTurn).catch(noop);
+      };
+      for await (const body of live.follow(admitted, signal, format, onStart)) {
+        await writeInTurn(body);
       }
     },
   };
 }
 
+async function admit(
+  { admissions }: DecidedCalls,
+  add: AddQuery,
+  write: WriteEvents,
+): Promise<void> {
+  admissions.forEach((call, at) => isAdmitted(call) && add(at, call));
+  const refusals = formatRefusals(admissions);
+  if (refusals !== "") await write([utf8.encode(refusals)]);
+}
+
+async function admitRest(
+  pending: PendingDecisions,
+  add: AddQuery,
+  write: WriteEvents,
+): Promise<void> {
+  for (;;) {
+    const group = await pending.take();
+    await admit(group, add, write);
+    if (group.isLast) return;
+  }
+}
+
+/**
+ * Sends refusals and heartbeats until a query is admitted. Only then is there a
+ * caller, whose share of the limits the stream from `open` can use.
+ */
+export async function* streamOnceAdmitted(
+  first: DecidedCalls,
+  pending: PendingDecisions,
+  open: (first: DecidedCalls, caller: string) => Response,
+): AsyncGenerator<Uint8Array, void> {
+  try {
+    for (let group = first;; group = await pending.take()) {
+      const caller = group.admissions.find(isAdmitted)?.caller;
+      if (caller !== undefined) return yield* open(group, caller).body ?? [];
+      yield utf8.encode(formatRefusals(group.admissions) || PING);
+      if (group.isLast) return;
+    }
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+    yield utf8.encode(formatEvent("event: failure", describeError(error)));
+  }
+}
+
 /** Returns an event for each query that is not admitted. */
-export function formatRefusals(admissions: readonly CallDecision[]): string {
+function formatRefusals(admissions: readonly CallDecision[]): string {
   return admissions.map((admission, at) =>
     admission === null || isAdmitted(admission)
       ? ""

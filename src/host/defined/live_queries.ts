@@ -76,12 +76,15 @@ export class LiveQueries {
    * queries run one at a time and only on demand, so a slow consumer holds one
    * result and causes no work. A query ends with its first error.
    *
+   * @param onStart Gets a function that adds a query. The read barrier covers it if
+   * it was asked for before this call.
    * @throws {RaftError} If the member stops, or cannot reach a quorum in time.
    */
   async *follow<T>(
     calls: ReadonlyMap<number, NamedCall>,
     ended: AbortSignal,
     format: FormatOutcome<T>,
+    onStart?: (add: (at: number, call: NamedCall) => void) => void,
   ): AsyncGenerator<T, void, undefined> {
     const { clock } = this.#context;
     const reader = new AbortController();
@@ -89,8 +92,9 @@ export class LiveQueries {
     const subscribers = new Map<number, Subscriber>();
     const due = new Map(calls);
     let resume = noop;
+    const add = (at: number, call: NamedCall) => (due.set(at, call), resume());
     const subscribe = (at: number, call: NamedCall) => {
-      const subscriber = { wake: () => (due.set(at, call), resume()) };
+      const subscriber = { wake: () => add(at, call) };
       subscribers.get(at)?.unsubscribe?.();
       subscribers.set(at, subscriber);
       return { ...call, subscriber };
@@ -106,6 +110,7 @@ export class LiveQueries {
     this.#readers.add(reader);
     void this.#context.idleLinks.keepOpenDuring(() => untilAborted(signal));
     try {
+      onStart?.(add);
       await this.#group.barrier({ signal });
       for (;;) {
         const nextAt = clock.now() + RERUN_MS;

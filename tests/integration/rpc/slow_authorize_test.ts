@@ -6,7 +6,13 @@ import { rpcApp, type RpcOptions } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
 import { OPTIONS } from "../../support/rpc/machine.ts";
-import { failure, test, type World } from "../../support/rpc/world.ts";
+import {
+  failure,
+  headers,
+  test,
+  URLS,
+  type World,
+} from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
 type Client = ReturnType<World["sharing"]>;
@@ -111,12 +117,12 @@ describe("A call whose authorization is slow", () => {
     assertEquals(world.asked.length, 3);
   });
 
-  test("may have run if it is deferred and then denied", async (world) => {
+  test("may have run if it is resent and then denied", async (world) => {
     let count = 0;
     // The token expires after the request and a proxy's copy of it.
     serve(world, async ({ name }) => {
       if (name !== "add") return "ada";
-      if (++count === 2) await sleep(1_000);
+      if (++count === 2) await sleep(4_000);
       return count <= 2 && "ada";
     });
     const { add, pad } = world.sharing({
@@ -139,6 +145,86 @@ describe("A call whose authorization is slow", () => {
     assertEquals(large.length, 100_000);
   });
 
+  test("gets a large result, like those decided with it", async (world) => {
+    serve(world, ({ input }) => authorize({ input: input && 200 }));
+    const sizes: number[] = [];
+    const { pad } = world.sharing({
+      async fetch(url, init) {
+        const response = await world.fetch(url, init);
+        const bytes = await response.arrayBuffer();
+        sizes.push(bytes.byteLength);
+        return new Response(bytes, response);
+      },
+    }).commands;
+    const lengths = [0, 40_000, 40_002, 40_004];
+    const texts = await Promise.all(lengths.map((length) => pad(length)));
+    assertEquals(texts.map(({ length }) => length), lengths);
+    assert(Math.max(...sizes) < 64 << 10, `${sizes}`);
+  }, { sessions: {} });
+
+  test("is answered where fetch has no streams", async (world) => {
+    serve(world, authorize);
+    const { page } = world.sharing({
+      async fetch(url, init) {
+        const response = await world.fetch(url, init);
+        const { headers, status } = response;
+        return { headers, status, text: () => response.text() } as Response;
+      },
+    }).queries;
+    assertEquals((await Promise.all([page(200), page(2)]))[1], "éé");
+    assertEquals(world.asked.length, 1);
+  });
+
+  test("is resent alone if the response breaks off", async (world) => {
+    const inputs: unknown[] = [];
+    serve(world, (call) => (inputs.push(call.input), authorize(call)));
+    let breaks = false;
+    const { add } = world.sharing({
+      async fetch(url, init) {
+        const response = await world.fetch(url, init);
+        if (!breaks) return response;
+        breaks = false;
+        const [firstPart] = (await response.text()).split(/(?<=\n\n)/);
+        return new Response(firstPart, response);
+      },
+    }).commands;
+    await add(0);
+    inputs.length = 0;
+    breaks = true;
+    assertEquals(await Promise.all([add(200), add(2)]), [202, 2]);
+    assertEquals(inputs, [200, 2, 200]);
+    assertEquals(await world.member.queries.total(), 202);
+  }, { sessions: {} });
+
+  test("holds up no retry of another call", async (world) => {
+    let hasThrown = false;
+    serve(world, (call) => {
+      if (call.input !== 0 || hasThrown) return authorize(call);
+      hasThrown = true;
+      throw new Error("The database is down");
+    });
+    const { page } = world.sharing().queries;
+    const [slow, fast] = [page(2_000), page(0)];
+    assertEquals(await Promise.race([fast, sleep(200)]), "");
+    await slow;
+  });
+
+  test("ends at its timeout, even for a stranger", async (world) => {
+    serve(world, ({ input }) => input ? new Promise(() => {}) : false);
+    const calls = [0, 1].map((input) => ({ name: "page", input }));
+    const hints = { acceptsParts: true };
+    const bodies = [{ type: "live" }, { type: "query", hints }, {
+      type: "query",
+    }];
+    for (const fields of bodies) {
+      const body = JSON.stringify({ ...fields, calls });
+      const init = { method: "POST", headers, body };
+      const text = world.fetch(`${URLS[0]}/v1`, init).then((it) => it.text());
+      const ended = await Promise.race([text, sleep(10_100)]);
+      assert(/forbidden.*unreachable/s.test(`${ended}`), body);
+    }
+  });
+
   test(
     "runs once, even if it is fast in a copy of its request",
     async (world) => {
@@ -151,7 +237,9 @@ describe("A call whose authorization is slow", () => {
       const { add } = world.sharing({
         async fetch(url, init) {
           const other = url.replace(/\/\/./, `//${"abc"[random() * 3 | 0]}`);
-          const copy = () => world.fetch(other, { ...init, signal: null });
+          // A member serves a part only when it is read.
+          const copy = async () =>
+            (await world.fetch(other, { ...init, signal: null })).text();
           if (random() < 0.5) copies.push(sleep(random() * 200).then(copy));
           const response = await world.fetch(url, init);
           return random() < 0.2

@@ -262,6 +262,72 @@ export const EDGE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "rpc-waits-for-slowest",
+    hazard: "–",
+    what: "a slow authorize holds up the other calls of its request",
+    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/shared_request.ts",
+      find: `acceptsParts: true`,
+      replace: `acceptsParts: false`,
+    }],
+  },
+  {
+    id: "rpc-hedges-queued-calls",
+    hazard: "–",
+    what: "a call that waits in the queue of authorize joins it again",
+    tests: ["tests/integration/rpc/busy_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/pending_decisions.ts",
+      find: `if (isAnswer) progress.record(this.#arrivedAt, now);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "rpc-vouches-for-hung-call",
+    hazard: "–",
+    what: "heartbeats keep a client at a member whose authorize hangs",
+    tests: ["tests/integration/rpc/busy_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/pending_decisions.ts",
+      find: `if (slot * SLOT_MS <= arrivedAt) latest`,
+      replace: `latest`,
+    }],
+  },
+  {
+    id: "rpc-prepares-every-call",
+    hazard: "–",
+    what: "the commands of an idle client are all authorized twice",
+    tests: ["tests/integration/rpc/busy_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/server.ts",
+      find: `if (once === "prepare") {`,
+      replace: `if (once === null) {`,
+    }],
+  },
+  {
+    id: "rpc-shares-large-results",
+    hazard: "–",
+    what: "the results of late commands have no common limit",
+    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/admitted_calls.ts",
+      find: `if (!fits(outcome)) return DEFERRED;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "rpc-delays-retry",
+    hazard: "–",
+    what: "a failed call waits for the undecided ones before its retry",
+    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/shared_request.ts",
+      find: `this.#branch((at) => failures.has(at));`,
+      replace: ``,
+    }],
+  },
+  {
     id: "rpc-shares-errors",
     hazard: "–",
     what: "a call fails with the error of another call in its request",

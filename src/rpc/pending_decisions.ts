@@ -1,0 +1,173 @@
+/**
+ * Waits for `authorize` without discarding a decision, which would have to be made
+ * again just when `authorize` is busy. Instead, the calls of a request are served
+ * in groups, as they are decided.
+ *
+ * @module
+ */
+import type { Clock } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
+import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
+import { type Result, type SentCall, TIMEOUT_MS } from "./protocol.ts";
+
+/** The calls of a request that are served together. */
+export interface DecidedCalls {
+  readonly positions: readonly number[];
+  /** Has `null` at all other positions. */
+  readonly admissions: readonly CallDecision[];
+  readonly isLast: boolean;
+}
+
+interface DecisionOptions {
+  readonly clock: Clock;
+  readonly progress: AuthorizeProgress;
+  readonly calls: readonly (SentCall | null)[];
+  /** After this time, the undecided calls fail. */
+  readonly timeoutMs: number;
+  /** False if the response must have all results at once. */
+  readonly isStreamable: boolean;
+}
+
+/** How long a decided call waits for others, which are cheaper to serve together. */
+const MAX_LAG_MS = 50;
+/** How often a client hears that its calls are advancing in a queue. */
+const HEARTBEAT_MS = 500;
+/** Requests that arrive within this time count as simultaneous. */
+const SLOT_MS = 100;
+
+const UNDECIDED: Result = {
+  error: { code: "unreachable", message: "Cannot authorize the call in time" },
+};
+
+/**
+ * Tells a call that waits in a queue from one that hangs: only ahead of the first
+ * are calls still being decided. Another member may serve the second, but would
+ * add the first to the queue once more.
+ */
+export class AuthorizeProgress {
+  /** The time of the last decision, by the slot in which its request arrived. */
+  readonly #decidedAt = new Map<number, number>();
+
+  record(arrivedAt: number, now: number): void {
+    if (now - arrivedAt < MAX_LAG_MS) return;
+    this.#decidedAt.set(Math.floor(arrivedAt / SLOT_MS), now);
+    for (const [slot, at] of this.#decidedAt) {
+      if (now - at < TIMEOUT_MS) return;
+      this.#decidedAt.delete(slot);
+    }
+  }
+
+  /** Returns when a call that arrived no later than `arrivedAt` was last decided. */
+  advancedAt(arrivedAt: number): number {
+    let latest = -Infinity;
+    for (const [slot, at] of this.#decidedAt) {
+      if (slot * SLOT_MS <= arrivedAt) latest = Math.max(latest, at);
+    }
+    return latest;
+  }
+}
+
+/** The decisions on the calls of one request. */
+export class PendingDecisions {
+  readonly #options: DecisionOptions;
+  readonly #arrivedAt: number;
+  readonly #undecided = new Set<number>();
+  /** Not yet taken. A promise only waits for the host's budget. */
+  #decided = new Map<number, CallDecision | Promise<CallDecision>>();
+  #firstDecidedAt = 0;
+  #wake = noop;
+
+  constructor(options: DecisionOptions) {
+    this.#options = options;
+    this.#arrivedAt = options.clock.now();
+    options.calls.forEach((call, at) => call && this.#undecided.add(at));
+  }
+
+  /** @param isAnswer False if `authorize` has failed, which is no progress. */
+  decide(
+    at: number,
+    admission: Promise<CallDecision>,
+    isAnswer: boolean,
+  ): void {
+    const { clock, progress } = this.#options;
+    const now = clock.now();
+    if (isAnswer) progress.record(this.#arrivedAt, now);
+    if (!this.#undecided.delete(at)) return;
+    this.#decided.set(at, admission);
+    if (this.#decided.size === 1) this.#firstDecidedAt = now;
+    if (this.#decided.size === 1 || this.#undecided.size === 0) this.#wake();
+  }
+
+  /**
+   * Authorizes as few calls as it takes to admit one. That is enough for `prepare`,
+   * which runs none of them, and is followed by a request that authorizes all.
+   */
+  probe(authorize: (at: number) => Promise<CallDecision>): void {
+    const { clock, progress } = this.#options;
+    const untried = [...this.#undecided];
+    const tryNext = () => {
+      const at = this.#undecided.size > 0 ? untried.shift() : undefined;
+      if (at === undefined) return clock.clearTimer(timer);
+      authorize(at).then((admission) => {
+        if (isAdmitted(admission)) this.#decideRest(admission);
+        // Two for one, or a hundred refusals would follow each other.
+        tryNext();
+        tryNext();
+      });
+    };
+    const onLag = () => {
+      timer = clock.setTimer(onLag, MAX_LAG_MS);
+      // In a queue that advances, a further call would only wait behind the others.
+      const advancedAt = progress.advancedAt(this.#arrivedAt);
+      const isQueued = advancedAt > this.#arrivedAt &&
+        clock.now() - advancedAt < HEARTBEAT_MS;
+      if (!isQueued) tryNext();
+    };
+    let timer = clock.setTimer(onLag, MAX_LAG_MS);
+    tryNext();
+  }
+
+  /** Resolves with the next group, which is empty if it is only a heartbeat. */
+  async take(): Promise<DecidedCalls> {
+    if (this.#undecided.size > 0) await this.#waitForGroup();
+    const decided = this.#decided;
+    const isLast = this.#undecided.size === 0;
+    this.#decided = new Map();
+    const admissions = await Promise.all(
+      this.#options.calls.map((_, at) => decided.get(at) ?? null),
+    );
+    return { positions: [...decided.keys()], admissions, isLast };
+  }
+
+  async #waitForGroup(): Promise<void> {
+    const { clock, isStreamable, progress, timeoutMs } = this.#options;
+    const deadline = this.#arrivedAt + timeoutMs;
+    const since = clock.now();
+    for (let now = since; this.#undecided.size > 0; now = clock.now()) {
+      let wakeAt = deadline;
+      if (isStreamable && this.#decided.size > 0) {
+        const dueAt = Math.max(this.#firstDecidedAt, since) + MAX_LAG_MS;
+        if (now >= dueAt) return;
+        wakeAt = Math.min(wakeAt, dueAt);
+      } else if (isStreamable) {
+        const isDue = now - since >= HEARTBEAT_MS;
+        if (isDue && progress.advancedAt(this.#arrivedAt) > since) return;
+        wakeAt = Math.min(wakeAt, now + HEARTBEAT_MS);
+      }
+      if (now >= deadline) return this.#decideRest(UNDECIDED);
+      let timer: number | undefined;
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+        if (wakeAt === Infinity) return;
+        timer = clock.setTimer(resolve, Math.ceil(wakeAt - now));
+      });
+      if (timer !== undefined) clock.clearTimer(timer);
+    }
+  }
+
+  #decideRest(admission: CallDecision): void {
+    for (const at of this.#undecided) this.#decided.set(at, admission);
+    this.#undecided.clear();
+    this.#wake();
+  }
+}
