@@ -22,7 +22,7 @@ import {
   sustain,
   SUSTAIN_MS,
 } from "./attacker.ts";
-import type { newService, Shape } from "./machine.ts";
+import { type newService, POOLED, type Shape } from "./machine.ts";
 
 export interface Load {
   run(attacker: Attacker): Promise<unknown>;
@@ -35,6 +35,8 @@ export interface Load {
   readonly problem?: string;
   /** Replaces the default `limits` of the members. */
   readonly limits?: object;
+  /** True if it counts retries, which the other loads of a mixture would cause. */
+  readonly runsAlone?: true;
 }
 
 const STALE = { consistency: "stale" };
@@ -192,6 +194,34 @@ async function approachLimit(
     const outcome = await untilAdmitted(() => call(count));
     if (outcome !== "tooLarge") return count;
   }
+}
+
+/** Makes 100 calls at once every second, which the pool of `authorize` can manage. */
+async function callThroughPool(it: Attacker): Promise<void> {
+  const urls = it.members.map(({ rpc }) => `http://${rpc}`);
+  const client = connect<typeof newService>(urls, { headers: POOLED });
+  const kinds = [
+    () => client.queries.note(),
+    () => client.commands.add(),
+    async () => {
+      for await (const note of client.live.note()) return note;
+    },
+  ];
+  const seconds = 9;
+  await atOnce(seconds, async (second) => {
+    await sleep(1_000 * second);
+    // The client retries, so a call that fails is a violation.
+    await atOnce<unknown>(100, present(kinds[second % kinds.length]));
+    it.count("ok", 100);
+  });
+  let lookupCount = 0;
+  for (const url of urls) {
+    lookupCount += await (await fetch(`${url}/local/lookups`)).json();
+  }
+  it.count(
+    lookupCount <= 1.1 * 100 * seconds ? "lookups" : "excess",
+    lookupCount,
+  );
 }
 
 /** A member copies and encodes an answer differently for each format. */
@@ -574,6 +604,11 @@ export const LOADS: Readonly<Record<string, Load>> = {
       await it.open(it.leader.rpc, it.about(800), () => bytes);
       await slow;
     },
+  },
+  "authorize:pool": {
+    expects: ["ok", "lookups"],
+    runsAlone: true,
+    run: callThroughPool,
   },
   "anonymous:inputs": {
     expects: ["forbidden"],

@@ -7,6 +7,9 @@
 import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../mod.ts";
 
+/** Each member authorizes this user through a pool of 160 lookups a second. */
+export const POOLED = { user: "pooled" };
+
 /** `count` copies of a text of `bytes` characters, or of a small object. */
 const SHAPE = z.object({ count: z.int(), bytes: z.int().optional() });
 export type Shape = z.infer<typeof SHAPE>;

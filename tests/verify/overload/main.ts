@@ -22,11 +22,11 @@ const USAGE = `deno task verify overload -- [--runtime deno|bun|node|mixed]
 KIND is a load, a group such as feeds, or loads joined by + to run them at once.
 The loads: ${Object.keys(LOADS).join(", ")}, mixtures.`;
 
-/** Leaves out the loads that make other calls fail. */
+/** Leaves out the loads that make other calls fail, or must run alone. */
 function drawMixtures(seed: number): string[][] {
   const draw = drawFrom(seed);
   const names = Object.entries(LOADS)
-    .filter(([, { limits }]) => limits === undefined)
+    .filter(([, { limits, runsAlone }]) => limits === undefined && !runsAlone)
     .map(([name]) => name);
   const take = () => names.splice(draw(names.length), 1);
   return Array.from(

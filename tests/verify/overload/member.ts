@@ -11,7 +11,8 @@ import { startMember } from "../../../src/member/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { serveCalls } from "../../support/e2e/rpc.ts";
 import { serveNatively } from "../../support/native_server.ts";
-import { itemsOf, newService, type Shape } from "./machine.ts";
+import { LookupPool } from "../../support/rpc/lookup_pool.ts";
+import { itemsOf, newService, POOLED, type Shape } from "./machine.ts";
 import { measureTurns, type Turns } from "./meter.ts";
 
 /** The body of `POST /local/calls`. */
@@ -79,10 +80,21 @@ async function watchUntil(last: string, after: string): Promise<void> {
   }
 }
 
+const pool = new LookupPool({ size: 4, latencyMs: 25 });
+
+async function lookUp(user: string): Promise<string> {
+  await pool.lookUp();
+  return user;
+}
+
 const app = rpcApp(member, {
   expose: [...Object.keys(methods) as (keyof typeof methods)[], "$watch"],
-  authorize: ({ request }) => request.headers.get("user"),
+  authorize({ request }) {
+    const user = request.headers.get("user");
+    return user === POOLED.user ? lookUp(user) : user;
+  },
 })
+  .get("/local/lookups", (c) => c.json(pool.lookupCount))
   .post("/local/calls", async ({ req }) => callLocally(await req.json()))
   .post("/local/watchers", async ({ req }) => {
     const { after, count, last } = await req.json<LocalWatchers>();
