@@ -272,7 +272,9 @@ class SharedStream {
     if (!this.#queries.has(query)) return;
     if (result?.error !== undefined) {
       const error = toError(result);
-      const isRetryable = isRaftError(error) && error.retryable;
+      // After a timeout, a retry would lengthen the queue that has caused it.
+      const isRetryable = isRaftError(error) && error.retryable &&
+        error.code !== "timeout";
       const retry = isRetryable ? "alone" : "never";
       return this.#remove(query, { error, retry });
     }

@@ -32,11 +32,19 @@ interface DecisionOptions {
 const MAX_LAG_MS = 50;
 /** How often a client hears that its calls are advancing in a queue. */
 const HEARTBEAT_MS = 500;
+/** A queue may seem to stand still this long, while it serves other members. */
+const MAX_STALL_MS = 3_000;
 /** Requests that arrive within this time count as simultaneous. */
 const SLOT_MS = 100;
 
 const UNDECIDED: Result = {
   error: { code: "unreachable", message: "Cannot authorize the call in time" },
+};
+const STILL_QUEUED: Result = {
+  error: {
+    code: "timeout",
+    message: "Cannot authorize the call: too many others are waiting",
+  },
 };
 
 /**
@@ -49,7 +57,6 @@ export class AuthorizeProgress {
   readonly #decidedAt = new Map<number, number>();
 
   record(arrivedAt: number, now: number): void {
-    if (now - arrivedAt < MAX_LAG_MS) return;
     this.#decidedAt.set(Math.floor(arrivedAt / SLOT_MS), now);
     for (const [slot, at] of this.#decidedAt) {
       if (now - at < TIMEOUT_MS) return;
@@ -83,15 +90,12 @@ export class PendingDecisions {
     options.calls.forEach((call, at) => call && this.#undecided.add(at));
   }
 
-  /** @param isAnswer False if `authorize` has failed, which is no progress. */
-  decide(
-    at: number,
-    admission: Promise<CallDecision>,
-    isAnswer: boolean,
-  ): void {
+  /** @param tookMs How long `authorize` took to answer, or 0 if it has failed. */
+  decide(at: number, admission: Promise<CallDecision>, tookMs: number): void {
     const { clock, progress } = this.#options;
     const now = clock.now();
-    if (isAnswer) progress.record(this.#arrivedAt, now);
+    // A quick answer has not waited in a queue.
+    if (tookMs >= MAX_LAG_MS) progress.record(this.#arrivedAt, now);
     if (!this.#undecided.delete(at)) return;
     this.#decided.set(at, admission);
     if (this.#decided.size === 1) this.#firstDecidedAt = now;
@@ -143,6 +147,8 @@ export class PendingDecisions {
     const { clock, isStreamable, progress, timeoutMs } = this.#options;
     const deadline = this.#arrivedAt + timeoutMs;
     const since = clock.now();
+    const isAdvancing = (now: number) =>
+      now - progress.advancedAt(this.#arrivedAt) < MAX_STALL_MS;
     for (let now = since; this.#undecided.size > 0; now = clock.now()) {
       let wakeAt = deadline;
       if (isStreamable && this.#decided.size > 0) {
@@ -151,10 +157,12 @@ export class PendingDecisions {
         wakeAt = Math.min(wakeAt, dueAt);
       } else if (isStreamable) {
         const isDue = now - since >= HEARTBEAT_MS;
-        if (isDue && progress.advancedAt(this.#arrivedAt) > since) return;
+        if (isDue && isAdvancing(now)) return;
         wakeAt = Math.min(wakeAt, now + HEARTBEAT_MS);
       }
-      if (now >= deadline) return this.#decideRest(UNDECIDED);
+      if (now >= deadline) {
+        return this.#decideRest(isAdvancing(now) ? STILL_QUEUED : UNDECIDED);
+      }
       let timer: number | undefined;
       await new Promise<void>((resolve) => {
         this.#wake = resolve;

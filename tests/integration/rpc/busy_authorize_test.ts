@@ -158,6 +158,25 @@ for (const [kind, call] of Object.entries(KINDS)) {
       assertEquals(pool.lookupCount, 61);
     }, { sessions: {} });
 
+    test("recover from a queue that outlasts their timeout", async (world) => {
+      const pool = new LookupPool({ size: 1, latencyMs: 200 });
+      serve(world, () => () => pool.lookUp().then(() => "ada"));
+      const client = world.sharing();
+      await client.commands.add(0);
+      const calls: Promise<boolean>[] = [];
+      // The pool needs 12 s for the first round, and 0.6 s for each other one.
+      for (let round = 0; round < 45; round++) {
+        for (let at = 0; at < (round === 0 ? 60 : 3); at++) {
+          calls.push(call(client, POOLED).then(() => true, () => false));
+        }
+        await sleep(1_000);
+      }
+      const succeeded = await Promise.all(calls);
+      assertEquals(succeeded.slice(-9), Array(9).fill(true));
+      // A member hears nothing from the pool until one of its own calls is through.
+      assert(pool.lookupCount <= 1.5 * calls.length, `${pool.lookupCount}`);
+    }, { sessions: {} });
+
     test("leave a busy member on which they hang", async (world) => {
       let hungAt: number | undefined;
       serve(world, (at) => async ({ input }) => {
@@ -170,7 +189,9 @@ for (const [kind, call] of Object.entries(KINDS)) {
       const calls = Promise.all([call(client, HANGING), call(client, HANGING)]);
       let isServed = false;
       const served = calls.then(() => isServed = true);
-      for (let ms = 0; ms < 4_000; ms += 200) {
+      // A stream that has begun is not hedged, so its member must give up first.
+      const maxMs = call === KINDS["live queries"] ? 11_000 : 6_400;
+      for (let ms = 0; ms < maxMs; ms += 200) {
         await sleep(100);
         await world.sharing({}, [present(URLS[present(hungAt)])]).queries
           .total();

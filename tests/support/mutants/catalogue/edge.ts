@@ -279,8 +279,19 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
       file: "src/rpc/pending_decisions.ts",
-      find: `if (isAnswer) progress.record(this.#arrivedAt, now);`,
+      find: `if (tookMs >= MAX_LAG_MS) progress.record(this.#arrivedAt, now);`,
       replace: ``,
+    }],
+  },
+  {
+    id: "rpc-hedges-before-deadline",
+    hazard: "–",
+    what: "calls that are about to time out keep the queue of authorize full",
+    tests: ["tests/integration/rpc/busy_authorize_test.ts"],
+    patches: [{
+      file: "src/rpc/failover.ts",
+      find: `heartbeatAt + HEARTBEAT_TIMEOUT_MS`,
+      replace: `(heartbeatAt + deadline) / 2`,
     }],
   },
   {
