@@ -33,6 +33,8 @@ export class RemoteTraffic {
   readonly #marks: MarkCounter<RemoteMark>;
   /** The attempts of each write by its nonce, oldest first. */
   readonly #attempts = new Map<string, Attempt[]>();
+  /** The nonce and position of each command that a served copy has left out. */
+  readonly #omitted = new Set<string>();
   /** Set if the client has its latest index from a query. */
   #queriedIndex: LogIndex | undefined;
 
@@ -77,6 +79,7 @@ export class RemoteTraffic {
         this.#queriedIndex = isQuery ? index : undefined;
         this.#countRefusals(results);
         if (once === "prepare") return;
+        if (once !== undefined) this.#countOmitted(once.nonce, results);
         if (earlier.some(isOpen)) this.#marks.hit("remoteHedgeWon");
         const identities = new Set(
           commands.flatMap((it) => it.tagged.caller ?? []),
@@ -100,13 +103,20 @@ export class RemoteTraffic {
     command.wasCut = false;
   }
 
+  #countOmitted(nonce: string, results: readonly (Result | null)[]): void {
+    results.forEach((result, at) => {
+      const key = `${nonce} ${at}`;
+      if (result?.error?.code === "unreachable") this.#omitted.add(key);
+      else if (result && !result.error && this.#omitted.delete(key)) {
+        this.#marks.hit("remoteOmittedAndResent");
+      }
+    });
+  }
+
   /** For a response that has served at least one call. */
   #countRefusals(results: readonly (Result | null)[]): void {
     const marks = this.#marks;
-    const codes = results.map((it) =>
-      it?.error?.isDeferred ? "deferred" : it?.error?.code
-    );
-    if (codes.includes("deferred")) marks.hit("remoteOmittedAndResent");
+    const codes = results.map((it) => it?.error?.code);
     if (codes.includes("forbidden")) marks.hit("remoteDeniedBesideAdmitted");
     if (codes.includes("unreachable")) {
       marks.hit("remoteAuthorizeFailedBesideAdmitted");
