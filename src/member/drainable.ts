@@ -48,7 +48,8 @@ function refuseUpload(): Response {
  * clients reconnect, or move to another member, before the server closes.
  *
  * `Deno.serve` keeps accepting connections until its last upload has finished.
- * Meanwhile, a new request with a body gets 503 without reaching the handler.
+ * Meanwhile, a new request with a body gets 503 without reaching the handler. Like
+ * the header, that applies to all drainable handlers of the process.
  *
  * @param handler Gets the server's arguments unchanged, as `app.fetch` of Hono
  * expects.

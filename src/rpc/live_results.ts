@@ -94,10 +94,14 @@ export function streamResults(
         written = written.then(() => write(chunks));
       const admitted = new Map<number, NamedCall>();
       await admit(first, (at, call) => admitted.set(at, call), writeInTurn);
-      const onStart = (add: AddQuery) => {
-        // A write fails only when the stream has ended.
-        if (!first.isLast) admitRest(pending, add, writeInTurn).catch(noop);
+      const admitRest = async (add: AddQuery) => {
+        for (let group = first; !group.isLast;) {
+          group = await pending.take();
+          await admit(group, add, writeInTurn);
+        }
       };
+      // A write fails only when the stream has ended.
+      const onStart = (add: AddQuery) => admitRest(add).catch(noop);
       for await (const body of live.follow(admitted, signal, format, onStart)) {
         await writeInTurn(body);
       }
@@ -115,18 +119,6 @@ async function admit(
   if (refusals !== "") await write([utf8.encode(refusals)]);
 }
 
-async function admitRest(
-  pending: PendingDecisions,
-  add: AddQuery,
-  write: WriteEvents,
-): Promise<void> {
-  for (;;) {
-    const group = await pending.take();
-    await admit(group, add, write);
-    if (group.isLast) return;
-  }
-}
-
 /**
  * Sends refusals and heartbeats until a query is admitted. Only then is there a
  * caller, whose share of the limits the stream from `open` can use.
@@ -137,11 +129,10 @@ export async function* streamOnceAdmitted(
   open: (first: DecidedCalls, caller: string) => Response,
 ): AsyncGenerator<Uint8Array, void> {
   try {
-    for (let group = first;; group = await pending.take()) {
+    for await (const group of pending.groups(first)) {
       const caller = group.admissions.find(isAdmitted)?.caller;
       if (caller !== undefined) return yield* open(group, caller).body ?? [];
       yield utf8.encode(formatRefusals(group.admissions) || PING);
-      if (group.isLast) return;
     }
   } catch (error) {
     if (!isRaftError(error)) throw error;

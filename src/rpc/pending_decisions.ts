@@ -37,20 +37,30 @@ const MAX_STALL_MS = 3_000;
 /** Requests that arrive within this time count as simultaneous. */
 const SLOT_MS = 100;
 
+const EXPIRED: Result = {
+  error: {
+    code: "timeout",
+    message: "Cannot run the call: its deadline has passed",
+  },
+};
 const UNDECIDED: Result = {
-  error: { code: "unreachable", message: "Cannot authorize the call in time" },
+  error: {
+    code: "unreachable",
+    message:
+      "Cannot authorize the call in time: authorize hangs or keeps failing. See the server's log",
+  },
 };
 const STILL_QUEUED: Result = {
   error: {
     code: "timeout",
-    message: "Cannot authorize the call: too many others are waiting",
+    message: "Cannot authorize the call in time: authorize is slow or busy",
   },
 };
 
 /**
- * Tells a call that waits in a queue from one that hangs: only ahead of the first
- * are calls still being decided. Another member may serve the second, but would
- * add the first to the queue once more.
+ * Distinguishes a queued call from a hung one: a call is queued if earlier calls are
+ * still being decided. Another member can serve a hung call, but resending a queued
+ * one would only lengthen the queue.
  */
 export class AuthorizeProgress {
   /** The time of the last decision, by the slot in which its request arrived. */
@@ -114,7 +124,7 @@ export class PendingDecisions {
       if (at === undefined) return clock.clearTimer(timer);
       authorize(at).then((admission) => {
         if (isAdmitted(admission)) this.#decideRest(admission);
-        // Two for one, or a hundred refusals would follow each other.
+        // Each refusal starts two more calls, so that a hundred do not run in sequence.
         tryNext();
         tryNext();
       });
@@ -141,6 +151,22 @@ export class PendingDecisions {
       this.#options.calls.map((_, at) => decided.get(at) ?? null),
     );
     return { positions: [...decided.keys()], admissions, isLast };
+  }
+
+  /**
+   * Yields `first` and the later groups, each when it is asked for. A caller that
+   * reads slowly loses its admissions, which may have been revoked meanwhile.
+   */
+  async *groups(first: DecidedCalls): AsyncGenerator<DecidedCalls, void> {
+    const { clock, timeoutMs } = this.#options;
+    for (let group = first;; group = await this.take()) {
+      const isExpired =
+        clock.now() > this.#arrivedAt + timeoutMs + MAX_STALL_MS;
+      yield isExpired
+        ? { ...group, admissions: group.admissions.map((it) => it && EXPIRED) }
+        : group;
+      if (group.isLast) return;
+    }
   }
 
   async #waitForGroup(): Promise<void> {

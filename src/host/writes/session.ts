@@ -48,8 +48,8 @@ export interface SessionProposeOptions extends WaitOptions {
   /**
    * A log index that was committed before the first attempt of this command,
    * such as the `index` of an earlier result, or `status().commitIndex`. Choose
-   * a recent one. It requires `sequence`. If the first attempt has it, every retry
-   * must have it too, and with an index that precedes the first attempt.
+   * a recent one. It requires `sequence`. If the first attempt passes it, every
+   * retry must also pass an index from before that attempt.
    *
    * With this index, the group can tell a new command from the commands that it
    * has forgotten, however many clients it has seen. Pass it if your clients

@@ -1,7 +1,9 @@
 /** A slow `authorize` for one call neither delays another, nor fails its own. */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Hono } from "hono";
+import { HTTPException } from "hono/http-exception";
 import { rpcApp, type RpcOptions } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
@@ -207,6 +209,48 @@ describe("A call whose authorization is slow", () => {
     const [slow, fast] = [page(2_000), page(0)];
     assertEquals(await Promise.race([fast, sleep(200)]), "");
     await slow;
+  });
+
+  test(
+    "runs in the context of its request",
+    async ({ apps, members, sharing }) => {
+      const users = new AsyncLocalStorage<string>();
+      members.forEach((member, at) => {
+        const authorize = () => sleep(200).then(() => users.getStore());
+        apps[at] = new Hono().use((_, next) => users.run("ada", next))
+          .route("/rpc", rpcApp(member, { ...OPTIONS, authorize }));
+      });
+      const { pad } = sharing().commands;
+      await Promise.all(Array.from({ length: 10 }, () => pad(0)));
+    },
+    { sessions: {} },
+  );
+
+  test("gets the status of an exception after one retry", async (world) => {
+    let count = 0;
+    serve(world, async (call) => {
+      if (call.input === 0) return "ada";
+      count++;
+      await sleep(700);
+      throw new HTTPException(401);
+    });
+    const { page } = world.sharing().queries;
+    const codes = [2, 0].map((input) => page(input).catch(({ code }) => code));
+    assertEquals(await Promise.all(codes), ["forbidden", ""]);
+    assertEquals(count, 2);
+  });
+
+  test("does not run if its response is read after the deadline", async (world) => {
+    serve(world, authorize);
+    const calls = [2, 200].map((input) => ({ name: "add", input }));
+    const once = { nonce: "n".repeat(20), afterIndex: 1 };
+    const hints = { acceptsParts: true };
+    const body = JSON.stringify({ type: "command", calls, hints, once });
+    const init = { method: "POST", headers, body };
+    const response = await world.fetch(`${URLS[0]}/v1`, init);
+    await sleep(60_000);
+    assertMatch(await response.text(), /deadline has passed/);
+    assertEquals(await world.member.queries.total(), 0);
   });
 
   test("ends at its timeout, even for a stranger", async (world) => {

@@ -55,7 +55,7 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
   /**
    * Continues after the last row of a page, in the direction of the scan. Pass the
    * page's `next`. On an index, anything else fails with the `HandlerError`
-   * `invalidPosition`. A table takes any key, but its `page` only one in the range.
+   * `invalidPosition`. A table accepts any key, but `page` needs one in the range.
    */
   readonly after?: After | undefined;
   /** Starts at the highest key. @default {false} */

@@ -132,7 +132,7 @@ describe("openSqliteKv", () => {
       RaftError,
       "another process has it open",
     );
-    assertEquals(error.code, "storageFailed");
+    assertEquals(error.code, "locked");
   });
 
   it("continues without a snapshot that does not fit on the disk (H56)", async () => {
