@@ -40,7 +40,7 @@ const SLOT_MS = 100;
 const EXPIRED: Result = {
   error: {
     code: "timeout",
-    message: "Cannot run the call: its deadline has passed",
+    message: "Cannot run the call: its authorization has expired",
   },
 };
 const UNDECIDED: Result = {
@@ -163,7 +163,12 @@ export class PendingDecisions {
       const isExpired =
         clock.now() > this.#arrivedAt + timeoutMs + MAX_STALL_MS;
       yield isExpired
-        ? { ...group, admissions: group.admissions.map((it) => it && EXPIRED) }
+        ? {
+          ...group,
+          admissions: group.admissions.map((it) =>
+            isAdmitted(it) ? EXPIRED : it
+          ),
+        }
         : group;
       if (group.isLast) return;
     }

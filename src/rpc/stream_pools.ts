@@ -32,7 +32,6 @@ interface PoolOptions {
 export class StreamPool {
   readonly options: PoolOptions;
   readonly #waiting = new Set<() => void>();
-  readonly #listeners = new Set<() => void>();
   #count = 0;
 
   constructor(options: PoolOptions) {
@@ -62,17 +61,9 @@ export class StreamPool {
         const [next] = this.#waiting;
         next?.();
       });
-      if (!this.isFull) return admit();
-      this.#waiting.add(admit);
-      for (const listener of this.#listeners) listener();
+      if (this.isFull) this.#waiting.add(admit);
+      else admit();
     });
-  }
-
-  /** Calls `listener` whenever a stream begins to wait, until the signal aborts. */
-  onWaiter(listener: () => void, signal: AbortSignal): void {
-    if (signal.aborted) return;
-    this.#listeners.add(listener);
-    addOnAbort(signal, () => this.#listeners.delete(listener));
   }
 
   /** Returns false if the response shows that its stream needs no slot. */

@@ -129,16 +129,7 @@ async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
     const borrowed = hold(joinSignals(returned.signal, attempt).signal);
     return Promise.race([inherited, borrowed]);
   };
-  // The timer starts with the first waiter, or an abandoned stream would keep the process alive.
-  const hasWaiters = () => pools.some((pool) => pool.hasWaiters);
-  let isWatching = false;
-  const watch = () => {
-    if (isWatching || !hasWaiters()) return;
-    isWatching = true;
-    endWhenDue(http, turn, signal, hasWaiters);
-  };
-  for (const pool of pools) pool.onWaiter(watch, signal);
-  watch();
+  endWhenDue(http, turn, signal, () => pools.some((pool) => pool.hasWaiters));
 }
 
 /** Ends the turn in favor of another stream, unless the signal aborts first. */

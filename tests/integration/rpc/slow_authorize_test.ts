@@ -249,7 +249,7 @@ describe("A call whose authorization is slow", () => {
     const init = { method: "POST", headers, body };
     const response = await world.fetch(`${URLS[0]}/v1`, init);
     await sleep(60_000);
-    assertMatch(await response.text(), /deadline has passed/);
+    assertMatch(await response.text(), /authorization has expired/);
     assertEquals(await world.member.queries.total(), 0);
   });
 

@@ -103,8 +103,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
       file: "src/rpc/stream_pools.ts",
-      find: `if (!this.isFull) return admit();`,
-      replace: `if (!held.aborted) return admit();`,
+      find: `if (this.isFull) this.#waiting.add(admit);`,
+      replace: `if (this.hasWaiters) this.#waiting.add(admit);`,
     }],
   },
   {
@@ -268,8 +268,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
       file: "src/rpc/shared_request.ts",
-      find: `call && !call.hasThrown`,
-      replace: `call && call.hasThrown`,
+      find: `acceptsParts: !isLoneRetry`,
+      replace: `acceptsParts: isLoneRetry`,
     }],
   },
   {
