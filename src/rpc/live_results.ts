@@ -94,14 +94,10 @@ export function streamResults(
         written = written.then(() => write(chunks));
       const admitted = new Map<number, NamedCall>();
       await admit(first, (at, call) => admitted.set(at, call), writeInTurn);
-      const admitRest = async (add: AddQuery) => {
-        for (let group = first; !group.isLast;) {
-          group = await pending.take();
-          await admit(group, add, writeInTurn);
-        }
+      const onStart = (add: AddQuery) => {
+        // A write fails only when the stream has ended.
+        if (!first.isLast) admitRest(pending, add, writeInTurn).catch(noop);
       };
-      // A write fails only when the stream has ended.
-      const onStart = (add: AddQuery) => admitRest(add).catch(noop);
       for await (const body of live.follow(admitted, signal, format, onStart)) {
         await writeInTurn(body);
       }
@@ -117,6 +113,18 @@ async function admit(
   admissions.forEach((call, at) => isAdmitted(call) && add(at, call));
   const refusals = formatRefusals(admissions);
   if (refusals !== "") await write([utf8.encode(refusals)]);
+}
+
+async function admitRest(
+  pending: PendingDecisions,
+  add: AddQuery,
+  write: WriteEvents,
+): Promise<void> {
+  for (;;) {
+    const group = await pending.take();
+    await admit(group, add, write);
+    if (group.isLast) return;
+  }
 }
 
 /**

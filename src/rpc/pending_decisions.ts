@@ -165,8 +165,8 @@ export class PendingDecisions {
       yield isExpired
         ? {
           ...group,
-          admissions: group.admissions.map((it) =>
-            isAdmitted(it) ? EXPIRED : it
+          admissions: group.admissions.map((call) =>
+            isAdmitted(call) ? EXPIRED : call
           ),
         }
         : group;

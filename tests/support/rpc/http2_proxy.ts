@@ -1,7 +1,11 @@
 /** A reverse proxy that speaks only HTTP/2, with a certificate that `CA` has signed. */
 import { once } from "node:events";
 import { request } from "node:http";
-import { createSecureServer, type Http2Session } from "node:http2";
+import {
+  createSecureServer,
+  type Http2Session,
+  type ServerHttp2Stream,
+} from "node:http2";
 import type { AddressInfo } from "node:net";
 import { noop } from "../../../src/util/tasks.ts";
 import { HOSTS } from "../certificates.ts";
@@ -26,7 +30,7 @@ export async function startHttp2Proxy(
   const sessions: Http2Session[] = [];
   const server = createSecureServer({ cert, key, settings })
     .on("session", (session) => sessions.push(session.on("error", noop)))
-    .on("stream", (stream, headers) => {
+    .on("stream", (stream: ServerHttp2Stream, headers) => {
       const sent = request(`http://${target}${headers[":path"]}`, {
         method: headers[":method"],
         headers: forwardable(headers),
