@@ -19,7 +19,7 @@ spec:
       image: balsa-etcd
       command: [/usr/bin/balsa]
       args: [inspect, /data/member]
-      # args: [force-new-cluster, /data/member, --id=4, --deployment=kv-2, --storage-id=ID, --yes]
+      # args: [force-new-cluster, /data/member, --id=4, --deployment=kv-2, --storage-id=e248809272ecee98bc71f177507f227a, --yes]
       # args: [restore, /data/kv.backup, --members=kv-0.kv-members:9001, --address=kv-0.kv-members:9001, --deployment=kv-2, --data=/data/member]
       securityContext:
         allowPrivilegeEscalation: false

@@ -72,9 +72,9 @@ describe("The entry points", () => {
     assertEquals(found, JSON.parse(listed));
   });
 
-  it("export at most 282 distinct stable names", () => {
+  it("export at most 283 distinct stable names", () => {
     const { size } = new Set(Object.values(exportsOf("stable")).flat());
-    assert(size <= 282, `${size} names`);
+    assert(size <= 283, `${size} names`);
   });
 
   it("never export two different declarations under the same name", () => {

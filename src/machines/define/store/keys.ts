@@ -67,9 +67,11 @@ export type KeyRange<Key = TableKey, After = KeyStart<Key>> = {
 } & PrefixIfOpen<Key>;
 
 /**
- * A {@linkcode KeyRange} whose `after` is a cursor, and so needs no prefix.
+ * The range of a page or of an index: a {@linkcode KeyRange} whose `after` is a
+ * cursor, and so needs no prefix.
  *
- * @internal
+ * @typeParam Key The key of a table, or the values of an index as a tuple.
+ * @typeParam After For an index, `string`.
  */
 export type CursorRange<Key, After = KeyStart<Key>> =
   | KeyRange<Key, After>
