@@ -151,8 +151,8 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
    * page's last row, even if your query leaves that row or these values out. See
    * `docs/guides/indexes.md` for how to page without disclosing them.
    *
-   * It stays valid on every member, when its row is changed or deleted, and in
-   * releases that keep the names of the table and the index, and its `on`.
+   * A cursor is valid on every member, even after its row changes or is deleted.
+   * It survives any release that keeps the table name, the index name and `on`.
    *
    * @throws {HandlerError} `invalidPosition` if `after` is not a `next` of this
    * group, index, `prefix` and direction, or lies outside `from` and `to`.
