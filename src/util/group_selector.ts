@@ -1,0 +1,37 @@
+/**
+ * How operators refer to a group in URLs, flags and metric labels.
+ *
+ * Tenants may have names such as "1" or "1000001", so wherever there is a
+ * catalog, plain text is a name, whether or not a group has that name. Numbers
+ * are written as "number:7", which the catalog refuses as a name.
+ *
+ * @module
+ */
+
+export const NUMBER_PREFIX = "number:";
+
+/** A decimal integer without leading zeros. */
+export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
+
+/**
+ * Returns the number or the name that an operator means. Without a catalog there
+ * are no names, so a number needs no prefix.
+ */
+export function parseSelector(
+  text: string,
+  hasCatalog: boolean,
+): number | string {
+  const hasPrefix = text.startsWith(NUMBER_PREFIX);
+  const digits = hasPrefix ? text.slice(NUMBER_PREFIX.length) : text;
+  const isNumber = (hasPrefix || !hasCatalog) && NUMBER.test(digits);
+  return isNumber ? Number(digits) : text;
+}
+
+/** The inverse of {@linkcode parseSelector}. */
+export function formatSelector(
+  group: number | string,
+  hasCatalog: boolean,
+): string {
+  const needsPrefix = hasCatalog && typeof group === "number";
+  return needsPrefix ? NUMBER_PREFIX + group : `${group}`;
+}
