@@ -38,7 +38,7 @@ export interface GroupMembersOptions {
   readonly catalog: () => GroupStatus;
   /** Returns the membership learned from a peer after this host's removal. */
   readonly overview?: () => WantedMembers | undefined;
-  readonly onError: (name: string, error: unknown) => void;
+  readonly onError: (group: NamedMember, error: unknown) => void;
 }
 
 /** Changes the members of the groups that this host leads. */
@@ -99,7 +99,7 @@ export class GroupMembers {
     group: NamedMember,
     changes: readonly MembershipChange[] = [],
   ): Promise<void> {
-    const { member, name } = group;
+    const { member } = group;
     const { catalog, clock, onError } = this.#options;
     this.#changing.add(group);
     let isDone = false;
@@ -110,7 +110,7 @@ export class GroupMembers {
         isDone = true;
         break;
       } catch (error) {
-        onError(name, error);
+        onError(group, error);
       }
     }
     // This removed host may have a stale membership, so hand over to a leader

@@ -32,7 +32,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a host starts a deleted group while it replays old lists",
     patches: [{
       file: GROUPS,
-      find: `return isCurrent || stored.has(entry.group);`,
+      find: `return isCurrent || host.hasGroup(entry.group);`,
       replace: `return true;`,
     }],
   },
@@ -308,7 +308,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
       file: GROUPS,
-      find: `this.#witnessList = list;`,
+      find:
+        `for (const [name, entry] of changes) this.#backlog.update(name, entry);`,
       replace: ``,
     }],
   },
@@ -319,8 +320,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     tests: ["tests/unit/catalog/witness_list_test.ts"],
     patches: [{
       file: "src/catalog/witness_list.ts",
-      find: `list && current === undefined`,
-      replace: `list`,
+      find: `!update || known !== undefined`,
+      replace: `!update`,
     }],
   },
   {

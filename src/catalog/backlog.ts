@@ -1,0 +1,35 @@
+/**
+ * Tracks where a host may differ from the list, so that a reconciliation need not
+ * visit the settled groups.
+ *
+ * @module
+ */
+import type { GroupId } from "../core/types.ts";
+import { type CatalogEntry, groupOf, ISSUED_ABOVE } from "./entries.ts";
+
+/** Each change of the list adds work, which the host removes once it is done. */
+export class Backlog {
+  /** The entries that this host may still have to act on, by name. */
+  readonly entries = new Map<string, CatalogEntry>();
+  /** The groups that the list lacks, and that may have data on this host. */
+  readonly unlisted: Set<GroupId>;
+  readonly #listed = new Map<string, GroupId>();
+
+  /** Begins with an empty list. */
+  constructor(stored: readonly GroupId[]) {
+    this.unlisted = new Set(stored.filter((group) => group > ISSUED_ABOVE));
+  }
+
+  /** @param entry `undefined` if the name has left the list. */
+  update(name: string, entry: CatalogEntry | undefined): void {
+    if (entry === undefined) this.entries.delete(name);
+    else this.entries.set(name, entry);
+    const [before, group] = [this.#listed.get(name), groupOf(entry)];
+    if (before !== undefined) this.unlisted.add(before);
+    if (group === undefined) this.#listed.delete(name);
+    else {
+      this.#listed.set(name, group);
+      this.unlisted.delete(group);
+    }
+  }
+}
