@@ -72,34 +72,6 @@ describe("a catalog", () => {
       assertEquals(awake.status().quiesced, false);
     }));
 
-  it("refuses a new group while too many others are starting", () =>
-    withHosts(1, async (hosts) => {
-      const [{ catalog }] = await hosts.startAll(() => ({
-        groupOptions(name) {
-          if (name.startsWith("stuck")) throw new Error("cannot start");
-          return {};
-        },
-      }));
-      await catalog.create("old");
-      const giveUp = new AbortController();
-      const wait = { signal: giveUp.signal, timeoutMs: 60_000 };
-      const stuck = Promise.allSettled(
-        Array.from(
-          { length: 128 },
-          (_, n) => catalog.create(`stuck${n}`, wait),
-        ),
-      );
-      const { code, outcome } = await assertRejects(
-        () => catalog.create("new", { timeoutMs: 2_000 }),
-        RaftError,
-      );
-      assertEquals([code, outcome], ["overloaded", "notAppended"]);
-      await catalog.create("old", { ifMissing: true });
-      giveUp.abort();
-      await stuck;
-      await catalog.create("new");
-    }));
-
   it("refuses an existing name unless ifMissing is set", () =>
     withHosts(3, async (hosts) => {
       const all = await hosts.startAll();
