@@ -26,7 +26,7 @@ import { checkCopy } from "../util/copies.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
-import { withResolvers } from "../util/tasks.ts";
+import { inParallel, withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { beginDrain, finishUploads } from "./drainable.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
@@ -108,6 +108,10 @@ type Server = NativeServer | NodeServer;
 
 /** How long a leader tries to transfer the leadership. */
 const HAND_OVER_MS = 2_000;
+/** Number of groups that transfer their leadership at a time. */
+const MAX_HANDOVERS = 16;
+/** After this time, all remaining groups transfer their leadership at once. */
+const PACING_MS = 4_000;
 /** How long a former leader keeps answering forwarded writes. */
 const LATE_WRITES_MS = 500;
 /** How long the transfer and the stop may take together. */
@@ -355,7 +359,7 @@ class Shutdown {
 
   async #stop(): Promise<void> {
     try {
-      const led = await Promise.all(listMembers(this.#target).map(handOver));
+      const led = await this.#handOverAll();
       // Other members may have sent writes to a former leader before they learned
       // of the new one. If it stopped now, their outcome would be unknown.
       if (led.includes(true)) await sleep(LATE_WRITES_MS);
@@ -363,6 +367,25 @@ class Shutdown {
     } catch (error) {
       this.#report(`cannot stop cleanly: ${messageOf(error)}`);
     }
+  }
+
+  /**
+   * A transfer pauses the writes of its group. If all began together, each group
+   * would also wait for the elections and migrations of all others.
+   */
+  async #handOverAll(): Promise<boolean[]> {
+    const members = listMembers(this.#target);
+    const begun = new Map<AnyGroup, Promise<boolean>>();
+    const once = (member: AnyGroup) => {
+      const done = begun.get(member) ?? handOver(member);
+      begun.set(member, done);
+      return done;
+    };
+    const paced = inParallel(members, MAX_HANDOVERS, async (member) => {
+      await once(member);
+    });
+    await this.#within(PACING_MS, paced);
+    return await Promise.all(members.map(once));
   }
 
   /** Returns false if `work` takes longer than `ms`. */

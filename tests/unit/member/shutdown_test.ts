@@ -9,7 +9,7 @@ import { MemoryNetwork } from "../../../transports/memory.ts";
 import { addressOf, has, put, withHosts } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { RecordingLogger } from "../../support/logger.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 const QUICK = { drainMs: 0, exit: false } satisfies ShutdownOptions;
 
@@ -64,6 +64,28 @@ describe("shutDownOnSignal()", () => {
         `info member ${from} transferred the leadership to member ${to}`,
       ]);
     }));
+
+  for (const [transferMs, most] of [[100, 16], [4_500, 20]] as const) {
+    it(`transfers ${most} of 20 leaderships at a time if each takes ${transferMs} ms`, () =>
+      withHosts(2, async (hosts) => {
+        const [{ catalog, host }] = await hosts.startAll();
+        await catalog.member.transferLeadership(2);
+        const counts: number[] = [];
+        let running = 0;
+        await Promise.all(Array.from({ length: 20 }, async (_, n) => {
+          const group = await catalog.create(`${n}`);
+          await group.transferLeadership(1);
+          group.transferLeadership = async () => {
+            counts.push(++running);
+            await sleep(transferMs);
+            running--;
+          };
+        }));
+        const signal = AbortSignal.abort();
+        assertEquals(await shutDownOnSignal(host, { ...QUICK, signal }), 0);
+        assertEquals([counts.length, Math.max(...counts)], [20, most]);
+      }));
+  }
 
   it("keeps a host running until its last member fails", async () => {
     const { host, log, one, two } = await startHost();
