@@ -257,6 +257,6 @@ export const ENVELOPE: z.ZodMiniType<Envelope> = compile(struct({
   group: id,
   clusterId: z.optional(clusterId),
   machineVersion: z.optional(id),
-  releaseState: z.optional(z.enum(["checking", "refused"])),
+  releaseState: z.optional(z.enum(["checking", "refused", "draining"])),
   message: anyMessage,
 }));

@@ -65,10 +65,12 @@ export function classifyRelease(
 /** Returns the fields that describe a member's release in its envelopes. */
 export function versionField(
   versions: MachineVersions | null,
+  { isDraining = false } = {},
 ): Pick<Envelope, "machineVersion" | "releaseState"> | undefined {
   const { own = 1 } = versions ?? {};
   const version = own === 1 ? undefined : { machineVersion: own };
-  const releaseState = classifyRelease(versions);
+  const releaseState = classifyRelease(versions) ??
+    (isDraining ? "draining" : undefined);
   return releaseState === undefined ? version : { ...version, releaseState };
 }
 

@@ -38,8 +38,11 @@ export interface Envelope<M = Message | HostMessage> {
    * machine has no versions.
    */
   readonly machineVersion?: number | undefined;
-  /** Present if the sender's release has not passed the check of the stored data. */
-  readonly releaseState?: "checking" | "refused" | undefined;
+  /**
+   * Present if the sender should not lead: its release has not passed the check
+   * of the stored data, or its host is about to stop.
+   */
+  readonly releaseState?: "checking" | "refused" | "draining" | undefined;
   /**
    * Set by the sending host if it will not send the message again. A transport
    * with several connections to a peer sends such envelopes on the connection

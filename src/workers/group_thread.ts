@@ -161,6 +161,13 @@ export class GroupThread {
     this.#purged = undefined;
   }
 
+  /** The worker tells the other hosts, so that they hand it no leaderships. */
+  drain(): void {
+    this.isDraining = true;
+    // A worker that has ended sends no messages anyway.
+    this.rpc.call("drain", []).catch(() => {});
+  }
+
   /** Erases the groups that this worker has destroyed. */
   purgeDestroyed(): Promise<unknown> {
     return this.#purged ??= this.rpc.call("purge", []).catch((error) => {

@@ -260,6 +260,10 @@ class GroupRunner<D> {
     await host.destroyGroup(group, options);
   }
 
+  async drain(): Promise<void> {
+    (await this.#running()).drain();
+  }
+
   async purge(): Promise<void> {
     await (await this.#running()).purgeDestroyed();
   }

@@ -280,7 +280,7 @@ export class WorkerHost<M extends Machines = Machines>
 
   /** Announces that this host will stop soon, like `RaftHost.drain`. */
   drain(): void {
-    for (const thread of this.#threads) thread.isDraining = true;
+    for (const thread of this.#threads) thread.drain();
   }
 
   /**

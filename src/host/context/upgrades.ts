@@ -4,9 +4,9 @@
  *
  * A newer leader's first effect irreversibly raises the version of the state,
  * after which older members stop serving. The oldest release that can read the
- * state therefore leads as long as one of its voters is alive. Any other leader
- * holds its requests and hands over. So does a leader whose release has not
- * passed the check of the stored data.
+ * state therefore leads until its last voter fails, or hands over to shut down.
+ * Any other leader holds its requests and hands over. So does a leader whose
+ * release has not passed the check of the stored data.
  *
  * @module
  */
@@ -113,6 +113,8 @@ export class Upgrades {
       ? classifyRelease(versions)
       : peers.releaseState(id);
     if (state === "refused") return Infinity;
+    // A draining member would only hand the leadership back, and then stop.
+    if (state === "draining") return Number.MAX_SAFE_INTEGER;
     // Waiting for a check is better than raising the version.
     return state === "checking" ? version + 0.5 : version;
   }

@@ -12,7 +12,7 @@ import type { StatusSources } from "./status.ts";
 const CALL_PROBLEMS = ["handlerBug", "callNearLimit", "callOverLimit"];
 
 export function findProblems(
-  { announcer, core, id, machineWatch, quota, runner }: MemberContext,
+  { announcer, core, engine, id, machineWatch, quota, runner }: MemberContext,
   { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
   hasCaughtUp: boolean,
 ): Problem[] {
@@ -23,7 +23,10 @@ export function findProblems(
   if (machineWatch.isStalled) add("machineStalled", machineWatch.describe());
   add("stateUnconfirmed", checks.problem);
   const { own = 0, problem, stored = 0 } = runner.versions ?? {};
-  if (own < stored) add("releaseOutdated", describeOutdated(id, own, stored));
+  // In every rolling upgrade, the last old member is outdated just before it stops.
+  if (own < stored && !engine.isDraining) {
+    add("releaseOutdated", describeOutdated(id, own, stored));
+  }
   if (problem !== undefined) {
     add(
       "releaseRefused",

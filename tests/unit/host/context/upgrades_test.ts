@@ -176,6 +176,31 @@ describe("a leader whose release is newer than the state", () => {
       }, { tuning: { quiesceTicks } }));
   }
 
+  it("takes over from the last older voter without a pause if its host drains", () =>
+    withFleet([1, 2, 2], async (fleet, world) => {
+      world.place(1).host.drain();
+      // The old member still serves its own clients until it hands over.
+      await world.advance(3 * ELECTION_MS);
+      await world.value(fleet.at(1).propose("b"));
+      assertEquals(fleet.stored, [1, 1, 1]);
+      const { term } = fleet.at(1).status();
+      await world.value(fleet.at(1).transferLeadership());
+      await world.advance(2 * TICK_MS);
+      assertEquals(fleet.stored, [2, 2, 2]);
+      assertEquals(fleet.at(2).status().term, term + 1);
+      assertEquals(fleet.at(1).problems(), []);
+    }));
+
+  for (const [drained, other] of [[1, 2], [2, 1]] as const) {
+    it(`hands over to older voter ${other} while ${drained} drains`, () =>
+      withFleet([1, 1, 2], async (fleet, world) => {
+        world.place(drained).host.drain();
+        await fleet.handTo(3);
+        await fleet.ledBy(other);
+        assertEquals(fleet.stored, [1, 1, 1]);
+      }));
+  }
+
   it("lets the older voter execute local and forwarded requests", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       fleet.drop(({ from, type }) => from === 2 && type === "timeoutNow");
