@@ -154,10 +154,12 @@ export interface HostEngineOptions {
   readonly onWork?: ((group: GroupId) => void) | undefined;
 }
 
-/** Is notified when other hosts reconnect. */
+/** Is notified when other hosts reconnect or join. */
 export interface HostObserver {
   /** Called when a host that was unreachable is connected again. */
   peerReturned(address: string): void;
+  /** Called when another host has become a voter of a group. */
+  voterAdded(address: string): void;
   /** Called when the host stops. */
   close(): void;
 }

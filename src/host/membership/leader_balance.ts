@@ -1,7 +1,7 @@
 /**
- * Spreads the leaders of many groups over the hosts. Without this module, the
- * host that restarts last in a rolling restart would lead no group, and the
- * other hosts would do its work.
+ * Spreads the leaders of many groups over the hosts. Without this module, a new
+ * host would lead no group, nor would the one that restarts last in a rolling
+ * restart.
  *
  * @module
  */
@@ -15,8 +15,8 @@ const STEP_MS = 5_000;
 /** Largest share of its groups that a host hands over in one step. */
 const MAX_SHARE = 1 / 8;
 /**
- * How long a reconnected host is offered leaderships. It may be unable to lead
- * at first, for example while it restores snapshots.
+ * How long a new or reconnected host is offered leaderships. It may be unable to
+ * lead at first, for example while it restores snapshots.
  */
 export const RETURN_MS = 600_000;
 /**
@@ -30,7 +30,7 @@ const FIRST_PAUSE_MS = 10_000;
 /** The part of a member that this module needs. */
 export type BalancedGroup = Pick<
   Transfers,
-  "leaderAddress" | "request" | "successors"
+  "eligible" | "leaderAddress" | "request" | "successors"
 >;
 
 export interface LeaderBalanceOptions {
@@ -39,10 +39,10 @@ export interface LeaderBalanceOptions {
   readonly groups: () => readonly BalancedGroup[];
 }
 
-/** A host that was unreachable and is connected again. */
-interface ReturnedHost {
+/** A host that has become a voter, or is connected again after an outage. */
+interface Recipient {
   /** When handovers to this host end. */
-  readonly until: number;
+  until: number;
   /**
    * Groups that the host has led since its return. They are not handed over
    * again, because an operator may have moved them away on purpose.
@@ -60,14 +60,14 @@ interface ReturnedHost {
 }
 
 /**
- * Hands some groups over to hosts that have returned, and otherwise leaves
- * leaders in place. Each host sees only its own groups, so continuous balancing
- * might never converge.
+ * Hands some groups over to hosts that have joined or returned, and otherwise
+ * leaves leaders in place. Each host sees only its own groups, so continuous
+ * balancing might never converge.
  */
 export class LeaderBalance implements HostObserver {
   readonly #options: LeaderBalanceOptions;
-  /** The hosts that have returned, by their addresses. */
-  readonly #returned = new Map<string, ReturnedHost>();
+  /** The hosts that are offered leaderships, by their addresses. */
+  readonly #recipients = new Map<string, Recipient>();
   #timer: number | null = null;
 
   constructor(options: LeaderBalanceOptions) {
@@ -76,8 +76,8 @@ export class LeaderBalance implements HostObserver {
 
   peerReturned(address: string): void {
     const now = this.#options.clock.now();
-    const earlier = this.#returned.get(address);
-    this.#returned.set(address, {
+    const earlier = this.#recipients.get(address);
+    this.#recipients.set(address, {
       until: now + RETURN_MS,
       led: new Set(),
       failures: earlier?.failures ?? new Map(),
@@ -85,6 +85,14 @@ export class LeaderBalance implements HostObserver {
       pauseMs: earlier?.pauseMs ?? 0,
     });
     this.#timer ??= this.#startTimer();
+  }
+
+  /** Each group reports a new host, and the handovers begin after the last one. */
+  voterAdded(address: string): void {
+    const { clock, groups } = this.#options;
+    const host = this.#recipients.get(address);
+    if (host !== undefined) host.until = clock.now() + RETURN_MS;
+    else if (groups().length > 1) this.peerReturned(address);
   }
 
   close(): void {
@@ -99,26 +107,32 @@ export class LeaderBalance implements HostObserver {
     return this.#options.clock.setTimer(() => this.step(), STEP_MS);
   }
 
-  /** Transfers the leadership of some groups to each host that has returned. */
+  /** Transfers the leadership of some groups to each recipient. */
   step(): void {
     // A single group never moves, and the timer would prevent hibernation.
-    if (this.#options.groups().length <= 1) this.#returned.clear();
+    if (this.#options.groups().length <= 1) this.#recipients.clear();
     const now = this.#options.clock.now();
-    for (const [address, host] of this.#returned) {
-      if (now >= host.until) this.#returned.delete(address);
+    const moving = new Set<BalancedGroup>();
+    const neediestFirst = [...this.#recipients].sort(([, a], [, b]) =>
+      a.led.size - b.led.size
+    );
+    for (const [address, host] of neediestFirst) {
+      if (now >= host.until) this.#recipients.delete(address);
       // Just after a crash, the host is still believed to lead its groups.
       else if (now >= host.until - RETURN_MS + STEP_MS) {
-        this.#handOver(address, host);
+        this.#handOver(address, host, moving);
       }
     }
-    this.#timer = this.#returned.size === 0 ? null : this.#startTimer();
+    this.#timer = this.#recipients.size === 0 ? null : this.#startTimer();
   }
 
   /**
    * Hands groups over if this host leads at least two more than `to` has led
    * since its return.
+   *
+   * @param moving Collects the groups that this step hands over.
    */
-  #handOver(to: string, host: ReturnedHost): void {
+  #handOver(to: string, host: Recipient, moving: Set<BalancedGroup>): void {
     const groups = this.#options.groups();
     const running = new Set(groups);
     for (const group of host.led) {
@@ -132,11 +146,15 @@ export class LeaderBalance implements HostObserver {
     if (others.length < host.led.size / 2) return;
     // Count only shared groups, so that both hosts agree on who leads more.
     const own = groups.flatMap((group) => {
-      if (host.led.has(group)) return [];
+      if (host.led.has(group) || moving.has(group)) return [];
       const successor = group.successors().find((peer) => peer.address === to);
       return successor === undefined ? [] : [{ group, successor }];
     });
-    const surplus = Math.floor((own.length - host.led.size) / 2);
+    // Other hosts hand over at the same time, so this one keeps its fair share.
+    const surplus = Math.min(
+      Math.floor((own.length - host.led.size) / 2),
+      own.length - fairShare(groups, to),
+    );
     if (surplus <= 0) return;
     // A failed transfer blocks a group's writes, so after one, try just one
     // group at a time.
@@ -150,6 +168,7 @@ export class LeaderBalance implements HostObserver {
     for (
       const { group, successor } of ready.slice(0, Math.min(surplus, most))
     ) {
+      moving.add(group);
       void this.#transfer(group, successor.id, host);
     }
   }
@@ -157,7 +176,7 @@ export class LeaderBalance implements HostObserver {
   async #transfer(
     group: BalancedGroup,
     to: MemberId,
-    host: ReturnedHost,
+    host: Recipient,
   ): Promise<void> {
     const { clock } = this.#options;
     const deadline = clock.now() + STEP_MS;
@@ -173,4 +192,13 @@ export class LeaderBalance implements HostObserver {
       host.retryAt = clock.now() + host.pauseMs;
     }
   }
+}
+
+/** Returns how many of the groups that a host can lead fall to each of their voters. */
+function fairShare(groups: readonly BalancedGroup[], address: string): number {
+  const sizes = groups.flatMap(({ eligible }) =>
+    eligible.includes(address) ? [eligible.length] : []
+  );
+  const meanSize = sizes.reduce((sum, size) => sum + size, 0) / sizes.length;
+  return sizes.length === 0 ? 0 : Math.floor(sizes.length / meanSize);
 }

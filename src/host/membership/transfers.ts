@@ -142,6 +142,23 @@ export class Transfers {
     return best[group % best.length]?.id;
   }
 
+  /** Offers leaderships to the hosts that a membership change has made voters. */
+  reportNewVoters(before: readonly MemberId[]): void {
+    const { announcer, core, engine } = this.#context;
+    // A replay of the log repeats changes that were balanced long ago.
+    if (!announcer.isReady) return;
+    for (const { address, id } of core.conf.addresses) {
+      if (id === core.id || before.includes(id) || !this.#mayLead(id)) continue;
+      engine.observer?.voterAdded(address);
+    }
+  }
+
+  /** Addresses of the voters that can lead, which may include this member. */
+  get eligible(): string[] {
+    return this.#context.core.conf.addresses
+      .filter(({ id }) => this.#mayLead(id)).map(({ address }) => address);
+  }
+
   /** Settles transfers after a change of the role or the leader. */
   leaderChanged(): void {
     const { leader, role } = this.#context.core;

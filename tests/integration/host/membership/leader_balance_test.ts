@@ -117,6 +117,7 @@ describe("LeaderBalance", () => {
     constructor(count: number, request: (group: number) => Promise<void>) {
       const address = "a:1";
       const groups = Array.from({ length: count }, (_, group) => ({
+        eligible: [address, "b:1"],
         leaderAddress: address,
         async request() {
           await request(group);
