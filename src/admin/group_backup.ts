@@ -5,6 +5,7 @@
  */
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { BackupOptions } from "../host/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
 import { combineBackups, type GroupBackup } from "../host/snapshots/backup.ts";
 import { inParallel } from "../util/tasks.ts";
 import type { HostView, ListedGroup } from "./host_view.ts";
@@ -19,18 +20,35 @@ const POLL_MS = 50;
 /** The options apply to each group. */
 type PerGroupOptions = BackupOptions & { readonly timeoutMs: number };
 
+/** The groups of one backup. */
+export interface BackupGroups
+  extends Pick<HostView, "first" | "isEnding" | "list" | "pause"> {
+  /** Returns the member of the first group. */
+  get(): AnyGroup;
+  find(group: number): AnyGroup | undefined;
+}
+
+/** A group that could not be captured. */
+export interface OmittedGroup extends ListedGroup {
+  readonly error: unknown;
+}
+
 /**
  * Captures the first group, and exactly the groups listed at that moment. They
  * must match, because the first group may store that list. So if a group is
  * deleted before its capture, the first group is captured again.
  *
+ * @param mayOmit Leaves out a group that fails, unless it is the first.
  * @throws {RaftError} If a group that still exists cannot be captured.
  */
 export async function backUpGroups(
-  view: HostView,
+  view: BackupGroups,
   options: PerGroupOptions,
-): Promise<GroupBackup> {
+  { mayOmit = false } = {},
+): Promise<GroupBackup & { readonly omitted: readonly OmittedGroup[] }> {
   const captured = new Map<number, GroupBackup>();
+  const failed = new Map<number, OmittedGroup>();
+  const isDone = (group: number) => captured.has(group) || failed.has(group);
   const listNumbers = () => view.list().map(({ group }) => group);
   try {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
@@ -48,17 +66,29 @@ export async function backUpGroups(
       }
       captured.set(view.first, first);
       if (`${[...numbers]}` !== `${before}`) continue;
-      const missing = listed.filter(({ group }) => !captured.has(group));
-      await captureAll(view, missing, options, captured);
+      const missing = listed.filter(({ group }) => !isDone(group));
+      const mustFail = () => failed.size > 0 && (!mayOmit || view.isEnding);
+      await inParallel(missing, MAX_PARALLEL, async (one) => {
+        if (mustFail()) return;
+        const { group } = one;
+        try {
+          captured.set(group, await capture(view, one, options));
+        } catch (error) {
+          if (isListed(view, group)) failed.set(group, { ...one, error });
+        }
+      });
+      if (mustFail()) throw [...failed.values()][0]?.error;
       // A capture that overlaps a deletion may have lost its machine.
       const remaining = new Set(listNumbers());
       const isIntact = ({ group }: ListedGroup) =>
-        captured.has(group) && remaining.has(group);
+        isDone(group) && remaining.has(group);
       if (!missing.every(isIntact)) continue;
-      return combineBackups(
+      const backup = combineBackups(
         [...captured.values()]
           .sort((one, other) => one.manifest.group - other.manifest.group),
       );
+      const omitted = listed.flatMap(({ group }) => failed.get(group) ?? []);
+      return { ...backup, omitted };
     }
     const message = "Cannot back up the groups: their list keeps changing";
     throw new RaftError("overloaded", message);
@@ -68,26 +98,8 @@ export async function backUpGroups(
   }
 }
 
-/** Adds the groups to `captured`, except for those that are deleted first. */
-async function captureAll(
-  view: HostView,
-  groups: readonly ListedGroup[],
-  options: PerGroupOptions,
-  captured: Map<number, GroupBackup>,
-): Promise<void> {
-  const errors: unknown[] = [];
-  await inParallel(groups, MAX_PARALLEL, async (one) => {
-    if (errors.length > 0) return;
-    await capture(view, one, options).then(
-      (backup) => captured.set(one.group, backup),
-      (error) => isListed(view, one.group) && errors.push(error),
-    );
-  });
-  if (errors.length > 0) throw errors[0];
-}
-
 async function capture(
-  view: HostView,
+  view: BackupGroups,
   { group, name }: ListedGroup,
   options: PerGroupOptions,
 ): Promise<GroupBackup> {
@@ -115,6 +127,6 @@ async function capture(
   }
 }
 
-function isListed(view: HostView, group: number): boolean {
+function isListed(view: BackupGroups, group: number): boolean {
   return view.list().some((one) => one.group === group);
 }

@@ -7,7 +7,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { isCatalog, widenCatalog } from "../catalog/host_catalog.ts";
+import { isCatalog } from "../catalog/host_catalog.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
   findLostHistory,
@@ -34,11 +34,17 @@ import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { checkCopy } from "../util/copies.ts";
+import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { logOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { backUpGroups } from "./group_backup.ts";
-import { HostView } from "./host_view.ts";
+import {
+  type BackupSource,
+  findSources,
+  findStranded,
+} from "./backup_sources.ts";
+import { backUpGroups, type OmittedGroup } from "./group_backup.ts";
+import type { ListedGroup } from "./host_view.ts";
 
 /** A place for backups, such as a bucket. */
 export interface BackupStore {
@@ -90,13 +96,6 @@ export interface BackupScheduleOptions {
   readonly clock?: Clock | undefined;
 }
 
-/** Groups that are backed up together. The leader of `member` takes the backups. */
-interface BackupSource {
-  readonly member: AnyGroup;
-  readonly scope: "group" | "host";
-  backup(): Promise<GroupBackup>;
-}
-
 const DEFAULT_KEEP = 48;
 /** Maximum interval between checks for a due backup. */
 const CHECK_MS = 5_000;
@@ -104,8 +103,10 @@ const CHECK_MS = 5_000;
 const RETRY_MS = 30_000;
 /** A backup times out after one period, but no sooner than this. */
 const MIN_TIMEOUT_MS = 3_600_000;
-/** Time limit for the capture of each group of a host. */
-const CAPTURE_MS = 30_000;
+/** Time limit for the capture of each group. */
+const CAPTURE = { timeoutMs: 30_000 };
+/** Follows the schedule in the name of a backup that lacks a group. */
+const PARTIAL = "_partial";
 
 const ACTION = "Cannot schedule backups";
 
@@ -138,9 +139,10 @@ type Settings = z.output<typeof OPTIONS>;
  * skip a period. A failed backup is retried, and is the problem `backupOverdue`
  * until it succeeds.
  *
- * For a host, each backup contains all its groups, and the leader of the group
- * with the lowest number takes it. Passing a catalog or its member is the same
- * as passing its host.
+ * For a host, all groups that run on the same hosts share one file, which the
+ * leader of the lowest one writes. Passing a catalog or its member is the same as
+ * passing its host. If some groups fail, the rest go into a file with `_partial`
+ * in its name, `backupOverdue` names the failed ones, and nothing is deleted.
  *
  * Old backups are deleted only after a new one was stored. A schedule deletes only
  * backups that were taken with its `everyMs` and `keep`, and since the group was
@@ -187,32 +189,6 @@ export function scheduleBackups(
   return run(target, settings);
 }
 
-/** Returns a function that finds the groups to back up, once they run. */
-function createSourceFinder(
-  owner: AnyGroup | GroupHost,
-): () => BackupSource | undefined {
-  // Back up the whole host, because a catalog stores only the groups' names.
-  const target = widenCatalog(owner);
-  if (!("groups" in target)) {
-    return () => ({
-      member: target,
-      scope: "group",
-      backup: () => target.backup(),
-    });
-  }
-  let view: HostView | undefined;
-  return () => {
-    const [first] = target.groups();
-    const member = first === undefined ? undefined : target.member(first);
-    if (member === undefined) return undefined;
-    if (view?.first !== member.group) view = new HostView(target, member.group);
-    const groups = view;
-    groups.adopt(member);
-    const backup = () => backUpGroups(groups, { timeoutMs: CAPTURE_MS });
-    return { member, scope: "host", backup };
-  };
-}
-
 async function run(
   owner: AnyGroup | GroupHost,
   settings: Settings,
@@ -224,15 +200,16 @@ async function run(
   await running;
 }
 
+/** Starts the due backups of each source, and reports groups that nobody backs up. */
 class Schedule {
-  readonly #find: () => BackupSource | undefined;
+  readonly #owner: AnyGroup | GroupHost;
   readonly #settings: Settings;
-  /** The latest period that is known to have a backup. */
-  #donePeriod: number | undefined;
-  #withdrawFindings: (() => void) | undefined;
+  readonly #series = new Map<number, Series>();
+  #strandedAt = new Map<number, number>();
+  #withdrawStranded: (() => void) | undefined;
 
-  constructor(target: AnyGroup | GroupHost, settings: Settings) {
-    this.#find = createSourceFinder(target);
+  constructor(owner: AnyGroup | GroupHost, settings: Settings) {
+    this.#owner = owner;
     this.#settings = settings;
   }
 
@@ -241,11 +218,71 @@ class Schedule {
     while (!signal.aborted) {
       // A quiesced group stays asleep, because this only reads its status.
       await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
-      const source = this.#find();
-      if (source !== undefined && this.#isDue(source)) {
-        await this.#catchUp(source, signal);
+      if (signal.aborted) break;
+      const sources = findSources(this.#owner);
+      for (const source of sources) {
+        this.#seriesOf(source.first).startIfDue(source, signal);
       }
+      this.#reportStranded(sources);
     }
+    this.#withdrawStranded?.();
+    await Promise.all([...this.#series.values()].map((one) => one.close()));
+  }
+
+  #seriesOf(group: number): Series {
+    const find = () =>
+      findSources(this.#owner).find(({ first }) => first === group);
+    const series = this.#series.get(group) ?? new Series(find, this.#settings);
+    this.#series.set(group, series);
+    return series;
+  }
+
+  #reportStranded(sources: readonly BackupSource[]): void {
+    const { clock, everyMs } = this.#settings;
+    const strandedAt = new Map<number, number>();
+    const overdue = new Map<number, NamedGroup>();
+    for (const one of sources.flatMap(findStranded)) {
+      const since = this.#strandedAt.get(one.group) ?? clock.now();
+      strandedAt.set(one.group, since);
+      if (clock.now() - since >= everyMs) overdue.set(one.group, one);
+    }
+    this.#strandedAt = strandedAt;
+    const problems = sources[0] && overdue.size > 0
+      ? findProblemList(sources[0].member)
+      : undefined;
+    const withdraw = problems?.add(
+      () => [describeStranded([...overdue.values()])],
+    );
+    this.#withdrawStranded?.();
+    this.#withdrawStranded = withdraw;
+    problems?.review();
+  }
+}
+
+/** The backups that begin with one group. */
+class Series {
+  readonly #find: () => BackupSource | undefined;
+  readonly #settings: Settings;
+  /** The latest period that is known to have a complete backup. */
+  #donePeriod: number | undefined;
+  /** The latest period in which this host has stored a partial backup. */
+  #partialPeriod: number | undefined;
+  #running: Promise<void> | undefined;
+  #withdrawFindings: (() => void) | undefined;
+
+  constructor(find: () => BackupSource | undefined, settings: Settings) {
+    this.#find = find;
+    this.#settings = settings;
+  }
+
+  startIfDue(source: BackupSource, signal: AbortSignal): void {
+    if (!this.#isDue(source)) return;
+    this.#running ??= this.#catchUp(source, signal)
+      .finally(() => this.#running = undefined);
+  }
+
+  async close(): Promise<void> {
+    await this.#running;
     this.#withdrawFindings?.();
   }
 
@@ -253,25 +290,23 @@ class Schedule {
   async #catchUp(source: BackupSource, signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
     const lateAt = clock.now() + everyMs;
-    let failure: string | undefined;
+    let failure: Problem | undefined;
     const problems = findProblemList(source.member);
     const withdraw = problems?.add(() =>
       failure === undefined && clock.now() < lateAt
         ? []
-        : [describeOverdue(failure)]
+        : [failure ?? describeOverdue(source, "it takes longer than a period")]
     );
     for (let retryMs = 0; !signal.aborted;) {
-      try {
-        await this.#attempt(source, signal);
-        break;
-      } catch (error) {
-        if (signal.aborted) break;
-        failure = messageOf(error);
-        problems?.review();
-        retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
-        await sleep(retryMs, { clock, signal });
-        if (!this.#isDue(source)) break;
-      }
+      failure = await this.#attempt(source, signal)
+        .catch((error) => describeOverdue(source, messageOf(error)));
+      if (failure === undefined || signal.aborted) break;
+      problems?.review();
+      retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
+      await sleep(retryMs, { clock, signal });
+      const current = this.#find();
+      if (current?.member !== source.member || !this.#isDue(current)) break;
+      source = current;
     }
     withdraw?.();
   }
@@ -286,19 +321,18 @@ class Schedule {
   /**
    * Takes a backup, and continues even if leadership is lost. Otherwise, a
    * backup heavy enough to trigger an election would never finish.
+   *
+   * @returns A problem if the backup lacks a group.
    */
-  async #attempt(source: BackupSource, stopped: AbortSignal): Promise<void> {
+  async #attempt(
+    source: BackupSource,
+    stopped: AbortSignal,
+  ): Promise<Problem | undefined> {
     const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
     const { historyId } = source.member.status();
     // A new leader learns the id with its first commit.
     if (historyId === null) return;
-    const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
-    const late = new AbortController();
-    const timer = clock.setTimer(
-      () => late.abort(new Error(`It took more than ${limitMs / 1_000} s`)),
-      limitMs,
-    );
-    const { release, signal } = joinSignals(stopped, late.signal);
+    const { release, signal } = withTimeLimit(stopped, this.#settings);
     try {
       const store = await openStore(to);
       const schedule = `${source.scope}${everyMs}x${keep}`;
@@ -308,48 +342,55 @@ class Schedule {
       );
       const nowMs = clock.wallNow();
       // After a restart, only the destination knows of earlier backups.
-      for (const { atMs } of stored) {
-        if (atMs <= nowMs) recordBackup(source, atMs);
-      }
+      const groups = source.list();
+      recordBackup(groups, stored.find(({ atMs }) => atMs <= nowMs)?.atMs ?? 0);
       const period = this.#periodAt(nowMs);
       if (stored.some(({ atMs }) => this.#periodAt(atMs) === period)) {
         this.#donePeriod = period;
         return;
       }
-      const backup = await source.backup();
+      const backup = await backUpGroups(source, CAPTURE, { mayOmit: true });
+      const { omitted } = backup;
+      const isPartial = omitted.length > 0;
+      if (isPartial && period === this.#partialPeriod) {
+        backup.release();
+        return describeOmitted(omitted);
+      }
       const { deployment, group, index } = backup.manifest;
       const origin = deriveClusterId([deployment, group]);
       const name = formatBackupName({
         atMs: nowMs,
         origin,
         historyId,
-        schedule,
+        schedule: isPartial ? schedule + PARTIAL : schedule,
         index,
       });
       await upload(backup, store, name, signal);
-      recordBackup(source, nowMs);
-      this.#donePeriod = period;
+      const lacking = new Set(omitted.map(({ group }) => group));
+      recordBackup(groups.filter(({ group }) => !lacking.has(group)), nowMs);
       const log = logOf(source.member);
       log.write("info", "backup", `${log.subject} stored the backup ${name}`);
+      if (isPartial) {
+        // Any older backup may be the last one of an omitted group.
+        this.#partialPeriod = period;
+        return describeOmitted(omitted);
+      }
+      this.#donePeriod = period;
       const lost = findLostHistory(name, () => names);
-      let undeleted: Problem | undefined;
       // Never delete a backup with a later time or index: either a clock was
       // wrong, or all disks were rolled back.
       const older = stored.filter((backup) =>
         backup.atMs < nowMs && backup.index <= index
       );
-      for (const old of older.slice(keep - 1)) {
-        await unlessAborted(store.delete(old.name), signal).catch((error) => {
-          signal.throwIfAborted();
-          undeleted ??= describeUndeleted(old.name, error);
-        });
-      }
+      const expired = older.slice(keep - 1);
+      const strays = findStrays(names, source, schedule)
+        .filter(({ atMs }) => atMs <= (expired[0]?.atMs ?? -Infinity));
+      const undeleted = await deleteAll(store, [...expired, ...strays], signal);
       this.#listFindings(source, [
         ...lost === undefined ? [] : [describeLostHistory(lost)],
-        ...undeleted === undefined ? [] : [undeleted],
+        ...undeleted,
       ]);
     } finally {
-      clock.clearTimer(timer);
       release();
     }
   }
@@ -376,16 +417,98 @@ class Schedule {
   }
 }
 
-function recordBackup({ member }: BackupSource, atMs: number): void {
-  const last = findLastBackup(member);
-  if (last !== undefined) last.atMs = Math.max(last.atMs, atMs);
+/** Returns a signal that also aborts when a backup has taken too long. */
+function withTimeLimit(stopped: AbortSignal, { clock, everyMs }: Settings) {
+  const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
+  const late = new AbortController();
+  const timer = clock.setTimer(
+    () => late.abort(new Error(`It took more than ${limitMs / 1_000} s`)),
+    limitMs,
+  );
+  const { release, signal } = joinSignals(stopped, late.signal);
+  return {
+    signal,
+    release() {
+      clock.clearTimer(timer);
+      release();
+    },
+  };
 }
 
-function describeOverdue(reason = "it takes longer than a period"): Problem {
+/** Tries every backup, and reports the first that it cannot delete. */
+async function deleteAll(
+  store: BackupStore,
+  backups: readonly { readonly name: string }[],
+  signal: AbortSignal,
+): Promise<Problem[]> {
+  const problems: Problem[] = [];
+  for (const { name } of backups) {
+    await unlessAborted(store.delete(name), signal).catch((error) => {
+      signal.throwIfAborted();
+      problems[0] ??= describeUndeleted(name, error);
+    });
+  }
+  return problems;
+}
+
+/**
+ * Returns the backups that do not count toward `keep`, but expire with those that
+ * do: partial ones, and those from a time when a group ran on other hosts.
+ */
+function findStrays(
+  names: readonly string[],
+  source: BackupSource,
+  schedule: string,
+): ReturnType<typeof parseBackupNames> {
+  const statuses = new Map(
+    source.list().filter(({ name }) => name === undefined)
+      .flatMap(({ member }) => member?.status() ?? [])
+      .map((status) => [status.historyId, status]),
+  );
+  return parseBackupNames(names).filter((old) => {
+    const status = statuses.get(old.historyId);
+    if (status === undefined || old.index > status.lastIndex) return false;
+    return old.schedule === schedule + PARTIAL ||
+      old.schedule === schedule && status.group !== source.first;
+  });
+}
+
+function recordBackup(groups: readonly ListedGroup[], atMs: number): void {
+  for (const { member } of groups) {
+    const last = member && findLastBackup(member);
+    if (last !== undefined) last.atMs = Math.max(last.atMs, atMs);
+  }
+}
+
+function describeOverdue(source: BackupSource, reason: string): Problem {
+  const backup = source.scope === "host"
+    ? `a backup of ${describeGroups(source.list())}`
+    : "a backup";
   return {
     code: "backupOverdue",
     subject: reason,
-    message: `a backup is overdue, so check its destination: ${reason}`,
+    message: `${backup} is overdue, so check its destination: ${reason}`,
+  };
+}
+
+function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
+  const subject = describeGroups(omitted);
+  const reason = messageOf(omitted[0]?.error);
+  return {
+    code: "backupOverdue",
+    subject,
+    message:
+      `the backups lack ${subject}, so no old backup is deleted: ${reason}`,
+  };
+}
+
+function describeStranded(groups: readonly NamedGroup[]): Problem {
+  const subject = describeGroups(groups);
+  return {
+    code: "backupOverdue",
+    subject,
+    message:
+      `the backups may lack ${subject}: for a whole period, a group has had no leader, or has not run on all of its hosts`,
   };
 }
 

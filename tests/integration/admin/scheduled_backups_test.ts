@@ -278,9 +278,9 @@ describe("scheduleBackups()", () => {
         catalog.member.problems().find(({ code }) => code === "backupOverdue");
       await until(() => overdue() !== undefined, { everyMs: 500 });
       assertMentions(overdue()?.message, "orders");
-      assertEquals(to.writeCount, 0);
+      assertEquals([...to.names].map((it) => it.includes("_partial")), [true]);
       await catalog.member.transferLeadership(2);
-      await until(() => to.writeCount === 1 && !overdue(), { everyMs: 500 });
+      await until(() => to.writeCount === 2 && !overdue(), { everyMs: 500 });
     }));
 
   it("refuses a missing destination, a URL, and `keep` if the destination is a function", () =>
