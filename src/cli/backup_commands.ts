@@ -10,12 +10,14 @@ import { databaseStorage } from "../recovery/database_file.ts";
 import { exportSqlite } from "../recovery/export_sqlite.ts";
 import { fetchBackup } from "../recovery/fetch_backup.ts";
 import { rememberOwner } from "../recovery/file_owner.ts";
+import { findInBackup, GroupNames } from "../recovery/group_names.ts";
 import {
   type CheckedBackup,
   restore,
   verifyBackup,
 } from "../recovery/restore.ts";
 import { ToolError } from "../recovery/tool_error.ts";
+import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
@@ -66,20 +68,40 @@ export async function runVerifyBackup(call: Invocation): Promise<CliExitCode> {
     { what: "verify", total: fileSize(file) },
     (progress) => verifyBackup(file, progress),
   );
-  call.print(checked, describeBackup(checked));
+  const named = await addNames(checked);
+  call.print(named, describeBackup(named));
   return EXIT.ok;
 }
 
-function* describeBackup(checked: CheckedBackup): Generator<string> {
-  const { file, groups, manifest, bytes, digest } = checked;
-  for (const { deployment, group, index, term } of groups) {
+interface NamedBackup extends CheckedBackup {
+  readonly groups: readonly (CheckedBackup["manifest"] & NamedGroup)[];
+  /** The groups that its catalog lists, but that it lacks. */
+  readonly missing: readonly NamedGroup[];
+}
+
+async function addNames(checked: CheckedBackup): Promise<NamedBackup> {
+  const names = await GroupNames.ofBackup(checked);
+  const groups = checked.groups
+    .map((one) => ({ ...one, ...names.identify(one.group) }));
+  return { ...checked, groups, missing: names.listedExcept(groups) };
+}
+
+function* describeBackup(backup: NamedBackup): Generator<string> {
+  const { file, groups, manifest, missing, bytes, digest } = backup;
+  for (const { deployment, group, index, name, term } of groups) {
+    if (name !== undefined) continue;
     yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
   }
+  const named = groups.filter(({ name }) => name !== undefined);
+  if (named.length > 0) yield `  with the named ${describeGroups(named)}`;
   const { conf, takenAtMs } = manifest;
   yield `  taken ${new Date(takenAtMs).toISOString()}, ${
     formatBytes(bytes)
   } of state, voters ${conf.voters.join(",")}`;
   yield `  sha-256 ${digest}`;
+  if (missing.length === 0) return;
+  const lacking = describeGroups(missing, Infinity);
+  yield `warning: the backup lacks ${lacking}. To restore that data too, pass an earlier backup with --other`;
 }
 
 /** `export-sqlite BACKUP FILE` */
@@ -90,7 +112,10 @@ export async function runExportSqlite(call: Invocation): Promise<CliExitCode> {
       "Cannot export to standard output: expected a file, because the backup must be verified before use",
     );
   }
-  const group = call.number("group");
+  const selector = call.flags.get("group");
+  const group = selector === undefined
+    ? undefined
+    : await findInBackup(backup, selector);
   const { bytes, manifest } = await untilInterrupted((signal) =>
     withBar(
       io,
@@ -115,6 +140,7 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
   const kind = flags.get("storage") ?? "wal";
   const options = {
     file,
+    others: call.all("other"),
     ...kind === "sqlite" || kind === "deno-kv"
       ? { storage: databaseStorage(kind, path) }
       : { directory: path },
@@ -147,8 +173,9 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
       `Cannot restore: "${path}" was already restored from this backup, and may have accepted writes since then. Start its member. To restore with other options, move the data aside and choose a deployment name that has never been used`,
     );
   }
-  call.print({ ...outcome, directory: path }, [
-    ...describeBackup(outcome),
+  const named = await addNames(outcome);
+  call.print({ ...outcome, ...named, directory: path }, [
+    ...describeBackup(named),
     `restored to ${path}, a ${kind} storage, for member ${id} at ${address}, voters ${
       outcome.conf.voters.join(",")
     }`,

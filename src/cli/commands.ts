@@ -68,11 +68,6 @@ export const JSON_FORM: FlagSpec = {
   name: "json",
   help: "print the result as JSON",
 };
-const GROUP: FlagSpec = {
-  name: "group",
-  value: "N",
-  help: "number of the group to use (the first group)",
-};
 export const ANY_GROUP: FlagSpec = {
   name: "group",
   value: "GROUP",
@@ -326,6 +321,13 @@ const RESTORE: Command = {
       value: "N",
       help: "ID of this member (the ID that --members assigns to --address)",
     },
+    {
+      name: "other",
+      value: "FILE",
+      help:
+        "another backup, which supplies the groups that the earlier ones lack; can be repeated",
+      repeats: true,
+    },
     AS_GROUP,
     {
       name: "same-deployment",
@@ -416,7 +418,7 @@ const DIRECTORY_COMMANDS: Commands = {
     takes: "PATH",
     help: "print log entries as JSON Lines",
     flags: [
-      { ...GROUP, help: "number of the group (1)" },
+      ANY_GROUP,
       {
         name: "from",
         value: "INDEX",
@@ -455,7 +457,7 @@ const DIRECTORY_COMMANDS: Commands = {
         help: "new Raft address of the member (the old address)",
       },
       {
-        ...GROUP,
+        ...ANY_GROUP,
         help: "recover only this group; needs --as-group (all groups)",
       },
       { ...AS_GROUP, help: "number of that group in the new cluster" },
@@ -463,7 +465,7 @@ const DIRECTORY_COMMANDS: Commands = {
         name: "other",
         value: "PATH",
         help:
-          "data directory or database file of another surviving member; repeat this flag for each survivor",
+          "data directory or database file of another surviving member, which supplies any groups that are newer there; repeat this flag for each survivor",
         repeats: true,
       },
       SKIP_REVISIONS,
@@ -602,7 +604,7 @@ statements after BEGIN are queued, and run when you enter COMMIT or ROLLBACK.`,
   "export-sqlite": {
     takes: "BACKUP FILE",
     help: "write a backup's database to a new SQLite file",
-    flags: [GROUP, JSON_FORM],
+    flags: [ANY_GROUP, JSON_FORM],
     examples: ["monday.backup monday.db"],
     notes:
       `The backup must come from a database opened with openDatabase(). FILE is

@@ -15,7 +15,7 @@ import { type Verification, verify } from "../recovery/verify.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT } from "./exit.ts";
-import { withBar } from "./output.ts";
+import { formatTable, withBar } from "./output.ts";
 
 /** `inspect PATH` */
 export async function runInspect(call: Invocation): Promise<CliExitCode> {
@@ -38,13 +38,25 @@ function* describeInspection(found: Inspection): Generator<string> {
   ];
   const where = found.segments.length > 0 ? files.join(", ") : "a database";
   yield `  ${formatBytes(found.bytes)} in ${where}`;
-  for (const { file, bytes } of [...found.segments, ...found.snapshots]) {
+  const named = found.groups.filter(({ name }) => name !== undefined);
+  const snapshots = named.length === 0 ? found.snapshots : [];
+  for (const { file, bytes } of [...found.segments, ...snapshots]) {
     yield `  ${file} ${formatBytes(bytes)}`;
   }
   for (const { type, file, offset } of found.repairs) {
     yield `  the next start will repair ${file}:${offset} (${type})`;
   }
-  for (const group of found.groups) yield* describeGroup(group);
+  for (const group of found.groups) {
+    if (group.name === undefined) yield* describeGroup(group);
+  }
+  if (named.length === 0) return;
+  yield* formatTable([
+    ["NAME", "NUMBER", "LAST TERM", "LAST ENTRY", "SNAPSHOT AT", "VOTERS"],
+    ...named.map(({ conf, group, lastIndex, lastTerm, name, snapshot }) =>
+      [name, group, lastTerm, lastIndex, snapshot?.index ?? "-", conf.voters]
+        .map(String)
+    ),
+  ]);
 }
 
 function* describeGroup(found: GroupInspection): Generator<string> {
@@ -128,7 +140,7 @@ export function* describeVerification(found: Verification): Generator<string> {
 /** `dump PATH` */
 export async function runDump(call: Invocation): Promise<CliExitCode> {
   const entries = dump(call.args[0] ?? "", {
-    group: call.number("group") ?? 1,
+    group: call.flags.get("group") ?? 1,
     from: call.number("from"),
     through: call.number("to"),
   });

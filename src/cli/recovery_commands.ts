@@ -9,14 +9,15 @@ import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   forceNewCluster,
   type ForceOptions,
-  type ForcePlan,
   planForceNewCluster,
 } from "../recovery/force_new_cluster.ts";
+import { describeForce } from "../recovery/force_summary.ts";
 import { planRepair, repair, type RepairPlan } from "../recovery/repair.ts";
 import {
   finishReplacement,
   type ReplaceReason,
 } from "../recovery/replace_directory.ts";
+import { describeGroups } from "../util/describe_groups.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, usage } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";
@@ -78,14 +79,28 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   for (const { why } of plan.dropped) {
     yield `would drop unreadable data: ${why}`;
   }
-  for (const saved of plan.groups) {
+  const describe = (...groups: number[]) =>
+    describeGroups(groups.map((group) => ({ group, name: plan.names[group] })));
+  // Named groups share the fate of the catalog's group, which is listed.
+  const intact = new Set(
+    plan.groups.map(({ group }) => group).filter((group) =>
+      group in plan.names && !plan.truncatedGroups.includes(group)
+    ),
+  );
+  if (intact.size > 0) {
+    yield `would keep all known entries of ${describe(...intact)}`;
+    yield "  the unreadable data may have held later entries of any of them";
+  }
+  for (const saved of plan.groups.filter(({ group }) => !intact.has(group))) {
     const { group, id, lastIndex, others, needsNewCluster } = saved;
     if (group === TOMBSTONE_GROUP) {
       yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
       yield FORGOTTEN_MEMBERS;
       continue;
     }
-    yield `would keep group ${group}, member ${id}, up to entry ${lastIndex}`;
+    yield `would keep ${
+      describe(group)
+    }, member ${id}, up to entry ${lastIndex}`;
     yield others.length === 0
       ? "  if there were acknowledged writes after that entry, they are lost"
       : `  acknowledged writes after that entry may exist on members ${
@@ -101,7 +116,9 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
       yield FORGOTTEN_MEMBERS;
       continue;
     }
-    yield `would lose all of group ${group}: neither its log nor a snapshot is usable`;
+    yield `would lose all of ${
+      describe(group)
+    }: neither its log nor a snapshot is usable`;
     yield plan.unprotectedGroups.includes(group)
       ? "  the id of its member is unknown, so this host cannot refuse the member: do not start it again, because it would start without data"
       : "  its member cannot start again on this host";
@@ -113,7 +130,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
 export async function runForce(call: Invocation): Promise<CliExitCode> {
   const { args: [directory = ""], flags, io } = call;
   const id = Number(call.required("id"));
-  const [group, asGroup] = [call.number("group"), call.number("as-group")];
+  const [group, asGroup] = [flags.get("group"), call.number("as-group")];
   if ((group === undefined) !== (asGroup === undefined)) {
     throw usage(
       "Cannot force a new cluster: --group and --as-group must be used together. Without them, the new cluster gets all groups",
@@ -134,7 +151,7 @@ export async function runForce(call: Invocation): Promise<CliExitCode> {
   if (!flags.has("yes")) {
     const plan = await planForceNewCluster(options);
     call.print(plan, [
-      ...describeForce(plan, call),
+      ...describeForce(plan, call.program.name),
       `Nothing was changed. To apply the plan, add --storage-id ${plan.formerStorageId} --yes`,
     ]);
     return EXIT.data;
@@ -154,39 +171,9 @@ export async function runForce(call: Invocation): Promise<CliExitCode> {
     `start member ${id} at ${address} with deployment "${outcome.deployment}" and the join option`
   );
   call.print(outcome, [
-    ...describeForce(outcome, call),
+    ...describeForce(outcome, call.program.name),
     `done: the new storage id is ${outcome.storageId}; the old data is now in ${outcome.kept}`,
     ...new Set(starts),
   ]);
   return EXIT.ok;
-}
-
-function* describeForce(
-  plan: ForcePlan,
-  { program }: Invocation,
-): Generator<string> {
-  yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
-  for (const name of plan.successors) {
-    yield `warning: "${name}" was already forced from this storage. Stop it for good, and note that its writes are not in the new cluster`;
-  }
-  for (const group of plan.groups) {
-    const { commit, lastIndex, lastTerm } = group;
-    yield `group ${group.group}: member ${group.formerId} becomes member ${group.id} at ${group.address}, the only member`;
-    if (plan.asGroup !== null) yield `  it becomes group ${plan.asGroup}`;
-    yield `  its log up to entry ${lastIndex} of term ${lastTerm} becomes committed`;
-    if (lastIndex > commit) {
-      yield `  entries ${
-        commit + 1
-      } to ${lastIndex} of it may never have been acknowledged`;
-    }
-    yield "  acknowledged writes that this member did not receive are lost";
-    yield `  members ${
-      group.removed.join(",")
-    } are refused permanently; new members can join`;
-  }
-  for (const group of plan.leftOut) {
-    yield plan.asGroup === null
-      ? `group ${group} is dropped: it has no data yet. If the cluster lists it without a leader, delete it with: ${program.name} groups delete NAME --force`
-      : `group ${group} is not in the new cluster; it stays in the old data`;
-  }
 }

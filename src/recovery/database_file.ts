@@ -81,14 +81,14 @@ export async function openPath(given: string): Promise<Source> {
 export async function replaceDatabase(
   kind: DatabaseKind,
   given: string,
-  prepare: (old: Source) => Promise<NewStorage>,
+  prepare: (old: Source) => NewStorage,
 ): Promise<Replacement> {
   const path = resolveLinks(given);
   const part = `${path}.part`;
   const old = await openPath(path);
   let storageId: string;
   try {
-    const next = await prepare(old);
+    const next = prepare(old);
     await removeDatabase(part);
     const storage = databaseStorage(kind, part);
     storageId = await writeStorage(storage, next).catch(async (error) => {

@@ -8,7 +8,6 @@ import { errorCode } from "../../storage/common/errors.ts";
 import { decodeCbor } from "../codec/cbor.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { isRaftError } from "../contracts/errors.ts";
-import type { StoredGroup } from "../contracts/storage.ts";
 import type {
   ConfChange,
   Entry,
@@ -21,12 +20,13 @@ import { decodeEntry } from "../rsm/command_codec.ts";
 import { isInstance } from "../util/realm.ts";
 import { MAX_ATTEMPTS } from "./data_directory.ts";
 import { openPath } from "./database_file.ts";
+import { GroupNames } from "./group_names.ts";
 import { streamEntries } from "./source.ts";
 
 /** Selects the entries to read. */
 export interface DumpOptions {
-  /** Id of the group. */
-  readonly group: GroupId;
+  /** The group's number, or the text by which an operator selects it. */
+  readonly group: GroupId | string;
   /** Index of the first entry. @default {the first entry of the log} */
   readonly from?: LogIndex | undefined;
   /** Index of the last entry. @default {the last entry of the log} */
@@ -77,11 +77,13 @@ export async function* dump(
   directory: string,
   options: DumpOptions,
 ): AsyncGenerator<DumpedEntry, void, undefined> {
-  let { from } = options;
+  let { from, group } = options;
   for (let attempt = 1;; attempt++) {
     const log = await openPath(directory);
     try {
-      const stored = requireGroup(log.opened.groups, directory, options.group);
+      group = (await GroupNames.ofStorage(log)).resolve(group, directory);
+      const stored = log.opened.groups.find((one) => one.group === group);
+      if (stored === undefined) return;
       const range = { from, through: options.through };
       for await (const entry of streamEntries(log.storage, stored, range)) {
         yield describeEntry(entry, stored.group);
@@ -98,22 +100,6 @@ export async function* dump(
       await log.storage.close();
     }
   }
-}
-
-/** @throws {RangeError} If the directory does not contain the group. */
-function requireGroup(
-  groups: readonly StoredGroup[],
-  directory: string,
-  group: GroupId,
-): StoredGroup {
-  const stored = groups.find((stored) => stored.group === group);
-  if (stored !== undefined) return stored;
-  const ids = groups.map((stored) => stored.group).join(", ");
-  throw new RangeError(
-    `Cannot use group ${group} of "${directory}": it contains ${
-      ids === "" ? "no group" : `only these groups: ${ids}`
-    }`,
-  );
 }
 
 function describeEntry(entry: Entry, group: GroupId): DumpedEntry {

@@ -20,7 +20,9 @@ import {
   planFor,
   storageSource,
 } from "./force_new_cluster.ts";
+import { describeForce } from "./force_summary.ts";
 import { openSource } from "./source.ts";
+import { withOthers } from "./survivors.ts";
 
 const OPTIONS = z.strictObject(
   {
@@ -47,6 +49,8 @@ const OPTIONS = z.strictObject(
  * The old storage keeps its groups, but is retired: no host starts on it again, and
  * another cluster can be forced from it only under another name.
  *
+ * @returns The lines of the summary that the command prints, for your log. They
+ * name any groups that need attention. Empty if the call had succeeded before.
  * @throws {ToolError} If `from` is not the storage with `from.storageId`, if
  * `storage` has other data, or if this deployment was already forced into another
  * storage. No data has changed.
@@ -55,7 +59,7 @@ const OPTIONS = z.strictObject(
  */
 export async function forceNewClusterFrom(
   options: ForceFromOptions,
-): Promise<void> {
+): Promise<string[]> {
   const { from, storage, ...planned } = parseOptions(
     "Cannot force a new cluster",
     OPTIONS,
@@ -68,23 +72,27 @@ export async function forceNewClusterFrom(
   }
   const { deployment } = planned;
   const source = storageSource(from.storageId);
-  await withTarget(storage, deployment, async (target) => {
+  return await withTarget(storage, deployment, async (target) => {
     // The old storage may be gone by now, and opening it would create it again.
-    if (await isRecoveredFrom(target, source)) return;
+    if (await isRecoveredFrom(target, source)) return [];
     const { storageId } = target.opened;
     const old = await openSource(from, "from.storage");
     try {
       const guarded = { ...planned, storageId: from.storageId };
-      const copy = createFill(old, await planFor(old, guarded, storageId));
-      const fill: Fill = async () => {
-        await copy(target);
-        // The old storage must be retired before the new one becomes usable.
-        await appendHostRecord(old.storage, {
-          successor: deployment,
-          storageId,
-        });
-      };
-      await recoverOnce(target, { source, fill });
+      return await withOthers(old, planned.others, async (others) => {
+        const plan = await planFor(old, others, guarded, storageId);
+        const copy = createFill([old, ...others], plan);
+        const fill: Fill = async () => {
+          await copy(target);
+          // The old storage must be retired before the new one becomes usable.
+          await appendHostRecord(old.storage, {
+            successor: deployment,
+            storageId,
+          });
+        };
+        await recoverOnce(target, { source, fill });
+        return [...describeForce(plan)];
+      });
     } finally {
       await old.storage.close();
     }

@@ -9,7 +9,6 @@
  *
  * @module
  */
-import { resolve } from "node:path";
 import * as z from "zod/mini";
 import { findDatabaseKind } from "../../storage/node/database_kind.ts";
 import { resolveLinks } from "../../storage/node/file_system.ts";
@@ -39,6 +38,7 @@ import type {
   Term,
 } from "../core/types.ts";
 import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../rsm/restore_group.ts";
+import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import {
   appendHostRecord,
   copyGroup,
@@ -56,9 +56,16 @@ import {
   recoverOnce,
 } from "./fill_storage.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
+import { GroupNames } from "./group_names.ts";
 import { replaceDirectory, type Replacement } from "./replace_directory.ts";
 import { type Source, streamEntries } from "./source.ts";
-import { refuseIfBetterSurvivor, requireIdle } from "./survivors.ts";
+import {
+  compareSurvivors,
+  requireIdle,
+  type SurvivingGroup,
+  type Survivor,
+  withOthers,
+} from "./survivors.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Options of `forceNewClusterFrom`. */
@@ -85,8 +92,9 @@ export interface ForceFromOptions {
   /** Address of the member. @default {the address of the survivor} */
   readonly address?: string | undefined;
   /**
-   * Data directories or database files of other survivors. The operation is refused
-   * if one of them has newer data.
+   * Data directories or database files of other survivors. Each group is taken
+   * from the survivor with its newest data. The operation is refused if together
+   * they have a quorum in every group.
    */
   readonly others?: readonly string[] | undefined;
   /**
@@ -122,7 +130,7 @@ export interface ForceOptions extends PlanOptions {
    * has lost a group without which the program cannot start.
    */
   readonly only?:
-    | { readonly group: GroupId; readonly asGroup: GroupId }
+    | { readonly group: GroupId | string; readonly asGroup: GroupId }
     | undefined;
   /** Receives the number of copied bytes of the log. */
   readonly progress?: ProgressListener | undefined;
@@ -134,7 +142,7 @@ const OPTIONS = z.strictObject(
     directory: text(),
     storageId: z.optional(text()),
     only: z.optional(z.strictObject({
-      group: wholeNumber(1, TOMBSTONE_GROUP - 1),
+      group: z.union([wholeNumber(1, TOMBSTONE_GROUP - 1), text()]),
       asGroup: wholeNumber(1, TOMBSTONE_GROUP - 1),
     })),
     progress: z.optional(callback<ProgressListener>()),
@@ -142,9 +150,13 @@ const OPTIONS = z.strictObject(
 );
 
 /** The plan for one group. */
-export interface ForcedGroupPlan {
-  /** Id of the group. */
-  readonly group: GroupId;
+export interface ForcedGroupPlan extends NamedGroup {
+  /** Path of the survivor that has the newest data of this group. */
+  readonly from: string;
+  /** True if the survivors could elect a leader in this group. */
+  readonly hasQuorum: boolean;
+  /** True if the member that owns the data has stopped as diverged. */
+  readonly isDiverged: boolean;
   /** Id of the member that owns the data. */
   readonly formerId: MemberId;
   /** Id of the only member of the new group. */
@@ -186,10 +198,10 @@ export interface ForcePlan {
    */
   readonly skipRevisions: number;
   /**
-   * Groups that are dropped: those that the member had joined without receiving
+   * Groups that are dropped: those of which no survivor has received any
    * data and, with `asGroup`, all other groups.
    */
-  readonly leftOut: readonly GroupId[];
+  readonly leftOut: readonly NamedGroup[];
 }
 
 /** The result of {@linkcode forceNewCluster}. */
@@ -209,7 +221,11 @@ export async function planForceNewCluster(
   const log = await openPath(options.directory);
   try {
     requireIdle(log);
-    return await planFor(log, options);
+    return await withOthers(
+      log,
+      options.others,
+      (others) => planFor(log, others, options),
+    );
   } finally {
     await log.storage.close();
   }
@@ -230,27 +246,23 @@ export async function forceNewCluster(
   // Check for refusals before locking the directory.
   let plan = await planForceNewCluster(options);
   // Plan again under the lock, because the data may have changed.
-  const prepare = async (log: Source): Promise<NewStorage> => {
-    plan = await planFor(log, options);
-    const recovery = {
-      source: storageSource(plan.formerStorageId),
-      fill: createFill(log, plan, options.progress),
-    };
-    const { deployment } = plan;
-    return { deployment, write: (target) => recoverOnce(target, recovery) };
-  };
+  const prepare = (log: Source): NewStorage => ({
+    deployment: options.deployment,
+    write: (target) =>
+      withOthers(log, options.others, async (others) => {
+        plan = await planFor(log, others, options);
+        await recoverOnce(target, {
+          source: storageSource(plan.formerStorageId),
+          fill: createFill([log, ...others], plan, options.progress),
+        });
+      }),
+  });
   const kind = findDatabaseKind(path);
   const replacement = kind !== undefined
     ? await replaceDatabase(kind, path, prepare)
     : await replaceDirectory(path, "force", async () => {
       const log = await openFrozen(path, new FrozenFileSystem());
-      const end = () => log.storage.close();
-      try {
-        return { ...await prepare(log), end };
-      } catch (error) {
-        await end();
-        throw error;
-      }
+      return { ...prepare(log), end: () => log.storage.close() };
     });
   return { ...plan, ...replacement };
 }
@@ -262,14 +274,15 @@ export function storageSource(storageId: string): string {
 
 /** Returns a function that writes the planned groups into a new storage. */
 export function createFill(
-  log: Source,
+  logs: readonly Source[],
   plan: ForcePlan,
   progress?: ProgressListener,
 ): Fill {
   return async ({ opened: { storageId }, storage }) => {
     for (const { group, ...forced } of plan.groups) {
-      const stored = log.opened.groups.find((entry) => entry.group === group);
-      if (stored === undefined) continue;
+      const log = logs.find(({ directory }) => directory === forced.from);
+      const stored = log?.opened.groups.find((entry) => entry.group === group);
+      if (log === undefined || stored === undefined) continue;
       const closing = { ...forced, storageId, skip: plan.skipRevisions };
       const more = closingEntries(closing, stored);
       const { index: commit = 0, term = 0 } = more.at(-1) ?? {};
@@ -281,7 +294,7 @@ export function createFill(
         more,
       }, progress);
     }
-    await copyHostRecords(log, plan, storage);
+    for (const log of logs) await copyHostRecords(log, plan, storage);
   };
 }
 
@@ -292,13 +305,16 @@ export function createFill(
  */
 async function copyHostRecords(
   log: Source,
-  { asGroup, groups }: ForcePlan,
+  { asGroup, directory, groups }: ForcePlan,
   storage: Pick<Storage, "readGroup" | "write">,
 ): Promise<void> {
+  const taken = groups.filter(({ from }) => from === log.directory);
   for (const record of await readHostRecords(log)) {
-    if ("own" in record) await appendHostRecord(storage, record);
+    if ("own" in record && log.directory === directory) {
+      await appendHostRecord(storage, record);
+    }
     if (!("divergence" in record)) continue;
-    if (!groups.some((forced) => forced.group === record.group)) continue;
+    if (!taken.some((forced) => forced.group === record.group)) continue;
     const group = asGroup ?? record.group;
     await appendHostRecord(storage, { ...record, group });
   }
@@ -310,6 +326,7 @@ async function copyHostRecords(
  */
 export async function planFor(
   log: Source,
+  others: readonly Source[],
   options: Omit<ForceOptions, "directory">,
   targetId?: string,
 ): Promise<ForcePlan> {
@@ -319,25 +336,38 @@ export async function planFor(
   if (refusal !== undefined) {
     throw new ToolError(`Cannot force a new cluster: ${refusal}`);
   }
-  const groups: ForcedGroupPlan[] = [];
-  const leftOut: GroupId[] = [];
-  for (const stored of log.opened.groups) {
-    const { group, lastIndex } = stored;
-    // Tombstones are unnecessary, because the new deployment name keeps all old
-    // members out.
-    if (group === TOMBSTONE_GROUP) continue;
-    if (lastIndex === 0 || group !== (only?.group ?? group)) {
-      leftOut.push(group);
-    } else groups.push(await planGroup(log, stored, options));
-  }
-  if (groups.length === 0) {
-    const missing = only === undefined ? "any group" : `group ${only.group}`;
+  const all = await compareSurvivors(log, others);
+  const names = await GroupNames.ofLogs(
+    all.map(({ best: { log, stored } }) => ({ storage: log.storage, stored })),
+  );
+  const wanted = only && names.resolve(only.group, directory);
+  const kept = all.filter(({ best: { group, lastIndex } }) =>
+    lastIndex > 0 && group === (wanted ?? group)
+  );
+  if (kept.length === 0) {
+    const missing = wanted === undefined ? "any group" : names.describe(wanted);
     throw new ToolError(
       `Cannot force a new cluster: "${directory}" has no data of ${missing}`,
     );
   }
-  const others = (options.others ?? []).map((other) => resolve(other));
-  await refuseIfBetterSurvivor(log, others, only?.group);
+  const address = options.address ?? await findOwnAddress(all);
+  const groups: ForcedGroupPlan[] = [];
+  for (const one of kept) {
+    const named = names.identify(one.best.group);
+    groups.push(await planGroup(one, named, { id: options.id, address }));
+  }
+  // With `only`, the program cannot start normally, because another group is lost.
+  if (only === undefined && groups.every(({ hasQuorum }) => hasQuorum)) {
+    const rest = groups.length > 1 ? ", as in all other groups" : "";
+    throw new ToolError(
+      `Cannot force a new cluster: ${
+        kept[0]?.quorum
+      }${rest}, start them without this command`,
+    );
+  }
+  const leftOut = all.filter((one) => !kept.includes(one))
+    .map(({ best }) => names.identify(best.group));
+  leftOut.push(...names.listedExcept([...groups, ...leftOut]));
   return {
     directory,
     formerStorageId: owner.storageId,
@@ -377,47 +407,65 @@ async function findRefusal(
     : undefined;
 }
 
-async function planGroup(
-  log: Source,
-  stored: StoredGroup,
-  { id, address }: PlanOptions,
-): Promise<ForcedGroupPlan> {
-  const { group } = stored;
-  const { conf } = newestConf(stored);
+/** Returns the ids that a member's log has seen, and its own latest address. */
+async function scanMembers({ conf, isWitness, log, stored }: Survivor) {
   const seen = new Set([...usedMemberIds(conf), stored.id]);
-  let own = conf.addresses.find((member) => member.id === stored.id)?.address;
+  let address = conf.addresses.find(({ id }) => id === stored.id)?.address;
   // The snapshot's configuration already covers all earlier ids.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
   for await (const entry of streamEntries(log.storage, stored, { from })) {
-    if (entry.type === "omitted") throw witnessError(group, stored.id);
+    if (entry.type === "omitted") isWitness = true;
     if (entry.type !== "confChange") continue;
     for (const step of entry.change.steps) {
       if (step.id !== 0) seen.add(step.id);
-      if (step.id === stored.id) own = step.address ?? own;
+      if (step.id === stored.id) address = step.address ?? address;
     }
   }
-  if (conf.witnesses.includes(stored.id)) throw witnessError(group, stored.id);
+  return { address, isWitness, seen };
+}
+
+/** A host has one address, which a catalog's own group is the first to record. */
+async function findOwnAddress(all: readonly SurvivingGroup[]): Promise<string> {
+  for (const { own } of all) {
+    const address = own && (await scanMembers(own)).address;
+    if (address !== undefined) return address;
+  }
+  throw new RangeError(
+    "Cannot force a new cluster: the data has no address for the survivor, expected an explicit address",
+  );
+}
+
+async function planGroup(
+  { best, quorum }: SurvivingGroup,
+  named: NamedGroup,
+  { id, address }: Pick<ForcedGroupPlan, "id" | "address">,
+): Promise<ForcedGroupPlan> {
+  const { lastIndex, lastTerm, log, stored } = best;
+  const group = describeGroups([named]);
+  const { isWitness, seen } = await scanMembers(best);
+  if (isWitness) {
+    throw new ToolError(
+      `Cannot force a new cluster: member ${best.id} of ${group} is a witness, which has no data`,
+    );
+  }
   const removed = [...seen].sort((a, b) => a - b);
   if (seen.has(id)) {
     throw new RangeError(
-      `Cannot force a new cluster: id ${id} is not new in group ${group}, expected an id other than ${
+      `Cannot force a new cluster: id ${id} is not new in ${group}, expected an id other than ${
         removed.join(", ")
       }`,
     );
   }
-  const at = address ?? own;
-  if (at === undefined) {
-    throw new RangeError(
-      `Cannot force a new cluster: group ${group} has no address for member ${stored.id}, expected an explicit address`,
-    );
-  }
   return {
-    group,
-    formerId: stored.id,
+    ...named,
+    from: log.directory,
+    hasQuorum: quorum !== undefined,
+    isDiverged: best.isDiverged,
+    formerId: best.id,
     id,
-    address: at,
-    lastIndex: stored.lastIndex,
-    lastTerm: stored.termRuns.at(-1)?.term ?? stored.prevTerm,
+    address,
+    lastIndex,
+    lastTerm,
     commit: Math.max(stored.hardState.commit, stored.snapshot.index),
     removed,
   };
@@ -459,10 +507,4 @@ function closingEntries(
   }));
   const index = lastIndex + entries.length;
   return [...entries, skipEntry({ index, term }, skip)];
-}
-
-function witnessError(group: GroupId, id: MemberId): ToolError {
-  return new ToolError(
-    `Cannot force a new cluster: member ${id} of group ${group} is a witness, which has no data`,
-  );
 }

@@ -13,21 +13,20 @@ import {
 } from "../contracts/storage.ts";
 import type {
   ConfState,
-  GroupId,
   HardState,
   LogIndex,
   MemberId,
   Term,
   TermRun,
 } from "../core/types.ts";
+import type { NamedGroup } from "../util/describe_groups.ts";
 import { fileSize } from "./data_directory.ts";
 import { openPath } from "./database_file.ts";
 import { readRecovery } from "./fill_storage.ts";
+import { GroupNames } from "./group_names.ts";
 
 /** The state of one group. */
-export interface GroupInspection {
-  /** Id of the group. */
-  readonly group: GroupId;
+export interface GroupInspection extends NamedGroup {
   /** Id of the member that owns the data. */
   readonly id: MemberId;
   /** The stored term, vote and commit index. */
@@ -103,9 +102,11 @@ export interface Inspection {
 export async function inspect(directory: string): Promise<Inspection> {
   const log = await openPath(directory);
   try {
+    const names = await GroupNames.ofStorage(log);
     const groups: GroupInspection[] = [];
     for (const stored of log.opened.groups) {
-      groups.push(await inspectGroup(log.storage, stored));
+      const found = await inspectGroup(log.storage, stored);
+      groups.push({ ...names.identify(stored.group), ...found });
     }
     const files = listDataFiles(log.directory);
     const isSegment = ({ file }: FileInspection) => file.endsWith(".wal");

@@ -32,6 +32,7 @@ import {
 } from "./copy_group.ts";
 import { findLockHolder } from "./data_directory.ts";
 import { recordRelease } from "./fill_storage.ts";
+import { GroupNames } from "./group_names.ts";
 import { replaceDirectory, type Replacement } from "./replace_directory.ts";
 import {
   type DroppedData,
@@ -86,6 +87,13 @@ export interface RepairPlan {
    * members. Do not start them again, because they would start without data.
    */
   readonly unprotectedGroups: readonly GroupId[];
+  /**
+   * Kept groups that are known to lose entries. Unreadable data may also have held
+   * the last entries of any other group.
+   */
+  readonly truncatedGroups: readonly GroupId[];
+  /** The names of a catalog's groups, by their numbers. */
+  readonly names: Readonly<Partial<Record<GroupId, string>>>;
 }
 
 /** The result of {@linkcode repair}. */
@@ -163,7 +171,22 @@ async function examine(path: string): Promise<Examination> {
     if (id === undefined) unprotectedGroups.push(group);
     else lost.push({ group, id });
   }
-  const what = { dropped, groups, lostGroups, unprotectedGroups };
+  const ends = new Map(groups.map((saved) => [saved.group, saved.lastIndex]));
+  const truncatedGroups = log.replay.groups.filter(({ group, knownIndex }) =>
+    group !== TOMBSTONE_GROUP && knownIndex > (ends.get(group) ?? Infinity)
+  ).map(({ group }) => group);
+  const catalog = await GroupNames.ofLogs(log.groups, [...verification.groups]);
+  const names = Object.fromEntries(
+    catalog.listedExcept([]).map(({ group, name }) => [group, name]),
+  );
+  const what = {
+    dropped,
+    groups,
+    lostGroups,
+    unprotectedGroups,
+    truncatedGroups,
+    names,
+  };
   const plan = { directory: path, verification, isNeeded, ...what };
   return { plan, log, kept, lost };
 }

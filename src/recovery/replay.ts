@@ -116,6 +116,11 @@ class GroupReplay {
     this.group = group;
   }
 
+  /** The highest index that an intact record mentions. */
+  get knownIndex(): LogIndex {
+    return Math.max(this.#spans.at(-1)?.last ?? 0, this.#hardState.commit);
+  }
+
   /** See {@linkcode LogReplay.gap}. */
   gap(): void {
     this.#isAfterGap = true;

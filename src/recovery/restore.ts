@@ -11,7 +11,11 @@ import { holdsLog, KEPT_PREFIX } from "../../storage/wal/directory.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import type { BackupManifest, BackupReader } from "../codec/backup_format.ts";
 import { findLostHistory } from "../codec/backup_name.ts";
-import { type BackupContents, readBackup } from "../codec/backup_set.ts";
+import {
+  type BackupContents,
+  readBackup,
+  readFirstGroup,
+} from "../codec/backup_set.ts";
 import { deriveClusterId } from "../codec/hash.ts";
 import {
   callback,
@@ -53,6 +57,13 @@ import { ToolError } from "./tool_error.ts";
 export interface RestoreOptions {
   /** Path of the backup file. */
   readonly file: string;
+  /**
+   * Paths of further backups of the same deployment, which supply the groups that
+   * `file` lacks. Each group comes from the first file that has it.
+   *
+   * @default {none}
+   */
+  readonly others?: readonly string[] | undefined;
   /**
    * Path of the write-ahead log to create. It must be empty or missing. Set either
    * this option or `storage`.
@@ -106,6 +117,7 @@ export interface RestoreOptions {
 const OPTIONS = z.strictObject(
   {
     file: text(),
+    others: z._default(z.array(text()), []),
     directory: z.optional(text()),
     storage: z.optional(STORAGE),
     deployment: utf8Text(),
@@ -208,12 +220,19 @@ export async function restore(
 export async function prepareRestore(
   options: RestoreOptions,
 ): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
-  const { file, id, progress, skipRevisions } = parseOptions(
+  const { file, id, others, progress, skipRevisions } = parseOptions(
     "Cannot restore",
     OPTIONS,
     options,
   );
-  const checked = await verifyBackup(file);
+  const main = await verifyBackup(file);
+  const backups = [main];
+  for (const other of others) backups.push(await verifyOther(other, main));
+  const chosen = new Map<GroupId, BackupManifest>();
+  for (const one of backups.flatMap(({ groups }) => groups)) {
+    if (!chosen.has(one.group)) chosen.set(one.group, one);
+  }
+  const checked = { ...main, groups: [...chosen.values()] };
   const { digest, groups, manifest } = checked;
   if (manifest.index === 0 && groups.length === 1) {
     throw new ToolError(
@@ -239,18 +258,49 @@ export async function prepareRestore(
   const steps = Math.ceil(skipRevisions / SKIP_STEP);
   const fill: Fill = async ({ storage }) => {
     let done = 0;
-    const read = await readBackup(readFile(file), async (reader) => {
-      const conf = confFor(reader.manifest, digest, options);
-      const { group = reader.manifest.group } = options;
-      const target = { storage, group, id, conf, steps };
-      await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
-      done += reader.bytes;
-    });
-    if (read.digest === digest) return;
-    throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+    const pending = new Set(chosen.keys());
+    for (const { digest, file } of backups) {
+      const read = await readBackup(readFile(file), async (reader) => {
+        if (!pending.delete(reader.manifest.group)) {
+          for await (const _ of reader.chunks());
+          return;
+        }
+        const conf = confFor(reader.manifest, digest, options);
+        const { group = reader.manifest.group } = options;
+        const target = { storage, group, id, conf, steps };
+        await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
+        done += reader.bytes;
+      });
+      if (read.digest === digest) continue;
+      throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+    }
   };
-  const recovery = { source: `backup ${digest}`, fill };
+  const digests = backups.map(({ digest }) => digest).join(" and ");
+  const recovery = { source: `backup ${digests}`, fill };
   return { checked, conf: confFor(manifest, digest, options), recovery };
+}
+
+/** In another cluster, the same group number can belong to another tenant. */
+async function verifyOther(
+  file: string,
+  main: CheckedBackup,
+): Promise<CheckedBackup> {
+  const other = await verifyBackup(file);
+  const { deployment, group } = main.manifest;
+  const isForeign = other.manifest.deployment !== deployment ||
+    other.manifest.group === group &&
+      await readHistoryId(file) !== await readHistoryId(main.file);
+  if (!isForeign) return other;
+  throw new ToolError(
+    `Cannot restore "${main.file}" with "${file}": they are from different clusters`,
+  );
+}
+
+function readHistoryId(file: string): Promise<string | null> {
+  return readFirstGroup(readFile(file), async (reader) => {
+    const frames = new SnapshotFrameReader(reader.chunks());
+    return (await readSessions(frames)).historyId;
+  });
 }
 
 /**

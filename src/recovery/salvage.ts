@@ -64,6 +64,7 @@ interface Readable {
 export interface Salvage extends Readable {
   readonly verification: Verification;
   readonly traces: GroupTraces;
+  readonly replay: LogReplay;
 }
 
 /**
@@ -102,7 +103,7 @@ export async function salvage(directory: string): Promise<Salvage> {
     );
   }
   const groups = [...members, ...toHostLog(entries)];
-  return { ...readable, groups, dropped, traces, verification };
+  return { ...readable, groups, dropped, replay, traces, verification };
 }
 
 async function hasAnyRun(groups: readonly GroupSource[]): Promise<boolean> {

@@ -7,79 +7,97 @@ import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { newestConf, type StoredGroup } from "../contracts/storage.ts";
 import { isVoter, jointVote } from "../core/tracker.ts";
 import type { ConfState, GroupId, Term } from "../core/types.ts";
+import { readHostRecords } from "./copy_group.ts";
 import { openPath } from "./database_file.ts";
+import { belongsToCatalog, isIssued } from "./group_names.ts";
 import type { Source } from "./source.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** The data of one group in one directory. */
-interface Survivor extends Pick<StoredGroup, "group" | "id" | "lastIndex"> {
-  readonly directory: string;
+export interface Survivor
+  extends Pick<StoredGroup, "group" | "id" | "lastIndex"> {
+  readonly log: Source;
+  readonly stored: StoredGroup;
   /** Storage id of the directory. */
   readonly storageId: string;
   readonly lastTerm: Term;
   readonly conf: ConfState;
   /** True for a witness, which votes but has no data. */
   readonly isWitness: boolean;
+  readonly isDiverged: boolean;
+}
+
+/** The surviving copies of one group. */
+export interface SurvivingGroup {
+  /** The most up-to-date copy. A tie goes to the chosen survivor. */
+  readonly best: Survivor;
+  /** The chosen survivor's copy. */
+  readonly own: Survivor | undefined;
+  /** Describes the members, if together they can elect a leader. */
+  readonly quorum: string | undefined;
 }
 
 /**
- * Refuses to create a new cluster if another directory has newer data. Also
- * refuses if the members in all directories together can elect a leader, because
- * the group can then start normally.
+ * Opens the data of the other survivors until `use` ends.
  *
- * @param only The only group to check. Its program cannot start normally,
- * because another group is lost.
- * @throws {ToolError} If one of these reasons applies, or a directory is in use.
+ * @throws {ToolError} If a directory is in use.
  * @throws {RangeError} If a directory belongs to another deployment.
  * @throws {RaftError} If a directory cannot be opened.
  */
-export async function refuseIfBetterSurvivor(
+export async function withOthers<T>(
   log: Source,
-  others: readonly string[],
-  only?: GroupId,
-): Promise<void> {
-  const survivorsIn = (log: Source) =>
-    listSurvivors(log).filter(({ group }) => group === (only ?? group));
-  const own = survivorsIn(log);
-  const all = [...own];
-  for (const directory of others) {
-    const other = await openPath(directory);
-    try {
+  paths: readonly string[] | undefined,
+  use: (others: readonly Source[]) => Promise<T>,
+): Promise<T> {
+  const others: Source[] = [];
+  try {
+    for (const path of paths ?? []) {
+      const other = await openPath(path);
+      others.push(other);
       requireSameDeployment(log, other);
       requireIdle(other);
-      all.push(...survivorsIn(other));
-    } finally {
-      await other.storage.close();
     }
+    return await use(others);
+  } finally {
+    await Promise.all(others.map(({ storage }) => storage.close()));
   }
-  const membersOf = ({ group }: Survivor) =>
-    all.filter((survivor) => survivor.group === group);
-  const reasonFor = (survivor: Survivor) =>
-    membersOf(survivor).map((other) => newerData(survivor, other))
-      .find((reason) => reason !== undefined);
-  const reason = own.map(reasonFor).find((reason) => reason !== undefined);
-  const outdated = new Set(
-    all.filter((survivor) =>
-      survivor.isWitness || reasonFor(survivor) !== undefined
-    )
-      .map((survivor) => survivor.directory),
-  );
-  const isAnyBest = all.some((survivor) => !outdated.has(survivor.directory));
-  if (only === undefined && (reason === undefined || !isAnyBest)) {
-    for (const survivor of own) refuseQuorum(membersOf(survivor));
-  }
-  if (reason === undefined) return;
-  const advice = isAnyBest
-    ? ""
-    : ". No directory has the newest data of all groups. Recover each group from its best directory, without --other";
-  throw new ToolError(
-    `Cannot force a new cluster from "${log.directory}": ${reason}${advice}`,
-  );
 }
 
-function listSurvivors(
-  { directory, opened, owner: { storageId } }: Source,
-): Survivor[] {
+/**
+ * Finds the newest data of each group of the chosen survivor. Every host runs all
+ * groups of a catalog, so those count even if only another survivor has them.
+ *
+ * @throws {ToolError} If two directories are from different clusters.
+ */
+export async function compareSurvivors(
+  log: Source,
+  others: readonly Source[],
+): Promise<SurvivingGroup[]> {
+  const all = await Promise.all([log, ...others].map(listSurvivors));
+  const byGroup = new Map<GroupId, Survivor[]>();
+  for (const one of all.flat()) {
+    byGroup.set(one.group, [...byGroup.get(one.group) ?? [], one]);
+  }
+  const hasCatalog = [...byGroup.keys()].some(isIssued);
+  return [...byGroup].sort(([a], [b]) => a - b).flatMap(([group, copies]) => {
+    const own = copies.find((copy) => copy.log === log);
+    if (!own && !(hasCatalog && belongsToCatalog(group))) return [];
+    // Another survivor's witness must not displace even an empty copy.
+    const candidates = copies.filter((copy) => copy === own || !copy.isWitness);
+    if (candidates.length === 0) return [];
+    requireSameCluster(copies);
+    const best = candidates.reduce((a, b) =>
+      a.isWitness || isAhead(b, a) ? b : a
+    );
+    return { best, own, quorum: describeQuorum(copies) };
+  });
+}
+
+async function listSurvivors(log: Source): Promise<Survivor[]> {
+  const records = (await readHostRecords(log)).filter((record) =>
+    "divergence" in record
+  );
+  const { opened, owner: { storageId } } = log;
   // The new cluster does not need the list of destroyed members.
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
   return groups.map((stored: StoredGroup) => {
@@ -87,8 +105,11 @@ function listSurvivors(
     const { conf } = newestConf(stored);
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
     const isWitness = conf.witnesses.includes(id);
-    const log = { directory, storageId, lastTerm, lastIndex };
-    return { ...log, group, id, conf, isWitness };
+    const isDiverged = Boolean(
+      records.findLast((record) => record.group === group)?.divergence.message,
+    );
+    const data = { log, stored, storageId, lastTerm, lastIndex };
+    return { ...data, group, id, conf, isWitness, isDiverged };
   });
 }
 
@@ -107,19 +128,14 @@ function requireSameDeployment(log: Source, other: Source): void {
   );
 }
 
-/**
- * Returns the reason why `other` has newer data than `own`: its log is more
- * up-to-date (thesis §3.6.1), or its configuration has removed the member `own`.
- */
-function newerData(own: Survivor, other: Survivor): string | undefined {
-  if (other.directory === own.directory || other.isWitness) return undefined;
-  const newer = `"${other.directory}" has newer data of group ${own.group}`;
-  if (isAhead(other, own)) {
-    return `${newer}: its log ends at entry ${other.lastIndex} of term ${other.lastTerm}, this one at entry ${own.lastIndex} of term ${own.lastTerm}`;
-  }
-  return other.conf.removed.includes(own.id)
-    ? `${newer}: version ${other.conf.version} of its configuration removed member ${own.id}`
-    : undefined;
+/** Terms and indexes of separately bootstrapped groups are not comparable. */
+function requireSameCluster(copies: readonly Survivor[]): void {
+  const [one, ...rest] = copies.filter(({ conf }) => conf.voters.length > 0);
+  const other = rest.find(({ conf }) => conf.clusterId !== one?.conf.clusterId);
+  if (one === undefined || other === undefined) return;
+  throw new ToolError(
+    `Cannot compare "${one.log.directory}" with "${other.log.directory}": their group ${one.group} belongs to different clusters`,
+  );
 }
 
 /** Returns true if the log of `a` is more up-to-date (thesis §3.6.1). */
@@ -129,13 +145,11 @@ function isAhead(a: Survivor, b: Survivor): boolean {
 }
 
 /**
- * Checks that the survivors cannot elect a leader. Otherwise, the group can
+ * Describes the survivors if they can elect a leader, so that the group can
  * start without data loss. A repaired directory does not count, because the
  * group refuses its new storage id.
- *
- * @throws {ToolError} If the survivors can elect a leader.
  */
-function refuseQuorum(group: readonly Survivor[]): void {
+function describeQuorum(group: readonly Survivor[]): string | undefined {
   const newest = group.reduce((a, b) =>
     b.conf.version > a.conf.version ? b : a
   );
@@ -155,13 +169,9 @@ function refuseQuorum(group: readonly Survivor[]): void {
     const { voters, votersOutgoing } = conf;
     return jointVote(voters, votersOutgoing, (id) => ids.has(id)) === "won";
   };
-  if (!usable.some(canWin)) return;
-  const members = new Set(usable.map(({ id }) => id));
-  throw new ToolError(
-    `Cannot force a new cluster: members ${
-      [...members].sort((a, b) => a - b).join(", ")
-    } of group ${newest.group} are a quorum of ${
-      conf.voters.join(", ")
-    }, start them without this command`,
-  );
+  if (!usable.some(canWin)) return undefined;
+  const members = [...new Set(usable.map(({ id }) => id))].sort((a, b) => a - b)
+    .join(", ");
+  const voters = conf.voters.join(", ");
+  return `members ${members} of group ${newest.group} are a quorum of ${voters}`;
 }

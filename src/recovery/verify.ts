@@ -55,6 +55,7 @@ import type {
   FrozenFileSystem,
   UnreadableBlock,
 } from "./frozen_file_system.ts";
+import { GroupNames } from "./group_names.ts";
 import type { LogReplay } from "./replay.ts";
 
 /** Whether the directory can be opened. */
@@ -189,7 +190,7 @@ export async function verifyOnce(
   // From here on, unreadable blocks cause errors, as they do when a member
   // opens the directory.
   fileSystem.unreadable = undefined;
-  const { verdict, opened } = await tryOpen(directory, fileSystem);
+  const { verdict, opened, names } = await tryOpen(directory, fileSystem);
   const groups = [...traces.keys()].filter((group) => traces.get(group))
     .sort((a, b) => a - b);
   const counts = { ...totals, snapshots, groups, bytes };
@@ -197,7 +198,7 @@ export async function verifyOnce(
   if (opened === undefined) return { ...found, problems };
   for (const { damage, group } of opened) {
     if (damage === undefined) continue;
-    const what = `group ${group} does not start: ${damage.message}`;
+    const what = `${names.describe(group)} does not start: ${damage.message}`;
     problems.push({ ...toProblem(damage, directory), what });
   }
   const root = join(directory, "snapshots");
@@ -420,16 +421,18 @@ async function tryOpen(
   directory: string,
   fileSystem: FrozenFileSystem,
 ): Promise<
-  {
-    readonly verdict: DirectoryHealth;
-    readonly opened?: readonly StoredGroup[];
-  }
+  & { readonly verdict: DirectoryHealth }
+  & ({ readonly opened: readonly StoredGroup[]; readonly names: GroupNames } | {
+    readonly opened?: never;
+    readonly names?: never;
+  })
 > {
   try {
     const log = await openFrozen(directory, fileSystem, { asHost: true });
     const { storage, opened } = log;
     // The caller reports damage to the host's records with that of the groups.
     const recovery = await readRecovery(log).catch(() => undefined);
+    const names = await GroupNames.ofStorage(log);
     await storage.close();
     const verdict: DirectoryHealth = recovery?.isFinished === false
       ? {
@@ -438,7 +441,7 @@ async function tryOpen(
         message: describeInterruption(recovery),
       }
       : { type: "opens", repairs: opened.repairs };
-    return { verdict, opened: opened.groups };
+    return { verdict, opened: opened.groups, names };
   } catch (error) {
     if (!isRaftError(error)) throw error;
     const { code, message } = error;

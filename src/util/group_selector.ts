@@ -23,7 +23,9 @@ export function parseSelector(
 ): number | string {
   const hasPrefix = text.startsWith(NUMBER_PREFIX);
   const digits = hasPrefix ? text.slice(NUMBER_PREFIX.length) : text;
-  const isNumber = (hasPrefix || !hasCatalog) && NUMBER.test(digits);
+  // The host's own records have the highest number, which `NUMBER` excludes.
+  const isNumber = (hasPrefix || !hasCatalog) &&
+    (NUMBER.test(digits) || digits === `${Number.MAX_SAFE_INTEGER}`);
   return isNumber ? Number(digits) : text;
 }
 

@@ -3,14 +3,12 @@
  *
  * @module
  */
-import { CATALOG_GROUP, Entries, groupOf } from "../../catalog/entries.ts";
 import { readBackup } from "../../codec/backup_set.ts";
 import { listTables, scanTable } from "../../machines/define/browse.ts";
 import { readSnapshot } from "../../machines/define/snapshot.ts";
 import type { Store } from "../../machines/define/store/store.ts";
-import { KvMachine } from "../../machines/kv/machine.ts";
+import { findInBackup } from "../../recovery/group_names.ts";
 import { readFile, readMachineBytes } from "../../recovery/restore.ts";
-import { NUMBER } from "../host_view.ts";
 import type { TableSource } from "./pages.ts";
 
 /**
@@ -23,18 +21,12 @@ export async function openBackup(
   name: string | undefined,
 ): Promise<TableSource> {
   const stores: Store[] = [];
-  const number = NUMBER.test(name ?? "") ? Number(name) : undefined;
-  let named: number | undefined;
+  const wanted = name === undefined ? name : await findInBackup(file, name);
   await readBackup(readFile(file), async (reader) => {
-    const { deployment, group } = reader.manifest;
+    const { group } = reader.manifest;
     const bytes = await readMachineBytes(reader);
-    const isWanted = name === undefined || group === number || group === named;
-    if (isWanted && stores.length === 0) {
+    if (group === (wanted ?? group) && stores.length === 0) {
       stores.push(await readSnapshot(bytes));
-    } else if (group === CATALOG_GROUP && name && number === undefined) {
-      const catalog = new KvMachine();
-      await catalog.restore(bytes);
-      named = groupOf(new Entries(catalog, deployment).all.get(name));
     } else for await (const _ of bytes);
   });
   const [store] = stores;

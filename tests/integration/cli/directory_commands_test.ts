@@ -262,7 +262,7 @@ describe("balsa dump", () => {
       assertEquals(all.out.split("\n").length, ENTRY_COUNT);
       const none = await balsa("dump", directory, "--group", "7");
       assertEquals(none.code, 2);
-      assertMatch(none.err, /it contains only these groups: 1, 2/);
+      assertMatch(none.err, /no group 7, only groups 1, 2/);
     }));
 });
 
@@ -431,7 +431,7 @@ describe("balsa force-new-cluster", () => {
         asked.out,
         /member 1 .*member 7 at a:1/,
       );
-      assertMatch(asked.out, /entries 100 to 100 .*may never/);
+      assertMatch(asked.out, /entries of groups 1, 2 may never/);
       assertMatch(asked.out, /members 1,2 are refused permanently/);
       assertEquals(fingerprint(site.directory), before);
       const [, more = ""] = /To apply the plan, add (.*)/.exec(asked.out) ?? [];

@@ -319,7 +319,7 @@ describe("force-new-cluster", () => {
     return error.message;
   }
 
-  it("rejects a survivor if another member has a longer log, and names that member", () =>
+  it("counts a survivor that is behind toward the quorum", () =>
     withSite(async (site) => {
       await stoppedTrio(site);
       site.copy("3", "behind");
@@ -334,7 +334,7 @@ describe("force-new-cluster", () => {
       await site.stop(...ahead);
       assertMatch(
         await refusal(site, { others: [site.path("1")] }),
-        /1" has newer data of group 1: its log ends at/,
+        /members 1, 3 of group 1 are a quorum/,
       );
     }));
 

@@ -3,13 +3,7 @@
  *
  * @module
  */
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertRejects,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import type { ConfState, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";
@@ -22,6 +16,7 @@ import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   forceNewCluster,
   type ForceOptions,
+  planForceNewCluster,
 } from "../../../src/recovery/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect.ts";
 import {
@@ -95,6 +90,12 @@ async function refusal(site: Site, options: ForceOptions): Promise<string> {
   assert(error instanceof ToolError || error instanceof RangeError);
   assertEquals(fingerprint(site.directory), before);
   return error.message;
+}
+
+/** Returns the member whose data each group would get. */
+async function chosenIds(options: ForceOptions): Promise<number[]> {
+  const { groups } = await planForceNewCluster(options);
+  return groups.map(({ formerId }) => formerId);
 }
 
 /**
@@ -178,15 +179,12 @@ describe("force-new-cluster", () => {
       const only = { group: 58, asGroup: 1 };
       assertMatch(
         await refusal(site, optionsFor(site, "3", { only })),
-        /no data of group 58/,
+        /no group 58/,
       );
       const older = { ...options, others: [site.path("3")] };
-      assertMatch(
-        await refusal(site, optionsFor(site, "2", older)),
-        /3" has newer data of group 57/,
-      );
+      assertEquals(await chosenIds(optionsFor(site, "2", older)), [3]);
       const outcome = await forceNewCluster(optionsFor(site, "3", options));
-      assertEquals(outcome.leftOut, [80]);
+      assertEquals(outcome.leftOut, [{ group: 80 }]);
       assertEquals(await lives(site, "3"), [900]);
       // The old directory still contains the other group.
       const rest = {
@@ -196,44 +194,54 @@ describe("force-new-cluster", () => {
       const { leftOut } = await forceNewCluster(
         optionsFor(site, "3", rest),
       );
-      assertEquals(leftOut, [57]);
+      assertEquals(leftOut, [{ group: 57 }]);
     }));
 
   it("prefers a higher last term to a longer log (thesis §3.6.1)", () =>
     withSite(async (site) => {
       await write(site, "2", { id: 2, entries: noops(2, 5) });
       await write(site, "3", { id: 3, entries: noops(8, 4) });
-      assertMatch(
-        await refusal(
-          site,
-          optionsFor(site, "3", { others: [site.path("2")] }),
-        ),
-        /2" .*newer .*group 1.*entry 2 .*term 5/,
-      );
-      await forceNewCluster(
-        optionsFor(site, "2", { others: [site.path("3")] }),
-      );
+      for (const [own, other] of [["2", "3"], ["3", "2"]] as const) {
+        const others = [site.path(other)];
+        assertEquals(await chosenIds(optionsFor(site, own, { others })), [2]);
+      }
     }));
 
-  it("reports when no directory is best for all groups", () =>
+  it("takes each group from its best directory, and changes no other directory", () =>
     withSite(async (site) => {
       const others = (count: number) => new Map([[7, noops(count)]]);
-      await write(site, "2", { id: 2, entries: noops(3), others: others(4) });
-      await write(site, "3", { id: 3, entries: noops(4), others: others(3) });
-      for (const [own, other, group] of [["2", "3", 1], ["3", "2", 7]]) {
-        const message = await refusal(
-          site,
-          optionsFor(site, `${own}`, {
-            others: [site.path(`${other}`)],
-          }),
-        );
-        assertStringIncludes(message, `newer data of group ${group}`);
-        assertStringIncludes(
-          message,
-          "No directory",
-        );
-      }
-      await forceNewCluster(optionsFor(site, "3"));
+      await write(site, "2", { id: 2, entries: noops(4), others: others(3) });
+      await write(site, "3", { id: 3, entries: noops(3), others: others(4) });
+      const before = fingerprint(site.path("2"));
+      const options = optionsFor(site, "3", { others: [site.path("2")] });
+      assertEquals(await chosenIds(options), [2, 3]);
+      await forceNewCluster(options);
+      assertEquals(fingerprint(site.path("2")), before);
+      assertEquals(await lives(site, "3"), [900]);
+    }));
+
+  it("proceeds if only some groups have a quorum", () =>
+    withSite(async (site) => {
+      const [entries, others] = [noops(3), [site.path("1"), site.path("2")]];
+      for (const id of [1, 2]) await write(site, `${id}`, { id, entries });
+      await write(site, "3", {
+        id: 3,
+        entries,
+        others: new Map([[7, entries]]),
+      });
+      const { groups } = await forceNewCluster(
+        optionsFor(site, "3", { others }),
+      );
+      assertEquals(groups.map(({ hasQuorum }) => hasQuorum), [true, false]);
+    }));
+
+  it("takes nothing from another cluster with the same deployment name", () =>
+    withSite(async (site) => {
+      const conf = { ...FIVE, clusterId: 77 };
+      await write(site, "2", { id: 2, entries: noops(9), conf });
+      await write(site, "3", { id: 3, entries: noops(3) });
+      const options = optionsFor(site, "3", { others: [site.path("2")] });
+      assertMatch(await refusal(site, options), /different clusters/);
     }));
 
   it("ignores tombstones", () =>
@@ -267,7 +275,7 @@ describe("force-new-cluster", () => {
       const log = { id: 3, entries: noops(3), joining: [2, 7] };
       await write(site, "3", log);
       const plan = await forceNewCluster(optionsFor(site, "3"));
-      assertEquals(plan.leftOut, [2, 7]);
+      assertEquals(plan.leftOut, [{ group: 2 }, { group: 7 }]);
       const { groups } = await inspect(site.path("3"));
       assertEquals(groups.map(({ group }) => group), [1, TOMBSTONE_GROUP]);
       assertEquals(await lives(site, "3"), [900]);

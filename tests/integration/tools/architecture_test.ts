@@ -172,6 +172,7 @@ const walls: Readonly<Record<string, Wall>> = {
   recovery: {
     code: [
       ...fileStorage,
+      "catalog",
       "core",
       "machines",
       "rsm",
@@ -231,6 +232,9 @@ const upwardImports: readonly string[] = [
   "mod.ts -> src/machines/define/types.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
   "src/recovery/dump.ts -> src/machines/define/describe_effect.ts",
+  // The tools would otherwise show tenants as numbers.
+  "src/recovery/group_names.ts -> src/catalog/entries.ts",
+  "src/recovery/group_names.ts -> src/machines/kv/machine.ts",
 ];
 
 /**

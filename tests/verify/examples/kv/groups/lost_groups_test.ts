@@ -83,7 +83,7 @@ it("a server that has lost group 1 keeps its other groups, and one can become gr
     assertEquals(await groups(), [rest]);
 
     const forced = await balsa(
-      ...["force-new-cluster", data, "--group", `${rest}`, "--id", "4"],
+      ...["force-new-cluster", data, "--group", `number:${rest}`, "--id", "4"],
       ...["--deployment", "new", "--as-group", "1", "--yes"],
       ...["--storage-id", (await inspect(data)).storageId],
     );
@@ -114,7 +114,7 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
     );
     assertMatch(
       out,
-      /^group \d+ is dropped: .*balsa groups delete NAME --force/m,
+      /^warning: group "7": no data.*balsa groups delete NAME --force/m,
       err,
     );
     await start(4, "new").line(/^ready/);

@@ -1,0 +1,83 @@
+/**
+ * Explains a forced new cluster to its operator. Groups with the same fate share
+ * their lines, so that those which need attention stand out among hundreds.
+ *
+ * @module
+ */
+import { describeGroups } from "../util/describe_groups.ts";
+import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
+import { isIssued } from "./group_names.ts";
+
+/** @param program The name of the command line, for advice. */
+export function* describeForce(
+  plan: ForcePlan,
+  program = "balsa",
+): Generator<string> {
+  const { asGroup, directory, groups } = plan;
+  yield `${directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
+  for (const name of plan.successors) {
+    yield `warning: "${name}" was already forced from this storage. Stop it for good, and note that its writes are not in the new cluster`;
+  }
+  const describeFate = ({ address, formerId, from, id }: ForcedGroupPlan) =>
+    `member ${formerId}${
+      from === directory ? "" : ` in ${from}, which has newer data,`
+    } becomes member ${id} at ${address}, the only member`;
+  for (const fate of new Set(groups.map(describeFate))) {
+    const alike = groups.filter((group) => describeFate(group) === fate);
+    yield `${describeGroups(alike)}: ${fate}`;
+  }
+  if (asGroup !== null) yield `  it becomes group ${asGroup}`;
+  yield* describeLogs(groups);
+  yield "  acknowledged writes that are missing from this data are lost";
+  const removed = [...new Set(groups.flatMap(({ removed }) => removed))];
+  yield `  members ${
+    removed.sort((a, b) => a - b).join(",")
+  } are refused permanently; new members can join`;
+  yield* describeExceptions(plan, program);
+}
+
+function* describeLogs(groups: readonly ForcedGroupPlan[]): Generator<string> {
+  const [only] = groups;
+  const unsure = groups.filter(({ commit, lastIndex }) => lastIndex > commit);
+  if (only !== undefined && groups.length === 1) {
+    const { commit, lastIndex, lastTerm } = only;
+    yield `  its log up to entry ${lastIndex} of term ${lastTerm} becomes committed`;
+    if (unsure.length === 0) return;
+    const first = commit + 1;
+    yield `  entries ${first} to ${lastIndex} of it may never have been acknowledged`;
+    return;
+  }
+  yield `  the logs of all ${groups.length} groups become committed`;
+  if (unsure.length === 0) return;
+  const which = describeGroups(unsure);
+  yield `  the last entries of ${which} may never have been acknowledged`;
+}
+
+function* describeExceptions(
+  { asGroup, groups, leftOut }: ForcePlan,
+  program: string,
+): Generator<string> {
+  if (asGroup !== null) {
+    if (leftOut.length === 0) return;
+    yield `only the old data keeps ${describeGroups(leftOut)}`;
+    return;
+  }
+  const warnings = [[
+    leftOut,
+    `no data has survived. If the cluster lists such a group without a leader, delete it with: ${program} groups delete NAME --force`,
+  ], [
+    groups.filter(({ group, name }) => isIssued(group) && name === undefined),
+    "not listed by a surviving catalog. Its creation or deletion was in progress, or its entry is lost, so a catalog will not serve this data",
+  ], [
+    groups.filter(({ isDiverged }) => isDiverged),
+    "the state has diverged, so the member starts only with recovery.recheck",
+  ]] as const;
+  for (const [affected, text] of warnings) {
+    if (affected.length === 0) continue;
+    yield `warning: ${describeGroups(affected, Infinity)}: ${text}`;
+  }
+  const working = groups.filter(({ hasQuorum }) => hasQuorum);
+  if (working.length === 0) return;
+  const lost = describeGroups(groups.filter(({ hasQuorum }) => !hasQuorum));
+  yield `warning: the survivors lack a quorum only in ${lost}. The other groups could start without this command`;
+}

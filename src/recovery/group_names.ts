@@ -1,0 +1,150 @@
+/**
+ * Reads the names of a catalog's groups from stored data. The tools must work on
+ * damaged data too, so a catalog that cannot be read only leaves groups unnamed.
+ *
+ * @module
+ */
+import { CATALOG_GROUP, Entries, ISSUED_ABOVE } from "../catalog/entries.ts";
+import { readFirstGroup } from "../codec/backup_set.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import type { GroupId } from "../core/types.ts";
+import { KvMachine } from "../machines/kv/machine.ts";
+import { MachineRunner } from "../rsm/machine_runner.ts";
+import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
+import { NUMBER_PREFIX, parseSelector } from "../util/group_selector.ts";
+import { noop } from "../util/tasks.ts";
+import type { GroupSource } from "./copy_group.ts";
+import {
+  type CheckedBackup,
+  readFile,
+  readMachineBytes,
+  verifyBackup,
+} from "./restore.ts";
+import { type Source, streamEntries } from "./source.ts";
+
+/** Returns true for a number from the range of named groups. */
+export function isIssued(group: GroupId): boolean {
+  return group > ISSUED_ABOVE && group !== TOMBSTONE_GROUP;
+}
+
+/** Returns true for a catalog's own group and for its named ones. */
+export function belongsToCatalog(group: GroupId): boolean {
+  return group === CATALOG_GROUP || isIssued(group);
+}
+
+/** The groups in a storage or a backup, and what its catalog calls them. */
+export class GroupNames {
+  readonly #groups: readonly GroupId[];
+  readonly #names = new Map<GroupId, string>();
+
+  private constructor(groups: readonly GroupId[], catalog: KvMachine) {
+    this.#groups = groups;
+    // The deployment matters only to entries that are being deleted.
+    for (const entry of new Entries(catalog, "").all.values()) {
+      if (entry.stage === "active") this.#names.set(entry.group, entry.name);
+    }
+  }
+
+  static ofStorage(
+    { opened, storage }: Pick<Source, "opened" | "storage">,
+  ): Promise<GroupNames> {
+    return this.ofLogs(opened.groups.map((stored) => ({ storage, stored })));
+  }
+
+  /**
+   * Applies the catalog's whole log, because the stored commit index may lag.
+   *
+   * @param groups All known groups, including those without a log.
+   */
+  static async ofLogs(
+    logs: readonly GroupSource[],
+    groups = logs.map(({ stored }) => stored.group),
+  ): Promise<GroupNames> {
+    const catalog = new KvMachine();
+    const log = logs.find(({ stored }) => stored.group === CATALOG_GROUP);
+    // Without named groups, group 1 may be any machine, and very large.
+    if (log && groups.some(isIssued)) await replay(log, catalog).catch(noop);
+    return new GroupNames(groups, catalog);
+  }
+
+  static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
+    const catalog = new KvMachine();
+    const groups = backup.groups.map(({ group }) => group);
+    if (groups[0] === CATALOG_GROUP && groups.some(isIssued)) {
+      await readFirstGroup(
+        readFile(backup.file),
+        async (reader) => catalog.restore(await readMachineBytes(reader)),
+      ).catch(noop);
+    }
+    return new GroupNames(groups, catalog);
+  }
+
+  /** Returns the number of a group, and its name if it has one. */
+  identify(group: GroupId): NamedGroup {
+    const name = this.#names.get(group);
+    return name === undefined ? { group } : { group, name };
+  }
+
+  /** Returns a text such as `group 1` or `group "acme"`. */
+  describe(group: GroupId): string {
+    return describeGroups([this.identify(group)]);
+  }
+
+  /** Returns the groups that the catalog lists, except for these. */
+  listedExcept(present: readonly NamedGroup[]): NamedGroup[] {
+    const excluded = new Set(present.map(({ group }) => group));
+    return [...this.#names].map(([group, name]) => ({ group, name }))
+      .filter(({ group }) => !excluded.has(group));
+  }
+
+  /**
+   * Returns the number of the group that an operator means.
+   *
+   * @throws {RangeError} If the data at `path` lacks that group.
+   */
+  resolve(selector: GroupId | string, path: string): GroupId {
+    const hasCatalog = this.#groups.some(isIssued);
+    const wanted = typeof selector === "string"
+      ? parseSelector(selector, hasCatalog)
+      : selector;
+    const all = this.#groups.map((group) => this.identify(group));
+    const found = all.find(({ group, name }) =>
+      group === wanted || name === wanted
+    );
+    if (found !== undefined) return found.group;
+    const shown = all.filter(({ group }) => group !== TOMBSTONE_GROUP);
+    const contents = shown.length > 0 ? `, only ${describeGroups(shown)}` : "";
+    const hint = hasCatalog ? `. Write a number as ${NUMBER_PREFIX}1` : "";
+    throw new RangeError(
+      `Cannot use "${path}": it has no group ${
+        JSON.stringify(wanted)
+      }${contents}${hint}`,
+    );
+  }
+}
+
+/** @throws {RangeError} If the backup lacks the group that an operator means. */
+export async function findInBackup(
+  file: string,
+  selector: string,
+): Promise<GroupId> {
+  const names = await GroupNames.ofBackup(await verifyBackup(file));
+  return names.resolve(selector, file);
+}
+
+async function replay(
+  { storage, stored }: GroupSource,
+  catalog: KvMachine,
+): Promise<void> {
+  const runner = new MachineRunner(catalog);
+  const snapshot = await storage.snapshotReader(stored.group);
+  try {
+    if (snapshot) await runner.restore(snapshot.meta, snapshot.chunks());
+  } finally {
+    snapshot?.release?.();
+  }
+  const from = runner.appliedIndex + 1;
+  for await (const entry of streamEntries(storage, stored, { from })) {
+    await runner.apply([entry]);
+  }
+}

@@ -1,0 +1,166 @@
+/** Tests the offline commands on the data of a catalog. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { before, describe, it } from "node:test";
+import { combineBackups } from "@balsa/raft";
+import { WalStorage } from "@balsa/raft/storage/wal";
+import {
+  addressOf,
+  has,
+  type KvGroup,
+  put,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+import { balsa } from "../../support/cli/run.ts";
+import { filesWith } from "../../support/file_search.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+
+/** The first tenant gets the number that is the name of the second. */
+const NAMES = [
+  "acme",
+  "1000001",
+  ...Array.from({ length: 12 }, (_, n) => `t${n}`),
+];
+const REAL_IO = { realIo: true };
+
+describe("the offline commands with a catalog", () => {
+  const root = temporaryDirectory();
+  const path = (name: string) => join(root, name);
+  const onDisk = (name: string) =>
+    new WalStorage({ directory: path(name), flush: "none" });
+  const copy = (from: string, to: string) => {
+    cpSync(path(from), path(to), { recursive: true });
+    return path(to);
+  };
+
+  async function backUp(file: string, groups: readonly KvGroup[]) {
+    const backups = await Promise.all(groups.map((group) => group.backup()));
+    await writeFile(path(file), combineBackups(backups).chunks());
+  }
+
+  /** Starts a recovered directory, and looks for one key in each of some tenants. */
+  function assertKeys(name: string, keys: Record<string, string>) {
+    return withHosts(1, async (hosts) => {
+      const host = {
+        address: addressOf(1),
+        deployment: "new",
+        storage: onDisk(name),
+      };
+      const { catalog } = await hosts.start(9, { host });
+      for (const [tenant, key] of Object.entries(keys)) {
+        assert(await has(await catalog.open(tenant), key), tenant);
+      }
+    }, REAL_IO);
+  }
+
+  // Hosts 1 and 2 of four survive. Host 1 has missed the last changes.
+  before(() =>
+    withHosts(4, async (hosts) => {
+      const [first, second] = await hosts.startAll((id) => ({
+        host: id <= 2 ? { storage: onDisk(`${id}`) } : {},
+      }));
+      const { catalog } = present(second);
+      const acme = await catalog.create("acme");
+      await catalog.member.snapshot();
+      const tenants = await Promise.all(NAMES.map(async (name) => {
+        const tenant = await catalog.create(name, { ifMissing: true });
+        await put(tenant, `of ${name}`);
+        return tenant;
+      }));
+      await backUp("complete", [catalog.member, ...tenants]);
+      await first.host.stop();
+      await put(acme, "newer");
+      await backUp("partial", [catalog.member, ...tenants.slice(0, -1)]);
+      await put(await catalog.create("late"), "of late");
+    }, REAL_IO)
+  );
+
+  it("inspect gives each tenant one line", async () => {
+    const { out } = await balsa("inspect", path("2"));
+    assertMatch(out, /^acme +1000001 /m);
+    assert(out.split("\n").length < NAMES.length + 20, out);
+  });
+
+  it("dump never mistakes a name for a number", async () => {
+    const dump = (group: string) => balsa("dump", path("2"), "--group", group);
+    assertMentions((await dump("1000001")).out, "of 1000001");
+    assertMentions((await dump("number:1000001")).out, "of acme");
+    assertMentions((await dump("1")).err, 'no group "1"', "number:1");
+  });
+
+  it("force-new-cluster recovers the newest data of all tenants in one step", async () => {
+    const force = [
+      "force-new-cluster",
+      copy("1", "forced"),
+      "--id=9",
+      "--deployment=new",
+      `--other=${path("2")}`,
+    ];
+    const { out } = await balsa(...force);
+    assertMatch(out, /"acme".* which has newer data/);
+    assert(out.split("\n").length <= 9, out);
+    const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
+    assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);
+    await assertKeys("forced", { acme: "newer", late: "of late", t0: "of t0" });
+  });
+
+  it("force-new-cluster names a tenant of which nothing has survived", async () => {
+    const directory = copy("2", "lacking");
+    const storage = onDisk("lacking");
+    await storage.open({ deployment: "catalog" });
+    await storage.destroyGroup(1_000_001);
+    await storage.close();
+    const { out } = await balsa(
+      "force-new-cluster",
+      directory,
+      "--id=9",
+      "--deployment=new",
+    );
+    assertMatch(out, /^warning: group "acme": no data/m);
+  });
+
+  it("repair singles out the damaged tenant", async () => {
+    const directory = copy("2", "damaged");
+    const file = present(filesWith(directory, "of acme")[0]);
+    const bytes = readFileSync(file);
+    bytes.write("?", bytes.indexOf("of acme"));
+    writeFileSync(file, bytes);
+    const { out } = await balsa("repair", directory);
+    assertMatch(out, /would keep group "acme", member 2/);
+    assertMatch(out, /would keep all known entries of groups "/);
+  });
+
+  it("restore takes the tenant that a partial backup lacks from an earlier one", async () => {
+    const last = present(NAMES.at(-1));
+    const verified = await balsa("verify-backup", path("partial"));
+    assertMentions(verified.out, '"acme"', `lacks group "${last}"`);
+    const { code, err, out } = await balsa(
+      ...["restore", path("partial"), "--other", path("complete"), "--id=9"],
+      ...[
+        "--data",
+        path("restored"),
+        "--deployment=new",
+        "--address",
+        addressOf(1),
+      ],
+    );
+    assertEquals([code, out.includes("lacks")], [0, false], err);
+    await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
+  });
+
+  it("restore does not mix the tenants of two clusters", async () => {
+    await withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      await backUp("foreign", [catalog.member, await catalog.create("other")]);
+    }, REAL_IO);
+    const { err } = await balsa(
+      ...["restore", path("partial"), "--other", path("foreign")],
+      ...["--data", path("mixed"), "--deployment=new", "--address=a:1"],
+    );
+    assertMentions(err, "different clusters");
+  });
+});
