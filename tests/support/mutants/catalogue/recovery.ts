@@ -48,8 +48,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
       file: "src/recovery/restore.ts",
-      find: `if (read.digest === digest) return;`,
-      replace: `if (read.groups.length === groups.length) return;`,
+      find: `if (read.digest === digest) continue;`,
+      replace: `if (read.groups.length === groups.length) continue;`,
     }],
   },
   {
