@@ -19,7 +19,7 @@ groups:
         expr: |
           sum by (cluster, job) (up{job="balsa"})
             <= count by (cluster, job) (up{job="balsa"}) / 2
-            unless on (cluster, job) balsa_raft_role{group="1",role="leader"} == 1
+            unless on (cluster, job) balsa_raft_role{group=~"1|number:1",role="leader"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -122,7 +122,9 @@ export class Operations {
       throw new HttpError(
         409,
         "notFirstGroup",
-        `Cannot change the members of group ${name}: change the members of group ${first}, and the other groups follow`,
+        `Cannot change the members of group ${name}: change the members of group ${
+          this.#view.nameOf(first)
+        }, and the other groups follow`,
       );
     }
     // A witness cannot confirm that it knows the newest configuration.
@@ -227,9 +229,10 @@ export class Operations {
       const stored = new Set(view.host.groups());
       for (const { group } of view.list()) stored.delete(group);
       left = left.filter((group) => stored.has(group));
-      if (left.length === 0) return;
+      if (left[0] === undefined) return;
       if (performance.now() < deadline) continue;
-      const message = `Group ${left[0]} is still being created or deleted`;
+      const name = view.nameOf(left[0]);
+      const message = `Group ${name} is still being created or deleted`;
       throw unavailable("timeout", message);
     }
   }

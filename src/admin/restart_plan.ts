@@ -35,6 +35,7 @@ const readinessSchema = z.object({
   version: z.int(),
   groups: z.array(z.object({
     group: z.int(),
+    name: z.string().optional(),
     voters: z.array(z.union([z.int(), z.string()])).readonly(),
     hasWitness: z.boolean().optional(),
   })),
@@ -139,7 +140,7 @@ async function runsMember(
  */
 function sampleGroups(view: HostView, first: AnyGroup): ReportedGroup[] {
   const hosts = first.status().members;
-  const groups = view.list().map(({ group, member, name }) => {
+  const groups = view.list().map(({ group, member, selector: name }) => {
     const { members = [] } = member?.status() ?? {};
     const voters = members
       .filter(({ role }) => role === "voter")

@@ -131,8 +131,10 @@ export type ExplanationBody = z.infer<typeof explanationSchema>;
 export const groupsSchema = z.object({
   groups: z.array(z.object({
     group: z.int(),
-    /** The catalog name. Omitted if names are used as group numbers. */
+    /** The catalog name. Absent if the group is not in a catalog. */
     name: z.string().optional(),
+    /** Selects the group in paths and in `--group`, and labels its metrics. */
+    selector: z.string(),
     leader: id.nullable(),
     members: z.array(id),
     /** The voters without the witnesses. */

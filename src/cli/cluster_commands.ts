@@ -224,8 +224,8 @@ export const formatGroups: Describe = formatter(
   ({ groups }) =>
     formatTable([
       ["GROUP", "LEADER", "MEMBERS"],
-      ...groups.map(({ group, leader, members, name }) => [
-        name === undefined ? `${group}` : `${group} (${name})`,
+      ...groups.map(({ leader, members, selector }) => [
+        selector,
         `${leader ?? "none"}`,
         members.join(", "),
       ]),
@@ -234,8 +234,7 @@ export const formatGroups: Describe = formatter(
 
 /** `groups create` */
 export async function createGroup(call: Invocation): Promise<CliExitCode> {
-  const [name = ""] = call.args;
-  const group = /^[1-9]\d{0,14}$/.test(name) ? Number(name) : name;
+  const [group = ""] = call.args;
   const done: Describe = () => `created group ${group}`;
   return await call.send("/groups", done, jsonPost({ group }));
 }
@@ -377,26 +376,31 @@ const snapshot = formatter(
 /** `purge` */
 export async function purge(call: Invocation): Promise<CliExitCode> {
   const { io, servers } = call;
-  const purged: { group: number; members: readonly number[] }[] = [];
+  const purged: {
+    group: number;
+    selector: string;
+    members: readonly number[];
+  }[] = [];
   const purgeGroup = async (path: string) => {
     const init = { method: "POST", signal: AbortSignal.timeout(PURGE_MS) };
     return await servers.read(`${path}/purge`, purgedSchema, init);
   };
   const purgeAll = async () => {
     // The first group may store the list of groups, which is current afterwards.
-    const { members } = await purgeGroup("");
-    const [first, ...others] = (await servers.read("/groups", groupsSchema))
-      .groups.map(({ group }) => group);
-    purged.push({ group: first ?? 0, members });
-    await inParallel(others, PARALLEL_PURGES, async (group) => {
-      purged.push({ group, ...await purgeGroup(`/groups/${group}`) });
+    const first = await purgeGroup("");
+    const { groups } = await servers.read("/groups", groupsSchema);
+    await inParallel(groups, PARALLEL_PURGES, async ({ group, selector }) => {
+      const result = group === groups[0]?.group
+        ? first
+        : await purgeGroup(`/groups/${encodeURIComponent(selector)}`);
+      purged.push({ group, selector, ...result });
     });
   };
   await showProgress(io, () => `purged ${purged.length} groups`, purgeAll());
   call.print(
     { groups: purged.sort((a, b) => a.group - b.group) },
-    purged.map(({ group, members }) =>
-      `purged group ${group} on members ${members.join(", ")}`
+    purged.map(({ members, selector }) =>
+      `purged group ${selector} on members ${members.join(", ")}`
     ),
   );
   return EXIT.ok;

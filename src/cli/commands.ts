@@ -71,7 +71,8 @@ export const JSON_FORM: FlagSpec = {
 export const ANY_GROUP: FlagSpec = {
   name: "group",
   value: "GROUP",
-  help: "number or name of the group to use (the first group)",
+  help:
+    "name of the group to use, or number:N; without a catalog, N is enough (the first group)",
 };
 const WAIT: FlagSpec = {
   name: "wait",
@@ -273,7 +274,7 @@ const GROUP_COMMANDS: Commands = {
     takes: "NAME",
     help: "create a group in the application's catalog",
     flags: OF_HOST,
-    examples: ["7"],
+    examples: ["acme"],
     run: createGroup,
   },
   "groups delete": {
@@ -284,7 +285,7 @@ const GROUP_COMMANDS: Commands = {
       help:
         "delete a group that has lost its quorum; shut down all removed servers first",
     }, ...OF_HOST],
-    examples: ["7", "7 --force"],
+    examples: ["acme", "acme --force"],
     run: deleteGroup,
   },
 };

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { formatSelector } from "./group_selector.ts";
 import { isObject } from "./is_object.ts";
 import {
   createStreamWriter,
@@ -95,6 +96,8 @@ export class Log {
   readonly subject: string;
   /** Names to show in place of group numbers. */
   readonly groupNames: Map<number, string> = new Map();
+  /** True if plain digits are a name on this host, rather than a number. */
+  hasCatalog = false;
   readonly #sink: LogSink | undefined;
   #fields: LogFields = {};
   #throttles = new Map<string, Throttle>();
@@ -109,9 +112,9 @@ export class Log {
     return this.#sink !== undefined;
   }
 
-  /** Returns the name of a group of this host, or else its number. */
-  nameOf(group: number): string | number {
-    return this.groupNames.get(group) ?? group;
+  /** Returns what operators call a group of this host, as `--group` takes it. */
+  nameOf(group: number): string {
+    return formatSelector(this.groupNames.get(group) ?? group, this.hasCatalog);
   }
 
   /**

@@ -20,7 +20,7 @@ export function quoteWords(words: readonly string[]): string {
  * the default group depends on the admin app.
  */
 export function formatCommand(
-  group: number,
+  group: string,
   command: string,
   operand: string,
   ...flags: string[]

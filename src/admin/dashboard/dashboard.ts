@@ -174,7 +174,7 @@ export class Dashboard {
     const withData = listed.find(({ member }) =>
       member && (hasTables(member) || findDatabase(member))
     );
-    const groups = listed.flatMap(({ group, member, name }) =>
+    const groups = listed.flatMap(({ group, member, selector: name }) =>
       member === undefined ? [] : {
         group,
         name,
@@ -184,7 +184,7 @@ export class Dashboard {
     this.#state = eventText("state", {
       title,
       hasLinks,
-      dataGroup: withData?.group,
+      dataGroup: withData?.selector,
       id: own?.id ?? null,
       at: Date.now(),
       version: member?.status().conf.version,

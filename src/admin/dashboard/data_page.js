@@ -38,6 +38,8 @@ const callField = $("#call select");
 let place = {};
 let loading;
 
+const dataPath = (group) => `/groups/${encodeURIComponent(group)}/data`;
+
 function showView() {
   if (cluster === undefined) return;
   const hasData = cluster.dataGroup !== undefined;
@@ -80,7 +82,7 @@ async function browse(wanted) {
   prefixField.value = prefix;
   try {
     showGroups(await get("/groups"));
-    const overview = await get(`/groups/${group}/data`);
+    const overview = await get(dataPath(group));
     const table = wanted.table ??= overview.tables[0]?.name;
     showOverview(overview);
     if (table === undefined) throw new Error("There are no tables yet");
@@ -91,7 +93,7 @@ async function browse(wanted) {
       after,
       limit: PAGE_ROWS,
     });
-    showRows(await get(`/groups/${group}/data/rows?${query}`), wanted);
+    showRows(await get(`${dataPath(group)}/rows?${query}`), wanted);
     write($("#data-error"), "");
   } catch ({ message }) {
     if (signal.aborted) return;
@@ -107,7 +109,7 @@ function askForAdminToken() {
   if (dialog.open) return;
   const text = "Only the admin token gives access to the data.";
   ask("Enter the admin token", text, async (signal) => {
-    const url = `${BASE}/groups/${cluster.dataGroup}/data`;
+    const url = BASE + dataPath(cluster.dataGroup);
     await check(await fetch(url, { headers: headers(), signal }));
     browse(place);
   }, tokenField);
@@ -116,7 +118,7 @@ function askForAdminToken() {
 function showGroups({ groups }) {
   $("#data-group").hidden = groups.length === 1;
   groupField.replaceChildren(
-    ...groups.map(({ group, name = group }) => new Option(name, group)),
+    ...groups.map(({ selector }) => new Option(escapeText(selector), selector)),
   );
   groupField.value = place.group;
 }
@@ -313,7 +315,7 @@ function createRepairButton(
     const repair = id ? { action, id } : { action, table, key, etag };
     if (action === "set") repair.value = JSON.parse(editor.value);
     // Also reload after a conflict, so that the next edit starts from the new row.
-    await post(`/groups/${group}/data/repair`, repair, signal)
+    await post(`${dataPath(group)}/repair`, repair, signal)
       .finally(() => browse(place));
   };
   const onclick = () => {
@@ -336,7 +338,7 @@ $("#call").onsubmit = (event) => {
     showResult("");
     const text = $("#call textarea").value.trim();
     const input = text === "" ? undefined : JSON.parse(text);
-    const path = `/groups/${place.group}/data/call`;
+    const path = `${dataPath(place.group)}/call`;
     const response = await post(path, { kind, name, input, caller }, signal);
     const nothing = kind === "query" ? "undefined" : "Done";
     showResult(stringify((await response.json()).result, 2) || nothing);

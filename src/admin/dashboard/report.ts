@@ -141,7 +141,7 @@ export class Reporter {
         : false,
       unready: unready === undefined ? null : {
         group: unready.group,
-        name: unready.name,
+        name: unready.selector,
         reasons: unready.member?.explain().reasons.map(withoutFolders) ?? [],
       },
     };

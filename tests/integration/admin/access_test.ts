@@ -121,7 +121,7 @@ describe("The admin app", () => {
     const { routes } = appWith({});
     for (const { method, path } of routes) {
       if (method === "ALL") continue;
-      const end = path.replace("/groups/:groupNumber", "").replace(
+      const end = path.replace("/groups/:groupSelector", "").replace(
         /:empty.*/,
         "",
       );

@@ -81,8 +81,8 @@ describe("adminApp()", () => {
   it("describes its routes in an OpenAPI document", async () => {
     const { app } = (await cluster.start(1)).at(1);
     const { paths } = (await call(app, "GET /openapi.json")).json;
-    const { parameters, post } = paths["/groups/{groupNumber}/members"];
-    assertEquals(parameters[0].name, "groupNumber");
+    const { parameters, post } = paths["/groups/{groupSelector}/members"];
+    assertEquals(parameters[0].name, "groupSelector");
     const { schema } = post.requestBody.content["application/json"];
     assertEquals(schema.properties.admit.type, "string");
     assertEquals(post.security, [{ token: [] }]);
@@ -160,8 +160,14 @@ describe("adminApp()", () => {
     const members = [1, 2].map((id) => ({ id, address: `host-${id}:1` }));
     await host.startGroup({ group: 7, id: 1, members, machine: new Journal() });
     assertEquals((await call(app, "GET /groups")).json.groups, [
-      { group: 1, leader: 1, members: [1], voters: [1] },
-      { group: 7, leader: null, members: [1, 2], voters: [1, 2] },
+      { group: 1, selector: "1", leader: 1, members: [1], voters: [1] },
+      {
+        group: 7,
+        selector: "7",
+        leader: null,
+        members: [1, 2],
+        voters: [1, 2],
+      },
     ]);
     assertEquals((await call(app, "GET /readyz")).status, 200);
     for (const path of ["/readyz?groups=all", "/groups/7/readyz"]) {

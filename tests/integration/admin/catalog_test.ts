@@ -38,11 +38,11 @@ it("operators create, list and delete the groups of a catalog", () =>
     assertRefused(await create(0), 400, "badRequest");
     const own = { leader: 1, members: [1], voters: [1] };
     assertEquals((await call(app, "GET /groups")).json.groups, [
-      { group: 1, ...own },
-      { group: seven, name: "7", ...own },
-      { group, name: "a/b", ...own },
+      { group: 1, selector: "number:1", ...own },
+      { group: seven, name: "7", selector: "7", ...own },
+      { group, name: "a/b", selector: "a/b", ...own },
     ]);
-    const change = await call(app, `POST /groups/${group}/members`, {
+    const change = await call(app, `POST /groups/number:${group}/members`, {
       remove: [1],
     });
     assertRefused(change, 409, "notFirstGroup");
@@ -55,39 +55,6 @@ it("operators create, list and delete the groups of a catalog", () =>
       backup.json.error.message,
       'Cannot back up group "7": ',
     );
-  }));
-
-it("operators can address a group by name, and names never shadow numbers", () =>
-  withHosts(1, async (hosts) => {
-    const { catalog } = await hosts.start(1);
-    const app = adminApp(catalog, OPTIONS);
-    const create = async (group: unknown) =>
-      (await call(app, "POST /groups", { group })).json.group;
-    const groupAt = async (text: unknown) =>
-      (await call(app, `GET /groups/${text}/status`)).json.group;
-    const named = await create("a/b");
-    assertEquals(named, catalog.get("a/b")?.group);
-    const dots = await call(app, "POST /groups", { group: ".." });
-    assertRefused(dots, 400, "badRequest");
-    const numbers = [await create(named), await create(1), await create(7)];
-    assertEquals(new Set([1, named, ...numbers]).size, 5);
-    for (const number of [1, named, ...numbers]) {
-      assertEquals(await groupAt(number), number);
-    }
-    assertEquals([await groupAt("a%2Fb"), await groupAt(7)], [
-      named,
-      numbers[2],
-    ]);
-    assertRefused(await call(app, "GET /groups/b/status"), 404, "noSuchGroup");
-    assertEquals((await call(app, "GET /groups/a%2Fb/readyz")).status, 404);
-    await Promise.all(
-      catalog.list().map(({ name }) => catalog.get(name)?.ready),
-    );
-    assertEquals((await call(app, "GET /readyz?groups=all")).status, 200);
-    const { text } = await call(app, "GET /metrics");
-    for (const label of ["a/b", 1, ...numbers]) {
-      assertStringIncludes(text, `balsa_raft_ready{group="${label}"} 1`);
-    }
   }));
 
 it("the dashboard, problems and errors call a group by its name", () =>

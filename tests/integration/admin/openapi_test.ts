@@ -95,7 +95,7 @@ describe("GET /openapi.json", () => {
       if (status < 300) checked.add(route);
     };
     await check("POST /groups", "/groups", { group: 7 });
-    await check("GET /groups/{groupNumber}/status", "/groups/none/status");
+    await check("GET /groups/{groupSelector}/status", "/groups/none/status");
     await check("DELETE /groups/{name}", "/groups/7");
     await check("DELETE /clients/{client}", "/clients/nobody");
     await check("POST /snapshot", "/snapshot", {});

@@ -93,7 +93,7 @@ it("a purge reaches the witness of a quiesced group", () =>
     const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
     const idle = await all[0].catalog.create("idle");
     await until(() => idle.status().quiesced);
-    for (const path of ["", `/groups/${idle.group}`]) {
+    for (const path of ["", `/groups/number:${idle.group}`]) {
       const { json } = await call(present(app), `POST ${path}/purge`);
       assertEquals(json, { members: [1, 2, 3] });
     }

@@ -22,9 +22,10 @@ it("The admin app serves only health checks and static pages without a token", a
     }
     assertEquals(
       [...open].sort(),
-      ["", "groups/:groupNumber/readyz", "livez", "openapi.json", "readyz"].map(
-        (path) => `GET /${path}`,
-      ),
+      ["", "groups/:groupSelector/readyz", "livez", "openapi.json", "readyz"]
+        .map(
+          (path) => `GET /${path}`,
+        ),
     );
   } finally {
     await cluster.stop();

@@ -59,7 +59,7 @@ describe("The commands of balsa", () => {
     ["explain", "GET /explain"],
     ["ready", "GET /readyz?groups=all"],
     ["groups", "GET /groups"],
-    ["groups create 7", 'POST /groups {"group":7}'],
+    ["groups create 7", 'POST /groups {"group":"7"}'],
     ["groups delete 7", "DELETE /groups/7"],
     ["groups delete 7 --force", "DELETE /groups/7?force=yes"],
     ["clear-client till-4", "DELETE /clients/till-4"],
@@ -107,7 +107,13 @@ describe("The commands of balsa", () => {
     });
   }
 
-  const group = { group: 10, leader: null, members: [1, 2], voters: [1] };
+  const group = {
+    group: 10,
+    selector: "10",
+    leader: null,
+    members: [1, 2],
+    voters: [1],
+  };
   const responses: readonly (readonly [string, unknown, string])[] = [
     [
       "explain",

@@ -266,7 +266,7 @@ describe("balsa release accept", () => {
       assertMatch((await run("release", "accept", "x")).err, /ID from/);
       assertMatch((await run("release", "accept", "deadbeef")).err, /not name/);
       assertMatch(
-        (await run("release", "accept", id, "--group=1")).out,
+        (await run("release", "accept", id, "--group=number:1")).out,
         /^committed/,
       );
       await member.commands.add(later);

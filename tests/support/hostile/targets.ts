@@ -354,6 +354,7 @@ async function kvTargets(stack: Cleanups): Promise<Target[]> {
     newMachine: () => new KvMachine(),
   });
   await Promise.all([catalog.ready, catalog.member.ready]);
+  await catalog.create("1");
   const settings = {
     http: "localhost:80",
     timeout: 5_000,

@@ -55,7 +55,7 @@ export async function handleJoin(
     if (status.role !== "leader" || status.conf.version !== version) {
       return { reason: "the group is changing its leader or its members" };
     }
-    const plan = planJoin(status, applicant, electionMs);
+    const plan = planJoin(status, applicant, member.context);
     if ("reason" in plan) return plan;
     const { change, id } = plan;
     if (change !== undefined) {
@@ -79,13 +79,13 @@ export async function handleJoin(
 function planJoin(
   status: GroupStatus,
   { address, role: wanted, storageId }: Applicant,
-  electionMs: number,
+  { electionMs, engine: { log } }: Member["context"],
 ):
   | { readonly id: MemberId; readonly change?: MembershipChange }
   | { readonly reason: string } {
   const { conf, members } = status;
   if (conf.removedAddresses?.includes(address) === true) {
-    const command = formatCommand(status.group, "add", address);
+    const command = formatCommand(log.nameOf(status.group), "add", address);
     return {
       reason:
         `the member at "${address}" was removed from the group. To let it return, run ${command} or call admit()`,

@@ -55,7 +55,7 @@ export class Findings {
   }
 
   /** Validates the examples again, to avoid keeping every reason in memory. */
-  summarize(table: string, validate: RecordCheck, group: number): void {
+  summarize(table: string, validate: RecordCheck, group: string): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
     const examples: string[] = [];

@@ -29,7 +29,7 @@ type DeclaredTasks = ReadonlyMap<string, unknown>;
 export function listFailedTimers(
   store: Store,
   tasks: DeclaredTasks,
-  group: number,
+  group: string,
 ): Problem[] {
   const found = [...listQuarantined(store, tasks, group)];
   let count = 0;
@@ -59,7 +59,7 @@ export function listFailedTimers(
 function* listQuarantined(
   store: Store,
   tasks: DeclaredTasks,
-  group: number,
+  group: string,
 ): Generator<Problem, void> {
   const tree = store.tree(QUARANTINE);
   let first = tree?.first("");

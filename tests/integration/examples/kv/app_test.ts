@@ -538,7 +538,8 @@ describe("The example's transactions, leases and clusters", () => {
         await call(`PUT /cluster/${id}?key=a&value=${id}`);
         assertEquals(await get(), `completed:${id}`);
       }
-      assertEquals(await text(call("GET /kv/a")), "1");
+      await assertError(call("GET /kv/a"), 404, "noSuchKey");
+      await assertError(call("GET /cluster/002?key=a"), 404, "noSuchGroup");
     }),
   );
 });

@@ -68,7 +68,7 @@ export function hooksOf(
 export function limitTime(machine: object, electionMs = 1_000): void {
   hooksOf(machine).attach({
     electionMs,
-    group: 1,
+    groupName: () => "1",
     historyId: () => null,
     reviewProblems() {},
   });

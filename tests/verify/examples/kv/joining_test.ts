@@ -112,7 +112,7 @@ describe("serve without --id", () => {
     const servers = all.map((machine) => serve(machine, all));
     await Promise.all(servers.map((server) => server.line(/^ready/)));
     const groups = [1, 7, 8];
-    for (const group of groups.slice(1)) {
+    for (const group of groups) {
       const body = JSON.stringify({ group });
       const headers = { "idempotency-key": `operator/${group}` };
       await call(0, "/groups", { method: "POST", body, headers });
@@ -133,7 +133,8 @@ describe("serve without --id", () => {
         const done = listed.filter(({ voters }) =>
           voters.length === 3 && voters.includes(id)
         );
-        if (done.length === groups.length) break;
+        // The list includes the catalog.
+        if (done.length === groups.length + 1) break;
         await sleep(20);
       }
       for (const group of groups) {
@@ -192,7 +193,7 @@ describe("serve without --id", () => {
     await changeMembers({ remove: [2] });
     const { code, err } = await second.end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, "It was removed from group 1");
+    assertStringIncludes(err, "It was removed from group number:1");
     await wipe(second, 1);
     const empty = serve(1, [0]);
     await empty.line(/was removed from the group/, "err");

@@ -68,16 +68,16 @@ for (const size of [1, 3]) {
       const old = cluster.url(1);
       const create = (url: string, group: number) =>
         call("POST", `${url}/groups`, JSON.stringify({ group }));
-      for (const group of [7, 8]) await create(old, group);
+      for (const group of [1, 7, 8]) await create(old, group);
       for (const group of [1, 7, 8]) {
         await call("PUT", `${old}/cluster/${group}?key=a&value=in-${group}`);
       }
       const file = join(cluster.directory, "backup");
       const endpoint = ["--endpoint", old.slice("http://".length)];
       const { err, out } = await balsa("backup", file, ...endpoint);
-      assertMatch(out, /^wrote and verified .* 3 groups/, err);
+      assertMatch(out, /^wrote and verified .* 4 groups/, err);
       const { out: listed } = await balsa("verify-backup", file);
-      assertEquals(listed.match(/, group \d+, /g)?.length, 3, listed);
+      assertEquals(listed.match(/, group \d+, /g)?.length, 4, listed);
 
       // The restore loses the second group 8, and group 9.
       await call("DELETE", `${old}/groups/8`);
