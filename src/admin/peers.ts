@@ -85,11 +85,13 @@ export function shareOperation<Input, Output>(
       const reason = isRaftError(error, "responderFailed")
         ? `it may have no admin app: ${error.message}`
         : messageOf(error);
-      throw unavailable(
+      const failure = unavailable(
         "unreachable",
         `Cannot ask member ${id}: ${reason}`,
         definition.changes ? { outcome: "unknown" } : {},
       );
+      failure.cause = error;
+      throw failure;
     });
     if ("value" in response) return response.value;
     const { body: { error: { code, message, ...details } }, status } =
@@ -98,6 +100,11 @@ export function shareOperation<Input, Output>(
       ? unavailable(code, message, details)
       : new HttpError(status, code, message, { details });
   };
+}
+
+/** Returns true if an operation reached a host that does not serve it. */
+export function lacksAdminApp({ cause }: Error): boolean {
+  return isRaftError(cause, "responderFailed");
 }
 
 export function unknownMember(action: string): HttpError {

@@ -32,6 +32,7 @@ const MIN_VOTERS = 3;
 
 const readinessSchema = z.object({
   ready: z.boolean(),
+  unreadyGroup: z.string().optional(),
   version: z.int(),
   groups: z.array(z.object({
     group: z.int(),
@@ -54,9 +55,18 @@ export function restartPlanner(
     input: z.null(),
     output: readinessSchema,
     run(first) {
-      const ready = view.unready().length === 0;
+      const [unready] = view.unready();
+      const ready = unready === undefined;
+      const unreadyGroup = unready?.member === first
+        ? undefined
+        : unready?.selector;
       const version = first.status().versions?.own ?? 1;
-      return { ready, version, groups: ready ? sampleGroups(view, first) : [] };
+      return {
+        ready,
+        unreadyGroup,
+        version,
+        groups: ready ? sampleGroups(view, first) : [],
+      };
     },
   });
   return async ({ members }) => {
@@ -77,7 +87,8 @@ export function restartPlanner(
           if (role === "voter" && found.ready) {
             versions.set(id, found.version);
           }
-          return { id, role, leader, ready: found.ready };
+          const { ready, unreadyGroup } = found;
+          return { id, role, leader, ready, unreadyGroup };
         } catch (error) {
           if (
             role === "witness" && await runsMember(view, address, timeoutMs)
@@ -195,8 +206,10 @@ export function planRestart(
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
     const missing = absent.map(({ id }) => id);
     if (missing.length === 0) return change;
+    const group = absent[0]?.unreadyGroup;
+    const where = group === undefined ? "" : ` in group ${group}`;
     return missing.length === 1
-      ? `member ${missing[0]} is not ready`
+      ? `member ${missing[0]} is not ready${where}`
       : `members ${missing.join(" and ")} are not ready`;
   };
   const planned = members.map((member) => {

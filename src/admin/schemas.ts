@@ -47,6 +47,9 @@ export const statusSchema = z.object({
   /** The size of the state and its quota. Absent if the machine does not count. */
   stateBytes: z.number().optional(),
   maxStateBytes: z.number().optional(),
+  /** The same for all groups of the host together, if it has several. */
+  host: z.object({ stateBytes: z.number(), maxStateBytes: z.number() })
+    .optional(),
   /** The progress of an upgrade. Absent if the machine has no versions. */
   versions: z.object({
     own: z.int(),
@@ -139,9 +142,16 @@ export const groupsSchema = z.object({
     members: z.array(id),
     /** The voters without the witnesses. */
     voters: z.array(id),
+    /** The size of the state, or `null` if the group does not run on this host. */
+    bytes: z.number().nullable(),
+    /** Over about ten seconds. Calls that share a log entry count once. */
+    writesPerSecond: z.number().nullable(),
+    /** What is wrong with the group on any host. */
+    problems: z.array(z.string()),
   })),
 });
 export type GroupsBody = z.infer<typeof groupsSchema>;
+export type GroupBody = GroupsBody["groups"][number];
 
 /**
  * Response of `GET /restart-plan`. While there is no plan, for example on a
@@ -155,6 +165,8 @@ export const restartPlanSchema = z.object({
     leader: z.boolean(),
     /** True if the member has caught up in all of its groups. */
     ready: z.boolean(),
+    /** The selector of a group other than the first, in which it is not ready. */
+    unreadyGroup: z.string().optional(),
     /** Why the readiness of the member is unknown. It is then not `ready`. */
     problem: z.string().optional(),
     /** Why the member must not stop now, or `null` if it may. */

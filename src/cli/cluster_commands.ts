@@ -11,6 +11,7 @@ import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
   explanationSchema,
+  type GroupBody,
   groupsSchema,
   leaderSchema,
   membersSchema,
@@ -39,6 +40,8 @@ const RESPONSE_MS = 2_000;
 const PURGE_MS = 290_000;
 /** Groups that are purged at the same time share the work of their storage. */
 const PARALLEL_PURGES = 32;
+/** Number of groups in each line of the summary of `groups`. */
+const TOP_GROUPS = 3;
 
 /** `members` */
 export const formatMembers: Describe = formatter(
@@ -221,16 +224,42 @@ const transferred = formatter(
 /** `groups` */
 export const formatGroups: Describe = formatter(
   groupsSchema,
-  ({ groups }) =>
-    formatTable([
-      ["GROUP", "LEADER", "MEMBERS"],
-      ...groups.map(({ leader, members, selector }) => [
-        selector,
-        `${leader ?? "none"}`,
-        members.join(", "),
+  ({ groups }) => [
+    ...formatTable([
+      ["GROUP", "LEADER", "MEMBERS", "SIZE", "WRITES/S", "PROBLEMS"],
+      ...groups.map((group) => [
+        group.selector,
+        `${group.leader ?? (group.members.length > 0 ? "none" : "-")}`,
+        group.members.join(", ") || "-",
+        group.bytes === null ? "-" : formatBytes(group.bytes),
+        `${group.writesPerSecond ?? "-"}`,
+        group.problems.join("; ") || "none",
       ]),
     ]),
+    ...groups.length > 1 ? ["", ...summarizeGroups(groups)] : [],
+  ],
 );
+
+/** Names the groups that stand out, because the table may have thousands. */
+function summarizeGroups(groups: readonly GroupBody[]): string[] {
+  const top = (
+    measure: (group: GroupBody) => number,
+    format: (value: number) => string,
+  ) =>
+    groups.filter((group) => measure(group) > 0)
+      .sort((a, b) => measure(b) - measure(a)).slice(0, TOP_GROUPS)
+      .map((group) => `${group.selector} (${format(measure(group))})`)
+      .join(", ") || "none";
+  const troubled = groups.filter(({ problems }) => problems.length > 0)
+    .map(({ selector }) => selector);
+  const { length: more } = troubled.splice(TOP_GROUPS);
+  if (more > 0) troubled.push(`and ${more} more`);
+  return formatTable([
+    ["largest", top(({ bytes }) => bytes ?? 0, formatBytes)],
+    ["busiest", top((one) => one.writesPerSecond ?? 0, (rate) => `${rate}/s`)],
+    ["with problems", troubled.join(", ") || "none"],
+  ]);
+}
 
 /** `groups create` */
 export async function createGroup(call: Invocation): Promise<CliExitCode> {
@@ -251,7 +280,7 @@ export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
 /** `status` */
 export const formatStatus: Describe = formatter(
   statusSchema,
-  ({ maxStateBytes = 0, stateBytes, versions, ...status }) =>
+  ({ host, maxStateBytes = 0, stateBytes, versions, ...status }) =>
     formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
@@ -264,6 +293,10 @@ export const formatStatus: Describe = formatter(
       ...stateBytes === undefined ? [] : [
         ["state size", formatBytes(stateBytes)],
         ["state quota", formatBytes(maxStateBytes)],
+      ],
+      ...host === undefined ? [] : [
+        ["all groups", formatBytes(host.stateBytes)],
+        ["host quota", formatBytes(host.maxStateBytes)],
       ],
       ...versions === undefined ? [] : [
         ["code", `version ${versions.own}`],

@@ -265,7 +265,8 @@ ${MEMBER_NOTE}`,
 const GROUP_COMMANDS: Commands = {
   groups: {
     takes: "",
-    help: "print the groups with their leaders and members",
+    help:
+      "print the groups with their leaders, sizes, write rates and problems",
     flags: OF_HOST,
     examples: [""],
     run: (call) => call.send("/groups", formatGroups),

@@ -7,6 +7,8 @@
 import type { GroupId } from "../core/types.ts";
 import type { GroupEvent, GroupStatus } from "./status.ts";
 import type { Problem } from "./problems.ts";
+import { findProblemList, type ProblemList } from "./problem_list.ts";
+import type { Log } from "../util/log.ts";
 
 /** A group whose state and events are measured. */
 export interface MeasuredGroup {
@@ -38,6 +40,39 @@ export interface LastBackup {
 /** Returns `undefined` for an application's stand-in for a member. */
 export function findLastBackup(member: object): LastBackup | undefined {
   return (member as { [LAST_BACKUP]?: LastBackup })[LAST_BACKUP];
+}
+
+/** A member's key for {@linkcode MeasuredHost}, which keeps it out of the public API. */
+export const MEASURED_HOST: unique symbol = Symbol.for(
+  "@balsa/raft/measured-host",
+);
+
+/** What all members of a host have in common. */
+export interface MeasuredHost {
+  readonly log: Pick<Log, "nameOf">;
+  readonly memory: { readonly usedBytes: number; readonly maxBytes: number };
+  readonly problems: Pick<ProblemList, "review">;
+}
+
+/** Returns `undefined` unless the member runs in this thread. */
+export function findHost(member: object): MeasuredHost | undefined {
+  return (member as { [MEASURED_HOST]?: MeasuredHost })[MEASURED_HOST];
+}
+
+/**
+ * Returns a member's problems without those of {@linkcode findHost}. Reviewing a
+ * host can visit all its groups, so doing that for each group is quadratic.
+ */
+export function ownProblems(
+  member: Pick<MeasuredGroup, "problems">,
+): readonly Problem[] {
+  const list = findHost(member) && findProblemList(member);
+  return list?.review() ?? member.problems();
+}
+
+/** Returns the size of a state, or an estimate if its machine does not count it. */
+export function sizeOf(status: GroupStatus): number {
+  return status.stateBytes ?? status.snapshotBytes + status.logBytes;
 }
 
 /** A proposal whose progress is measured. */

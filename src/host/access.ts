@@ -42,6 +42,8 @@ export interface MemberAccess {
   readonly ended: Promise<void>;
   /** Returns true if this member has recently heard from another one. */
   isAlive(id: MemberId): boolean;
+  /** Returns the recent rate of committed log entries that hold commands. */
+  writesPerSecond(): number;
   /** Returns true if the connection to the leader has failed. */
   isLeaderUnreachable(): boolean;
   /** Reopens idle connections, so that the member notices a failed leader. */
@@ -69,6 +71,7 @@ export function accessOf(group: object): MemberAccess | undefined {
     feed,
     ended,
     isAlive: (id) => context.isAlive(id),
+    writesPerSecond: () => context.writeRate.perSecond(context.clock.now()),
     isLeaderUnreachable: () => context.isLeaderUnreachable,
     probeIdleLinks: () => context.idleLinks.probe(),
     flushCommitNotice: (to) => notices.flush(to),

@@ -12,10 +12,13 @@ import {
 } from "../codec/options.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import {
+  findHost,
   findLastBackup,
   type HostMetrics,
   type MeasuredGroup,
+  type MeasuredHost,
   type MeasuredWrite,
+  ownProblems,
 } from "../contracts/host_metrics.ts";
 import type {
   GroupEvent,
@@ -24,6 +27,8 @@ import type {
 } from "../contracts/status.ts";
 import type { GroupId, Role } from "../core/types.ts";
 import { getOrAdd } from "../util/maps.ts";
+import { RecentRate } from "../util/recent_rate.ts";
+import { type Candidate, chooseNotable } from "./notable_groups.ts";
 import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
 import {
   type WriteStages,
@@ -45,7 +50,7 @@ export interface RaftMetricsOptions {
    * Returns the `group` label, which must be unique per group. Return `null` to
    * omit a group's time series.
    *
-   * @default {the number of the group}
+   * @default {the name of the group in its catalog, or else its number}
    */
   readonly nameOf?: ((group: GroupId) => string | number | null) | undefined;
 }
@@ -57,11 +62,8 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<RaftMetricsOptions>,
 );
 
-/**
- * Largest number of groups with time series of their own. A host can have
- * thousands of groups, and each needs about 30 series.
- */
-const MAX_GROUPS = 100;
+/** A busy or unstable group must keep its series for the range of an alert. */
+const RANKING_MS = 600_000;
 /** One in this many writes is sampled, to keep the overhead low. */
 const WRITE_SAMPLE = 16;
 /**
@@ -259,6 +261,10 @@ interface TrackedGroup {
   readonly group: MeasuredGroup;
   role: Role;
   hasLeader: boolean;
+  /** As of the previous scrape. */
+  seen?: Pick<GroupStatus, "commitIndex" | "term">;
+  readonly commits: RecentRate;
+  readonly terms: RecentRate;
   /**
    * Bytes counted so far for each running snapshot transfer. Allocated lazily,
    * because most groups never have one.
@@ -266,17 +272,39 @@ interface TrackedGroup {
   transfers?: Map<string, { index: number; bytes: number }>;
 }
 
+interface ObservedGroup extends Candidate {
+  readonly group: MeasuredGroup;
+}
+
+/** Reads a group for a scrape, and records its progress since the previous one. */
+function observe(tracked: TrackedGroup, now: number): ObservedGroup {
+  const { commits, group, terms } = tracked;
+  const status = group.status();
+  const { commitIndex, term } = status;
+  const { seen = status } = tracked;
+  commits.add(commitIndex - seen.commitIndex, now);
+  terms.add(term - seen.term, now);
+  tracked.seen = { commitIndex, term };
+  return {
+    group,
+    status,
+    problems: ownProblems(group),
+    commitRate: commits.perSecond(now),
+    termRate: terms.perSecond(now),
+  };
+}
+
 /**
  * Collects metrics of a host and its groups. Pass it to the host as the option
  * `metrics`, and return {@linkcode text} to Prometheus. Each host needs its own
  * object.
  *
- * `docs/reference/metrics.md` lists all metrics. Only the 100 groups with the
- * lowest numbers have time series of their own.
+ * `docs/reference/metrics.md` lists all metrics. At most 100 groups have time
+ * series of their own, including the largest, busiest and least healthy ones.
  */
 export class RaftMetrics implements HostMetrics {
   readonly #tracer: WriteTracer | undefined;
-  readonly #nameOf: (group: GroupId) => string | number | null;
+  readonly #nameOf: RaftMetricsOptions["nameOf"];
   readonly #groups = new Map<GroupId, TrackedGroup>();
   readonly #stages: WriteStages = {
     queue: new Histogram(),
@@ -304,7 +332,7 @@ export class RaftMetrics implements HostMetrics {
       options,
     );
     this.#tracer = tracer;
-    this.#nameOf = nameOf ?? ((group) => group);
+    this.#nameOf = nameOf;
     // Start at 0, or Prometheus would miss the first increase.
     for (const [name, labels] of FIRST_COUNTS) this.#count(name, labels, 0);
   }
@@ -315,9 +343,12 @@ export class RaftMetrics implements HostMetrics {
    */
   text(): string {
     const text = new MetricsText();
+    const now = performance.now();
+    const groups = [...this.#groups.values()].map((one) => observe(one, now));
     this.#writeHost(text);
-    const shown = this.#named().slice(0, MAX_GROUPS)
-      .map((named) => ({ ...named, status: named.group.status() }));
+    this.#writeProblems(text, groups);
+    this.#writeMemory(text);
+    const shown = chooseNotable(this.#named(groups));
     for (const [name, help, read] of GAUGES) {
       text.begin(`balsa_raft_${name}`, "gauge", help);
       for (const { group, name: label, status } of shown) {
@@ -338,12 +369,18 @@ export class RaftMetrics implements HostMetrics {
    * Returns the labeled groups, sorted by label if it is numeric and by group
    * number otherwise.
    */
-  #named(): { group: MeasuredGroup; name: string | number }[] {
+  #named(
+    groups: readonly ObservedGroup[],
+  ): (ObservedGroup & { name: string | number })[] {
     const named = [];
-    for (const [id, { group }] of this.#groups) {
-      const name = this.#nameOf(id);
+    for (const observed of groups) {
+      const { group, group: { group: id } } = observed;
+      const name = this.#nameOf === undefined
+        ? findHost(group)?.log.nameOf(id) ?? id
+        : this.#nameOf(id);
       if (name === null) continue;
-      named.push({ group, name, number: typeof name === "number" ? name : id });
+      const number = typeof name === "number" ? name : id;
+      named.push(Object.assign(observed, { name, number }));
     }
     return named.sort((left, right) => left.number - right.number);
   }
@@ -353,7 +390,13 @@ export class RaftMetrics implements HostMetrics {
    * groups of a `WorkerHost`, which has no option `metrics`.
    */
   add(group: MeasuredGroup): void {
-    const tracked: TrackedGroup = { group, role: "follower", hasLeader: false };
+    const tracked: TrackedGroup = {
+      group,
+      role: "follower",
+      hasLeader: false,
+      commits: new RecentRate(RANKING_MS),
+      terms: new RecentRate(RANKING_MS),
+    };
     this.#groups.set(group.group, tracked);
     void this.#follow(tracked);
   }
@@ -458,6 +501,29 @@ export class RaftMetrics implements HostMetrics {
     else transfers.set(key, { index, bytes });
   }
 
+  get #host(): MeasuredHost | undefined {
+    const [first] = this.#groups.values();
+    return first && findHost(first.group);
+  }
+
+  #writeMemory(text: MetricsText): void {
+    const memory = this.#host?.memory;
+    // Finding the quota can need a permission, so leave an unused one alone.
+    if (!memory?.usedBytes) return;
+    text.begin(
+      "balsa_raft_host_state_bytes",
+      "gauge",
+      "Memory that the states of all groups on this host need.",
+    );
+    text.sample("", memory.usedBytes);
+    text.begin(
+      "balsa_raft_host_state_quota_bytes",
+      "gauge",
+      "The quota that the groups on this host share.",
+    );
+    text.sample("", memory.maxBytes);
+  }
+
   /** Writes the host-wide metrics. */
   #writeHost(text: MetricsText): void {
     text.begin(
@@ -503,14 +569,20 @@ export class RaftMetrics implements HostMetrics {
       "Groups with no known leader.",
     );
     text.sample("", lost);
+  }
+
+  #writeProblems(text: MetricsText, groups: readonly ObservedGroup[]): void {
     text.begin(
       "balsa_raft_problems",
       "gauge",
       "Groups on this host that currently have the given problem.",
     );
-    const codes = groups.flatMap((
-      { group },
-    ) => [...new Set(group.problems().map(({ code }) => code))]);
+    const ofHost = new Set(
+      this.#host?.problems.review().map(({ code }) => code),
+    );
+    const codes = groups.flatMap(({ problems }) => [
+      ...new Set([...problems.map(({ code }) => code), ...ofHost]),
+    ]);
     for (const code of new Set(codes)) {
       const { length } = codes.filter((other) => other === code);
       text.sample(formatLabels({ code }), length);

@@ -7,6 +7,7 @@
  */
 import { adminApp } from "../../src/admin/mod.ts";
 import { processMetrics } from "../../src/admin/process_metrics.ts";
+import { findProblemList } from "../../src/contracts/problem_list.ts";
 import { KvMachine } from "../../src/machines/kv/mod.ts";
 import { RaftMetrics } from "../../src/metrics/mod.ts";
 import { startTestCluster } from "../../src/testing/test_cluster.ts";
@@ -27,11 +28,13 @@ export async function sampleLibrary(): Promise<Sample> {
   const metrics = new RaftMetrics();
   metrics.add(follower);
   await follower.stop();
-  leader.problems = () => [{ code: "custom", message: "Sample problem" }];
+  findProblemList(leader)?.add(
+    () => [{ code: "custom", message: "Sample problem" }],
+  );
   metrics.add(leader);
   metrics.failed("write", new Error("Sample failure"));
   metrics.refused("message", "sample");
-  await leader.read({ type: "get", key: "sample" });
+  await leader.propose({ type: "put", key: "sample", value: Uint8Array.of(1) });
   const scrape = processMetrics() + metrics.text();
   const document = await adminApp(leader).request("/openapi.json");
   return { metrics: scrape, openApi: await document.json() };

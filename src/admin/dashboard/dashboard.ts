@@ -26,8 +26,6 @@ const REPORT_MS = 800;
 export const MAX_PAGES = 100;
 /** A page that reads nothing for this number of updates is disconnected. */
 const MAX_MISSED = 30;
-/** Maximum number of groups on the page. */
-const MAX_GROUPS = 50;
 /** Clock skew below this threshold is ignored. */
 const CLOCK_MS = 1_000;
 
@@ -196,11 +194,6 @@ export class Dashboard {
         : describeCluster(reports, own, groups),
       writes: sumTraffic(reports, "writes"),
       reads: sumTraffic(reports, "reads"),
-      // Groups without a leader come first.
-      groups: groups
-        .sort((a, b) => Number(a.leader !== null) - Number(b.leader !== null))
-        .slice(0, MAX_GROUPS),
-      groupCount: groups.length,
     });
     this.#events = eventText("events", mergeEvents(reports));
   }

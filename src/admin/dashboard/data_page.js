@@ -81,7 +81,7 @@ async function browse(wanted) {
   const { after = "", group, index, prefix = "" } = wanted;
   prefixField.value = prefix;
   try {
-    showGroups(await get("/groups"));
+    showGroupChoice();
     const overview = await get(dataPath(group));
     const table = wanted.table ??= overview.tables[0]?.name;
     showOverview(overview);
@@ -115,12 +115,21 @@ function askForAdminToken() {
   }, tokenField);
 }
 
-function showGroups({ groups }) {
-  $("#data-group").hidden = groups.length === 1;
-  groupField.replaceChildren(
-    ...groups.map(({ selector }) => new Option(escapeText(selector), selector)),
-  );
-  groupField.value = place.group;
+function showGroupChoice() {
+  if ($("#data").hidden) return;
+  $("#data-group").hidden = groups.length <= 1;
+  const { options } = groupField;
+  // Replacing the options would disturb a user who is choosing one.
+  const isSame = options.length === groups.length &&
+    groups.every(({ selector }, i) => options[i].value === selector);
+  if (!isSame) {
+    groupField.replaceChildren(
+      ...groups.map(({ selector }) =>
+        new Option(escapeText(selector), selector)
+      ),
+    );
+  }
+  if (groupField.value !== place.group) groupField.value = place.group;
 }
 
 function showOverview({ commands = [], queries = [], tables = [] }) {
@@ -181,8 +190,8 @@ function showRows(page, shown) {
   if (actions.length > 0) {
     head.append(create("th", "actions", { className: "actions" }));
   }
-  $("thead").replaceChildren(head);
-  $("tbody").replaceChildren(...rows.map((row) => {
+  $("#rows thead").replaceChildren(head);
+  $("#rows tbody").replaceChildren(...rows.map((row) => {
     const line = create("tr", "");
     line.append(...columns.map(({ render }) => render(row)));
     if (actions.length === 0) return line;

@@ -102,7 +102,7 @@ function writeRows(list, rows) {
     for (const [j, text] of row.entries()) {
       write(item.children[j] ?? item.appendChild(create("span", "")), text);
     }
-    item.classList.toggle("problem", /^(Warning|No leader)/.test(row.at(-1)));
+    item.classList.toggle("problem", /^Warning/.test(row.at(-1)));
   }
 }
 
@@ -114,6 +114,7 @@ function mark(element, health) {
 const { format } = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const count = (value) => value < 100 ? short.format(value) : format(value);
+const orDash = (value, toText) => value === null ? "–" : toText(value);
 
 function formatTime(at) {
   const date = new Date(at);
@@ -210,21 +211,20 @@ function showMember(card, member) {
   write($(".role", card), isSilent ? "" : role);
   const silence = silentMs === null ? "" : ` for ${duration(silentMs)}`;
   write($(".state span", card), state + silence);
-  // Always show every row, so that unknown values do not shift the layout.
-  const show = (value, text) => value === null ? "–" : text(value);
   const ofQuota = (bytes) => `${size(bytes)} of ${size(member.maxStateBytes)}`;
   const versions = new Set(cluster.members.flatMap((one) => one.version ?? []));
+  // Always show every row, so that unknown values do not shift the layout.
   writeRows($(".facts", card), [
-    ["Log position", show(position, format)],
-    ["Writes to catch up", show(behind, format)],
-    ["Term", show(member.term, format)],
+    ["Log position", orDash(position, format)],
+    ["Writes to catch up", orDash(behind, format)],
+    ["Term", orDash(member.term, format)],
     ...cluster.members.some((one) => one.stateBytes !== null)
-      ? [["State", show(member.stateBytes, ofQuota)]]
+      ? [["State", orDash(member.stateBytes, ofQuota)]]
       : [],
-    ["Snapshot", show(snapshotBytes, size)],
+    ["Snapshot", orDash(snapshotBytes, size)],
     ["Address", member.address],
     ...versions.size > 1
-      ? [["Code version", show(member.version, format)]]
+      ? [["Code version", orDash(member.version, format)]]
       : [],
   ]);
   const transfers = $(".transfers", card);
@@ -319,7 +319,7 @@ function showEvents(events) {
 
 function show(state) {
   cluster = state;
-  const { groupCount, groups, members, id: self, verdict } = state;
+  const { members, id: self, verdict } = state;
   showView();
   const viewer = self === null ? "" : `, seen by member ${self}`;
   write($("#name"), state.title + viewer);
@@ -330,13 +330,7 @@ function show(state) {
   showHealth(verdict.health, verdict.title, { ...verdict, links });
   showMembers();
   showCharts();
-  const rows = groups.map(({ group, leader, name = group }) => [
-    `Group ${name}`,
-    leader === null ? "No leader: writes wait" : `Leader: member ${leader}`,
-  ]);
-  const rest = groupCount - groups.length;
-  if (rest > 0) rows.push([`${format(rest)} more`, ""]);
-  writeRows($("#groups"), rows);
+  refreshGroups();
 }
 
 /** Shows when the page stopped being live. */

@@ -34,6 +34,7 @@ export const reportSchema = z.object({
   commitIndex: number,
   lastIndex: number,
   snapshotBytes: number,
+  /** The size and the quota cover all groups of the host. */
   stateBytes: number.nullable(),
   maxStateBytes: number.nullable(),
   serving: z.boolean(),
@@ -103,7 +104,8 @@ export class Reporter {
   report(group: AnyGroup): Report {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
-    const { id, maxStateBytes, role, snapshotBytes, stateBytes, term } = status;
+    const { id, role, snapshotBytes, term } = status;
+    const { maxStateBytes, stateBytes } = this.#view.usage() ?? status;
     const { reasons, serving } = group.explain();
     // The members of a quiesced group send nothing, so silence is not a
     // failure.

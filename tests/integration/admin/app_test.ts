@@ -1,5 +1,11 @@
 /** Tests the routes of the admin app that only read, and how it is mounted. */
-import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertObjectMatch,
+  assertThrows,
+} from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { WorkerHost } from "@balsa/raft/workers";
@@ -159,16 +165,20 @@ describe("adminApp()", () => {
     const { app, host, member } = (await cluster.start(1)).at(1);
     const members = [1, 2].map((id) => ({ id, address: `host-${id}:1` }));
     await host.startGroup({ group: 7, id: 1, members, machine: new Journal() });
-    assertEquals((await call(app, "GET /groups")).json.groups, [
-      { group: 1, selector: "1", leader: 1, members: [1], voters: [1] },
-      {
-        group: 7,
-        selector: "7",
-        leader: null,
-        members: [1, 2],
-        voters: [1, 2],
-      },
-    ]);
+    const { json: list } = await call(app, "GET /groups");
+    assertEquals(list.groups.length, 2);
+    assertObjectMatch(list, {
+      groups: [
+        { group: 1, selector: "1", leader: 1, members: [1], voters: [1] },
+        {
+          group: 7,
+          selector: "7",
+          leader: null,
+          members: [1, 2],
+          voters: [1, 2],
+        },
+      ],
+    });
     assertEquals((await call(app, "GET /readyz")).status, 200);
     for (const path of ["/readyz?groups=all", "/groups/7/readyz"]) {
       assertRefused(await call(app, `GET ${path}`), 503, "notReady");

@@ -1,5 +1,10 @@
 /** Tests the admin app of a host with a catalog. */
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertObjectMatch,
+  assertStringIncludes,
+} from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -37,11 +42,15 @@ it("operators create, list and delete the groups of a catalog", () =>
     assertRefused(await create(7), 409, "groupExists");
     assertRefused(await create(0), 400, "badRequest");
     const own = { leader: 1, members: [1], voters: [1] };
-    assertEquals((await call(app, "GET /groups")).json.groups, [
-      { group: 1, selector: "number:1", ...own },
-      { group: seven, name: "7", selector: "7", ...own },
-      { group, name: "a/b", selector: "a/b", ...own },
-    ]);
+    const { json: list } = await call(app, "GET /groups");
+    assertEquals(list.groups.length, 3);
+    assertObjectMatch(list, {
+      groups: [
+        { group: 1, selector: "number:1", ...own },
+        { group: seven, name: "7", selector: "7", ...own },
+        { group, name: "a/b", selector: "a/b", ...own },
+      ],
+    });
     const change = await call(app, `POST /groups/number:${group}/members`, {
       remove: [1],
     });
@@ -65,7 +74,7 @@ it("the dashboard, problems and errors call a group by its name", () =>
     });
     const app = adminApp(catalog, OPTIONS);
     const shop = await catalog.create("shop");
-    await untilShown(app, /"groups":.*"name":"shop"/);
+    await untilShown(app, /in group shop: storeFull/);
     const texts = [
       JSON.stringify(shop.problems()),
       (await call(app, "POST /groups/shop/members", { remove: [1] })).text,

@@ -46,7 +46,7 @@ describe("balsa with the admin app", () => {
         ["status", /^member +1$/m],
         ["explain", /^this member can/],
         ["members", /^3 +\w+ +host-3:1 /m],
-        ["groups", /^1 +\w+ +1, 2, 3$/m],
+        ["groups", /^1 +\w+ +1, 2, 3 .* none$/m],
         ["metrics", /^# HELP/],
         ["transfer host-2:1", /^member 2 leads now/],
         ["events", /is the leader of term \d+$/m],

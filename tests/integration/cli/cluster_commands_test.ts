@@ -111,6 +111,9 @@ describe("The commands of balsa", () => {
     group: 10,
     selector: "10",
     leader: null,
+    bytes: 2048,
+    writesPerSecond: 0.5,
+    problems: ["a", "b"],
     members: [1, 2],
     voters: [1],
   };
@@ -123,7 +126,7 @@ describe("The commands of balsa", () => {
     [
       "groups",
       { groups: [group] },
-      "GROUP  LEADER  MEMBERS\n10     none    1, 2",
+      "GROUP  LEADER  MEMBERS  SIZE     WRITES/S  PROBLEMS\n10     none    1, 2     2.0 KiB  0.5       a; b",
     ],
     [
       "add h:4",

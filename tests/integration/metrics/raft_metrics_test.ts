@@ -326,6 +326,39 @@ describe("RaftMetrics", () => {
     assertEquals(followers, 10_000);
   });
 
+  it("has time series for any group that stands out, even if many others have a fault", () => {
+    const peer = (own: object) => ({ members: [{ ...follower(2), ...own }] });
+    const changes: Partial<GroupStatus>[] = [
+      { leader: null },
+      { ready: false },
+      { term: 7 },
+      { commitIndex: 500 },
+      { snapshotBytes: 1e9 },
+      { stateBytes: 9, maxStateBytes: 10 },
+      peer({ lostLog: true }),
+      peer({ state: "probe" }),
+      { ...peer({ matchIndex: 1 }), lastIndex: 20_000 },
+    ];
+    for (const common of changes) {
+      const metrics = new RaftMetrics();
+      const statuses = Array.from({ length: 300 }, (_, at) => {
+        const status = { leader: 1, ready: true, logBytes: 100 };
+        metrics.add(fakeGroup(at + 1, [], status));
+        return status;
+      });
+      metrics.text();
+      const rare = changes.filter((change) => change !== common);
+      for (const [at, status] of statuses.entries()) {
+        Object.assign(status, rare[299 - at] ?? common);
+      }
+      // A scrape by a second server must not reset the rates.
+      metrics.text();
+      const shown = metrics.text().match(/(?<=_term\{group=")\d+/g) ?? [];
+      assertEquals(shown.length, 100);
+      assertEquals(shown.at(-rare.length), `${301 - rare.length}`);
+    }
+  });
+
   it("shows the 100 groups with the lowest numbers, as named by `nameOf`", () => {
     const metrics = new RaftMetrics({
       nameOf: (group) => group <= 100 ? null : 301 - group,

@@ -75,7 +75,10 @@ describe("balsa", () => {
     const healthy = /^this member can serve(\n.*power failure.*)?$/;
     while (!healthy.test(await succeed("explain")));
     assertMatch(await succeed("status"), /^log size +[\d.]+ (bytes|KiB)$/m);
-    assertMatch(await succeed("groups"), /^GROUP .*\n1 +\d +1, 2, 3$/);
+    assertMatch(
+      await succeed("groups"),
+      /^GROUP .*\nnumber:1 +\d +1, 2, 3 .*$/,
+    );
     assertMatch(
       await succeed("members"),
       /^MEMBER .*(\n\d .*){3}\nconfiguration version \d+$/,
