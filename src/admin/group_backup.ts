@@ -22,7 +22,8 @@ type PerGroupOptions = BackupOptions & { readonly timeoutMs: number };
 
 /** The groups of one backup. */
 export interface BackupGroups
-  extends Pick<HostView, "first" | "isEnding" | "list" | "pause"> {
+  extends Pick<HostView, "first" | "isEnding" | "pause"> {
+  list(): ListedGroup[];
   /** Returns the member of the first group. */
   get(): AnyGroup;
   find(group: number): AnyGroup | undefined;

@@ -11,7 +11,7 @@ import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import { accessOf } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { getOrAdd } from "../util/maps.ts";
-import type { HostView, ListedGroup } from "./host_view.ts";
+import type { HostView, ViewedGroup } from "./host_view.ts";
 import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
 import type { GroupBody } from "./schemas.ts";
 
@@ -113,7 +113,7 @@ export class GroupSurvey {
     return [...findings];
   }
 
-  async #mapGroups<T>(read: (group: ListedGroup) => T): Promise<T[]> {
+  async #mapGroups<T>(read: (group: ViewedGroup) => T): Promise<T[]> {
     const results: T[] = [];
     for (const group of this.#view.list()) {
       results.push(read(group));
@@ -125,7 +125,7 @@ export class GroupSurvey {
 
 /** Yields what this host knows to be wrong with a group. */
 function* inspect(
-  { member, name }: ListedGroup,
+  { member, name }: ViewedGroup,
   first: GroupStatus | undefined,
 ): Generator<string> {
   if (member === undefined) {

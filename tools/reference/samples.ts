@@ -11,6 +11,7 @@ import { findProblemList } from "../../src/contracts/problem_list.ts";
 import { KvMachine } from "../../src/machines/kv/mod.ts";
 import { RaftMetrics } from "../../src/metrics/mod.ts";
 import { startTestCluster } from "../../src/testing/test_cluster.ts";
+import { Log } from "../../src/util/log.ts";
 
 export interface Sample {
   /** A scrape in the Prometheus text format. */
@@ -28,9 +29,10 @@ export async function sampleLibrary(): Promise<Sample> {
   const metrics = new RaftMetrics();
   metrics.add(follower);
   await follower.stop();
-  findProblemList(leader)?.add(
-    () => [{ code: "custom", message: "Sample problem" }],
-  );
+  const problems = findProblemList(leader);
+  // The test cluster would print the problem.
+  if (problems) problems.log = new Log(undefined, "sample");
+  problems?.add(() => [{ code: "custom", message: "Sample problem" }]);
   metrics.add(leader);
   metrics.failed("write", new Error("Sample failure"));
   metrics.refused("message", "sample");
