@@ -131,12 +131,15 @@ export class AcceptedGroups {
     return file && this.#options.store.reader(file);
   }
 
-  /** Lists the paths of the snapshots that a restart would begin with. */
-  *currentSnapshotFiles(): Generator<string> {
+  /**
+   * Yields for each group the path of the snapshot that a restart would begin
+   * with, or `undefined`, so that one step never scans thousands of groups.
+   */
+  *currentSnapshotFiles(): Generator<string | undefined> {
     for (const [group, { contents }] of this.#incarnations) {
       const file = this.#files(group)
         .find(({ meta }) => isSameSnapshot(meta, contents.snapshot));
-      if (file !== undefined) yield file.path;
+      yield file?.path;
     }
   }
 

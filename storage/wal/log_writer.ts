@@ -20,7 +20,7 @@ import type { RecoveredLog } from "./recovery.ts";
 /** Unsynced batches are written as soon as they exceed this size. */
 const LAZY_BYTES = 1 << 20;
 
-/** Limits the pause of a check on a host with thousands of snapshots. */
+/** Limits the pause of a check on a host with thousands of groups. */
 const FILES_PER_CHECK = 32;
 
 /** Options of {@linkcode LogWriter}. */
@@ -32,7 +32,7 @@ export interface LogWriterOptions
    */
   readonly lock: Pick<DirectoryLock, "confirm" | "observe">;
   /** Lists the files that a restart needs besides the active segment. */
-  readonly neededFiles: () => Iterator<string>;
+  readonly neededFiles: () => Iterator<string | undefined>;
   /** Called once if the writer fails. */
   readonly onFailure: (error: RaftError) => void;
 }
@@ -78,7 +78,7 @@ export class LogWriter {
       },
     });
     const { directory, fileSystem } = options.place;
-    let files: Iterator<string> | undefined;
+    let files: Iterator<string | undefined> | undefined;
     this.#checkFiles = fileSystem.pin && watchFolders([directory], () => {
       this.#tail.active.confirm?.();
       files ??= options.neededFiles();
@@ -86,7 +86,7 @@ export class LogWriter {
         const { done, value } = files.next();
         if (done) files = undefined;
         // These files never change, so a copy will do. They only have to exist.
-        else fileSystem.pin?.(value);
+        else if (value !== undefined) fileSystem.pin?.(value);
       }
     });
     lock.observe?.((error) => this.fail(error));

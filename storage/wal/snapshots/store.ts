@@ -234,7 +234,7 @@ export class SnapshotStore {
   async purge(group: GroupId, index: LogIndex): Promise<void> {
     if (this.#isClosed) throw closedError(this.#root);
     const folder = this.#folder(group);
-    if (!this.#exists(folder.path)) return;
+    if (listIfExists(this.#fileSystem, folder.path) === undefined) return;
     await this.#change(folder.path, () => folder.purge(index));
   }
 
@@ -268,7 +268,7 @@ export class SnapshotStore {
     if (this.#changes.size > 0) await Promise.all(this.#changes);
     const folder = this.#folder(group);
     this.#folders.delete(group);
-    if (!listFolder(this.#fileSystem, this.#root).includes(String(group))) {
+    if (listIfExists(this.#fileSystem, folder.path) === undefined) {
       // An earlier call may have removed the directory, but failed to sync.
       return await this.#syncFolders();
     }

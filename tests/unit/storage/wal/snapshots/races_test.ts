@@ -94,6 +94,20 @@ describe("SnapshotStore with a writer that is being created", () => {
     await writer.abort();
   });
 
+  it("purges and removes a group without listing the other groups", async () => {
+    const disk = new FakeFileSystem();
+    const store = storeOn(disk);
+    for (const group of [1, 2]) {
+      await storeSnapshot(store, group, richMeta(5), [makeData(5, 100)]);
+    }
+    const list = disk.list.bind(disk);
+    const listed: string[] = [];
+    disk.list = (path) => (listed.push(...list(path)), list(path));
+    await store.purge(1, 5);
+    await store.removeGroup(1);
+    assertEquals([listed.length > 0, listed.includes("2")], [true, false]);
+  });
+
   it("leaves no files when the group is removed, and accepts a new group with the same id", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
