@@ -87,8 +87,8 @@ export interface GroupStatus {
    */
   readonly stateBytes: number | null;
   /**
-   * This member's quota for `stateBytes`, or `null` if that is `null`. Without the
-   * option `limits.maxStateBytes`, it shrinks as the host's other groups grow.
+   * This member's quota for `stateBytes`, or `null` if that is `null`. It is the
+   * group's own quota, or what other groups leave of the host's if that is less.
    */
   readonly maxStateBytes: number | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */

@@ -39,7 +39,7 @@ import { runDetached } from "../util/async_context.ts";
  */
 export interface MemberOptions<C, R, Q, A, E = C>
   extends
-    Omit<RaftHostOptions, "deployment" | "recovery" | "tuning">,
+    Omit<RaftHostOptions, "deployment" | "limits" | "recovery" | "tuning">,
     Omit<
       GroupOptions<C, R, Q, A, E>,
       "group" | "recovery" | "tuning"

@@ -287,6 +287,7 @@ async function startHost(
 ): Promise<RaftHost> {
   try {
     return await RaftHost.start({
+      limits: { maxStateBytes: config["max-store-bytes"] },
       deployment: config.deployment,
       tuning: {
         tickMs: Math.round(
@@ -340,7 +341,6 @@ async function startMember(
       machine,
       limits: {
         timeoutMs: config.timeout,
-        maxStateBytes: config["max-store-bytes"],
         // Watches use the machine's own history, and not the change feed.
         maxFeedEvents: 0,
         // Another member may accept larger requests than this one.

@@ -9,6 +9,7 @@
  */
 import {
   type MachineInternals,
+  type QuotaOwner,
   RESERVE,
   type StatePart,
 } from "../../contracts/machine_internals.ts";
@@ -58,16 +59,21 @@ export function defaultQuota(
 interface Usage {
   /** The name of the group, or else its number. */
   readonly group: string | GroupId;
+  /** False if the host's quota does not limit this state. */
   readonly isSharer: boolean;
+  /** The group's own quota, or `Infinity`. */
+  readonly ownBytes: number;
   bytes: number;
 }
 
 /** The memory for the states of one host, or of one of its worker threads. */
 export class StateMemory {
-  /** The size of all states, including those that have a quota of their own. */
+  /** The size of all states, including the exempt ones. */
   usedBytes = 0;
-  /** Number of members that share the default quota. */
+  /** Number of members that share the host's quota. */
   sharerCount = 0;
+  /** Groups that only their own quota limits, provided that they have one. */
+  readonly exempt = new Set<GroupId>();
   /** The runners that are still reading their stored snapshot or log. */
   readonly loading = new Set<object>();
   readonly #usages = new Set<Usage>();
@@ -81,7 +87,13 @@ export class StateMemory {
   #maxBytes: number | undefined;
   #unknown: Problem | undefined;
 
-  constructor(threads = 1, readLimits: () => MemoryLimits = readMemoryLimits) {
+  /** @param hostBytes The host's option `limits.maxStateBytes`. */
+  constructor(
+    threads = 1,
+    hostBytes: number | undefined = undefined,
+    readLimits: () => MemoryLimits = readMemoryLimits,
+  ) {
+    this.#maxBytes = hostBytes && Math.ceil(hostBytes / threads);
     this.#threads = threads;
     this.#readLimits = readLimits;
   }
@@ -106,7 +118,7 @@ export class StateMemory {
 
   resize(usage: Usage, bytes: number): void {
     for (const [scale, sum] of this.#unused) {
-      const minimum = this.#minimum(scale);
+      const minimum = this.#minimum(usage, scale);
       const change = unusedOf(usage, minimum, bytes) - unusedOf(usage, minimum);
       this.#unused.set(scale, sum + change);
     }
@@ -116,14 +128,18 @@ export class StateMemory {
 
   /** Returns how large a state may become beside the others. */
   shareOf(usage: Usage, scale: number): number {
-    const taken = this.usedBytes - usage.bytes + this.#heldBack(usage, scale);
+    const others = this.usedBytes - usage.bytes;
+    const taken = others + this.#heldBack(usage, scale);
     const left = Math.floor(this.maxBytes * scale) - taken;
-    return Math.max(this.#minimum(scale), left);
+    // Nothing was held back for a group that was created on a full host, so its
+    // minimum has to fit into the reserve.
+    const room = Math.floor(this.maxBytes * (1 + RESERVE)) - others;
+    return Math.max(0, left, Math.min(room, this.#minimum(usage, scale)));
   }
 
   /** Says why a share is less than the host's quota, if it is. */
   explainShare(usage: Usage): string {
-    if (!usage.isSharer || this.#usages.size <= 1) return "";
+    if (this.#usages.size <= 1) return "";
     const whole = formatBytes(this.maxBytes);
     const used = formatBytes(this.usedBytes - usage.bytes);
     const held = this.#heldBack(usage, 1);
@@ -131,22 +147,21 @@ export class StateMemory {
       (held > 0 ? ` and are guaranteed ${formatBytes(held)} more` : "");
   }
 
-  #minimum(scale: number): number {
-    return Math.floor(
-      this.maxBytes * scale * GUARANTEED_RATIO / this.sharerCount,
-    );
+  #minimum({ ownBytes }: Usage, scale: number): number {
+    const part = this.maxBytes * scale * GUARANTEED_RATIO / this.sharerCount;
+    return Math.floor(Math.min(ownBytes * scale, part));
   }
 
   /** Returns the room that the other groups are guaranteed, and do not use yet. */
   #heldBack(usage: Usage, scale: number): number {
-    const minimum = this.#minimum(scale);
+    const unused = (of: Usage) => unusedOf(of, this.#minimum(of, scale));
     let sum = this.#unused.get(scale);
     if (sum === undefined) {
       sum = 0;
-      for (const each of this.#usages) sum += unusedOf(each, minimum);
+      for (const each of this.#usages) sum += unused(each);
       this.#unused.set(scale, sum);
     }
-    return sum - unusedOf(usage, minimum);
+    return sum - unused(usage);
   }
 
   problems(): Problem[] {
@@ -157,7 +172,7 @@ export class StateMemory {
         usage,
       ): StatePart => [`group ${usage.group}`, usage.bytes]);
     return [
-      ...warn("the groups of this host have", usedBytes, maxBytes, parts),
+      ...warn("host", usedBytes, maxBytes, parts),
       ...this.#unknown === undefined ? [] : [this.#unknown],
     ];
   }
@@ -172,7 +187,7 @@ export class StateMemory {
       this.#unknown = {
         code: "memoryUnknown",
         message:
-          "cannot read the size of the memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes, or give Deno --allow-sys=systemMemoryInfo",
+          "cannot read the size of the memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes of the member or host, or give Deno --allow-sys=systemMemoryInfo",
       };
       const assumed = { process: ASSUMED_MEMORY, heap: Infinity };
       return defaultQuota(assumed, this.#threads);
@@ -184,8 +199,6 @@ export class StateMemory {
 export class StateQuota {
   readonly #memory: StateMemory;
   readonly #measure: () => number;
-  /** The option `limits.maxStateBytes`. */
-  readonly #fixedBytes: number | undefined;
   readonly #parts: MachineInternals["stateParts"];
   readonly #reserved: MachineInternals["reservedBytes"];
   readonly #usage: Usage;
@@ -194,17 +207,18 @@ export class StateQuota {
   constructor(
     memory: StateMemory,
     measure: () => number,
-    fixedBytes: number | undefined,
-    { group, reservedBytes, stateParts }:
+    ownBytes: number | undefined,
+    { group, isExempt = false, reservedBytes, stateParts }:
       & Pick<Usage, "group">
+      & { readonly isExempt?: boolean }
       & Pick<MachineInternals, "reservedBytes" | "stateParts">,
   ) {
     this.#memory = memory;
     this.#measure = measure;
-    this.#fixedBytes = fixedBytes;
     this.#parts = stateParts;
     this.#reserved = reservedBytes;
-    this.#usage = { group, isSharer: fixedBytes === undefined, bytes: 0 };
+    const isSharer = !isExempt || ownBytes === undefined;
+    this.#usage = { group, isSharer, ownBytes: ownBytes ?? Infinity, bytes: 0 };
     memory.add(this.#usage);
     this.update();
   }
@@ -224,17 +238,27 @@ export class StateQuota {
 
   /** See `Quota`. */
   scaled(scale: number): number {
-    if (this.#fixedBytes !== undefined) return this.#fixedBytes * scale;
+    const own = this.#usage.ownBytes * scale;
+    if (!this.#usage.isSharer) return own;
     // A stopped member still has a status, but no share.
-    if (this.#isClosed) return this.#memory.maxBytes;
-    return this.#memory.shareOf(this.#usage, scale);
+    if (this.#isClosed) return Math.min(own, this.#memory.maxBytes);
+    return Math.min(own, this.#memory.shareOf(this.#usage, scale));
+  }
+
+  /** Whose quota leaves less room. */
+  get owner(): QuotaOwner {
+    return this.maxBytes < this.#usage.ownBytes ? "host" : "group";
   }
 
   /** The quota if all groups of the host were equally large. */
   get evenShare(): number {
     const memory = this.#memory;
-    return this.#fixedBytes ??
-      memory.maxBytes / Math.max(1, memory.sharerCount);
+    const { isSharer, ownBytes } = this.#usage;
+    if (!isSharer) return ownBytes;
+    return Math.min(
+      ownBytes,
+      memory.maxBytes / Math.max(1, memory.sharerCount),
+    );
   }
 
   /** Tells the host the current size of the state, and what a migration will add. */
@@ -249,16 +273,17 @@ export class StateQuota {
     if (bytes >= maxBytes) {
       const size = describeSize(bytes, this.#parts?.());
       const why = this.#isClosed ? "" : this.#memory.explainShare(this.#usage);
-      const quota = formatBytes(maxBytes) + why;
+      const quota = this.owner === "host"
+        ? `the host's quota allows it ${formatBytes(maxBytes)}${why}`
+        : `the group's quota is ${formatBytes(maxBytes)}`;
       return [{
         code: "storeFull",
         message:
-          `the state has ${size}, and this member's quota is ${quota}. While it leads, commands that add data fail. While another member leads, it may run out of memory. ${QUOTA_ADVICE}`,
+          `the state has ${size}, and ${quota}. While this member leads, commands that add data fail. While another member leads, it may run out of memory. ${QUOTA_ADVICE}`,
       }];
     }
-    // The host warns for the groups that share its quota.
-    if (this.#fixedBytes === undefined) return [];
-    return warn("the state has", bytes, maxBytes, this.#parts);
+    // The host warns about its own quota.
+    return warn("group", bytes, this.#usage.ownBytes, this.#parts);
   }
 
   /** Gives the member's share back to the host. */
@@ -282,17 +307,20 @@ function describeSize(total: number, parts: StatePart[] = []): string {
 }
 
 function warn(
-  subject: string,
+  owner: QuotaOwner,
   bytes: number,
   maxBytes: number,
   parts?: () => StatePart[],
 ): Problem[] {
   if (bytes < maxBytes * WARNING_RATIO) return [];
+  const subject = owner === "host"
+    ? "the groups of this host have"
+    : "the state has";
   const size = describeSize(bytes, parts?.());
   const quota = formatBytes(maxBytes);
   return [{
     code: "stateNearQuota",
     message:
-      `${subject} ${size}, and the quota is ${quota}, at which commands that add data fail. ${QUOTA_ADVICE}`,
+      `${subject} ${size}, and the ${owner}'s quota is ${quota}, at which commands that add data fail. ${QUOTA_ADVICE}`,
   }];
 }

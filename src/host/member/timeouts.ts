@@ -39,6 +39,8 @@ interface Leadership {
   readonly proposed: Set<number>;
   /** No command is proposed before this time. */
   pausedUntil: number;
+  /** The last entry that `checkQuota` has appended. */
+  quotaIndex: LogIndex;
 }
 
 /** Calls `dueCommands` of the state machine; see `MachineHooks`. */
@@ -113,6 +115,23 @@ export class Timeouts {
   }
 
   /**
+   * Precedes new proposals. Other groups may have filled the host, or made room,
+   * while this one was idle and so had no {@linkcode check}.
+   */
+  checkQuota(): void {
+    const { core, runner } = this.#context;
+    const leadership = this.#leadership;
+    if (!leadership || core.appliedIndex < leadership.quotaIndex) return;
+    const command = runner.internals.quotaCommand?.();
+    if (command === undefined) return;
+    // A new leader may still be replaying its log.
+    if (core.termAt(core.appliedIndex) !== core.term) return;
+    // The command bypasses the queue, where it would come after the proposals.
+    core.propose([runner.encodeDue(command)]);
+    leadership.quotaIndex = core.lastIndex;
+  }
+
+  /**
    * Measures the stalls, in which entries are waiting but none is applied. This
    * happens if the disks of a quorum hang.
    *
@@ -174,6 +193,7 @@ export class Timeouts {
         end: new AbortController(),
         proposed: new Set(),
         pausedUntil: 0,
+        quotaIndex: 0,
       }
       : undefined;
   }

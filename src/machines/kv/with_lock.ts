@@ -441,7 +441,7 @@ function refusalError({ type }: KvResult, action: string): RaftError {
   return type === "full"
     ? new RaftError(
       "storeFull",
-      `Cannot ${action}: the store has reached its quota (limits.maxStateBytes); delete some keys first`,
+      `Cannot ${action}: the store has reached the quota of its group or host (limits.maxStateBytes); delete some keys first`,
       { outcome: "notAppended" },
     )
     : new RaftError(

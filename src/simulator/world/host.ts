@@ -410,6 +410,8 @@ export class SimHost {
       storage: this.disk.open(process),
       transport: wiring.transport(this.id, process),
       clock: process,
+      // The default would make the run depend on the computer's memory.
+      limits: { maxStateBytes: 2 ** 50 },
       tuning: { tickMs: options.clock.tickMs },
     });
     this.maxCommandBytes = settings.transport.maxCommandBytes ?? Infinity;

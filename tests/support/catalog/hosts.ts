@@ -81,7 +81,7 @@ export class Hosts {
     const { host: ofHost, ...ofCatalog } = options;
     const host = await this.startHost(id, ofHost);
     const problems: string[] = [];
-    const members = this.#ids.map(addressOf);
+    const members = this.ids.map(addressOf);
     const catalog = await startCatalog(host, {
       id,
       ...id <= this.#size ? { members } : { join: true },
@@ -97,7 +97,7 @@ export class Hosts {
   async startAll(
     options: (id: number) => StartOptions = () => ({}),
   ): Promise<[TestHost, ...TestHost[]]> {
-    const others = this.#ids.slice(1).map((id) => this.start(id, options(id)));
+    const others = this.ids.slice(1).map((id) => this.start(id, options(id)));
     return await Promise.all([this.start(1, options(1)), ...others]);
   }
 
@@ -105,7 +105,7 @@ export class Hosts {
     await Promise.all(this.#hosts.splice(0).map((host) => host.stop()));
   }
 
-  get #ids(): number[] {
+  get ids(): number[] {
     return Array.from({ length: this.#size }, (_, at) => at + 1);
   }
 }

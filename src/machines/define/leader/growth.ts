@@ -13,7 +13,11 @@
  */
 import { decodeCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { RaftError } from "../../../contracts/errors.ts";
-import { type Quota, RESERVE } from "../../../contracts/machine_internals.ts";
+import {
+  type Quota,
+  type QuotaOwner,
+  RESERVE,
+} from "../../../contracts/machine_internals.ts";
 import type { RecordTree } from "../../tree/record_tree.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { measureKeys } from "../idempotency.ts";
@@ -98,9 +102,9 @@ function weigh(table: string, key: string, value?: Uint8Array): number {
   return isInternal(table) ? 0 : measureRecord(key, value);
 }
 
-export function storeFull(name: string): RaftError {
+export function storeFull(name: string, owner: QuotaOwner): RaftError {
   return new RaftError(
     "storeFull",
-    `Cannot commit ${name}: it would grow the state, which has reached its quota (limits.maxStateBytes)`,
+    `Cannot commit ${name}: it would grow the state, and the ${owner}'s quota is used up (limits.maxStateBytes)`,
   );
 }

@@ -304,6 +304,8 @@ export class Server {
       transport,
       clock: process,
       log: false,
+      // The default would make the run depend on the computer's memory.
+      limits: { maxStateBytes: 2 ** 50 },
       tuning: { tickMs: options.clock.tickMs, spreadLeaders },
     }));
     if (process.isOver) return;

@@ -15,7 +15,11 @@ const MIB = 1 << 20;
 
 /** Returns a memory whose groups share 100 MiB. */
 function newMemory(): StateMemory {
-  return new StateMemory(1, () => ({ process: 800 * MIB, heap: Infinity }));
+  return new StateMemory(
+    1,
+    undefined,
+    () => ({ process: 800 * MIB, heap: Infinity }),
+  );
 }
 
 function addState(memory: StateMemory, fixedBytes?: number, group = 1) {
@@ -43,10 +47,14 @@ describe("the default quota", () => {
   });
 
   it("stays on, and lists a problem, if the memory is unknown", () => {
-    const memory = new StateMemory(1, () => {
+    const memory = new StateMemory(1, undefined, () => {
       throw new Error("Not permitted");
     });
-    assertEquals(addState(memory, 1_000).quota.maxBytes, 1_000);
+    const lone = new StateQuota(memory, () => 0, 1_000, {
+      group: 1,
+      isExempt: true,
+    });
+    assertEquals(lone.maxBytes, 1_000);
     assertEquals(codesOf(memory), []);
     assertEquals(addState(memory).quota.maxBytes, Math.floor(144.8 * MIB));
     assertEquals(codesOf(memory), ["memoryUnknown"]);
@@ -74,6 +82,15 @@ describe("the default quota", () => {
       assert(memory.usedBytes <= 125 * MIB, `${memory.usedBytes}`);
     });
   }
+
+  it("bounds the sum of groups that are created on a full host", () => {
+    const memory = newMemory();
+    for (let count = 0; count < 200; count++) {
+      const { grow, quota } = addState(memory);
+      grow(quota.maxBytes);
+    }
+    assertEquals(memory.usedBytes, 125 * MIB);
+  });
 
   it("is used up before a group is full, whose problem says by what", () => {
     const memory = newMemory();
@@ -131,8 +148,8 @@ describe("the quotas of a host", () => {
           ...{ group, id: 1, members, limits: { maxStateBytes } },
           machine: new KvMachine(),
         }));
-      const [shared, fixed] = [await start(1), await start(2, MIB)];
-      const whole = Number(shared.status().maxStateBytes);
+      const [shared, fixed] = [await start(1), await start(2, 1_000)];
+      const whole = Number(shared.status().maxStateBytes) + 1_000;
       const value = new Uint8Array(1_000);
       await world.value(fixed.propose({ type: "put", key: "a", value }));
       const bytes = Number(fixed.status().stateBytes);
@@ -140,12 +157,19 @@ describe("the quotas of a host", () => {
       assertEquals(shared.status().maxStateBytes, whole - bytes);
       await world.value(fixed.stop());
       assertEquals(shared.status().maxStateBytes, whole);
-      await start(2, MIB);
+      await start(2, 1_000);
       await world.until(
         "the log is replayed",
         () => shared.status().maxStateBytes === whole - bytes,
       );
     }));
+
+  it("are divided among its workers", () => {
+    assertEquals(
+      addState(new StateMemory(4, 8 * MIB), 3 * MIB).quota.maxBytes,
+      2 * MIB,
+    );
+  });
 
   it("cannot be set for a machine that would ignore them", () =>
     withWorld(1, async (world) => {

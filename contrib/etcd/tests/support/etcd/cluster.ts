@@ -25,6 +25,7 @@ export function startHost(
   address: string,
 ): Promise<RaftHost> {
   return RaftHost.start({
+    limits: { maxStateBytes: 1 << 30 },
     log: false,
     deployment: "etcd-test",
     address,
