@@ -106,3 +106,6 @@ export function decodeBatch(input: unknown): Batch<unknown> {
   }
   throw new RaftError("invalidCommand", "Cannot run a batch: it is malformed");
 }
+
+/** How long a remote client may use a commit index as `afterIndex` of new calls. */
+export const MAX_INDEX_MS = 60_000;

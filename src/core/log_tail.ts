@@ -34,8 +34,8 @@ export class Tail {
   #bytes = 0;
   /**
    * The last result of `slice`. Followers that need the same entries get the
-   * same array, so that it is copied and encoded only once. Reset by
-   * `truncate`.
+   * same array, so that it is copied and encoded only once. Reset when
+   * one of its entries is removed.
    */
   #lastSlice: Slice = EMPTY_SLICE;
 
@@ -122,6 +122,9 @@ export class Tail {
       this.#slots[this.#head] = undefined;
       this.#head++;
       this.firstIndex++;
+    }
+    if ((this.#lastSlice.entries[0]?.index ?? Infinity) < this.firstIndex) {
+      this.#lastSlice = EMPTY_SLICE;
     }
     if (this.#head > MAX_DEAD_SLOTS && this.#head * 2 > this.#slots.length) {
       this.#slots = this.#slots.slice(this.#head);

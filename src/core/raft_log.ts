@@ -139,7 +139,7 @@ export class RaftLog {
     }
     this.lastConfIndex = this.#confIndexes.at(-1) ?? 0;
     // Storage may have returned more entries than the limit allows.
-    this.#evict();
+    this.evict();
     this.check();
   }
 
@@ -283,7 +283,7 @@ export class RaftLog {
       limit = Math.min(limit, write.firstIndex - 1);
     }
     this.stableIndex = Math.max(this.stableIndex, Math.min(durable, limit));
-    this.#evict();
+    this.evict();
   }
 
   /**
@@ -429,7 +429,7 @@ export class RaftLog {
     while ((this.#confIndexes[0] ?? Infinity) <= index) {
       this.#confIndexes.shift();
     }
-    this.#evict();
+    this.evict();
   }
 
   /**
@@ -576,10 +576,10 @@ export class RaftLog {
    * Removes old entries from memory. Entries stay until they are durable and
    * committed.
    */
-  #evict(): void {
+  evict(maxBytes: number = this.#limits.maxTailBytes): void {
     this.tail.evict(
       Math.min(this.commitIndex, this.stableIndex),
-      this.#limits.maxTailBytes,
+      maxBytes,
     );
   }
 }

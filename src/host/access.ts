@@ -24,6 +24,8 @@ export interface HostAccess {
   readonly clock: Clock;
   /** Kept here because the limits on readers apply to the whole host. */
   remoteFeeds: object | undefined;
+  /** Likewise for the limits on the bodies of requests and responses. */
+  rpcBodies: object | undefined;
 }
 
 /** A live view of a member. Unlike `status()`, it is cheap to read in every call. */

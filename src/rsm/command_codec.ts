@@ -97,8 +97,9 @@ export type DecodedEntry =
     readonly control: ControlEntry;
   };
 
+/** Small, because even an idle group retains its current slab. */
 const LOG_SLABS: SlabSizes = {
-  maxBytes: 64 * 1024,
+  maxBytes: 16 * 1024,
   maxShared: 4 * 1024,
 };
 

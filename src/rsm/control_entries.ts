@@ -44,6 +44,11 @@ export type SessionControlEntry =
      */
     readonly type: "clear";
     readonly client: string;
+  }
+  | {
+    /** A host is short of memory, see `Sessions.forget`. */
+    readonly type: "forget";
+    readonly through: LogIndex;
   };
 
 /** All members have declared at least this `commandVersion`. */
@@ -167,6 +172,7 @@ const CODES = {
   fence: 9,
   version: 10,
   purge: 11,
+  forget: 12,
 } as const;
 
 const count = z.int().check(z.minimum(0));
@@ -237,6 +243,8 @@ function toContent(entry: ControlEntry): unknown {
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];
     case "clear":
       return entry.client;
+    case "forget":
+      return entry.through;
     case "version":
       return entry.version;
     case "leaderRefused":
@@ -277,6 +285,8 @@ function fromContent(
     }
     case "clear":
       return { type, client: parseWith(client, content) };
+    case "forget":
+      return { type, through: parseWith(count, content) };
     case "version":
       return { type, version: parseWith(version, content) };
     case "leaderRefused": {

@@ -90,6 +90,9 @@ interface ActiveRecord extends ClientRecord {
 const SEPARATOR = "\n";
 const BATCH_SUFFIX = SEPARATOR + BATCH_NONCE;
 const CALLER_SUFFIX = SEPARATOR + 0;
+/** The approximate memory of a client and of a command. */
+const CLIENT_BYTES = 200;
+const COMMAND_BYTES = 350;
 const NO_COMMANDS: readonly AppliedCommand[] = [];
 
 /** The replicated session table of one group. */
@@ -132,6 +135,13 @@ export class Sessions {
 
   get limits(): SessionLimits {
     return this.#limits;
+  }
+
+  /** Approximate size in memory, without the results. */
+  get bytes(): number {
+    const clientCount = this.#active.size + this.#retiredPlain.size +
+      this.#retiredAnchored.size;
+    return clientCount * CLIENT_BYTES + this.#commandCount * COMMAND_BYTES;
   }
 
   /** What the table knows about the clients without a record. */
@@ -215,7 +225,7 @@ export class Sessions {
    */
   automaticIndexes(through: LogIndex): LogIndex[] {
     return [...this.#active.values()]
-      .filter(({ key }) => isAnchored(key) && !key.endsWith(CALLER_SUFFIX))
+      .filter(({ key }) => isAutomatic(key))
       .flatMap(({ commands }) => commands.map(({ index }) => index))
       .filter((index) => index <= through);
   }
@@ -247,6 +257,35 @@ export class Sessions {
     this.#retiredPlain.push(client, { ...record, isCleared: true });
     this.#evict(dropped);
     return dropped;
+  }
+
+  /** Returns true if {@linkcode forget} would change the table. */
+  canForget(through: LogIndex): boolean {
+    return this.#idleClients(through).next().done !== true;
+  }
+
+  /**
+   * Forgets the automatic clients that have no command after `through`. Returns
+   * the indexes of the commands that it drops.
+   */
+  forget(through: LogIndex): LogIndex[] {
+    const dropped: LogIndex[] = [];
+    let { index } = this.#forgotten;
+    for (const { commands, key, lastIndex } of this.#idleClients(through)) {
+      this.#active.delete(key);
+      this.#retiredAnchored.delete(key);
+      for (const command of commands) dropped.push(command.index);
+      index = Math.max(index, lastIndex);
+    }
+    this.#commandCount -= dropped.length;
+    this.#forgotten = { ...this.#forgotten, index };
+    return dropped;
+  }
+
+  *#idleClients(through: LogIndex): Generator<ClientRecord, void, undefined> {
+    for (const record of this.records()) {
+      if (record.lastIndex <= through && isAutomatic(record.key)) yield record;
+    }
   }
 
   /**
@@ -399,6 +438,11 @@ export class Sessions {
 
 function isAnchored(key: string): boolean {
   return key.includes(SEPARATOR);
+}
+
+/** True if the library chooses the client's sequences. */
+function isAutomatic(key: string): boolean {
+  return isAnchored(key) && !key.endsWith(CALLER_SUFFIX);
 }
 
 function findCommand(

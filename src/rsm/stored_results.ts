@@ -41,6 +41,10 @@ export class StoredResults {
     for (const [index, result] of results) this.add(index, result);
   }
 
+  get bytes(): number {
+    return this.#bytes;
+  }
+
   /** Returns the result of the command at `index`. Do not change the bytes. */
   get(index: LogIndex): Uint8Array | undefined {
     return this.#results.get(index)?.bytes;
@@ -59,7 +63,7 @@ export class StoredResults {
     if (result.length > this.#maxBytes || this.#results.has(index)) return;
     this.#results.push(index, { bytes: this.#slab.copy(result) });
     this.#bytes += result.length;
-    this.#shrink();
+    this.#enforceLimit();
   }
 
   /** Removes the results of commands that the session table has dropped. */
@@ -78,10 +82,18 @@ export class StoredResults {
 
   setLimit(maxBytes: number): void {
     this.#maxBytes = maxBytes;
-    this.#shrink();
+    this.#enforceLimit();
   }
 
-  #shrink(): void {
+  /** Removes the oldest results, up to index `through`, until `maxBytes` remain. */
+  shrink(maxBytes: number, through: LogIndex): void {
+    for (const index of this.#results.keys()) {
+      if (this.#bytes <= maxBytes || index > through) return;
+      this.drop([index]);
+    }
+  }
+
+  #enforceLimit(): void {
     while (this.#bytes > this.#maxBytes) {
       const [, oldest] = this.#results.shift();
       this.#empty(oldest);

@@ -181,6 +181,7 @@ const DIMENSIONS: readonly Dimension[] = [
   () => [{ host: { hibernateMs: 0 } }, { host: { idleMs: 0 } }],
   () => [{ host: { witnessCount: 0 } }],
   () => [{ host: { hasSmallQuotas: false } }],
+  () => [{ host: { sharedBytes: 0 } }],
   () => [{ tail: "all" }],
   () => [{ flags: [] }],
   ({ clients }) =>

@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { MAX_INDEX_MS } from "../../codec/batch.ts";
 import type { Message } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
@@ -46,6 +47,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
 import { checkDisk } from "./disk_checks.ts";
 import { TurnBudget } from "./turn_budget.ts";
+import { createSharedLimits, type SharedLimits } from "./shared_limits.ts";
 import type { StateMemory } from "./state_memory.ts";
 
 /**
@@ -176,6 +178,12 @@ export class HostEngine implements TransportHandler {
   readonly storage: Storage;
   readonly tickMs: number;
   readonly memory: StateMemory;
+  readonly limits: SharedLimits = createSharedLimits(() => {
+    this.#isOverLimit = true;
+    this.#requestTurn();
+  });
+  /** Sessions are kept while a new call may rely on them. The simulator lowers this. */
+  minSessionMs: number = MAX_INDEX_MS;
   metrics: HostMetrics | undefined;
   readonly events: EventStream<HostEvent> = new EventStream(
     () => this.#current(),
@@ -194,6 +202,8 @@ export class HostEngine implements TransportHandler {
   observer: HostObserver | undefined;
   /** The `RemoteFeeds` that all RPC apps of this host share, once one has readers. */
   remoteFeeds: object | undefined;
+  /** The `HostBodies` that all RPC apps of this host share. */
+  rpcBodies: object | undefined;
   /** Some of the counters of `HostStatus`. */
   readonly counters = { turnCount: 0, ignoredCount: 0, refusedCount: 0 };
   /** Reads and writes that were settled since a turn last began to apply. */
@@ -239,6 +249,7 @@ export class HostEngine implements TransportHandler {
   /** Why groups without data have not started yet. */
   readonly waiting: Map<GroupId, Waiting> = new Map();
   readonly refusals: Refusals = new Refusals();
+  #isOverLimit = false;
   #tickDue = false;
   /** Members that the current tick has not reached yet. */
   #unticked: Participant[] = [];
@@ -544,6 +555,7 @@ export class HostEngine implements TransportHandler {
     this.counters.turnCount++;
     const now = this.clock.now();
     this.budget.startTurn(now, this.#awake.size > 0);
+    if (this.#isOverLimit) this.#reclaim();
     this.#deliver(now);
     this.#tick(now);
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
@@ -552,6 +564,12 @@ export class HostEngine implements TransportHandler {
     this.pipeline.flush();
     this.#apply(now, maxSettled);
     this.budget.endTurn();
+  }
+
+  /** Runs first, so that the feeds' readers have seen the last turn's events. */
+  #reclaim(): void {
+    this.#isOverLimit = false;
+    for (const limit of Object.values(this.limits)) limit.reclaim();
   }
 
   #deliver(now: number): void {

@@ -95,6 +95,11 @@ export class EntryRing {
     if (this.capacity > usual && this.bytes <= usual) this.#resize(usual);
   }
 
+  /** Frees the unused part of the buffer. */
+  shrinkToFit(): void {
+    if (this.capacity > this.bytes) this.#resize(this.bytes);
+  }
+
   /** Returns the first entry after `index`, if there is one. */
   after(index: LogIndex): RingEntry | undefined {
     const low = bisect(this.#indexes, (stored) => stored <= index, this.#head);

@@ -118,6 +118,13 @@ export class Feed implements FeedObserver {
     const index = core.lastIndex;
     this.#lastStored = { index, term: core.termAt(index) ?? 0 };
     this.#droppedIndex = runner.eventIndex;
+    context.share("feeds", {
+      // The buffer may be twice as large as the history.
+      ownLimit: 2 * settings.maxFeedBytes,
+      measure: () => this.#history.capacity,
+      shrink: (bytes, isForced) =>
+        this.#shrink(bytes, isForced ? Infinity : this.#readIndex),
+    });
   }
 
   /** True while a reader waits for its turn. */
@@ -399,6 +406,20 @@ export class Feed implements FeedObserver {
     if (!this.#makeRoom(0, 0, readIndex)) return;
     this.#excess.count = this.#excess.bytes = 0;
     this.#history.shrink();
+  }
+
+  /** Evicts entries up to `through`, to make room for the host's other groups. */
+  #shrink(maxBytes: number, through: LogIndex): void {
+    const history = this.#history;
+    // The next entry doubles the buffer.
+    while (history.bytes > maxBytes / 2) {
+      const { oldest } = history;
+      if (oldest === undefined || oldest > through) break;
+      history.shift();
+      this.#droppedIndex = oldest;
+    }
+    history.shrinkToFit();
+    this.#decoded = undefined;
   }
 
   /** Evicts old entries for new ones. Returns true if the new ones now fit. */

@@ -70,6 +70,17 @@ export class Timeouts {
   ) {
     this.#context = context;
     this.#proposals = proposals;
+    const { quota, runner: { internals: { historyBytes } } } = context;
+    if (quota === undefined || historyBytes === undefined) return;
+    context.share("histories", {
+      measure: historyBytes,
+      // An idle group has sized its history when the host had fewer groups.
+      shrink: () => {
+        if (historyBytes() > quota.evenShare) {
+          context.inTurn(() => this.check());
+        }
+      },
+    });
   }
 
   /**

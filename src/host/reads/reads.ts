@@ -14,6 +14,7 @@ import { isObject } from "../../util/is_object.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { isInstance } from "../../util/realm.ts";
 import type { MemberContext } from "../context/context.ts";
+import type { Share } from "../engine/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
 import { EXEMPT, LoadShedder } from "../calls/load_shedder.ts";
 import {
@@ -82,6 +83,7 @@ export class Reads<Q, A> {
   readonly #context: MemberContext<unknown, unknown, Q, A>;
   readonly #calls: PendingCalls<Read<Q, A>>;
   readonly #proposals: Pick<Proposals<unknown>, "add">;
+  readonly #share: Share;
   readonly #shedder: LoadShedder;
   /** Asynchronous queries that the machine has not answered yet. */
   #runningCount = 0;
@@ -131,6 +133,10 @@ export class Reads<Q, A> {
       shedder: this.#shedder,
       onSettled: (read) => this.#parked?.delete(read),
       measured: { kind: "read", engine: context.engine },
+    });
+    this.#share = context.share("reads", {
+      ownLimit: context.settings.core.maxPendingReads,
+      measure: () => this.#calls.count,
     });
     this.#lastContext = requestNumberBase(context.clock);
   }
@@ -381,10 +387,11 @@ export class Reads<Q, A> {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
     const { maxPendingReads } = this.#context.settings.core;
-    if (count < maxPendingReads) return null;
+    if (count < maxPendingReads && this.#share.admits(0)) return null;
+    const scope = count < maxPendingReads ? " for all groups of this host" : "";
     return new RaftError(
       "overloaded",
-      `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads} (maxPendingReads)`,
+      `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads}${scope} (maxPendingReads)`,
     );
   }
 

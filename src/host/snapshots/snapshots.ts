@@ -14,7 +14,7 @@ import type { Clock } from "../../util/clock.ts";
 import { PendingCall, PendingCalls, type Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
-import { type LogSize, measureLog } from "./log_size.ts";
+import { type LogSize, measureLog } from "../context/log_size.ts";
 import { type AdmitSnapshot, SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSender } from "./sender.ts";
 import { SnapshotTaker } from "./taker.ts";
@@ -48,6 +48,8 @@ export class Snapshots {
   readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
+  /** The host has no room for trailing entries up to this index. */
+  #released: LogIndex = 0;
   /** The log was compacted up to this index. */
   #compacted: LogIndex = 0;
   /**
@@ -73,6 +75,14 @@ export class Snapshots {
       { index: snapshot.index, bytes: snapshotBytes },
       (meta, bytes) => this.#taken(meta, bytes),
     );
+    context.share("logs", {
+      // The entries before the snapshot, and those after it.
+      ownLimit: 2 * context.settings.snapshots.bytes,
+      measure: () => this.#measureLog(),
+      shrink: (bytes, isForced) => {
+        if (!isForced) context.inTurn(() => this.#shrinkLog(bytes));
+      },
+    });
   }
 
   /** Index of the newest durable snapshot, or 0 if there is none. */
@@ -215,6 +225,43 @@ export class Snapshots {
     this.#receiver?.stop(error);
   }
 
+  /**
+   * Returns by how much the committed log exceeds the snapshot. Replacing less
+   * would write more than it frees.
+   */
+  #measureLog(): number {
+    const { core, settings } = this.#context;
+    const { index, logSize } = this;
+    let bytes = logSize.bytes - logSize.bytesAfter(core.commitIndex);
+    if (logSize.assumedIndex > 0) {
+      // After a start, only the replayed entries have a known size, so assume the
+      // worst of those before the snapshot.
+      const hasTrailing = index > 0 && core.termAt(index - 1) !== undefined;
+      const trailing = hasTrailing ? this.bytes + settings.snapshots.bytes : 0;
+      bytes = Math.max(bytes, trailing + this.taker.uncoveredBytes);
+    }
+    return Math.max(0, bytes - this.bytes);
+  }
+
+  /** Drops trailing entries, and takes a snapshot if that is not enough. */
+  #shrinkLog(maxBytes: number): void {
+    if (this.#isInstalling || this.#measureLog() <= maxBytes) return;
+    const { commitIndex } = this.#context.core;
+    // Keep only a quarter, so that the next snapshot is not due at once.
+    this.#released = Math.max(
+      this.logSize.assumedIndex,
+      this.logSize.indexBefore(commitIndex, maxBytes / 4),
+    );
+    this.#compactable = Math.max(this.#compactable, this.#findCompactable());
+    this.#compact();
+    const uncovered = Math.max(
+      this.taker.uncoveredBytes,
+      this.logSize.bytesAfter(this.index) -
+        this.logSize.bytesAfter(commitIndex),
+    );
+    if (uncovered > this.bytes + maxBytes) this.taker.cover(commitIndex);
+  }
+
   #taken(meta: SnapshotMeta, bytes: number): void {
     this.#stored(meta, bytes);
     this.#sender?.snapshotTaken();
@@ -240,6 +287,7 @@ export class Snapshots {
     const maxBytes = Math.max(bytes, this.#newestBytes);
     return Math.max(
       index - trailing,
+      Math.min(index, this.#released),
       this.logSize.indexBefore(index, maxBytes),
     );
   }

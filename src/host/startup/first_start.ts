@@ -35,7 +35,7 @@ import {
 } from "../initial_members.ts";
 import type { FirstOptions, InitialMember, StartSettings } from "../options.ts";
 import type { HostSettings } from "../settings.ts";
-import { ignoreDamage } from "../snapshots/log_size.ts";
+import { ignoreDamage } from "../context/log_size.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
 const READ_BYTES = 1 << 20;

@@ -6,6 +6,8 @@
  */
 import type { Message, Propose } from "../../core/message.ts";
 import type { MemberContext } from "../context/context.ts";
+import type { Share } from "../engine/shared_limits.ts";
+import type { Proposals } from "./proposals.ts";
 
 /**
  * Holds forwarded commands until the leader can execute or validate them. A refusal
@@ -14,6 +16,8 @@ import type { MemberContext } from "../context/context.ts";
  */
 export class ForwardedProposals {
   readonly #context: MemberContext;
+  readonly #proposals: Pick<Proposals<unknown>, "mayAppend">;
+  readonly #share: Share;
   readonly #step: (message: Message) => void;
   /** Oldest first. */
   #held: Propose[] = [];
@@ -21,9 +25,18 @@ export class ForwardedProposals {
   #bytes = 0;
 
   /** @param step Passes a message to the core. */
-  constructor(context: MemberContext, step: (message: Message) => void) {
+  constructor(
+    context: MemberContext,
+    proposals: Pick<Proposals<unknown>, "mayAppend">,
+    step: (message: Message) => void,
+  ) {
     this.#context = context;
     this.#step = step;
+    this.#proposals = proposals;
+    this.#share = context.share("forwarded", {
+      ownLimit: context.settings.maxPendingBytes,
+      measure: () => this.#bytes,
+    });
   }
 
   /** True if {@linkcode flush} has something to do. */
@@ -37,12 +50,14 @@ export class ForwardedProposals {
     if (core.role !== "leader" || message.change !== null) {
       return this.#step(message);
     }
+    const bytes = commandBytes(message);
     const isFull = this.#count >= settings.maxPendingCount ||
-      this.#bytes >= settings.maxPendingBytes;
+      this.#bytes >= settings.maxPendingBytes || !this.#share.admits(bytes) ||
+      !this.#proposals.mayAppend(bytes);
     if (isFull) return this.#refuse(message);
     this.#held.push(message);
     this.#count += message.commands.length;
-    this.#bytes += commandBytes(message);
+    this.#bytes += bytes;
   }
 
   /** Submits held proposals in order, while the executor and the budget allow. */

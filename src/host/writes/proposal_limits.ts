@@ -85,3 +85,10 @@ export function limitError(
   }
   return null;
 }
+
+export function hostLimitError(option: string): RaftError {
+  return notAppended(
+    "overloaded",
+    `too many commands are waiting in the groups of this host together (${option})`,
+  );
+}

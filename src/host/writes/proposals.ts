@@ -43,6 +43,7 @@ import {
 import {
   BYTES_PER_COMMAND,
   fitsChunk,
+  hostLimitError,
   limitError,
   MAX_WRITE_BYTES,
   writeCost,
@@ -56,8 +57,11 @@ import {
   type ProposalWait,
 } from "./proposal.ts";
 import type { MemberContext } from "../context/context.ts";
+import type { Share } from "../engine/shared_limits.ts";
 import { requestNumberBase } from "../../util/random.ts";
 
+/** The memory of a pending call, however small its command is. */
+const CALL_BYTES = 512;
 const NONE_PENDING = { count: 0, bytes: 0 };
 
 /** All unsettled proposals of one member. */
@@ -65,6 +69,8 @@ export class Proposals<R> {
   readonly shedder: LoadShedder;
   readonly #context: MemberContext;
   readonly #calls: PendingCalls<Proposal<R>>;
+  readonly #pending: Share;
+  readonly #uncommitted: Share;
   /** Commands that have passed {@linkcode reserve}. */
   #reservedCount = 0;
   #batchCount = 0;
@@ -90,7 +96,7 @@ export class Proposals<R> {
 
   constructor(context: MemberContext) {
     this.#context = context;
-    const { clock, core, engine, settings } = context;
+    const { clock, core, engine, logSize, settings } = context;
     this.shedder = new LoadShedder(
       clock,
       settings.timeoutMs,
@@ -100,6 +106,23 @@ export class Proposals<R> {
       shedder: this.shedder,
       onSettled: (proposal) => this.#release(proposal),
       measured: { kind: "write", engine },
+    });
+    this.#pending = context.share("proposals", {
+      ownLimit: Math.max(
+        settings.maxPendingBytes,
+        settings.maxPendingCount * CALL_BYTES,
+      ),
+      measure: () =>
+        Math.max(
+          this.#bytes,
+          (this.pendingCount + this.#reservedCount) * CALL_BYTES,
+        ),
+    });
+    // The entries of calls that have timed out stay in the log.
+    this.#uncommitted = context.share("uncommitted", {
+      ownLimit: settings.core.maxUncommittedBytes,
+      measure: () =>
+        core.role === "leader" ? logSize.bytesAfter(core.commitIndex) : 0,
     });
     this.#lastRequestId = requestNumberBase(clock);
     this.#appliedIndex = core.appliedIndex;
@@ -146,12 +169,20 @@ export class Proposals<R> {
     if (refusal !== null) return refusal;
     this.#reservedCount++;
     this.#bytes += bytes;
+    this.#pending.update();
     return null;
   }
 
   unreserve(bytes: number): void {
     this.#reservedCount--;
     this.#bytes -= bytes;
+    this.#pending.update();
+  }
+
+  /** Returns false if the leaders of this host have too much to commit already. */
+  mayAppend(bytes: number): boolean {
+    return this.#context.core.role !== "leader" ||
+      this.#uncommitted.admits(bytes);
   }
 
   /** Queues a batch of calls, each of which has reserved its room. */
@@ -296,13 +327,17 @@ export class Proposals<R> {
     proposal.number = ++this.#totalCount;
     this.#queue.push(proposal);
     this.#calls.add(proposal);
+    this.#pending.update();
   }
 
   #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
     const pending = isUnlimited
       ? NONE_PENDING
       : { count: this.pendingCount + this.#reservedCount, bytes: this.#bytes };
-    return limitError(bytes, pending, this.#context.settings);
+    const error = limitError(bytes, pending, this.#context.settings);
+    if (error !== null || isUnlimited) return error;
+    if (!this.#pending.admits(bytes)) return hostLimitError("maxPendingBytes");
+    return this.mayAppend(bytes) ? null : hostLimitError("maxUncommittedBytes");
   }
 
   #checkLoad(deadline: number): RaftError | null {

@@ -181,6 +181,11 @@ export class RevisionStore {
       : this.#bytes;
   }
 
+  /** Approximate size of the history that {@linkcode bytes} leaves out. */
+  get historyBytes(): number {
+    return this.#bytes + this.#oldBytes + this.#changeBytes - this.bytes;
+  }
+
   /** A digest of the current content, without the history. O(1). */
   get digest(): number {
     return hashInteger(this.#revision, this.#digest >>> 0);

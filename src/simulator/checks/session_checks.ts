@@ -18,7 +18,7 @@ import type { AppliedCommand } from "../../rsm/sessions.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";
-import type { SimOptions } from "../options/options.ts";
+import type { InternalSimOptions } from "../options/options.ts";
 import type { EntryEffect } from "./machine_checks.ts";
 import type { MemberView } from "./member_view.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
@@ -47,12 +47,14 @@ export interface ReplicaView {
  * a session.
  */
 export function createSessionChecks(
-  { sessions }: SimOptions,
+  { host, sessions }: InternalSimOptions,
   marks: MarkCounter,
   isDefined: boolean,
 ): SessionChecks | undefined {
   if (sessions.clientRate === 0) {
-    return isDefined ? new SessionChecks(parseLimits({}), marks) : undefined;
+    return isDefined
+      ? new SessionChecks(parseLimits({}), marks, host.sharedBytes)
+      : undefined;
   }
   const { maxClients, maxRetiredClients, maxResultsPerClient, maxResults } =
     sessions;
@@ -62,7 +64,7 @@ export function createSessionChecks(
     maxResultsPerClient,
     maxResults,
   });
-  return new SessionChecks(limits, marks);
+  return new SessionChecks(limits, marks, host.sharedBytes);
 }
 
 export class SessionChecks {
@@ -90,7 +92,11 @@ export class SessionChecks {
   #firstNumbered: LogIndex = Infinity;
   readonly #purgeIndexes: LogIndex[] = [];
 
-  constructor(limits: SessionLimits, marks: MarkCounter) {
+  /** True if a host may drop results to make room for those of other groups. */
+  readonly #sharesResults: boolean;
+
+  constructor(limits: SessionLimits, marks: MarkCounter, sharedBytes = 0) {
+    this.#sharesResults = sharedBytes > 0;
     this.limits = limits;
     this.#marks = marks;
   }
@@ -194,6 +200,10 @@ export class SessionChecks {
       this.#marks.hit("sessionLimitsChanged");
       this.#model.setLimits(control.limits);
     }
+    if (control?.type === "forget") {
+      this.#marks.hit("idleSessionsForgotten");
+      this.#model.forgetIdle(control.through);
+    }
     if (control?.type === "result") this.#marks.hit("sessionResultLogged");
     if (control?.type === "purge") this.#purgeIndexes.push(index);
     if (ref === undefined) return undefined;
@@ -283,7 +293,10 @@ export class SessionChecks {
       case "retry":
         if (effect.type === "retried") return true;
         if (effect.type !== "refused") return false;
-        if (!this.isDurable && !this.#isTooLarge(admission.first)) return false;
+        if (
+          !this.isDurable && !this.#sharesResults &&
+          !this.#isTooLarge(admission.first)
+        ) return false;
         this.#marks.hit("sessionResultNotKept");
         return true;
       case "reused":
@@ -364,6 +377,14 @@ export class SessionModel {
     for (const client of this.#clients) this.#trim(client);
     this.#retire();
     this.#forget();
+  }
+
+  /** Forgets the clients with a random nonce and no command after `through`. */
+  forgetIdle(through: LogIndex): void {
+    const isIdle = ({ isAnchored, lastIndex, name }: ModelClient) =>
+      isAnchored && !name.endsWith("(nonce 0)") && lastIndex <= through;
+    this.#forgotten.push(...this.#clients.filter(isIdle));
+    this.#clients = this.#clients.filter((client) => !isIdle(client));
   }
 
   /** Processes the next session command of the log. */

@@ -63,6 +63,7 @@ export function drawOptions(seed: number): InternalSimOptions {
       ...drawHost(random),
       witnessCount: drawWitnessCount(stream("witnesses")),
       hasSmallQuotas: false,
+      sharedBytes: 0,
     },
     clock: {
       ...drawClock(random, members),
@@ -213,7 +214,10 @@ function drawDisk(random: SimRandom): DiskOptions {
 
 function drawHost(
   random: SimRandom,
-): Omit<InternalSimOptions["host"], "hasSmallQuotas" | "witnessCount"> {
+): Omit<
+  InternalSimOptions["host"],
+  "hasSmallQuotas" | "sharedBytes" | "witnessCount"
+> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),

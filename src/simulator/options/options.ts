@@ -143,6 +143,11 @@ export interface HostOptions {
    * faults end, so that commands fail with `storeFull`. False unless overridden.
    */
   readonly hasSmallQuotas: boolean;
+  /**
+   * Replaces the limits that the groups of a host share for their logs, feeds and
+   * sessions, in bytes. 0 keeps the real ones, and applies unless overridden.
+   */
+  readonly sharedBytes: number;
 }
 
 /**

@@ -32,6 +32,17 @@ export type SimMemberOptions = GroupOptions<
   unknown
 >;
 
+/** See the option `sharedBytes`. */
+const SHARED = [
+  "feeds",
+  "loads",
+  "logs",
+  "results",
+  "sessions",
+  "tails",
+  "unwritten",
+] as const;
+
 /** All hosts of a run, and the supervisor that restarts them. */
 export interface Cluster extends RunContext {
   readonly hosts: readonly SimHost[];
@@ -416,6 +427,12 @@ export class SimHost {
     });
     this.maxCommandBytes = settings.transport.maxCommandBytes ?? Infinity;
     const raft = await LocalHost.start(settings, {}, {
+      adjustLimits: (engine) => {
+        const { sharedBytes } = options.host;
+        if (sharedBytes === 0) return;
+        engine.minSessionMs = 0;
+        for (const name of SHARED) engine.limits[name].fix(sharedBytes);
+      },
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);
         if (member === undefined) throw new Error(`Unknown group ${group}`);

@@ -17,7 +17,7 @@ import {
   groupSettings,
   parseGroupOptions,
 } from "../../../src/host/settings.ts";
-import { LogSize } from "../../../src/host/snapshots/log_size.ts";
+import { LogSize } from "../../../src/host/context/log_size.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import { FakeNetwork } from "./fake_network.ts";

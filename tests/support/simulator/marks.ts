@@ -242,6 +242,7 @@ export const MARKS = [
   "snapshotGiven",
   "purgeDone",
   "purgedResultRefused",
+  "idleSessionsForgotten",
   "transferDone",
   "snapshotProblem",
   "crashedWithCalls",

@@ -92,6 +92,16 @@ export function resolveOptions(
     definedMachine,
     hasSmallQuotas: definedMachine &&
       new SimRandom(seed).fork("quotas").chance(0.3),
+    sharedBytes: new SimRandom(seed).fork("shared").pick([
+      0,
+      0,
+      0,
+      0,
+      0,
+      0,
+      1_000,
+      8_000,
+    ]),
     releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
   };
   const core = { ...drawn.core };

@@ -137,6 +137,7 @@ describe("CommandCodec.encode()", () => {
       [{ type: "deferred" }, "8207" + "f6"],
       [{ type: "fence" }, "8209" + "f6"],
       [{ type: "purge" }, "820b" + "f6"],
+      [{ type: "forget", through: 5 }, "820c" + "05"],
       [
         { type: "leaderRefused", code: "tooLarge", message: "m" },
         "8208" + "82" + "68746f6f4c61726765" + "616d",

@@ -1,6 +1,5 @@
 import { setImmediate } from "node:timers";
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
+import { collectGarbage } from "../../support/garbage.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { CommandEntry } from "../../../src/core/types.ts";
@@ -336,11 +335,4 @@ async function assertAlive(
   // on the stack.
   const surplus = alive.length - wanted;
   assert(surplus >= 0 && surplus <= 2, `${surplus} removed results remain`);
-}
-
-function collectGarbage(): void {
-  const bun = Reflect.get(globalThis, "Bun");
-  if (bun !== undefined) return bun.gc(true);
-  setFlagsFromString("--expose-gc");
-  runInNewContext("gc")();
 }

@@ -210,9 +210,9 @@ export const FLOW: readonly Mutant[] = [
     patches: [{
       file: RAFT_LOG,
       find: `Math.min(this.commitIndex, this.stableIndex),
-      this.#limits.maxTailBytes,`,
+      maxBytes,`,
       replace: `this.lastIndex,
-      this.#limits.maxTailBytes,`,
+      maxBytes,`,
     }],
   },
   {

@@ -149,7 +149,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/member/loads_test.ts",
     ],
     patches: [{
-      file: "src/host/member/loads.ts",
+      file: "src/host/member/log_memory.ts",
       find: `else if (load.through > core.appliedIndex) context.fail(error);`,
       replace: ``,
     }],

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Load } from "../../../../src/core/ready.ts";
 import type { Entry } from "../../../../src/core/types.ts";
-import { startLoad } from "../../../../src/host/member/loads.ts";
+import { LogMemory } from "../../../../src/host/member/log_memory.ts";
 import { memberContext } from "../../../support/host/member_context.ts";
 
 /** Loads entries. Returns the resulting calls to the core and the member. */
@@ -32,7 +32,7 @@ async function outcome(
     },
     fail: () => told.push("the member fails"),
   });
-  startLoad(context, load);
+  new LogMemory(context).dispatch({ committedEntries: [], loads: [load] });
   await context.tasks.idle();
   return told;
 }
@@ -46,11 +46,25 @@ const APPLY: Load = {
 };
 const SEND: Load = { ...APPLY, purpose: 2 };
 
-describe("startLoad()", () => {
+describe("a load", () => {
   it("passes the requested entries to the core", async () => {
     const options = { appliedIndex: 4, fails: false };
     assertEquals(await outcome(APPLY, options), ["loaded 5"]);
     assertEquals(await outcome(SEND, options), ["loaded 5"]);
+  });
+
+  it("is smaller while the host's running loads have used up their limit", () => {
+    const sizes: number[] = [];
+    const read = ({ maxBytes }: { maxBytes: number }) => {
+      sizes.push(maxBytes);
+      return new Promise<never>(() => {});
+    };
+    const context = memberContext({ storage: { read } });
+    context.engine.limits.loads.fix(150);
+    for (const memory of [1, 2, 3, 4].map(() => new LogMemory(context))) {
+      memory.dispatch({ committedEntries: [], loads: [SEND] });
+    }
+    assertEquals(sizes, [100, 100, 30, 30]);
   });
 
   it("stops a member that cannot read entries it must apply (H42)", async () => {

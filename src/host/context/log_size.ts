@@ -45,6 +45,9 @@ export class LogSize {
   /** Total size of all entries up to `#lastIndex`. */
   #lastBytes = 0;
 
+  /** The size of the entries up to this index may be far off. */
+  #assumedIndex: LogIndex = 0;
+
   constructor({ firstIndex, known, lastIndex }: LogSizeOptions) {
     let bytes = 0;
     for (const entry of known) bytes += entryBytes(entry);
@@ -60,6 +63,20 @@ export class LogSize {
     return Math.round(this.#lastBytes - (this.#marks[0]?.bytes ?? 0));
   }
 
+  /** The last entry whose size is only assumed, or 0 if the log has none. */
+  get assumedIndex(): LogIndex {
+    return this.#assumedIndex > (this.#marks[0]?.index ?? 0)
+      ? this.#assumedIndex
+      : 0;
+  }
+
+  /** Estimates the size of the entries after `index`. */
+  bytesAfter(index: LogIndex): number {
+    if (index >= this.#lastIndex) return 0;
+    if (index <= (this.#marks[0]?.index ?? 0)) return this.bytes;
+    return Math.round(this.#lastBytes - this.#totalAt(index));
+  }
+
   /**
    * Estimates the lowest index after which the entries up to `through` have at
    * most `maxBytes` bytes. Returns 0 if all entries up to `through` fit.
@@ -70,6 +87,7 @@ export class LogSize {
     const from = this.#marks[at];
     if (from === undefined) return 0;
     const to = this.#marks[at + 1] ?? this.#end;
+    if (to.bytes === from.bytes) return from.index;
     const share = (bytes - from.bytes) / (to.bytes - from.bytes);
     return from.index + Math.ceil(share * (to.index - from.index));
   }
@@ -114,6 +132,7 @@ export class LogSize {
   #assume(index: LogIndex, average: number): void {
     if (index <= this.#lastIndex) return;
     this.#mark();
+    this.#assumedIndex = index;
     this.#lastBytes += average * (index - this.#lastIndex);
     this.#lastIndex = index;
     this.#mark();

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { type Entry, entryBytes } from "../../../../src/core/types.ts";
-import { LogSize } from "../../../../src/host/snapshots/log_size.ts";
+import { LogSize } from "../../../../src/host/context/log_size.ts";
 import { behind, caughtUp } from "../../../support/host/behind.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
