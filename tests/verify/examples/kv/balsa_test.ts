@@ -146,6 +146,7 @@ describe("balsa", () => {
     assertMatch(out, /"voters":\[9\]/);
     // The restored directory contains the members.
     const own = flags.filter((flag) => !/^(--members|9=.*)$/.test(flag));
+    own.push("--raft", `127.0.0.1:${raft}`);
     await start("serve", ...own, "--http", `127.0.0.1:${http}`).line(/^ready/);
     const response = await fetch(`http://127.0.0.1:${http}${path}`);
     assertEquals(await response.text(), "completed:value");

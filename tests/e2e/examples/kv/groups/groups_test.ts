@@ -216,6 +216,7 @@ describe("groups of the key-value example", () => {
     const { text } = await call(1, "GET", "/groups");
     const { groups }: { groups: { name?: string }[] } = JSON.parse(text);
     assert(groups.length > 1);
-    for (const { name = 1 } of groups) await put(1, name, "x");
+    assertEquals((await call(1, "PUT", "/kv/last", "x")).status, 200);
+    for (const { name } of groups.slice(1)) await put(1, name, "x");
   });
 });

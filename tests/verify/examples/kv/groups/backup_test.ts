@@ -52,6 +52,7 @@ async function startRestored(
       `${members}`,
     );
     assertEquals(done.code, 0, done.err);
+    own.push("--raft", `127.0.0.1:${ports[size + at]}`);
     const http = `127.0.0.1:${ports[at]}`;
     servers.push(startKv(["serve", ...own, "--http", http]));
   }
@@ -77,7 +78,7 @@ for (const size of [1, 3]) {
       const { err, out } = await balsa("backup", file, ...endpoint);
       assertMatch(out, /^wrote and verified .* 4 groups/, err);
       const { out: listed } = await balsa("verify-backup", file);
-      assertEquals(listed.match(/, group \d+, /g)?.length, 4, listed);
+      assertMatch(listed, /named groups "1", "7", "8"$/m);
 
       // The restore loses the second group 8, and group 9.
       await call("DELETE", `${old}/groups/8`);
