@@ -53,6 +53,7 @@ export function handleRead(raft: Raft, request: ReadRequest): boolean {
   assertInvariant(raft.role === "leader", "only a leader may confirm reads");
   const { readOnly, log } = raft;
   raft.quiescence.idleTicks = 0;
+  raft.quiescence.hasRead = true;
   if (readOnly.count >= raft.config.maxPendingReads) return false;
   if (!raft.committedInTerm) {
     readOnly.held.push(request);
@@ -146,6 +147,7 @@ function isLoneVoter(raft: Raft): boolean {
  */
 export function broadcastHeartbeat(raft: Raft, round: number): void {
   assertInvariant(raft.role === "leader", "only a leader may send heartbeats");
+  raft.quiescence.heartbeatAt = raft.now;
   const certainAt = ledAt(raft);
   for (const id of raft.tracker.members) {
     if (id === raft.id) continue;
@@ -245,6 +247,11 @@ export function ledAt(raft: Raft): number {
   // Before its first commit, this leader may not know the latest commit index
   // (H93).
   if (raft.role !== "leader" || !raft.committedInTerm) return -Infinity;
+  return respondedAt(raft);
+}
+
+/** Returns when the latest heartbeat that a quorum has answered was sent. */
+export function respondedAt(raft: Raft): number {
   return quorumTime(raft, ({ respondedAt }) => respondedAt);
 }
 

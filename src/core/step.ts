@@ -28,7 +28,7 @@ import {
   type RequestVote,
   type StepResult,
 } from "./message.ts";
-import { handleQuiesce, isWaking, wake } from "./quiesce.ts";
+import { handleQuiesce, wakeForMessage } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import {
   confirmReads,
@@ -73,9 +73,7 @@ export function step(raft: Raft, message: Message): StepResult {
     }
     return "accepted";
   }
-  if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
-    wake(raft, message.from);
-  }
+  if (raft.quiescence.isQuiesced) wakeForMessage(raft, message);
   switch (message.type) {
     case "propose":
     case "readIndex":
@@ -290,11 +288,14 @@ function stepLeader(raft: Raft, message: Message): StepResult {
     case "appendEntriesResponse":
       if (progress === undefined) return "unknownPeer";
       progress.catchUp.heard();
+      raft.quiescence.accountedFor.add(message.from);
       handleAppendResponse(raft, progress, message);
       return "accepted";
     case "heartbeatResponse":
       if (progress === undefined) return "unknownPeer";
       progress.catchUp.heard();
+      // A ping does not show that this leader can reach its sender.
+      if (message.sentAt > 0) raft.quiescence.accountedFor.add(message.from);
       recordLeaseGrant(raft, progress, message);
       recordResponseTime(raft, progress, message);
       handleHeartbeatResponse(raft, progress, message);

@@ -11,9 +11,9 @@ import {
 } from "./election.ts";
 import { tickFailureDetector } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";
-import { maybeQuiesce, ping } from "./quiesce.ts";
+import { maybeQuiesce, maybeWakeGroup, ping } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
-import { beginRound } from "./reads.ts";
+import { beginRound, respondedAt } from "./reads.ts";
 import {
   afterCommit,
   reportUnreachable,
@@ -29,15 +29,21 @@ const MAX_RESENT_BYTES = 64 << 10;
  *
  * @param now Time of a monotonic clock in milliseconds. Leases need it.
  * @param isHostStalled Whether the host cannot do a leader's work (H20).
+ * @param isHostCrowded Whether a leader should save heartbeats.
  */
-export function tick(raft: Raft, now: number, isHostStalled: boolean): void {
+export function tick(
+  raft: Raft,
+  now: number,
+  isHostStalled: boolean,
+  isHostCrowded: boolean,
+): void {
   raft.now = Math.max(raft.now, Math.floor(now));
   if (!raft.isStalled) raft.hasHandedOver = false;
   raft.isHostStalled = isHostStalled;
   if (raft.quiescence.isQuiesced) return;
   raft.disk.tick(raft.log.applyLoadId);
   if (raft.lease.ignoreCandidateTicks > 0) raft.lease.ignoreCandidateTicks--;
-  if (raft.role === "leader") tickLeader(raft);
+  if (raft.role === "leader") tickLeader(raft, isHostCrowded);
   else tickElection(raft);
 }
 
@@ -47,6 +53,7 @@ function tickElection(raft: Raft): void {
   if (raft.pendingTransferTicks > 0) raft.pendingTransferTicks--;
   raft.electionElapsed++;
   if (raft.role === "preCandidate") retryPreVotes(raft);
+  maybeWakeGroup(raft);
   if (campaignIfSoleVoter(raft)) return;
   if (raft.electionElapsed < raft.electionTimeout) return;
   if (raft.promotable) {
@@ -65,7 +72,7 @@ function tickElection(raft: Raft): void {
   }
 }
 
-function tickLeader(raft: Raft): void {
+function tickLeader(raft: Raft, isHostCrowded: boolean): void {
   raft.heartbeatElapsed++;
   raft.electionElapsed++;
   if (raft.electionElapsed >= raft.config.electionTicks) {
@@ -81,11 +88,20 @@ function tickLeader(raft: Raft): void {
   tickStall(raft);
   tickMembers(raft);
   if (raft.role !== "leader") return;
-  if (maybeQuiesce(raft)) return;
-  if (raft.heartbeatElapsed >= raft.config.heartbeatTicks) {
-    raft.heartbeatElapsed = 0;
-    beginRound(raft);
-  }
+  if (maybeQuiesce(raft, isHostCrowded)) return;
+  if (raft.heartbeatElapsed < raft.config.heartbeatTicks) return;
+  if (isHostCrowded && awaitsResponses(raft)) return;
+  raft.heartbeatElapsed = 0;
+  beginRound(raft);
+}
+
+/**
+ * Returns true if the last heartbeats are probably still queued. Many groups would
+ * otherwise send heartbeats faster than a busy host can answer them.
+ */
+function awaitsResponses(raft: Raft): boolean {
+  return raft.heartbeatElapsed < raft.config.electionTicks / 4 &&
+    respondedAt(raft) < raft.quiescence.heartbeatAt;
 }
 
 /**

@@ -13,6 +13,12 @@ export class Quiescence {
   idleTicks = 0;
   /** Last index of this leader's log at the last tick. */
   lastIndex = 0;
+  /** When this leader last sent heartbeats, in milliseconds. */
+  heartbeatAt = 0;
+  /** Whether this leader has had a read since it woke. */
+  hasRead = false;
+  /** Members that have responded since this leader woke, or are known absent. */
+  readonly accountedFor: Set<MemberId> = new Set();
   /**
    * Members that did not respond before this leader quiesced. They may lack
    * entries. Empty while awake, and on followers.
@@ -23,6 +29,8 @@ export class Quiescence {
   end(): void {
     this.isQuiesced = false;
     this.idleTicks = 0;
+    this.hasRead = false;
+    this.accountedFor.clear();
     this.absent = NO_MEMBERS;
   }
 }

@@ -71,7 +71,7 @@ describe("a learner in a group that may quiesce", () => {
       core.tick();
       if (sent(core).length > 0) pings.push(tick);
     }
-    assertEquals(pings, [10, 20, 30]);
+    assertEquals(pings, [5, 10, 20, 30]);
     core.step({
       type: "requestVote",
       from: 1,

@@ -228,9 +228,7 @@ const QUIESCING: readonly Mutant[] = [
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [{
       file: STEP,
-      find: `if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
-    wake(raft, message.from);
-  }`,
+      find: `if (raft.quiescence.isQuiesced) wakeForMessage(raft, message);`,
       replace: ``,
     }],
   },
@@ -241,7 +239,7 @@ const QUIESCING: readonly Mutant[] = [
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [{
       file: RAW_NODE,
-      find: `wake(this.#raft, null);
+      find: `wakeForCall(this.#raft);
     return submit(this.#raft, { requestId, commands, change: null });`,
       replace:
         `return submit(this.#raft, { requestId, commands, change: null });`,

@@ -103,8 +103,8 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
       file: "src/core/quiesce.ts",
-      find: `if (cause !== null) return;`,
-      replace: `return;`,
+      find: `if (id !== leader && id !== raft.id) ping(raft, id);`,
+      replace: ``,
     }],
   },
   {
