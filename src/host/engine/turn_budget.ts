@@ -14,6 +14,8 @@ import type { Clock } from "../../util/clock.ts";
 
 /** After this much work, no item begins until the event loop has turned. */
 export const TURN_MS = 10;
+/** Upper limit of the window that makes up for a long cooldown. */
+const MAX_CREDIT_TICKS = 5;
 /** A cooldown lasts a multiple of this, during which the sockets are served. */
 const COOLDOWN_STEP_MS = 5;
 /** Calls of `resume` per turn. Their continuations run before any is timed. */
@@ -35,6 +37,8 @@ export class TurnBudget {
   /** The ticks that must run before the cooldown may end. */
   #cooldownTicks = 0;
   #cooldownBeganAt = 0;
+  /** How much longer the last cooldown took than punctual heartbeats need. */
+  #creditMs = 0;
   #cooldownTimer: number | undefined;
   /** Lanes that were refused since the turn began. */
   #refused = new Set<Lane>();
@@ -94,9 +98,15 @@ export class TurnBudget {
     if (this.#endsAt === Infinity) {
       // Match Raft's own share, to keep up with thousands of busy groups.
       const raftMs = now - (this.#turnStartedAt ?? now);
-      this.#endsAt = now + Math.max(TURN_MS, raftMs);
+      this.#endsAt = now + Math.max(TURN_MS, raftMs, this.#creditMs);
+      this.#creditMs = 0;
     }
     return true;
+  }
+
+  /** Lets a lane go before those that are owed a turn. */
+  prefer(lane: Lane): void {
+    this.#current = lane;
   }
 
   /**
@@ -143,10 +153,15 @@ export class TurnBudget {
   }
 
   /** Called when a tick has reached all members. */
-  ticked(beganAt: number): void {
-    if (this.#cooldownTicks > 0 && beganAt >= this.#cooldownBeganAt) {
-      this.#cooldownTicks--;
-    }
+  ticked(beganAt: number, isCrowded: boolean): void {
+    if (this.#cooldownTicks === 0 || beganAt < this.#cooldownBeganAt) return;
+    this.#cooldownTicks--;
+    if (!isCrowded) return;
+    // With many groups and little CPU time, every window ends in a long cooldown.
+    // Calls would make no progress unless the windows grew too.
+    const dueAt = this.#cooldownBeganAt + this.#heartbeatTicks * this.#tickMs;
+    const maxMs = MAX_CREDIT_TICKS * this.#tickMs;
+    this.#creditMs = Math.min(this.#clock.now() - dueAt, maxMs);
   }
 
   /** @param isTicking False if all members are quiesced, so that no tick comes. */

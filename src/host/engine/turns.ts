@@ -27,6 +27,9 @@ import type {
 } from "../../contracts/transport.ts";
 import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
+import { HostShedder } from "../calls/host_shedder.ts";
+import { LatePeers } from "./late_peers.ts";
+import { DeferredReviews } from "./deferred_reviews.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
 import {
@@ -71,6 +74,8 @@ const MAX_TICK_SLICES = 16;
  * work between the slices would delay heartbeats beyond the election timeout.
  */
 const MAX_TICK_SPAN = 3;
+/** A host with more awake members than this is crowded. */
+const MAX_UNCROWDED = 8;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const ABSENCE_CHECK_MS = 5_000;
 /** Milliseconds between two checks of the disk and the certificates. */
@@ -129,8 +134,11 @@ export interface Participant {
   undelivered(message: Message): void;
   /** Called when the connection to the host at `address` changed. */
   peerState(address: string, state: PeerState): void;
-  /** Called when the host at `address` is connected, but responds late. */
-  peerLate(address: string): void;
+  /**
+   * Called when the host at `address` is connected, but responds late. Returns
+   * true if that wakes the member.
+   */
+  peerLate(address: string): boolean;
   /**
    * Called if the process may have been suspended or its clock changed. The
    * member then no longer relies on its lease (H117).
@@ -193,6 +201,8 @@ export class HostEngine implements TransportHandler {
   readonly tasks: Tasks = new Tasks((error) => this.storageFailed(error));
   readonly ownership: OwnershipGate = new OwnershipGate(this);
   readonly budget: TurnBudget;
+  readonly writeShedder: HostShedder;
+  readonly readShedder: HostShedder;
   readonly pipeline: WritePipeline;
   readonly connections: PeerConnections;
   readonly requests: HostRequests;
@@ -208,6 +218,8 @@ export class HostEngine implements TransportHandler {
   readonly counters = { turnCount: 0, ignoredCount: 0, refusedCount: 0 };
   /** Reads and writes that were settled since a turn last began to apply. */
   settledCount = 0;
+  /** The latest time that a member has reserved for a routine state check. */
+  lastStateCheckAt: number = -Infinity;
   /** The error with which the storage failed, or `null`. */
   storageFailure: RaftError | null = null;
   /** Id of this host's data directory, or `null` until the storage is open. */
@@ -226,6 +238,8 @@ export class HostEngine implements TransportHandler {
   readonly #awake = new Set<Participant>();
   /** Quiesced leaders with absent members, probed round-robin. */
   readonly #withAbsentMembers = new Set<Participant>();
+  readonly #latePeers = new LatePeers();
+  readonly #reviews: DeferredReviews;
   readonly #absenceTicker: Ticker;
   /** The problems that affect all members. */
   readonly problems: ProblemList;
@@ -256,6 +270,8 @@ export class HostEngine implements TransportHandler {
   #tickBeganAt = 0;
   /** When the next tick is due if none is late. */
   #nextTickAt = -Infinity;
+  /** True if other work has used up the budget while entries were waiting. */
+  #isApplyOverdue = false;
   #turnScheduled = false;
   #closed = false;
 
@@ -268,6 +284,9 @@ export class HostEngine implements TransportHandler {
     this.metrics = options.metrics;
     const { clock } = options;
     this.budget = new TurnBudget(clock, this.tickMs, () => this.#requestTurn());
+    this.writeShedder = new HostShedder(clock);
+    this.readShedder = new HostShedder(clock);
+    this.#reviews = new DeferredReviews(clock);
     this.#eventLog = new HostEventLog(
       options.log,
       clock,
@@ -304,6 +323,7 @@ export class HostEngine implements TransportHandler {
       onTick: (lateMs) => {
         this.metrics?.ticked(lateMs);
         this.pipeline.ticked(lateMs);
+        this.#latePeers.tick(lateMs < this.tickMs);
         this.#tickDue = true;
         this.#requestTurn();
       },
@@ -331,6 +351,14 @@ export class HostEngine implements TransportHandler {
   /** See `Transport.idleMs`. */
   get idleMs(): number | undefined {
     return this.#options.transport.idleMs;
+  }
+
+  /**
+   * True if groups should quiesce early to save heartbeats. With `idleMs` they
+   * do not, because a quiesced follower then needs a round trip before a write.
+   */
+  get isCrowded(): boolean {
+    return this.#awake.size > MAX_UNCROWDED && this.idleMs === undefined;
   }
 
   /** @throws {RangeError} If the address is invalid for the transport. */
@@ -411,6 +439,12 @@ export class HostEngine implements TransportHandler {
     this.#options.onWork?.(group);
   }
 
+  /** Logs the problems that have begun or ended, now or within a few seconds. */
+  review(problems: ProblemList): void {
+    if (this.isCrowded) this.#reviews.add(problems);
+    else problems.review();
+  }
+
   /** Requests a turn that calls `collect` of the member. */
   wake(member: Participant): void {
     this.#mark(member);
@@ -458,7 +492,10 @@ export class HostEngine implements TransportHandler {
   stopped(member: Participant, reason: StopReason): void {
     if (this.#members.get(member.group) !== member) return;
     this.#members.delete(member.group);
-    if (this.#members.size === 0) this.#inspectionTicker.stop();
+    if (this.#members.size === 0) {
+      this.#inspectionTicker.stop();
+      this.#reviews.clear();
+    }
     this.#withAbsentMembers.delete(member);
     this.#stopTicking(member);
     const { group, id } = member;
@@ -485,10 +522,10 @@ export class HostEngine implements TransportHandler {
       this.metrics?.refused("ownConnection", state.type);
     }
     const change = this.connections.update(address, state);
+    if (state.type === "connected") this.#latePeers.delete(address);
     if (change === "unchanged") return;
     if (change === "late") {
-      for (const member of this.#members.values()) member.peerLate(address);
-      return;
+      return this.#latePeers.add(address, this.#members.values());
     }
     this.#reported.clear();
     this.events.emit({ type: "peer", address, state });
@@ -559,10 +596,20 @@ export class HostEngine implements TransportHandler {
     this.#deliver(now);
     this.#tick(now);
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
+    // Each group has a lane for its new commands, but all share one for applying.
+    // That lane goes first if it has missed a turn, or few commands would finish.
+    const appliesFirst = this.#isApplyOverdue && this.isCrowded;
+    if (appliesFirst) {
+      this.budget.prefer(this);
+      this.#apply(now, maxSettled);
+    }
     this.#collect(now);
     this.outbox.flush();
     this.pipeline.flush();
-    this.#apply(now, maxSettled);
+    const wasAdmitted = this.#apply(now, maxSettled);
+    if (!this.budget.isCoolingDown) {
+      this.#isApplyOverdue = !appliesFirst && !wasAdmitted;
+    }
     this.budget.endTurn();
   }
 
@@ -617,6 +664,8 @@ export class HostEngine implements TransportHandler {
     // Schedule from now, because the last slice was ticked late (H95).
     this.#nextTickAt = Math.max(this.#nextTickAt, now + this.tickMs);
     this.clocksAgree();
+    this.writeShedder.sample(now);
+    this.readShedder.sample(now);
     const isOverdue = now - this.#tickBeganAt >= MAX_TICK_SPAN * this.tickMs;
     const count = isOverdue
       ? Infinity
@@ -627,7 +676,9 @@ export class HostEngine implements TransportHandler {
       this.#guard(member, () => member.tick(now));
       this.#mark(member);
     }
-    if (this.#unticked.length === 0) this.budget.ticked(this.#tickBeganAt);
+    if (this.#unticked.length === 0) {
+      this.budget.ticked(this.#tickBeganAt, this.isCrowded);
+    }
     if (this.#unticked.length > 0 || this.#tickDue) this.#requestTurn();
   }
 
@@ -653,6 +704,8 @@ export class HostEngine implements TransportHandler {
 
   #stopTicking(member: Participant): void {
     this.#awake.delete(member);
+    // Without an awake member, no tick would wake the next batch.
+    if (this.#awake.size === 0) this.#latePeers.tick(true);
     if (this.#awake.size === 0) this.#ticker.stop();
   }
 
@@ -709,9 +762,11 @@ export class HostEngine implements TransportHandler {
   /**
    * Applies slices round-robin, until the turn's budget is spent or enough calls
    * are settled (H110).
+   *
+   * @returns False if the budget has refused even the first slice.
    */
-  #apply(now: number, maxSettled: number): void {
-    if (this.#applying.length === 0) return;
+  #apply(now: number, maxSettled: number): boolean {
+    if (this.#applying.length === 0) return true;
     let next = 0;
     this.settledCount = 0;
     while (next < this.#applying.length && this.budget.admit(this)) {
@@ -726,6 +781,7 @@ export class HostEngine implements TransportHandler {
     }
     this.#applying = this.#applying.slice(next);
     if (this.#applying.length > 0) this.#requestTurn();
+    return next > 0;
   }
 
   #queueApply(member: Participant): void {

@@ -36,6 +36,11 @@ interface OwnCalls {
 
 /** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;
+/**
+ * The routine checks that a host's leaders begin per `stateCheckMs`. Each costs
+ * several entries, which would multiply the cost of scattered writes.
+ */
+const CHECKS_PER_PERIOD = 20;
 
 /** The state at one `check` entry. */
 interface Check {
@@ -253,7 +258,7 @@ export class StateChecks {
 
   /** Plans the next check if there is a reason for one. */
   #schedule(): void {
-    const { core, runner, settings } = this.#context;
+    const { runner, settings } = this.#context;
     if (
       this.#timer !== undefined || this.#context.isStopped || this.hasDiverged
     ) {
@@ -264,15 +269,36 @@ export class StateChecks {
     if (delayMs === 0 || runner.checkableIndex === undefined) return;
     if (!this.#hasUnchecked && !this.#needsDecision) return;
     this.#setTimer(delayMs, () => {
-      // `scheduleCheck` runs again once there is a leader.
-      if (core.liveLeader === null) return;
-      const leads = core.role === "leader";
-      if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
-      this.#wantsCheck = false;
-      this.#calls.proposeControlEntry({ type: "check" });
-      // Schedule a retry in case the proposal is lost.
-      this.#schedule();
+      const isRoutine = this.#isDue && !this.#needsDecision;
+      const waitMs = isRoutine ? this.#reserveTime(delayMs) : 0;
+      if (waitMs > 0) this.#setTimer(waitMs, () => this.#request());
+      else this.#request();
     });
+  }
+
+  /** Returns how long a routine check must wait for those of other groups. */
+  #reserveTime(delayMs: number): number {
+    const { clock, engine } = this.#context;
+    const periodMs = Math.min(delayMs, DEFAULT_STATE_CHECK_MS);
+    const now = clock.now();
+    engine.lastStateCheckAt = periodMs / CHECKS_PER_PERIOD +
+      Math.max(engine.lastStateCheckAt, now - periodMs);
+    return Math.ceil(engine.lastStateCheckAt - now);
+  }
+
+  #request(): void {
+    if (!this.#isDue) return;
+    this.#wantsCheck = false;
+    this.#calls.proposeControlEntry({ type: "check" });
+    // Schedule a retry in case the proposal is lost.
+    this.#schedule();
+  }
+
+  get #isDue(): boolean {
+    const { liveLeader, role } = this.#context.core;
+    // `scheduleCheck` runs again once there is a leader.
+    if (liveLeader === null) return false;
+    return this.#needsDecision || role === "leader" && this.#hasUnchecked;
   }
 
   get #hasUnchecked(): boolean {

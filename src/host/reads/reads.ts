@@ -16,7 +16,8 @@ import { isInstance } from "../../util/realm.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../engine/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
-import { EXEMPT, LoadShedder } from "../calls/load_shedder.ts";
+import { MemberShedder } from "../calls/host_shedder.ts";
+import { EXEMPT } from "../calls/load_shedder.ts";
 import {
   type ForwardableWait,
   PendingCall,
@@ -84,7 +85,7 @@ export class Reads<Q, A> {
   readonly #calls: PendingCalls<Read<Q, A>>;
   readonly #proposals: Pick<Proposals<unknown>, "add">;
   readonly #share: Share;
-  readonly #shedder: LoadShedder;
+  readonly #shedder: MemberShedder;
   /** Asynchronous queries that the machine has not answered yet. */
   #runningCount = 0;
   /**
@@ -124,7 +125,8 @@ export class Reads<Q, A> {
   ) {
     this.#context = context;
     this.#proposals = proposals;
-    this.#shedder = new LoadShedder(
+    this.#shedder = new MemberShedder(
+      context.engine.readShedder,
       context.clock,
       context.settings.timeoutMs,
       () => this.#countRunnable(),
@@ -282,6 +284,7 @@ export class Reads<Q, A> {
 
   /** Rejects all reads because the member stops. */
   stop(): void {
+    this.#shedder.leaveHost();
     this.#calls.stop(() => this.#context.stopError());
     this.#queue = [];
     this.#rounds = [];

@@ -54,6 +54,8 @@ export class CommitNotices {
    * message replaces it.
    */
   hold(message: Message): boolean {
+    // `quiesce` carries the commit index, and an append would wake the follower.
+    if (message.type === "quiesce") this.#held.delete(message.to);
     if (message.type !== "appendEntries") return false;
     const { commitIndex, entries, to } = message;
     const isFirst = this.#held.size === 0;

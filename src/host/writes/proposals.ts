@@ -28,7 +28,8 @@ import type { Committed } from "../options.ts";
 import { PendingCalls, type Wait } from "../calls/pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
-import { EXEMPT, LoadShedder } from "../calls/load_shedder.ts";
+import { MemberShedder } from "../calls/host_shedder.ts";
+import { EXEMPT } from "../calls/load_shedder.ts";
 import {
   dropError,
   expired,
@@ -66,7 +67,7 @@ const NONE_PENDING = { count: 0, bytes: 0 };
 
 /** All unsettled proposals of one member. */
 export class Proposals<R> {
-  readonly shedder: LoadShedder;
+  readonly shedder: MemberShedder;
   readonly #context: MemberContext;
   readonly #calls: PendingCalls<Proposal<R>>;
   readonly #pending: Share;
@@ -97,7 +98,8 @@ export class Proposals<R> {
   constructor(context: MemberContext) {
     this.#context = context;
     const { clock, core, engine, logSize, settings } = context;
-    this.shedder = new LoadShedder(
+    this.shedder = new MemberShedder(
+      engine.writeShedder,
       clock,
       settings.timeoutMs,
       () => this.pendingCount + this.#reservedCount,
@@ -314,6 +316,7 @@ export class Proposals<R> {
 
   /** Rejects all proposals because the member stops. */
   stop(): void {
+    this.shedder.leaveHost();
     this.#calls.stop(({ isNotAppended }) =>
       this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
     );

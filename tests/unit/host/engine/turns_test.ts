@@ -58,7 +58,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     applySlice: () => {},
     undelivered: () => {},
     peerState: () => {},
-    peerLate: () => {},
+    peerLate: () => false,
     clockJumped: () => {},
     fail: (error) => {
       throw error;
@@ -143,6 +143,29 @@ describe("HostEngine with many groups", () => {
     }
     while (applied < 1_000) clock.runScheduled();
     assertEquals(engine.counters.turnCount, 10);
+    engine.close();
+  });
+
+  it("applies in every other turn while new commands of many groups use up the budget", () => {
+    const clock = new ManualClock();
+    const engine = newEngine(clock);
+    let applied = 0;
+    for (let group = 1; group <= 100; group++) {
+      const member = participant(group, {
+        hasApplies: true,
+        collect: () => {
+          if (engine.budget.admit(member)) clock.skip(10);
+          engine.wake(member);
+        },
+        applySlice: () => {
+          clock.skip(10);
+          applied++;
+        },
+      });
+      engine.add(member);
+    }
+    for (let turn = 0; turn < 20; turn++) clock.runScheduled();
+    assertEquals(applied, 10);
     engine.close();
   });
 

@@ -184,7 +184,8 @@ describe("ticks", () => {
         await world.settle();
         await starting;
       }
-      assertEquals(world.clock.timerCount, 1);
+      // The other timer reviews the problems of all groups.
+      assertEquals(world.clock.timerCount, 2);
     }));
 
   it("do not start a campaign after all hosts were suspended (H116)", () =>

@@ -1,0 +1,93 @@
+/**
+ * Admission control for calls that are scattered over many groups. They can
+ * overload a host although no group has a queue. Further calls to a busy group
+ * share its batches and cost little, so the host's queue consists of groups.
+ *
+ * @module
+ */
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { Clock } from "../../util/clock.ts";
+import { LoadShedder } from "./load_shedder.ts";
+
+/** A few slow groups say nothing about their host, and must not affect others. */
+const MIN_WAITING_GROUPS = 16;
+
+/** The groups of a host that have waiting writes, or those with waiting reads. */
+export class HostShedder extends LoadShedder {
+  readonly tickets: Map<MemberShedder, number>;
+
+  constructor(clock: Pick<Clock, "now">) {
+    const tickets = new Map<MemberShedder, number>();
+    super(clock, Infinity, () => tickets.size);
+    this.tickets = tickets;
+  }
+}
+
+/** Holds a place in the host's queue from a call's arrival until one call ends. */
+export class MemberShedder extends LoadShedder {
+  readonly #host: HostShedder;
+  readonly #clock: Pick<Clock, "now">;
+  readonly #timeoutMs: number;
+  readonly #countWaiting: () => number;
+
+  constructor(
+    host: HostShedder,
+    clock: Pick<Clock, "now">,
+    timeoutMs: number,
+    countWaiting: () => number,
+  ) {
+    super(clock, timeoutMs, countWaiting);
+    this.#host = host;
+    this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
+    this.#countWaiting = countWaiting;
+  }
+
+  override check(
+    deadline: number,
+    action: string,
+    outcome?: ProposalOutcome,
+  ): RaftError | null {
+    const refusal = super.check(deadline, action, outcome);
+    const { tickets } = this.#host;
+    if (tickets.size < MIN_WAITING_GROUPS || tickets.has(this)) return refusal;
+    return refusal ??
+      this.#host.check(deadline, `${action} on this busy host`, outcome);
+  }
+
+  override admit(deadline: number): number {
+    const { tickets } = this.#host;
+    if (!tickets.has(this)) {
+      const latest = this.#clock.now() + this.#timeoutMs;
+      tickets.set(this, this.#host.admit(Math.min(deadline, latest)));
+    }
+    return super.admit(deadline);
+  }
+
+  override served(ticket: number): void {
+    super.served(ticket);
+    const hostTicket = this.#host.tickets.get(this);
+    if (hostTicket === undefined) return;
+    this.leaveHost();
+    this.#host.served(hostTicket);
+  }
+
+  override expired(): void {
+    super.expired();
+    this.#host.expired();
+  }
+
+  override progressed(): void {
+    super.progressed();
+    this.#host.progressed();
+  }
+
+  override sample(now: number): void {
+    super.sample(now);
+    if (this.#countWaiting() === 0) this.leaveHost();
+  }
+
+  leaveHost(): void {
+    this.#host.tickets.delete(this);
+  }
+}

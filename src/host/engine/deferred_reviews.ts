@@ -1,0 +1,53 @@
+/**
+ * Reviews the problems of a crowded host's members together. Its groups quiesce
+ * after every write, and a review each time would add a tenth to the write's cost.
+ *
+ * @module
+ */
+import type { ProblemList } from "../../contracts/problem_list.ts";
+import type { Clock } from "../../util/clock.ts";
+
+/** Delays only the log. Asking for the problems reviews them at once. */
+const DELAY_MS = 5_000;
+/** More reviews in a row would delay heartbeats. */
+const MAX_SLICE = 128;
+
+export class DeferredReviews {
+  readonly #clock: Clock;
+  readonly #waiting = new Set<ProblemList>();
+  #timer: number | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  add(problems: ProblemList): void {
+    this.#waiting.add(problems);
+    this.#timer ??= this.#startTimer();
+  }
+
+  clear(): void {
+    if (this.#timer !== undefined) this.#clock.clearTimer(this.#timer);
+    this.#timer = undefined;
+    this.#waiting.clear();
+  }
+
+  #startTimer(): number {
+    return this.#clock.setTimer(
+      () => this.#review([...this.#waiting]),
+      DELAY_MS,
+    );
+  }
+
+  #review(due: ProblemList[]): void {
+    for (const problems of due.splice(0, MAX_SLICE)) {
+      this.#waiting.delete(problems);
+      problems.review();
+    }
+    if (due.length > 0) {
+      this.#timer = this.#clock.setTimer(() => this.#review(due), 1);
+    } else {this.#timer = this.#waiting.size > 0
+        ? this.#startTimer()
+        : undefined;}
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * Wakes the quiesced groups that depend on a host whose pings are late (H107).
+ *
+ * Pings are also late if the hosts are short of CPU time. Waking all groups at once
+ * would then delay the next pings too, and the hosts would never recover. So groups
+ * wake in batches, which grow only while this host's ticks are punctual.
+ *
+ * @module
+ */
+
+const MIN_BATCH = 4;
+const FIRST_BATCH = 16;
+
+interface Wakeable {
+  /** Returns true if the member wakes. */
+  peerLate(address: string): boolean;
+}
+
+export class LatePeers {
+  /** By address, the members that have not been told yet. */
+  readonly #untold = new Map<string, Iterator<Wakeable>>();
+  #batch = FIRST_BATCH;
+
+  get isEmpty(): boolean {
+    return this.#untold.size === 0;
+  }
+
+  /** Wakes the first batch at once. */
+  add(address: string, members: Iterator<Wakeable>): void {
+    if (this.#untold.has(address)) return;
+    if (this.isEmpty) this.#batch = FIRST_BATCH;
+    this.#untold.set(address, members);
+    this.#wake(address, members);
+  }
+
+  /** Called when the host responds again. */
+  delete(address: string): void {
+    this.#untold.delete(address);
+  }
+
+  tick(isPunctual: boolean): void {
+    if (this.isEmpty) return;
+    this.#batch = isPunctual ? 2 * this.#batch : MIN_BATCH;
+    for (const [address, members] of this.#untold) this.#wake(address, members);
+  }
+
+  #wake(address: string, members: Iterator<Wakeable>): void {
+    for (let count = 0; count < this.#batch;) {
+      const next = members.next();
+      if (next.done) return this.delete(address);
+      if (next.value.peerLate(address)) count++;
+    }
+  }
+}

@@ -1,0 +1,211 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { isRaftError } from "../../../src/contracts/errors.ts";
+import type { Message } from "../../../src/core/message.ts";
+import { Journal } from "../../support/host/machines.ts";
+import {
+  addressOf,
+  followerOf,
+  type TestGroup,
+  type TestMachine,
+  TICK_MS,
+  withWorld,
+  type World,
+} from "../../support/host/world.ts";
+import { present } from "../../support/present.ts";
+import { drawFrom } from "../../support/random.ts";
+
+const LATE = {
+  type: "unreachable",
+  reason: "late",
+  refused: false,
+  isOpen: true,
+} as const;
+
+/** Quiesced groups, on hosts that nine groups without quiescing keep crowded. */
+function withCrowd(
+  count: number,
+  test: (world: World, groups: TestGroup[][]) => Promise<void>,
+  newMachine: () => TestMachine = () => new Journal(),
+): Promise<void> {
+  return withWorld(3, async (world) => {
+    const groups: TestGroup[][] = [];
+    for (let group = 1; group <= count + 9; group++) {
+      const tuning = { quiesceTicks: group > count ? 0 : 20, leaseReads: true };
+      const machines = world.places.map(newMachine);
+      groups.push(await world.group({ group, machines, tuning }));
+    }
+    await world.advance(4_000);
+    assertEquals(countAwake(groups), 9);
+    world.network.sent.length = 0;
+    await test(world, groups.slice(0, count));
+  });
+}
+
+function countAwake(groups: TestGroup[][]): number {
+  return groups.filter((it) => it.some((one) => !one.status().quiesced)).length;
+}
+
+function countSent(world: World, groups: number, type?: Message["type"]) {
+  return world.network.sent.flatMap(({ envelopes }) => envelopes)
+    .filter(({ group }) => group <= groups)
+    .filter(({ message }) => message.type === (type ?? message.type)).length;
+}
+
+function reportLate(world: World, id: number): void {
+  for (const other of [1, 2, 3].filter((it) => it !== id)) {
+    world.network.peerState(addressOf(other), addressOf(id), LATE);
+    world.network.peerState(addressOf(id), addressOf(other), LATE);
+  }
+}
+
+describe("a group on a crowded host", () => {
+  it("needs few messages for a call, and no election, whatever the pauses", () =>
+    withCrowd(4, async (world, groups) => {
+      const draw = drawFrom(1);
+      for (let call = 0; call < 100; call++) {
+        const member = present(groups[draw(4)]?.[draw(3)]);
+        await world.value<unknown>(
+          draw(3) === 0 ? member.read(null) : member.propose("a"),
+        );
+        await world.advance(draw(2 ** draw(11)));
+      }
+      await world.advance(6 * TICK_MS);
+      assertEquals(countAwake(groups), 0);
+      assertEquals(countSent(world, 4, "requestPreVote"), 0);
+      assert(countSent(world, 4) < 100 * 18, `${countSent(world, 4)} messages`);
+    }));
+
+  it("holds no election if `quiesce` is lost", () =>
+    withCrowd(1, async (world, groups) => {
+      world.network.drop = ({ envelopes }) =>
+        envelopes.some(({ message }) => message.type === "quiesce");
+      await world.value(present(groups[0]?.[0]).propose("a"));
+      await world.advance(5_000);
+      assertEquals(countSent(world, 1, "requestPreVote"), 0);
+    }));
+
+  it("stores its commit index before it quiesces", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      const { index } = await world.value(leader.propose("a"));
+      await world.advance(3 * TICK_MS);
+      // Only the fsync of a later write makes it durable.
+      await world.group({ group: 99 });
+      for (const { id } of members) await world.crash(id);
+      for (const { id } of members) {
+        world.network.isolate(addressOf(id));
+        assertEquals((await world.restart(id)).status().commitIndex, index);
+      }
+    }));
+
+  it("renews its lease and `staleMs` with one read, and with steady writes", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      const assertRenewed = async (maxMs: number) => {
+        assertEquals(countAwake([members]), 0);
+        await world.value(leader.read(null, { consistency: "lease" }));
+        assertEquals(countAwake([members]), 0);
+        for (const member of members) {
+          const staleMs = Math.floor(member.status().staleMs ?? Infinity);
+          assert(staleMs <= maxMs, `${staleMs} ms`);
+        }
+      };
+      await world.value(followerOf(members, leader).read(null));
+      await world.advance(5 * TICK_MS);
+      await assertRenewed(5 * TICK_MS);
+      for (let write = 0; write < 50; write++) {
+        await world.value(leader.propose("a"));
+        await world.advance(100);
+        await assertRenewed(1_000);
+      }
+    }));
+
+  it("delays a heartbeat while the last one is unanswered", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      world.network.drop = ({ to }) => to === addressOf(leader.id);
+      leader.propose("a").catch(() => {});
+      await world.advance(12 * TICK_MS);
+      assertEquals(countSent(world, 1, "heartbeat"), 2 * 3);
+    }));
+});
+
+describe("a crowded host", () => {
+  it("wakes few groups, briefly, if pings were only late", () =>
+    withCrowd(120, async (world, groups) => {
+      reportLate(world, 1);
+      await world.settle();
+      assert(countAwake(groups) <= 4 * 16);
+      await world.advance(10 * TICK_MS);
+      assertEquals(countAwake(groups), 0);
+      assert(countSent(world, 120) < 120 * 25);
+    }));
+
+  it("replaces every leader of a host that is cut off, without a call", () =>
+    withCrowd(90, async (world, groups) => {
+      world.network.isolate(addressOf(1));
+      reportLate(world, 1);
+      await world.advance(5_000);
+      for (const members of groups) {
+        const ready = members.map((member) => member.status().ready);
+        assertEquals(ready, [false, true, true]);
+      }
+    }));
+
+  it("lets the state checks of its groups take turns", () => {
+    const checked = new Set<object>();
+    class Checked extends Journal {
+      checksum(): number {
+        checked.add(this);
+        return 0;
+      }
+    }
+    return withCrowd(90, async (world, groups) => {
+      await world.value(Promise.all(groups.map(([it]) => it?.propose("a"))));
+      await world.advance(10_100);
+      assertEquals(checked.size, 3 * 60);
+      await world.advance(15_000);
+      assertEquals(checked.size, 3 * 90);
+    }, () => new Checked());
+  });
+
+  for (const [perSecond, isOverload] of [[8, false], [25, true]] as const) {
+    it(`${isOverload ? "sheds" : "serves"} ${perSecond} scattered writes a second if it can apply 10`, () =>
+      withWorld(1, async (world) => {
+        let busyUntil = 0;
+        const { clock } = world;
+        const members = [];
+        for (let group = 1; group <= 200; group++) {
+          const machine: TestMachine = new Journal();
+          machine.apply = (commands) => {
+            busyUntil = Math.max(busyUntil, clock.now()) + 100;
+            const results = commands.map(() => 0);
+            return new Promise((resolve) =>
+              clock.setTimer(() => resolve(results), busyUntil - clock.now())
+            );
+          };
+          const tuning = { quiesceTicks: 20, stallTicks: 0 };
+          members.push(await world.member(1, machine, { group, tuning }));
+        }
+        await world.advance(3_000);
+        const outcomes = [];
+        for (let write = 0; write < 60 * perSecond; write++) {
+          outcomes.push(
+            present(members[write % 200]).propose("a").then(
+              () => "ok",
+              (error) => isRaftError(error) && `${error.code} ${error.outcome}`,
+            ),
+          );
+          await world.advance(1_000 / perSecond);
+        }
+        const all = await world.value(Promise.all(outcomes));
+        assertEquals(
+          [...new Set(all)],
+          isOverload ? ["ok", "overloaded notAppended"] : ["ok"],
+        );
+        const okCount = all.filter((outcome) => outcome === "ok").length;
+        assert(okCount >= 60 * Math.min(perSecond, 10));
+      }));
+  }
+});
