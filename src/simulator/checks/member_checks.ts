@@ -55,6 +55,7 @@ export interface MemberCheckParts {
 
 export class MemberChecks {
   readonly #oracle: Oracle;
+  readonly #quiescence: QuiescenceChecks;
   readonly #bounds: BoundChecks;
   readonly #leases: LeaseChecks;
   readonly #leaderships: QuorumContactChecks;
@@ -66,6 +67,7 @@ export class MemberChecks {
     const { electionTicks = DEFAULT_CONFIG.electionTicks } = options.core;
     this.#oracle = oracle;
     this.#bounds = new BoundChecks(options, marks);
+    this.#quiescence = new QuiescenceChecks(electionTicks, marks);
     this.#leases = new LeaseChecks(members, oracle);
     this.#leaderships = new QuorumContactChecks(electionTicks);
     this.#witnesses = new WitnessChecks(electionTicks, marks);
@@ -86,15 +88,20 @@ export class MemberChecks {
 
   heard(core: RawNode, message: Message): void {
     this.#statuses.heard(core, message);
+    this.#quiescence.heard(core, message);
   }
 
   /**
    * Called for each tick of a member.
    *
-   * @param before Last index of the member's log before the tick.
+   * @param before The core's state before the tick.
    */
-  ticked(member: CheckedMember, core: RawNode, before: LogIndex): void {
-    this.#promotions.ticked(core, before);
+  ticked(
+    member: CheckedMember,
+    core: RawNode,
+    before: Pick<RawNode, "lastIndex" | "quiesced">,
+  ): void {
+    this.#promotions.ticked(core, before.lastIndex);
     const { checkQuorum } = member.config;
     this.stepped(member, core);
     this.#bounds.check(member, core);
@@ -103,6 +110,7 @@ export class MemberChecks {
     this.#statuses.ticked(member, core);
     if (checkQuorum !== false) this.#leaderships.ticked(core);
     this.#witnesses.ticked(core);
+    this.#quiescence.ticked(core, before.quiesced);
   }
 
   readyTaken(member: CheckedMember, core: RawNode, ready: Ready): void {
@@ -214,6 +222,52 @@ export class QuorumContactChecks {
       "leaderEligible",
       `Leader ${id} of term ${term} has not heard from a quorum for ${this.#maxTicks} ticks`,
     );
+  }
+}
+
+/**
+ * A quiesced leader looks current to its live queries, so it must have heard from
+ * a quorum since it last quiesced. Its check-quorum timer restarts at each wake,
+ * and would never expire if it quiesced early without such proof.
+ */
+class QuiescenceChecks {
+  readonly #leaders = new LeaderStates(() => (
+    { awakeTicks: 0, responders: new Set<MemberId>() }
+  ));
+  readonly #electionTicks: number;
+  readonly #marks: MarkCounter;
+
+  constructor(electionTicks: number, marks: MarkCounter) {
+    this.#electionTicks = electionTicks;
+    this.#marks = marks;
+  }
+
+  heard(core: RawNode, { from, type }: Message): void {
+    if (type !== "appendEntriesResponse" && type !== "heartbeatResponse") {
+      return;
+    }
+    if (!core.quiesced) this.#leaders.of(core)?.responders.add(from);
+  }
+
+  /** @param wasQuiesced Whether the core has ignored this tick. */
+  ticked(core: RawNode, wasQuiesced: boolean): void {
+    const leader = this.#leaders.of(core);
+    if (leader === undefined || wasQuiesced) return;
+    leader.awakeTicks++;
+    if (!core.quiesced) return;
+    const { awakeTicks, responders } = leader;
+    if (!isQuorum(core.conf, (id) => id === core.id || responders.has(id))) {
+      fail(
+        "leaderEligible",
+        `Leader ${core.id} has quiesced without hearing from a quorum`,
+      );
+    }
+    if (awakeTicks < this.#electionTicks) {
+      const isComplete = core.absent.length === 0;
+      this.#marks.hit(isComplete ? "quiescedEarly" : "quiescedEarlyWithoutOne");
+    }
+    leader.awakeTicks = 0;
+    responders.clear();
   }
 }
 

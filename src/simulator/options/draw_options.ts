@@ -80,7 +80,37 @@ export function drawOptions(seed: number): InternalSimOptions {
     ),
     tail: random.pick(TAIL_SHAPES),
   };
-  return withIdleLinks(stream("idle"), withLeases(random, options));
+  const leased = withLeases(random, options);
+  const crowds = stream("crowds");
+  return crowds.chance(0.04)
+    ? withCrowdedHosts(crowds, leased)
+    : withIdleLinks(stream("idle"), leased);
+}
+
+/** Runs so many groups that they quiesce early. */
+function withCrowdedHosts(
+  random: SimRandom,
+  options: InternalSimOptions,
+): InternalSimOptions {
+  const groups = random.between(10, 14);
+  const ticks = ticksFor(options.members, groups);
+  return { ...withQuiescence(options, random.between(1, 6)), groups, ticks };
+}
+
+/** @param timeouts The idle time, in election timeouts. */
+function withQuiescence(
+  options: InternalSimOptions,
+  timeouts: number,
+): InternalSimOptions {
+  const { core, flags } = options;
+  const { electionTicks = DEFAULT_CONFIG.electionTicks } = core;
+  return {
+    ...options,
+    core: { ...core, quiesceTicks: electionTicks * timeouts },
+    flags: flags.map((starts) =>
+      starts.map((own) => ({ ...own, checkQuorum: true }))
+    ),
+  };
 }
 
 function drawWitnessCount(random: SimRandom): number {
@@ -96,18 +126,11 @@ function withIdleLinks(
   options: InternalSimOptions,
 ): InternalSimOptions {
   if (options.host.realParts || !random.chance(0.15)) return options;
-  const { clients, core, flags, host } = options;
-  const { electionTicks = DEFAULT_CONFIG.electionTicks } = core;
+  const { clients, host } = options;
+  const thinkMs = random.pick([4_000, 12_000]) * clients.count;
   return {
-    ...options,
-    clients: {
-      ...clients,
-      thinkMs: random.pick([4_000, 12_000]) * clients.count,
-    },
-    core: { ...core, quiesceTicks: electionTicks * random.between(1, 2) },
-    flags: flags.map((starts) =>
-      starts.map((own) => ({ ...own, checkQuorum: true }))
-    ),
+    ...withQuiescence(options, random.between(1, 2)),
+    clients: { ...clients, thinkMs },
     host: {
       ...host,
       idleMs: random.pick([400, 400, 2_000]),

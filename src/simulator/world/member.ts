@@ -185,7 +185,7 @@ export class SimMember implements CheckedMember {
       });
     }
     around(core, "tick", (tick) => {
-      const before = core.lastIndex;
+      const before = { lastIndex: core.lastIndex, quiesced: core.quiesced };
       tick();
       this.#check(() => checks.ticked(this, core, before));
     });

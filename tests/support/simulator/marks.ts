@@ -117,6 +117,8 @@ export const MARKS = [
   "tailWroteEverywhere",
   "tailQuiesced",
   "tailQuiescedWithoutOne",
+  "quiescedEarly",
+  "quiescedEarlyWithoutOne",
   "tailQuiescedLeaderFrozen",
   "tailHibernated",
   "initialWitness",
