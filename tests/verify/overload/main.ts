@@ -10,6 +10,7 @@ import { parseArgs } from "node:util";
 import { bundleOf } from "../../../tools/programs.ts";
 import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { drawFrom } from "../../support/random.ts";
+import { runStarvedGroups } from "./groups.ts";
 import { LOADS } from "./loads.ts";
 import { type Result, runLoads } from "./overload.ts";
 
@@ -20,7 +21,7 @@ const USAGE = `deno task verify overload -- [--runtime deno|bun|node|mixed]
   [--seed N] [--only KIND]...
 
 KIND is a load, a group such as feeds, or loads joined by + to run them at once.
-The loads: ${Object.keys(LOADS).join(", ")}, mixtures.`;
+The loads: ${Object.keys(LOADS).join(", ")}, mixtures, groups.`;
 
 /** Leaves out the loads that make other calls fail, or must run alone. */
 function drawMixtures(seed: number): string[][] {
@@ -38,6 +39,7 @@ function drawMixtures(seed: number): string[][] {
 /** Returns the loads of each run, or no runs if the kind is unknown. */
 function runsOf(kind: string, seed: number): string[][] {
   if (kind === "mixtures") return drawMixtures(seed);
+  if (kind === "groups") return [[kind]];
   const names = kind.split("+");
   if (names.every((name) => Object.hasOwn(LOADS, name))) return [names];
   return Object.keys(LOADS).filter((name) => name.startsWith(`${kind}:`))
@@ -73,7 +75,7 @@ async function main(): Promise<number> {
   const runtimes = RUNTIMES.filter((it) =>
     values.runtime === it || values.runtime === "mixed"
   );
-  const kinds = (values.only ?? [...Object.keys(LOADS), "mixtures"])
+  const kinds = (values.only ?? [...Object.keys(LOADS), "mixtures", "groups"])
     .map((kind) => runsOf(kind, seed));
   const isValid = Number.isSafeInteger(seed) && runtimes.length > 0 &&
     kinds.every((runs) => runs.length > 0);
@@ -87,12 +89,19 @@ async function main(): Promise<number> {
     members: runtimes.map((it) => commandFor(it, member)),
     attacker: commandFor("deno", bundleOf("tests/verify/overload/attack.ts")),
   };
+  const run = async (names: string[]) => {
+    if (names.includes("groups")) {
+      const host = bundleOf("tests/verify/overload/group_host.ts");
+      return runStarvedGroups(runtimes.map((it) => commandFor(it, host)), seed);
+    }
+    const result = await runLoads(programs, names, seed);
+    return { ...result, summary: describe(result) };
+  };
   const failed: string[] = [];
   for (const names of kinds.flat()) {
     const kind = names.join("+");
     // This throws, with the member's output, if a member has exited.
-    const { summary, violations } = await runLoads(programs, names, seed).then(
-      (result) => ({ ...result, summary: describe(result) }),
+    const { summary, violations } = await run(names).catch(
       (error) => ({ violations: [`${error}`], summary: "" }),
     );
     const verdict = violations.length === 0 ? "ok    " : "FAILED";
