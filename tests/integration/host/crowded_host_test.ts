@@ -121,6 +121,16 @@ describe("a group on a crowded host", () => {
       }
     }));
 
+  it("loses a leader that is cut off between a write and the next tick", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      await world.value(leader.propose("a"));
+      world.network.isolate(addressOf(leader.id));
+      reportLate(world, leader.id);
+      await world.advance(3_000);
+      assertEquals(leader.status().ready, false);
+    }));
+
   it("delays a heartbeat while the last one is unanswered", () =>
     withCrowd(1, async (world, [members = []]) => {
       const leader = await world.leader(members);
