@@ -7,6 +7,7 @@
  */
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { Clock } from "../../util/clock.ts";
+import type { RawNode } from "../../core/raw_node.ts";
 import { LoadShedder } from "./load_shedder.ts";
 
 /** A few slow groups say nothing about their host, and must not affect others. */
@@ -21,6 +22,13 @@ export class HostShedder extends LoadShedder {
     super(clock, Infinity, () => tickets.size);
     this.tickets = tickets;
   }
+
+  override sample(now: number): void {
+    for (const member of this.tickets.keys()) {
+      if (!member.waitsForHost) member.leaveHost();
+    }
+    super.sample(now);
+  }
 }
 
 /** Holds a place in the host's queue from a call's arrival until one call ends. */
@@ -29,9 +37,13 @@ export class MemberShedder extends LoadShedder {
   readonly #clock: Pick<Clock, "now">;
   readonly #timeoutMs: number;
   readonly #countWaiting: () => number;
+  readonly #core: Pick<RawNode, "leader">;
+  /** True from a call's timeout until the group makes progress again. */
+  #isStuck = false;
 
   constructor(
     host: HostShedder,
+    core: Pick<RawNode, "leader">,
     clock: Pick<Clock, "now">,
     timeoutMs: number,
     countWaiting: () => number,
@@ -41,6 +53,16 @@ export class MemberShedder extends LoadShedder {
     this.#clock = clock;
     this.#timeoutMs = timeoutMs;
     this.#countWaiting = countWaiting;
+    this.#core = core;
+  }
+
+  /**
+   * False if the calls wait for a quorum or a hung machine. Such groups would look
+   * like a queue that never moves, and the host would refuse all healthy ones.
+   */
+  get waitsForHost(): boolean {
+    return this.#core.leader !== null && !this.#isStuck &&
+      this.#countWaiting() > 0;
   }
 
   override check(
@@ -66,6 +88,7 @@ export class MemberShedder extends LoadShedder {
 
   override served(ticket: number): void {
     super.served(ticket);
+    this.#isStuck = false;
     const hostTicket = this.#host.tickets.get(this);
     if (hostTicket === undefined) return;
     this.leaveHost();
@@ -74,17 +97,14 @@ export class MemberShedder extends LoadShedder {
 
   override expired(): void {
     super.expired();
+    this.#isStuck = true;
     this.#host.expired();
   }
 
   override progressed(): void {
     super.progressed();
+    this.#isStuck = false;
     this.#host.progressed();
-  }
-
-  override sample(now: number): void {
-    super.sample(now);
-    if (this.#countWaiting() === 0) this.leaveHost();
   }
 
   leaveHost(): void {

@@ -62,12 +62,14 @@ export class Share {
 
   /**
    * Returns true if a queue may grow by `more`. A busy group cannot lock out the
-   * others, so the sum can reach twice the limit.
+   * others, so their even shares come on top of the limit. Among many groups,
+   * those are too small for a large command, so an empty queue may use a reserve.
    */
   admits(more: number): boolean {
     this.update();
     return this.#limit?.isFull !== true ||
-      this.amount + more <= this.guaranteed;
+      this.amount + more <= this.guaranteed ||
+      this.amount === 0 && more <= this.#limit.reserve;
   }
 
   close(): void {
@@ -94,6 +96,11 @@ export class SharedLimit {
 
   get isFull(): boolean {
     return this.total > this.#limit && (this.#shares.size > 1 || this.#isFixed);
+  }
+
+  /** What is left of twice the limit. */
+  get reserve(): number {
+    return 2 * this.#limit - this.total;
   }
 
   get evenShare(): number {

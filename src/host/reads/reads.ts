@@ -127,6 +127,7 @@ export class Reads<Q, A> {
     this.#proposals = proposals;
     this.#shedder = new MemberShedder(
       context.engine.readShedder,
+      context.core,
       context.clock,
       context.settings.timeoutMs,
       () => this.#countRunnable(),

@@ -100,6 +100,7 @@ export class Proposals<R> {
     const { clock, core, engine, logSize, settings } = context;
     this.shedder = new MemberShedder(
       engine.writeShedder,
+      core,
       clock,
       settings.timeoutMs,
       () => this.pendingCount + this.#reservedCount,
