@@ -46,8 +46,7 @@ export class DeferredReviews {
     }
     if (due.length > 0) {
       this.#timer = this.#clock.setTimer(() => this.#review(due), 1);
-    } else {this.#timer = this.#waiting.size > 0
-        ? this.#startTimer()
-        : undefined;}
+    } else if (this.#waiting.size > 0) this.#timer = this.#startTimer();
+    else this.#timer = undefined;
   }
 }

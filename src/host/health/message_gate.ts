@@ -146,10 +146,7 @@ export class MessageGate {
     const { core: { conf: { version }, id }, engine, group } = this.#context;
     const head = { type: "removed", from: id, to, term } as const;
     const message = { ...head, reason, version, storageId };
-    const release = versionField(
-      this.#context.runner.versions,
-      this.#context.engine,
-    );
+    const release = versionField(this.#context.runner.versions, engine);
     engine.outbox.add(address, { group, clusterId, message, ...release });
     this.#context.wake();
   }

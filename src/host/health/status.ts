@@ -96,7 +96,7 @@ export function describeMember(
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,
     appliedIndex,
-    logBytes: snapshots.logSize.bytes,
+    logBytes: context.logSize.bytes,
     conf: core.conf,
     transferTarget: core.transferTarget,
     quiesced: core.quiesced,

@@ -44,7 +44,6 @@ export class Snapshots {
   #newest: SnapshotMeta;
   /** Size of the data of `#newest` in bytes. */
   #newestBytes: number;
-  readonly logSize: LogSize;
   readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
@@ -62,12 +61,11 @@ export class Snapshots {
 
   constructor(
     context: MemberContext,
-    { logSize, snapshot, snapshotBytes }: Restored,
+    { snapshot, snapshotBytes }: Restored,
   ) {
     this.#context = context;
     this.#newest = snapshot;
     this.#newestBytes = snapshotBytes;
-    this.logSize = logSize;
     // After a start, the sizes of the old entries are not known.
     this.#compactable = snapshot.index - context.settings.snapshots.trailing;
     this.taker = new SnapshotTaker(
@@ -171,7 +169,7 @@ export class Snapshots {
    */
   install({ index }: SnapshotMeta): Promise<void> {
     this.#isInstalling = true;
-    this.logSize.reset(index);
+    this.#context.logSize.reset(index);
     return this.#context.applier.hold();
   }
 
@@ -230,8 +228,8 @@ export class Snapshots {
    * would write more than it frees.
    */
   #measureLog(): number {
-    const { core, settings } = this.#context;
-    const { index, logSize } = this;
+    const { core, logSize, settings } = this.#context;
+    const { index } = this;
     let bytes = logSize.bytes - logSize.bytesAfter(core.commitIndex);
     if (logSize.assumedIndex > 0) {
       // After a start, only the replayed entries have a known size, so assume the
@@ -246,18 +244,17 @@ export class Snapshots {
   /** Drops trailing entries, and takes a snapshot if that is not enough. */
   #shrinkLog(maxBytes: number): void {
     if (this.#isInstalling || this.#measureLog() <= maxBytes) return;
-    const { commitIndex } = this.#context.core;
+    const { core: { commitIndex }, logSize } = this.#context;
     // Keep only a quarter, so that the next snapshot is not due at once.
     this.#released = Math.max(
-      this.logSize.assumedIndex,
-      this.logSize.indexBefore(commitIndex, maxBytes / 4),
+      logSize.assumedIndex,
+      logSize.indexBefore(commitIndex, maxBytes / 4),
     );
     this.#compactable = Math.max(this.#compactable, this.#findCompactable());
     this.#compact();
     const uncovered = Math.max(
       this.taker.uncoveredBytes,
-      this.logSize.bytesAfter(this.index) -
-        this.logSize.bytesAfter(commitIndex),
+      logSize.bytesAfter(this.index) - logSize.bytesAfter(commitIndex),
     );
     if (uncovered > this.bytes + maxBytes) this.taker.cover(commitIndex);
   }
@@ -288,7 +285,7 @@ export class Snapshots {
     return Math.max(
       index - trailing,
       Math.min(index, this.#released),
-      this.logSize.indexBefore(index, maxBytes),
+      this.#context.logSize.indexBefore(index, maxBytes),
     );
   }
 
@@ -307,7 +304,7 @@ export class Snapshots {
     if (!isNew || through <= this.#compacted) return;
     this.#compacted = through;
     core.compact(this.#newest, through);
-    this.logSize.compacted(through);
+    this.#context.logSize.compacted(through);
     tasks.start(
       storage.compact(group, through),
       (error) => {
