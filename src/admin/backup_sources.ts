@@ -11,6 +11,7 @@
 import { CATALOG_GROUP, ISSUED_ABOVE } from "../catalog/entries.ts";
 import { findCatalog, widenCatalog } from "../catalog/host_catalog.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import type { NamedGroup } from "../util/describe_groups.ts";
 import { sleep } from "../util/timers.ts";
 import type { BackupGroups } from "./group_backup.ts";
 import type { ListedGroup } from "./host_view.ts";
@@ -60,7 +61,7 @@ export function findSources(owner: AnyGroup | GroupHost): BackupSource[] {
 function createSource(
   member: AnyGroup,
   scope: BackupSource["scope"],
-  listOthers: () => Omit<ListedGroup, "member">[],
+  listOthers: () => NamedGroup[],
   find: (group: number) => AnyGroup | undefined,
 ): BackupSource {
   return {

@@ -61,12 +61,8 @@ export function restartPlanner(
         ? undefined
         : unready?.selector;
       const version = first.status().versions?.own ?? 1;
-      return {
-        ready,
-        unreadyGroup,
-        version,
-        groups: ready ? sampleGroups(view, first) : [],
-      };
+      const groups = ready ? sampleGroups(view, first) : [];
+      return { ready, unreadyGroup, version, groups };
     },
   });
   return async ({ members }) => {

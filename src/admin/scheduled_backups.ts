@@ -36,6 +36,7 @@ import { type Clock, systemClock } from "../util/clock.ts";
 import { checkCopy } from "../util/copies.ts";
 import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { logOf } from "../util/log.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -232,9 +233,8 @@ class Schedule {
   #seriesOf(group: number): Series {
     const find = () =>
       findSources(this.#owner).find(({ first }) => first === group);
-    const series = this.#series.get(group) ?? new Series(find, this.#settings);
-    this.#series.set(group, series);
-    return series;
+    const create = () => new Series(find, this.#settings);
+    return getOrAdd(this.#series, group, create);
   }
 
   #reportStranded(sources: readonly BackupSource[]): void {

@@ -68,7 +68,7 @@ export const JSON_FORM: FlagSpec = {
   name: "json",
   help: "print the result as JSON",
 };
-export const ANY_GROUP: FlagSpec = {
+export const GROUP: FlagSpec = {
   name: "group",
   value: "GROUP",
   help:
@@ -110,7 +110,7 @@ const YES: FlagSpec = {
 /** The flags of all commands that send requests. */
 const CONNECTION = [ENDPOINT, TOKEN_FILE, ...TLS_FILES];
 const OF_HOST = [JSON_FORM, ...CONNECTION];
-const OF_GROUP = [ANY_GROUP, ...OF_HOST];
+const OF_GROUP = [GROUP, ...OF_HOST];
 const CHANGE_FLAGS = [EXPECT, ...OF_GROUP];
 
 const MEMBER_NOTE = "MEMBER is a member's ID or Raft address.";
@@ -420,7 +420,7 @@ const DIRECTORY_COMMANDS: Commands = {
     takes: "PATH",
     help: "print log entries as JSON Lines",
     flags: [
-      ANY_GROUP,
+      GROUP,
       {
         name: "from",
         value: "INDEX",
@@ -459,7 +459,7 @@ const DIRECTORY_COMMANDS: Commands = {
         help: "new Raft address of the member (the old address)",
       },
       {
-        ...ANY_GROUP,
+        ...GROUP,
         help: "recover only this group; needs --as-group (all groups)",
       },
       { ...AS_GROUP, help: "number of that group in the new cluster" },
@@ -497,7 +497,7 @@ const BROWSE_FLAGS = [
     help: "most rows to print (50; all with --json)",
   },
   { name: "backup", value: "FILE", help: "read a backup instead of a cluster" },
-  ANY_GROUP,
+  GROUP,
   { ...JSON_FORM, help: "print JSON Lines" },
   ...CONNECTION,
 ];
@@ -606,7 +606,7 @@ statements after BEGIN are queued, and run when you enter COMMIT or ROLLBACK.`,
   "export-sqlite": {
     takes: "BACKUP FILE",
     help: "write a backup's database to a new SQLite file",
-    flags: [ANY_GROUP, JSON_FORM],
+    flags: [GROUP, JSON_FORM],
     examples: ["monday.backup monday.db"],
     notes:
       `The backup must come from a database opened with openDatabase(). FILE is

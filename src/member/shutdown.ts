@@ -25,6 +25,7 @@ import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { checkCopy } from "../util/copies.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { inParallel, withResolvers } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
@@ -376,11 +377,8 @@ class Shutdown {
   async #handOverAll(): Promise<boolean[]> {
     const members = listMembers(this.#target);
     const begun = new Map<AnyGroup, Promise<boolean>>();
-    const once = (member: AnyGroup) => {
-      const done = begun.get(member) ?? handOver(member);
-      begun.set(member, done);
-      return done;
-    };
+    const once = (member: AnyGroup) =>
+      getOrAdd(begun, member, () => handOver(member));
     const paced = inParallel(members, MAX_HANDOVERS, async (member) => {
       await once(member);
     });

@@ -76,8 +76,7 @@ function* describeExceptions(
     if (affected.length === 0) continue;
     yield `warning: ${describeGroups(affected, Infinity)}: ${text}`;
   }
-  const working = groups.filter(({ hasQuorum }) => hasQuorum);
-  if (working.length === 0) return;
+  if (!groups.some(({ hasQuorum }) => hasQuorum)) return;
   const lost = describeGroups(groups.filter(({ hasQuorum }) => !hasQuorum));
   yield `warning: the survivors lack a quorum only in ${lost}. The other groups could start without this command`;
 }

@@ -179,7 +179,10 @@ async function examine(path: string): Promise<Examination> {
   const names = Object.fromEntries(
     catalog.listedExcept([]).map(({ group, name }) => [group, name]),
   );
-  const what = {
+  const plan = {
+    directory: path,
+    verification,
+    isNeeded,
     dropped,
     groups,
     lostGroups,
@@ -187,7 +190,6 @@ async function examine(path: string): Promise<Examination> {
     truncatedGroups,
     names,
   };
-  const plan = { directory: path, verification, isNeeded, ...what };
   return { plan, log, kept, lost };
 }
 

@@ -7,6 +7,7 @@ import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { newestConf, type StoredGroup } from "../contracts/storage.ts";
 import { isVoter, jointVote } from "../core/tracker.ts";
 import type { ConfState, GroupId, Term } from "../core/types.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { readHostRecords } from "./copy_group.ts";
 import { openPath } from "./database_file.ts";
 import { belongsToCatalog, isIssued } from "./group_names.ts";
@@ -76,7 +77,7 @@ export async function compareSurvivors(
   const all = await Promise.all([log, ...others].map(listSurvivors));
   const byGroup = new Map<GroupId, Survivor[]>();
   for (const one of all.flat()) {
-    byGroup.set(one.group, [...byGroup.get(one.group) ?? [], one]);
+    getOrAdd(byGroup, one.group, () => []).push(one);
   }
   const hasCatalog = [...byGroup.keys()].some(isIssued);
   return [...byGroup].sort(([a], [b]) => a - b).flatMap(([group, copies]) => {

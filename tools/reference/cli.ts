@@ -5,9 +5,9 @@
  */
 import type { Command, FlagSpec } from "../../src/cli/command.ts";
 import {
-  ANY_GROUP,
   BALSA,
   ENDPOINT,
+  GROUP,
   JSON_FORM,
   TLS_FILES,
   TOKEN_FILE,
@@ -16,7 +16,7 @@ import { allSections, formatFlag } from "../../src/cli/program.ts";
 import { code } from "./markdown.ts";
 
 /** The page explains these flags once, not for each command. */
-const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, ANY_GROUP, JSON_FORM];
+const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, GROUP, JSON_FORM];
 
 export function commonFlags(): string {
   return flagList(COMMON);
