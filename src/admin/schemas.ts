@@ -47,7 +47,7 @@ export const statusSchema = z.object({
   /** The size of the state and its quota. Absent if the machine does not count. */
   stateBytes: z.number().optional(),
   maxStateBytes: z.number().optional(),
-  /** The same for all groups of the host together, if it has several. */
+  /** The size and quota of all the host's states, if it has several groups. */
   host: z.object({ stateBytes: z.number(), maxStateBytes: z.number() })
     .optional(),
   /** The progress of an upgrade. Absent if the machine has no versions. */
@@ -144,7 +144,7 @@ export const groupsSchema = z.object({
     voters: z.array(id),
     /** The size of the state, or `null` if the group does not run on this host. */
     bytes: z.number().nullable(),
-    /** Over about ten seconds. Calls that share a log entry count once. */
+    /** The rate over about ten seconds. Calls in one log entry count once. */
     writesPerSecond: z.number().nullable(),
     /** What is wrong with the group on any host. */
     problems: z.array(z.string()),

@@ -12,7 +12,7 @@ import { within } from "../util/timers.ts";
 
 /** Changes that one host runs at a time. */
 export const MAX_CHANGES = 32;
-/** The same for all hosts together, because each change is work for all of them. */
+/** Changes that all hosts together run at a time. Each is work for every host. */
 const MAX_CLUSTER_CHANGES = 3 * MAX_CHANGES;
 /** The time that a busy cluster is allowed for `MAX_CLUSTER_CHANGES`. */
 const ROUND_MS = 4_000;
@@ -37,7 +37,7 @@ export class ChangeQueue {
   readonly #clock: Clock;
   readonly #countHosts: () => number;
   readonly #running = new Set<Turn>();
-  /** In the order of their arrival. */
+  /** The changes that wait for a slot, oldest first. */
   readonly #waiting = new Set<Turn>();
 
   constructor(clock: Clock, countHosts: () => number) {

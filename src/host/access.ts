@@ -24,7 +24,7 @@ export interface HostAccess {
   readonly clock: Clock;
   /** Kept here because the limits on readers apply to the whole host. */
   remoteFeeds: object | undefined;
-  /** Likewise for the limits on the bodies of requests and responses. */
+  /** Kept here because the limits on RPC bodies apply to the whole host. */
   rpcBodies: object | undefined;
 }
 

@@ -9,9 +9,9 @@ import type { GroupStatus } from "../contracts/status.ts";
 import { sizeOf } from "../contracts/host_metrics.ts";
 
 const MAX_GROUPS = 100;
-/** Each ranking has its own places, so that one fault cannot hide another. */
+/** Places per ranking. Each has its own, so that one fault cannot hide another. */
 const PLACES = 8;
-/** Under load, a healthy follower lacks some entries too. */
+/** The number of entries that even a healthy follower may lack under load. */
 const NORMAL_LAG = 1_000;
 
 /** What a scrape has found out about a group. */
@@ -31,8 +31,8 @@ const RANKINGS: readonly Ranking[] = [
   ({ status }) => status.leader === null,
   ({ status }) => !status.ready,
   ({ status }) => status.members.some(({ lostLog }) => lostLog),
-  // Such a follower may report that it has no leader, which only the leader's
-  // series can refute.
+  // A follower that is behind may report that it has no leader, which only the
+  // leader's series can refute.
   ({ status }) =>
     status.members.some(({ id, lagging, state }) =>
       id !== status.id && (lagging || state !== null && state !== "replicate")

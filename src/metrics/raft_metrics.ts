@@ -62,7 +62,10 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<RaftMetricsOptions>,
 );
 
-/** A busy or unstable group must keep its series for the range of an alert. */
+/**
+ * The window of the rates that rank the groups. A busy or unstable group must keep
+ * its series for the range of an alert.
+ */
 const RANKING_MS = 600_000;
 /** One in this many writes is sampled, to keep the overhead low. */
 const WRITE_SAMPLE = 16;
@@ -261,7 +264,7 @@ interface TrackedGroup {
   readonly group: MeasuredGroup;
   role: Role;
   hasLeader: boolean;
-  /** As of the previous scrape. */
+  /** The group's progress at the previous scrape. */
   seen?: Pick<GroupStatus, "commitIndex" | "term">;
   readonly commits: RecentRate;
   readonly terms: RecentRate;

@@ -431,7 +431,7 @@ async function findOwnAddress(all: readonly SurvivingGroup[]): Promise<string> {
     if (address !== undefined) return address;
   }
   throw new RangeError(
-    "Cannot force a new cluster: the data has no address for the survivor, expected an explicit address",
+    "Cannot force a new cluster: the data has no address for the survivor, so pass one explicitly",
   );
 }
 

@@ -280,7 +280,10 @@ export async function prepareRestore(
   return { checked, conf: confFor(manifest, digest, options), recovery };
 }
 
-/** In another cluster, the same group number can belong to another tenant. */
+/**
+ * Verifies a further backup, and refuses one from another cluster, where the same
+ * group number can belong to another tenant.
+ */
 async function verifyOther(
   file: string,
   main: CheckedBackup,

@@ -97,7 +97,7 @@ export type DecodedEntry =
     readonly control: ControlEntry;
   };
 
-/** Small, because even an idle group retains its current slab. */
+/** The slabs are small, because even an idle group retains its current one. */
 const LOG_SLABS: SlabSizes = {
   maxBytes: 16 * 1024,
   maxShared: 4 * 1024,

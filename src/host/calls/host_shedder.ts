@@ -10,7 +10,10 @@ import type { Clock } from "../../util/clock.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { LoadShedder } from "./load_shedder.ts";
 
-/** A few slow groups say nothing about their host, and must not affect others. */
+/**
+ * The host sheds calls only while this many groups wait. A few slow groups say
+ * nothing about their host, and must not affect others.
+ */
 const MIN_WAITING_GROUPS = 16;
 
 /** The groups of a host that have waiting writes, or those with waiting reads. */

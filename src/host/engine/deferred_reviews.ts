@@ -7,9 +7,9 @@
 import type { ProblemList } from "../../contracts/problem_list.ts";
 import type { Clock } from "../../util/clock.ts";
 
-/** Delays only the log. Asking for the problems reviews them at once. */
+/** The delay affects only logging: asking for the problems reviews them at once. */
 const DELAY_MS = 5_000;
-/** More reviews in a row would delay heartbeats. */
+/** Maximum number of reviews in a row. More would delay heartbeats. */
 const MAX_SLICE = 128;
 
 export class DeferredReviews {

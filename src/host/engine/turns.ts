@@ -190,7 +190,10 @@ export class HostEngine implements TransportHandler {
     this.#isOverLimit = true;
     this.#requestTurn();
   });
-  /** Sessions are kept while a new call may rely on them. The simulator lowers this. */
+  /**
+   * The minimum time for which an idle session is kept, because a new call may rely
+   * on it. The simulator lowers this.
+   */
   minSessionMs: number = MAX_INDEX_MS;
   metrics: HostMetrics | undefined;
   readonly events: EventStream<HostEvent> = new EventStream(

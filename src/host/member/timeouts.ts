@@ -126,8 +126,8 @@ export class Timeouts {
   }
 
   /**
-   * Precedes new proposals. Other groups may have filled the host, or made room,
-   * while this one was idle and so had no {@linkcode check}.
+   * Records whether the state is full, ahead of new proposals. Other groups may have
+   * filled the host, or made room, while this one was idle.
    */
   checkQuota(): void {
     const { core, runner } = this.#context;
