@@ -41,6 +41,7 @@ let order = { column: GROUP_COLUMNS.length - 1, direction: -1 };
 let groupsDueAt = 0;
 
 /** Called with each state of the cluster. A longer list is loaded less often. */
+// deno-lint-ignore no-unused-vars -- page.js calls it.
 async function refreshGroups() {
   if (document.hidden || performance.now() < groupsDueAt) return;
   groupsDueAt = Infinity;

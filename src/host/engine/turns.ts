@@ -323,13 +323,7 @@ export class HostEngine implements TransportHandler {
       clock,
       tickMs: options.tickMs,
       phase: clock.random(),
-      onTick: (lateMs) => {
-        this.metrics?.ticked(lateMs);
-        this.pipeline.ticked(lateMs);
-        this.#latePeers.tick(lateMs < this.tickMs);
-        this.#tickDue = true;
-        this.#requestTurn();
-      },
+      onTick: (lateMs) => this.#requestTick(lateMs),
     });
     this.#absenceTicker = new Ticker({
       clock,
@@ -620,6 +614,14 @@ export class HostEngine implements TransportHandler {
   #reclaim(): void {
     this.#isOverLimit = false;
     for (const limit of Object.values(this.limits)) limit.reclaim();
+  }
+
+  #requestTick(lateMs: number): void {
+    this.metrics?.ticked(lateMs);
+    this.pipeline.ticked(lateMs);
+    this.#latePeers.tick(lateMs < this.tickMs);
+    this.#tickDue = true;
+    this.#requestTurn();
   }
 
   #deliver(now: number): void {
