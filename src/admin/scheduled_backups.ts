@@ -143,7 +143,8 @@ type Settings = z.output<typeof OPTIONS>;
  * For a host, all groups that run on the same hosts share one file, which the
  * leader of the lowest one writes. Passing a catalog or its member is the same as
  * passing its host. If some groups fail, the rest go into a file with `_partial`
- * in its name, `backupOverdue` names the failed ones, and nothing is deleted.
+ * in its name, `backupOverdue` names the failed ones, and only backups that lack
+ * the same groups are deleted.
  *
  * Old backups are deleted only after a new one was stored. A schedule deletes only
  * backups that were taken with its `everyMs` and `keep`, and since the group was
@@ -337,9 +338,11 @@ class Series {
       const store = await openStore(to);
       const schedule = `${source.scope}${everyMs}x${keep}`;
       const names = await unlessAborted(store.list(), signal);
-      const stored = parseBackupNames(names).filter((backup) =>
-        backup.historyId === historyId && backup.schedule === schedule
-      );
+      const listStored = (schedule: string) =>
+        parseBackupNames(names).filter((backup) =>
+          backup.historyId === historyId && backup.schedule === schedule
+        );
+      const stored = listStored(schedule);
       const nowMs = clock.wallNow();
       // After a restart, only the destination knows of earlier backups.
       const groups = source.list();
@@ -357,12 +360,12 @@ class Series {
         return describeOmitted(omitted);
       }
       const { deployment, group, index } = backup.manifest;
-      const origin = deriveClusterId([deployment, group]);
+      const kind = schedule + formatOmitted(omitted);
       const name = formatBackupName({
         atMs: nowMs,
-        origin,
+        origin: deriveClusterId([deployment, group]),
         historyId,
-        schedule: isPartial ? schedule + PARTIAL : schedule,
+        schedule: kind,
         index,
       });
       await upload(backup, store, name, signal);
@@ -370,26 +373,24 @@ class Series {
       recordBackup(groups.filter(({ group }) => !lacking.has(group)), nowMs);
       const log = logOf(source.member);
       log.write("info", "backup", `${log.subject} stored the backup ${name}`);
-      if (isPartial) {
-        // Any older backup may be the last one of an omitted group.
-        this.#partialPeriod = period;
-        return describeOmitted(omitted);
-      }
-      this.#donePeriod = period;
+      if (isPartial) this.#partialPeriod = period;
+      else this.#donePeriod = period;
       const lost = findLostHistory(name, () => names);
       // Never delete a backup with a later time or index: either a clock was
       // wrong, or all disks were rolled back.
-      const older = stored.filter((backup) =>
+      const older = listStored(kind).filter((backup) =>
         backup.atMs < nowMs && backup.index <= index
       );
       const expired = older.slice(keep - 1);
-      const strays = findStrays(names, source, schedule)
+      // A backup of any other kind may be the last one of an omitted group.
+      const strays = (isPartial ? [] : findStrays(names, source, schedule))
         .filter(({ atMs }) => atMs <= (expired[0]?.atMs ?? -Infinity));
       const undeleted = await deleteAll(store, [...expired, ...strays], signal);
       this.#listFindings(source, [
         ...lost === undefined ? [] : [describeLostHistory(lost)],
         ...undeleted,
       ]);
+      if (isPartial) return describeOmitted(omitted);
     } finally {
       release();
     }
@@ -415,6 +416,13 @@ class Series {
       Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
     );
   }
+}
+
+/** Returns a suffix for the names of all backups that lack exactly these groups. */
+function formatOmitted(omitted: readonly OmittedGroup[]): string {
+  if (omitted.length === 0) return "";
+  const groups = omitted.map(({ group }) => group).sort((a, b) => a - b);
+  return `${PARTIAL}_${deriveClusterId(groups).toString(16)}`;
 }
 
 /** Returns a signal that also aborts when a backup has taken too long. */
@@ -468,7 +476,7 @@ function findStrays(
   return parseBackupNames(names).filter((old) => {
     const status = statuses.get(old.historyId);
     if (status === undefined || old.index > status.lastIndex) return false;
-    return old.schedule === schedule + PARTIAL ||
+    return old.schedule.startsWith(schedule + PARTIAL) ||
       old.schedule === schedule && status.group !== source.first;
   });
 }
@@ -498,7 +506,7 @@ function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
     code: "backupOverdue",
     subject,
     message:
-      `the backups lack ${subject}, so no old backup is deleted: ${reason}`,
+      `the backups lack ${subject}, so the last complete ones are kept: ${reason}`,
   };
 }
 

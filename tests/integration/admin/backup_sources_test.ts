@@ -137,7 +137,7 @@ describe("scheduled backups of several groups", () => {
   it("continue without a failed tenant, and keep its last backups until it recovers", () =>
     withHosts(1, async (hosts) => {
       const { catalog, host } = await hosts.start(1);
-      const [failed, healthy] = [
+      const [failed, later] = [
         await catalog.create("a"),
         await catalog.create("b"),
       ];
@@ -147,10 +147,13 @@ describe("scheduled backups of several groups", () => {
       await failed.stop();
       await passPeriods(keep + 1);
       assertMentions(describeOverdue([host]), 'lack group "a"');
-      assertEquals([to.count(failed.group), to.count(healthy.group)], [
-        keep,
-        2 * keep + 1,
-      ]);
+      const counts =
+        () => [to.count(failed.group), to.count(later.group), to.files.size];
+      assertEquals(counts(), [keep, 2 * keep, 2 * keep]);
+      // The newest data of the second tenant is only in partial backups.
+      await later.stop();
+      await passPeriods(keep + 2);
+      assertEquals(counts(), [keep, 2 * keep, 3 * keep]);
       await host.stop();
       const again = await hosts.start(1);
       void scheduleBackups(again.catalog, { to, everyMs, keep });
