@@ -115,3 +115,21 @@ it("names that no URL could select are refused, and names cannot be probed", () 
       assertEquals((await app.request(path)).status, status);
     }
   }));
+
+it("readiness names a failed tenant only to callers with read access", () =>
+  withHosts(1, async (hosts) => {
+    const { group } = await (await hosts.start(1)).catalog.create("acme");
+    await hosts.stop();
+    const { catalog } = await hosts.start(1, {
+      newMachine: () => JSON.parse(""),
+    });
+    await catalog.ready;
+    const app = adminApp(catalog, { token: TOKEN });
+    for (
+      const path of ["/readyz?groups=all", `/groups/number:${group}/readyz`]
+    ) {
+      assertStringIncludes((await call(app, `GET ${path}`)).text, "acme");
+      const { status, text } = await call(app, `GET ${path}`, undefined, {});
+      assertEquals([status, text.includes("acme")], [503, false], text);
+    }
+  }));
