@@ -186,7 +186,7 @@ export interface ForcePlan {
   readonly formerDeployment: string;
   /** Name of the new deployment. */
   readonly deployment: string;
-  /** Deployments that were forced from this storage before. They may still run. */
+  /** Deployments that were forced from a survivor before. They may still run. */
   readonly successors: readonly string[];
   /** The groups of the new cluster. */
   readonly groups: readonly ForcedGroupPlan[];
@@ -332,7 +332,7 @@ export async function planFor(
 ): Promise<ForcePlan> {
   const { directory, owner } = log;
   const { deployment, only } = options;
-  const refusal = await findRefusal(log, options, targetId);
+  const refusal = await findRefusal(log, others, options, targetId);
   if (refusal !== undefined) {
     throw new ToolError(`Cannot force a new cluster: ${refusal}`);
   }
@@ -356,9 +356,11 @@ export async function planFor(
     const named = names.identify(one.best.group);
     groups.push(await planGroup(one, named, { id: options.id, address }));
   }
+  // A survivor that has missed a deletion may hold the last copy of that group.
+  const needed = groups.filter(({ group }) => !names.isInactive(group));
   // With `only`, the program cannot start normally, because another group is lost.
-  if (only === undefined && groups.every(({ hasQuorum }) => hasQuorum)) {
-    const rest = groups.length > 1 ? ", as in all other groups" : "";
+  if (only === undefined && needed.every(({ hasQuorum }) => hasQuorum)) {
+    const rest = needed.length > 1 ? ", as in all other groups" : "";
     throw new ToolError(
       `Cannot force a new cluster: ${
         kept[0]?.quorum
@@ -368,12 +370,13 @@ export async function planFor(
   const leftOut = all.filter((one) => !kept.includes(one))
     .map(({ best }) => names.identify(best.group));
   leftOut.push(...names.listedExcept([...groups, ...leftOut]));
+  const successors = await Promise.all([log, ...others].map(readSuccessors));
   return {
     directory,
     formerStorageId: owner.storageId,
     formerDeployment: owner.deployment,
     deployment,
-    successors: (await readSuccessors(log)).map(({ successor }) => successor),
+    successors: successors.flat().map(({ successor }) => successor),
     groups,
     asGroup: only?.asGroup ?? null,
     skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
@@ -384,6 +387,7 @@ export async function planFor(
 /** Returns why the plan is not for this storage, or must not run again. */
 async function findRefusal(
   log: Source,
+  others: readonly Source[],
   { deployment, storageId }: Pick<ForceOptions, "deployment" | "storageId">,
   targetId: string | undefined,
 ): Promise<string | undefined> {
@@ -398,13 +402,14 @@ async function findRefusal(
   if (owner.storageId !== (storageId ?? owner.storageId)) {
     return `it is meant for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Check the path. If this server is not the chosen survivor, leave out this step or call, and let it join`;
   }
-  const isNameUsed = (await readSuccessors(log)).some((record) =>
-    record.successor === deployment &&
-    record.storageId !== targetId
-  );
-  return isNameUsed
-    ? `"${deployment}" was already forced from "${directory}" into another storage, and may have accepted writes. If that storage is lost, let this server join "${deployment}". To start over, stop all of its members and choose a new name`
-    : undefined;
+  for (const survivor of [log, ...others]) {
+    const isNameUsed = (await readSuccessors(survivor)).some((record) =>
+      record.successor === deployment &&
+      record.storageId !== targetId
+    );
+    if (!isNameUsed) continue;
+    return `"${deployment}" was already forced from "${survivor.directory}" into another storage, and may have accepted writes. If that storage is lost, let this server join "${deployment}". To start over, stop all of its members and choose a new name`;
+  }
 }
 
 /** Returns the ids that a member's log has seen, and its own latest address. */

@@ -16,7 +16,7 @@ export function* describeForce(
   const { asGroup, directory, groups } = plan;
   yield `${directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
   for (const name of plan.successors) {
-    yield `warning: "${name}" was already forced from this storage. Stop it for good, and note that its writes are not in the new cluster`;
+    yield `warning: "${name}" was already forced from this data. Stop it for good, and note that its writes are not in the new cluster`;
   }
   const describeFate = ({ address, formerId, from, id }: ForcedGroupPlan) =>
     `member ${formerId}${

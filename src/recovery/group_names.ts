@@ -36,11 +36,13 @@ export function belongsToCatalog(group: GroupId): boolean {
 export class GroupNames {
   readonly #groups: readonly GroupId[];
   readonly #names = new Map<GroupId, string>();
+  readonly #entries: Entries;
 
   private constructor(groups: readonly GroupId[], catalog: KvMachine) {
     this.#groups = groups;
     // The deployment matters only to entries that are being deleted.
-    for (const entry of new Entries(catalog, "").all.values()) {
+    this.#entries = new Entries(catalog, "");
+    for (const entry of this.#entries.all.values()) {
       if (entry.stage === "active") this.#names.set(entry.group, entry.name);
     }
   }
@@ -83,6 +85,11 @@ export class GroupNames {
   identify(group: GroupId): NamedGroup {
     const name = this.#names.get(group);
     return name === undefined ? { group } : { group, name };
+  }
+
+  /** Returns true if the catalog has deleted the group, or has not activated it. */
+  isInactive(group: GroupId): boolean {
+    return this.#entries.wasIssued(group) && !this.#names.has(group);
   }
 
   /** Returns a text such as `group 1` or `group "acme"`. */

@@ -123,6 +123,22 @@ describe("the offline commands with a catalog", () => {
     assertMatch(out, /^warning: group "acme": no data/m);
   });
 
+  it("force-new-cluster refuses a quorum, even if one survivor has missed a deletion", async () => {
+    await withHosts(3, async (hosts) => {
+      const [first, second] = await hosts.startAll((id) => ({
+        host: id <= 2 ? { storage: onDisk(`quorum-${id}`) } : {},
+      }));
+      await put(await first.catalog.create("deleted"), "key");
+      await first.host.stop();
+      await second?.catalog.delete("deleted");
+    }, REAL_IO);
+    const { err, out } = await balsa(
+      ...["force-new-cluster", path("quorum-2"), "--id=9", "--deployment=new"],
+      ...["--other", path("quorum-1")],
+    );
+    assertMentions(out + err, "start them without this command");
+  });
+
   it("repair singles out the damaged tenant", async () => {
     const directory = copy("2", "damaged");
     const file = present(filesWith(directory, "of acme")[0]);

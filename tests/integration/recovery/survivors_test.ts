@@ -7,7 +7,8 @@ import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import type { ConfState, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { ToolError } from "@balsa/raft/recovery";
+import { forceNewClusterFrom, ToolError } from "@balsa/raft/recovery";
+import { MemoryStorage } from "@balsa/raft/testing";
 import {
   hostRecordEntry,
   TOMBSTONE_GROUP,
@@ -242,6 +243,32 @@ describe("force-new-cluster", () => {
       await write(site, "3", { id: 3, entries: noops(3) });
       const options = optionsFor(site, "3", { others: [site.path("2")] });
       assertMatch(await refusal(site, options), /different clusters/);
+    }));
+
+  it("does not force a cluster that was already forced from another survivor", () =>
+    withSite(async (site) => {
+      for (const id of [2, 3]) {
+        await write(site, `${id}`, { id, entries: noops(id) });
+      }
+      const force = async (own: string, other: string, deployment: string) => {
+        const directory = site.path(own);
+        const { storageId } = await inspect(directory);
+        const storage = new WalStorage({ directory });
+        return await forceNewClusterFrom({
+          from: { storage, storageId, deployment: OLD },
+          storage: new MemoryStorage(),
+          others: [site.path(other)],
+          deployment,
+          id: 900,
+        });
+      };
+      await force("3", "2", NEW);
+      await assertRejects(
+        () => force("2", "3", NEW),
+        ToolError,
+        "already forced",
+      );
+      assertMatch(`${await force("2", "3", "third")}`, /warning: "orders-2"/);
     }));
 
   it("ignores tombstones", () =>
