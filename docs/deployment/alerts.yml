@@ -29,9 +29,17 @@ groups:
       - alert: BalsaNoLeader
         # The followers know the leader even if Prometheus cannot reach it. Learners
         # remember a lost leader, so one member that knows none is enough.
+        # A host with over 100 groups omits some, and it may be their leader. If a group
+        # is omitted anywhere, at least half of those hosts must know no leader.
         expr: |
           min by (cluster, job, group) (balsa_raft_leader_id) == 0
             unless on (cluster, job, group) balsa_raft_role{role="leader"} == 1
+            unless on (cluster, job, group) (
+              count by (cluster, job, group) (balsa_raft_leader_id)
+                < on (cluster, job) group_left count by (cluster, job) (sum without (role) (balsa_raft_groups) > 100)
+              and 2 * count by (cluster, job, group) (balsa_raft_leader_id == 0)
+                < on (cluster, job) group_left count by (cluster, job) (sum without (role) (balsa_raft_groups) > 100)
+            )
         for: 30s
         labels: { severity: critical }
         annotations:

@@ -212,3 +212,28 @@ tests:
             exp_annotations:
               summary: 10% of the calls of etcd clients fail
               action: Ask each member for the reason with `balsa explain`, and look for a full store with `etcdctl alarm list`.
+
+  - name: hosts that omit some of their groups
+    interval: 15s
+    input_series:
+      - series: balsa_raft_groups{job="balsa",instance="a",role="follower"}
+        values: "300x10"
+      - series: balsa_raft_groups{job="balsa",instance="b",role="follower"}
+        values: "300x10"
+      - series: balsa_raft_groups{job="balsa",instance="c",role="follower"}
+        values: "300x10"
+      # Host c is cut off, and the leader omits this group.
+      - series: balsa_raft_leader_id{job="balsa",instance="c",group="healthy"}
+        values: "0x10"
+      - series: balsa_raft_leader_id{job="balsa",instance="a",group="lost"}
+        values: "0x10"
+      - series: balsa_raft_leader_id{job="balsa",instance="b",group="lost"}
+        values: "0x10"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: BalsaNoLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, job: balsa, group: lost }
+            exp_annotations:
+              summary: Group lost has no leader and accepts no writes
+              action: Ask a member for the reason with `balsa explain`.

@@ -20,7 +20,7 @@ async function documentedRows(): Promise<{ name: string; type: string }[]> {
 function metricsIn(expression: string): string[] {
   const names = expression
     .replace(
-      /"[^"]*"|\{[^}]*\}|\[[^\]]*\]|\b(by|(unless )?on) *\([^)]*\)/g,
+      /"[^"]*"|\{[^}]*\}|\[[^\]]*\]|\b(by|without|(unless )?on) *\([^)]*\)|\b(and|group_left)\b/g,
       " ",
     )
     // A name in front of a parenthesis is a function.
