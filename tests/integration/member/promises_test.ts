@@ -283,6 +283,15 @@ const PROMISES: Record<string, (service: Service) => Promise<void>> = {
     await restoreFrom(service, await until(() => bytes));
   },
 
+  async "a member that restarts without a quorum serves stale reads"(service) {
+    await service.server(1).stop();
+    await service.crash(2, 3);
+    const server = await service.launch(1);
+    const { queries } = await until(() => server.member);
+    const read = () => queries.all(undefined, { consistency: "stale" });
+    await until(async () => `${await read()}` === "a");
+  },
+
   async "a stale backup needs no quorum"(service) {
     await service.crash(2, 3);
     const server = service.server(1);
