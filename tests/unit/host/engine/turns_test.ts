@@ -80,6 +80,7 @@ describe("HostEngine", () => {
     const engine = newEngine(new ManualClock());
     engine.observer = {
       peerReturned: (address) => told.push(address),
+      voterAdded: () => {},
       close: () => told.push("closed"),
     };
     const comeBack = () => {
