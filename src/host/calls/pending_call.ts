@@ -6,7 +6,7 @@
  */
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { HostEngine } from "../engine/turns.ts";
-import { EXEMPT, type LoadShedder } from "./load_shedder.ts";
+import { EXEMPT, type LoadShedder } from "../engine/load_shedder.ts";
 
 /** The deadline and the abort signal of a call. */
 export interface Wait {

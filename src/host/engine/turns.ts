@@ -27,7 +27,7 @@ import type {
 } from "../../contracts/transport.ts";
 import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
-import { HostShedder } from "../calls/host_shedder.ts";
+import { HostShedder } from "./host_shedder.ts";
 import { LatePeers } from "./late_peers.ts";
 import { DeferredReviews } from "./deferred_reviews.ts";
 import { LeaseGuard } from "./lease_guard.ts";

@@ -16,8 +16,8 @@ import { isInstance } from "../../util/realm.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../engine/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
-import { MemberShedder } from "../calls/host_shedder.ts";
-import { EXEMPT } from "../calls/load_shedder.ts";
+import { MemberShedder } from "../engine/host_shedder.ts";
+import { EXEMPT } from "../engine/load_shedder.ts";
 import {
   type ForwardableWait,
   PendingCall,

@@ -28,8 +28,8 @@ import type { Committed } from "../options.ts";
 import { PendingCalls, type Wait } from "../calls/pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
-import { MemberShedder } from "../calls/host_shedder.ts";
-import { EXEMPT } from "../calls/load_shedder.ts";
+import { MemberShedder } from "../engine/host_shedder.ts";
+import { EXEMPT } from "../engine/load_shedder.ts";
 import {
   dropError,
   expired,

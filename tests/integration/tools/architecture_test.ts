@@ -274,7 +274,7 @@ const openHostFiles: readonly string[] = [
 
 /** What else they may import: types and helpers that expose no part of a member. */
 const openHostNames: Readonly<Record<string, readonly string[]>> = {
-  "calls/load_shedder.ts": ["LoadShedder"],
+  "engine/load_shedder.ts": ["LoadShedder"],
   "calls/pending_call.ts": ["Wait"],
   "defined/named_calls.ts": ["LiveMethods", "LiveOptions", "Methods"],
   "feed/feed.ts": ["FeedEntry"],
