@@ -380,7 +380,8 @@ class Shutdown {
     const once = (member: AnyGroup) =>
       getOrAdd(begun, member, () => handOver(member));
     const paced = inParallel(members, MAX_HANDOVERS, async (member) => {
-      await once(member);
+      // A follower may become the leader before the last pass.
+      if (member.status().role === "leader") await once(member);
     });
     await this.#within(PACING_MS, paced);
     return await Promise.all(members.map(once));

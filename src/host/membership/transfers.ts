@@ -129,12 +129,17 @@ export class Transfers {
    * @param except A voter that must not be chosen.
    */
   successor(except?: MemberId): MemberId | undefined {
-    const { core, group, upgrades } = this.#context;
+    const { core, engine, group, peers, upgrades } = this.#context;
     if (core.role !== "leader") return undefined;
-    const live = core.status().progress.filter(({ id }) =>
+    const alive = core.status().progress.filter(({ id }) =>
       id !== core.id && id !== except && this.#context.isAlive(id) &&
       this.#mayLead(id)
     );
+    // A quiesced leader may not have checked on a host whose pings are late.
+    const punctual = alive.filter(({ id }) =>
+      !core.quiesced || !engine.connections.isLost(peers.addressOf(id))
+    );
+    const live = punctual.length > 0 ? punctual : alive;
     const rank = Math.min(...live.map(({ id }) => upgrades.rankOf(id)));
     const able = live.filter(({ id }) => upgrades.rankOf(id) === rank);
     const longest = Math.max(...able.map(({ matchIndex }) => matchIndex));

@@ -131,6 +131,19 @@ describe("a group on a crowded host", () => {
       assertEquals(leader.status().ready, false);
     }));
 
+  it("finds a successor and no silent member just after it has woken", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      world.network.drop = ({ to }) => to === addressOf(leader.id);
+      const write = leader.propose("a");
+      await world.advance(2 * TICK_MS);
+      assert(leader.explain().serving);
+      const transfer = leader.transferLeadership();
+      await world.settle();
+      world.network.heal();
+      await world.value(Promise.all([write, transfer]));
+    }));
+
   it("delays a heartbeat while the last one is unanswered", () =>
     withCrowd(1, async (world, [members = []]) => {
       const leader = await world.leader(members);

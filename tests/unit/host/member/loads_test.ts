@@ -64,7 +64,8 @@ describe("a load", () => {
     for (const memory of [1, 2, 3, 4].map(() => new LogMemory(context))) {
       memory.dispatch({ committedEntries: [], loads: [SEND] });
     }
-    assertEquals(sizes, [100, 100, 30, 30]);
+    // The third load still fits into the reserve.
+    assertEquals(sizes, [100, 100, 100, 30]);
   });
 
   it("stops a member that cannot read entries it must apply (H42)", async () => {
