@@ -11,6 +11,7 @@ import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import { accessOf } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { getOrAdd } from "../util/maps.ts";
+import type { Guard } from "./guard.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
 import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
 import type { GroupBody } from "./schemas.ts";
@@ -27,7 +28,7 @@ const SLICE_COUNT = 500;
 const findingsSchema = z.array(z.tuple([z.string(), z.array(z.int())]));
 type Findings = z.infer<typeof findingsSchema>;
 
-/** The responses of the other hosts. */
+/** The responses of all hosts, including this one. */
 interface Responses {
   readonly findings: Findings;
   /** The addresses of the hosts that have not responded. */
@@ -36,12 +37,14 @@ interface Responses {
 
 export class GroupSurvey {
   readonly #view: HostView;
+  readonly #guard: Guard;
   readonly #ask: PeerOperation<null, Findings>;
   /** Concurrent callers share one round, so that they cannot flood the peers. */
   #asking: Promise<Responses> | undefined;
 
-  constructor(view: HostView) {
+  constructor(view: HostView, guard: Guard) {
     this.#view = view;
+    this.#guard = guard;
     this.#ask = shareOperation(view, "survey", {
       input: z.null(),
       output: findingsSchema,
@@ -50,10 +53,12 @@ export class GroupSurvey {
   }
 
   async list(): Promise<GroupBody[]> {
-    this.#asking ??= this.#askOthers().finally(() => this.#asking = undefined);
+    this.#asking ??= this.#askAll().finally(() => this.#asking = undefined);
     const { findings, silent } = await this.#asking;
+    // All callers of a round would otherwise continue in the same turn.
+    await this.#guard.waitForBudget();
     const found = new Map<number, string[]>();
-    for (const [text, groups] of [...await this.#inspectAll(), ...findings]) {
+    for (const [text, groups] of findings) {
       for (const group of groups) getOrAdd(found, group, () => []).push(text);
     }
     return await this.#mapGroups(({ group, member, name, selector }) => {
@@ -81,7 +86,7 @@ export class GroupSurvey {
     });
   }
 
-  async #askOthers(): Promise<Responses> {
+  async #askAll(): Promise<Responses> {
     const { first: group } = this.#view;
     const { id: self, members = [] } = this.#view.find()?.status() ?? {};
     // A witness has no list of groups, so their leaders report on it.
@@ -99,7 +104,10 @@ export class GroupSurvey {
         )
       ),
     );
-    return { findings: responses.flat(), silent };
+    return {
+      findings: [await this.#inspectAll(), ...responses].flat(),
+      silent,
+    };
   }
 
   async #inspectAll(): Promise<Findings> {
