@@ -44,7 +44,7 @@ export interface MemberAccess {
   readonly ended: Promise<void>;
   /** Returns true if this member has recently heard from another one. */
   isAlive(id: MemberId): boolean;
-  /** Returns the recent rate of committed log entries that hold commands. */
+  /** Returns the recent rate of writes. Each call of a batch counts. */
   writesPerSecond(): number;
   /** Returns true if the connection to the leader has failed. */
   isLeaderUnreachable(): boolean;

@@ -173,6 +173,13 @@ export function parseEffect(command: unknown): Effect {
   return { reply, writes, events };
 }
 
+/** Returns the number of calls in an encoded effect. Only a batch has a `load`. */
+export function countCalls(effect: unknown): number {
+  const reply = Array.isArray(effect) ? effect[0] : undefined;
+  const isBatch = reply?.load !== undefined && Array.isArray(reply.value);
+  return isBatch ? reply.value.length : 1;
+}
+
 function throwUnsupported(): never {
   throw new RaftError(
     "unsupportedFormat",
