@@ -8,6 +8,7 @@ import { hasVote } from "../catalog/members.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { PROBE, PROBED } from "../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { getOrAdd } from "../util/maps.ts";
 import type { HostView } from "./host_view.ts";
 import { shareOperation } from "./peers.ts";
 import { unavailable } from "./http_error.ts";
@@ -27,13 +28,16 @@ export interface ReportedGroup {
   readonly hasWitness?: boolean | undefined;
 }
 
+/** The machine versions of the ready voters, by group and then by host. */
+type VoterVersions = Map<number, Map<number, number>>;
+
 /** With fewer voters, the cluster needs all of them for every write. */
 const MIN_VOTERS = 3;
 
 const readinessSchema = z.object({
   ready: z.boolean(),
   unreadyGroup: z.string().optional(),
-  version: z.int(),
+  versions: z.array(z.tuple([z.int(), z.array(z.int())])),
   groups: z.array(z.object({
     group: z.int(),
     name: z.string().optional(),
@@ -60,9 +64,8 @@ export function restartPlanner(
       const unreadyGroup = unready?.member === first
         ? undefined
         : unready?.selector;
-      const version = first.status().versions?.own ?? 1;
       const groups = ready ? sampleGroups(view, first) : [];
-      return { ready, unreadyGroup, version, groups };
+      return { ready, unreadyGroup, versions: listVersions(view), groups };
     },
   });
   return async ({ members }) => {
@@ -71,7 +74,7 @@ export function restartPlanner(
       throw unavailable("notMember", message);
     }
     const groups = new Map<string, ReportedGroup>();
-    const versions = new Map<number, number>();
+    const versions: VoterVersions = new Map();
     const states = await Promise.all(
       members.map(async ({ address, id, leader, role }) => {
         try {
@@ -80,8 +83,10 @@ export function restartPlanner(
             null,
           );
           for (const one of found.groups) groups.set(JSON.stringify(one), one);
-          if (role === "voter" && found.ready) {
-            versions.set(id, found.version);
+          for (const [version, numbers] of found.versions) {
+            for (const group of numbers) {
+              getOrAdd(versions, group, () => new Map()).set(id, version);
+            }
           }
           const { ready, unreadyGroup } = found;
           return { id, role, leader, ready, unreadyGroup };
@@ -100,28 +105,42 @@ export function restartPlanner(
     return {
       members: plan.map((one) => ({
         ...one,
-        note: noteUpgrade(one.id, versions),
+        note: noteUpgrade(view, one.id, versions),
       })),
     };
   };
 }
 
-/**
- * Returns a note if only this member keeps the group on the old version.
- *
- * @param versions The machine versions of the ready voters, by their ids.
- */
+/** Returns each machine version with the groups in which this host votes on it. */
+function listVersions(view: HostView): [number, number[]][] {
+  const groups = new Map<number, number[]>();
+  for (const { group, member } of view.list()) {
+    if (member === undefined) continue;
+    const { id, members, ready, versions } = member.status();
+    const role = members.find((one) => one.id === id)?.role;
+    if (!ready || role !== "voter") continue;
+    getOrAdd(groups, versions?.own ?? 1, () => []).push(group);
+  }
+  return [...groups];
+}
+
+/** Returns a note if only this member keeps some group on its old version. */
 function noteUpgrade(
+  view: HostView,
   id: number,
-  versions: ReadonlyMap<number, number>,
+  versions: VoterVersions,
 ): string | undefined {
-  const own = versions.get(id);
-  if (own === undefined || versions.size < 2) return undefined;
-  return [...versions].every(([other, version]) =>
+  for (const [group, voters] of versions) {
+    const own = voters.get(id);
+    if (own === undefined || voters.size < 2) continue;
+    const isLast = [...voters].every(([other, version]) =>
       other === id || version > own
-    )
-    ? `member ${id} is the last ready voter on version ${own}; upgrading it (with a defined machine, even stopping it) makes the upgrade irreversible`
-    : undefined;
+    );
+    if (!isLast) continue;
+    const where = group === view.first ? "" : ` in group ${view.nameOf(group)}`;
+    return `member ${id} is the last ready voter on version ${own}${where}; upgrading it (with a defined machine, even stopping it) makes the upgrade irreversible`;
+  }
+  return undefined;
 }
 
 /**

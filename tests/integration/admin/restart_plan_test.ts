@@ -1,14 +1,16 @@
 import { assertEquals } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import {
   planRestart,
   type ReportedMember,
 } from "../../../src/admin/restart_plan.ts";
 import type { PlannedMember } from "../../../src/admin/schemas.ts";
+import { withHosts } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { assertMentions } from "../../support/messages.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 import {
   assertRefused,
   call,
@@ -189,3 +191,23 @@ describe("GET /restart-plan", () => {
     assertRefused(answer, 503, "notMember");
   });
 });
+
+it("the plan warns about the last old voter of a named group", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll((id) => ({
+      newMachine: (name) =>
+        Object.assign(
+          new KvMachine(),
+          id < 3 && name === "c" && { commandVersion: 2 },
+        ),
+    }));
+    for (const name of ["a", "b", "c"]) await all[0].catalog.create(name);
+    await sleep(1_000);
+    for (const app of all.map(({ host }) => adminApp(host))) {
+      const plan: PlannedMember[] =
+        (await call(app, "GET /restart-plan")).json.members;
+      const noted = plan.filter(({ note }) => note !== undefined);
+      assertEquals(noted.map(({ id }) => id), [3]);
+      assertMentions(noted[0]?.note, "version 1 in group c", "irreversible");
+    }
+  }));
