@@ -154,6 +154,11 @@ export class StateMemory {
 
   /** Returns the room that the other groups are guaranteed, and do not use yet. */
   #heldBack(usage: Usage, scale: number): number {
+    return this.#allUnused(scale) -
+      unusedOf(usage, this.#minimum(usage, scale));
+  }
+
+  #allUnused(scale: number): number {
     const unused = (of: Usage) => unusedOf(of, this.#minimum(of, scale));
     let sum = this.#unused.get(scale);
     if (sum === undefined) {
@@ -161,7 +166,7 @@ export class StateMemory {
       for (const each of this.#usages) sum += unused(each);
       this.#unused.set(scale, sum);
     }
-    return sum - unused(usage);
+    return sum;
   }
 
   problems(): Problem[] {
@@ -172,7 +177,7 @@ export class StateMemory {
         usage,
       ): StatePart => [`group ${usage.group}`, usage.bytes]);
     return [
-      ...warn("host", usedBytes, maxBytes, parts),
+      ...warn("host", usedBytes, maxBytes, parts, this.#allUnused(1)),
       ...this.#unknown === undefined ? [] : [this.#unknown],
     ];
   }
@@ -245,9 +250,13 @@ export class StateQuota {
     return Math.min(own, this.#memory.shareOf(this.#usage, scale));
   }
 
-  /** Whose quota leaves less room. */
+  /**
+   * Whose quota leaves less room. If both are used up, it is the group's, because
+   * room on the host would not help.
+   */
   get owner(): QuotaOwner {
-    return this.maxBytes < this.#usage.ownBytes ? "host" : "group";
+    const { ownBytes } = this.#usage;
+    return Math.max(this.bytes, this.maxBytes) < ownBytes ? "host" : "group";
   }
 
   /** The quota if all groups of the host were equally large. */
@@ -273,9 +282,12 @@ export class StateQuota {
     if (bytes >= maxBytes) {
       const size = describeSize(bytes, this.#parts?.());
       const why = this.#isClosed ? "" : this.#memory.explainShare(this.#usage);
-      const quota = this.owner === "host"
-        ? `the host's quota allows it ${formatBytes(maxBytes)}${why}`
-        : `the group's quota is ${formatBytes(maxBytes)}`;
+      const { ownBytes } = this.#usage;
+      const quota = [
+        bytes >= ownBytes && `the group's quota is ${formatBytes(ownBytes)}`,
+        maxBytes < ownBytes &&
+        `the host's quota allows it ${formatBytes(maxBytes)}${why}`,
+      ].filter(Boolean).join(", and ");
       return [{
         code: "storeFull",
         message:
@@ -311,6 +323,7 @@ function warn(
   bytes: number,
   maxBytes: number,
   parts?: () => StatePart[],
+  heldBytes = 0,
 ): Problem[] {
   if (bytes < maxBytes * WARNING_RATIO) return [];
   const subject = owner === "host"
@@ -318,9 +331,16 @@ function warn(
     : "the state has";
   const size = describeSize(bytes, parts?.());
   const quota = formatBytes(maxBytes);
+  const limit = heldBytes === 0
+    ? ", at which commands that add data fail"
+    : `. Small groups are guaranteed ${
+      formatBytes(heldBytes)
+    } more, so commands that add data to the others fail at ${
+      formatBytes(maxBytes - heldBytes)
+    }`;
   return [{
     code: "stateNearQuota",
     message:
-      `${subject} ${size}, and the ${owner}'s quota is ${quota}, at which commands that add data fail. ${QUOTA_ADVICE}`,
+      `${subject} ${size}, and the ${owner}'s quota is ${quota}${limit}. ${QUOTA_ADVICE}`,
   }];
 }

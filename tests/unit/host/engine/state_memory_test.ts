@@ -105,6 +105,17 @@ describe("the default quota", () => {
     assertEquals([codesOf(a.quota), a.quota.maxBytes], [[], 93.75 * MIB]);
     a.grow(64 * MIB);
     assertMentions(messageOf(a.quota), "use 2.0 MiB", "4.3 MiB");
+    assertMentions(messageOf(memory), "4.3 MiB more", "fail at 95.8 MiB");
+  });
+
+  it("does not hide a group's own quota if both are used up", () => {
+    const memory = newMemory();
+    const { grow, quota } = addState(memory, 30 * MIB);
+    addState(memory).grow(80 * MIB);
+    assertEquals(quota.owner, "host");
+    grow(30 * MIB);
+    assertEquals(quota.owner, "group");
+    assertMentions(messageOf(quota), "quota is 30.0 MiB", "allows it 20.0 MiB");
   });
 
   it("counts the larger of each other group's size and minimum, as groups come and go", () => {
