@@ -20,7 +20,7 @@ export function* describeForce(
   }
   const describeFate = ({ address, formerId, from, id }: ForcedGroupPlan) =>
     `member ${formerId}${
-      from === directory ? "" : ` in ${from}, which has newer data,`
+      from === directory ? "" : ` in ${from}, which has the best copy,`
     } becomes member ${id} at ${address}, the only member`;
   for (const fate of new Set(groups.map(describeFate))) {
     const alike = groups.filter((group) => describeFate(group) === fate);

@@ -30,7 +30,10 @@ export interface Survivor
 
 /** The surviving copies of one group. */
 export interface SurvivingGroup {
-  /** The most up-to-date copy. A tie goes to the chosen survivor. */
+  /**
+   * The most up-to-date copy. A tie goes to one that has not diverged, and then to
+   * the chosen survivor.
+   */
   readonly best: Survivor;
   /** The chosen survivor's copy. */
   readonly own: Survivor | undefined;
@@ -88,7 +91,7 @@ export async function compareSurvivors(
     if (candidates.length === 0) return [];
     requireSameCluster(copies);
     const best = candidates.reduce((a, b) =>
-      a.isWitness || isAhead(b, a) ? b : a
+      a.isWitness || isBetter(b, a) ? b : a
     );
     return { best, own, quorum: describeQuorum(copies) };
   });
@@ -137,6 +140,11 @@ function requireSameCluster(copies: readonly Survivor[]): void {
   throw new ToolError(
     `Cannot compare "${one.log.directory}" with "${other.log.directory}": their group ${one.group} belongs to different clusters`,
   );
+}
+
+/** A newer log wins even if its state has diverged, or writes would be lost. */
+function isBetter(a: Survivor, b: Survivor): boolean {
+  return isAhead(a, b) || !isAhead(b, a) && b.isDiverged && !a.isDiverged;
 }
 
 /** Returns true if the log of `a` is more up-to-date (thesis §3.6.1). */

@@ -101,7 +101,7 @@ describe("the offline commands with a catalog", () => {
       `--other=${path("2")}`,
     ];
     const { out } = await balsa(...force);
-    assertMatch(out, /"acme".* which has newer data/);
+    assertMatch(out, /"acme".* which has the best copy/);
     assert(out.split("\n").length <= 9, out);
     const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
     assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);

@@ -271,6 +271,24 @@ describe("Replacing a directory", () => {
       }
     }));
 
+  it("prefers a healthy copy to an equally new one that has diverged", () =>
+    withSite(async (site) => {
+      const [directory, healthy] = [await madeLog(site), site.path("healthy")];
+      cpSync(directory, healthy, { recursive: true });
+      await withRecords(directory, async (log) => {
+        const settings = { group: 1, recheck: 0 };
+        const { save } = await log.loadDivergence(settings, false);
+        await save({ index: 2, message: "the state was wrong" });
+      });
+      const options = { ...optionsFor(directory), others: [healthy] };
+      const { groups } = await forceNewCluster(options);
+      assertEquals(groups.map(({ from }) => from), [healthy, directory]);
+      await withRecords(
+        directory,
+        (log) => log.loadDivergence({ group: 1, recheck: 0 }, false),
+      );
+    }));
+
   it("keeps the storage set of a WorkerHost", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
