@@ -119,7 +119,10 @@ async function capture(
         Boolean(view.find(group)?.status().stopped);
       if (!isFinal && isListed(view, group)) continue;
       throw failure ??
-        new RaftError("overloaded", "Its member does not run on this host");
+        new RaftError(
+          "notMember",
+          "Its member does not run on this host, and `balsa explain` says why. Ask another member",
+        );
     }
   } catch (cause) {
     if (!isRaftError(cause)) throw cause;

@@ -24,7 +24,7 @@ import {
   wholeNumber,
   withMethods,
 } from "../codec/options.ts";
-import { messageOf } from "../contracts/errors.ts";
+import { isRaftError, messageOf } from "../contracts/errors.ts";
 import { findLastBackup } from "../contracts/host_metrics.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import type { Problem } from "../contracts/problems.ts";
@@ -300,7 +300,7 @@ class Series {
     );
     for (let retryMs = 0; !signal.aborted;) {
       failure = await this.#attempt(source, signal)
-        .catch((error) => describeOverdue(source, messageOf(error)));
+        .catch((error) => describeFailed(source, error));
       if (failure === undefined || signal.aborted) break;
       problems?.review();
       retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
@@ -488,14 +488,24 @@ function recordBackup(groups: readonly ListedGroup[], atMs: number): void {
   }
 }
 
-function describeOverdue(source: BackupSource, reason: string): Problem {
+function describeFailed(source: BackupSource, error: unknown): Problem {
+  // A `RaftError` comes from a group.
+  const advice = isRaftError(error) ? "" : ", so check its destination";
+  return describeOverdue(source, messageOf(error), advice);
+}
+
+function describeOverdue(
+  source: BackupSource,
+  reason: string,
+  advice = "",
+): Problem {
   const backup = source.scope === "host"
     ? `a backup of ${describeGroups(source.list())}`
     : "a backup";
   return {
     code: "backupOverdue",
     subject: reason,
-    message: `${backup} is overdue, so check its destination: ${reason}`,
+    message: `${backup} is overdue${advice}: ${reason}`,
   };
 }
 

@@ -47,6 +47,8 @@ export const statusSchema = z.object({
   /** The size of the state and its quota. Absent if the machine does not count. */
   stateBytes: z.number().optional(),
   maxStateBytes: z.number().optional(),
+  /** True if the state is a catalog's list of groups, and otherwise absent. */
+  isCatalog: z.boolean().optional(),
   /** The size and quota of all the host's states, if it has several groups. */
   host: z.object({ stateBytes: z.number(), maxStateBytes: z.number() })
     .optional(),

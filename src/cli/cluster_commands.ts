@@ -280,7 +280,7 @@ export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
 /** `status` */
 export const formatStatus: Describe = formatter(
   statusSchema,
-  ({ host, maxStateBytes = 0, stateBytes, versions, ...status }) =>
+  ({ host, isCatalog, maxStateBytes = 0, stateBytes, versions, ...status }) =>
     formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
@@ -291,8 +291,11 @@ export const formatStatus: Describe = formatter(
       ["committed", `up to entry ${status.commit}`],
       ["applied", `up to entry ${status.applied}`],
       ...stateBytes === undefined ? [] : [
-        ["state size", formatBytes(stateBytes)],
-        ["state quota", formatBytes(maxStateBytes)],
+        [isCatalog ? "catalog size" : "state size", formatBytes(stateBytes)],
+        [
+          isCatalog ? "catalog quota" : "state quota",
+          formatBytes(maxStateBytes),
+        ],
       ],
       ...host === undefined ? [] : [
         ["all groups", formatBytes(host.stateBytes)],

@@ -51,6 +51,8 @@ export interface FetchBackupOptions {
 /** A server that loses power never closes the connection of a download. */
 const IDLE_TIMEOUT_MS = 60_000;
 
+const ERROR_BODY = z.object({ error: z.object({ message: z.string() }) });
+
 const OPTIONS = z.strictObject(
   {
     url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
@@ -126,8 +128,17 @@ async function requestBackup(
   });
   throw new RaftError(
     "unreachable",
-    `${problem}: ${text.slice(0, 1_000)}${hint}`,
+    `${problem}: ${readReason(text).slice(0, 1_000)}${hint}`,
   );
+}
+
+/** Returns the message of an admin app's error, or any other body as it is. */
+function readReason(body: string): string {
+  try {
+    return ERROR_BODY.parse(JSON.parse(body)).error.message;
+  } catch {
+    return body;
+  }
 }
 
 async function* readChunks(

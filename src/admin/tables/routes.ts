@@ -87,8 +87,11 @@ function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const member = view.get(resolveGroup(context, view));
   if (hasTables(member)) return member;
   const name = view.nameOf(member.group);
+  const reason = view.catalog?.member.group === member.group
+    ? "it is the catalog, which has no tables"
+    : "its machine is not from defineMachine()";
   const message =
-    `Cannot use group ${name}: its machine is not from defineMachine(). If there are other groups, choose one`;
+    `Cannot use group ${name}: ${reason}. Choose another group with --group; \`balsa groups\` lists them`;
   throw new HttpError(404, "noTables", message);
 }
 

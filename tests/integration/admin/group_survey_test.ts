@@ -1,18 +1,24 @@
 /** What an operator sees of the tenants of a catalog. */
 import { it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { adminApp } from "@balsa/raft/admin";
+import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import type { Hono } from "hono";
 import type { GroupBody } from "../../../src/admin/schemas.ts";
 import { LocalHost } from "../../../src/host/raft_host.ts";
-import { call, untilShown } from "../../support/admin/cluster.ts";
+import {
+  assertRefused,
+  call,
+  TOKEN,
+  untilShown,
+} from "../../support/admin/cluster.ts";
 import {
   addressOf,
   put,
   WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { startTenants } from "../../support/catalog/tenants.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { sleep, until } from "../../support/waiting.ts";
@@ -56,7 +62,7 @@ it("a busy and a large tenant stand out among many", () =>
     );
     assertMatch(
       await runCli(app, "status"),
-      /^all groups +9\d\d.*\nhost quota/m,
+      /^catalog quota .*\nall groups +9\d\d.*\nhost quota/m,
     );
     await untilShown(app, new RegExp(`"stateBytes":${total},`));
 
@@ -72,6 +78,21 @@ it("a busy and a large tenant stand out among many", () =>
     const { catalog: restarted } = await hosts.start(1);
     await (await restarted.open("busy"))?.ready;
     assertMatch(await runCli(adminApp(restarted), "groups"), /^busiest +none/m);
+  }));
+
+it("the write rate counts each call of a batch", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog, tenants: [single, batched] } = await startTenants(
+      hosts,
+      2,
+    );
+    const texts = Array.from({ length: 100 }, (_, at) => `${at}`);
+    for (const text of texts) await single?.commands.echo(text);
+    await Promise.all(texts.map((text) => batched?.commands.echo(text)));
+    const groups: GroupBody[] =
+      (await call(adminApp(catalog), "GET /groups")).json.groups;
+    const [, a, b] = groups.map((one) => Math.round(one.writesPerSecond ?? 0));
+    assert(a !== 0 && a === b, `${a} and ${b}`);
   }));
 
 function fail(): never {
@@ -122,6 +143,39 @@ for (const [fault, override] of Object.entries(FAULTS)) {
       await ended;
     }));
 }
+
+it("errors and explanations lead to the server that cannot start a group", () =>
+  withHosts(3, async (hosts) => {
+    const [first, second] = await hosts.startAll();
+    await first.catalog.create("a");
+    await second?.host.stop();
+    const { catalog } = await hosts.start(2, { newMachine: fail });
+    const healthy = adminApp(first.host);
+    const broken = adminApp(catalog, { token: TOKEN, timeoutMs: 500 });
+    await sleep(2_000);
+    assertMentions(
+      await runCli(healthy, "explain"),
+      "catalogBlocked on member 2",
+    );
+    assertMentions(
+      await runCli(healthy, "explain", "--group=a"),
+      "not running on member 2",
+      "on that member",
+    );
+    assertRefused(await call(broken, "GET /backup"), 503, "notMember");
+    assertMentions(
+      (await call(broken, "GET /data")).text,
+      "is the catalog",
+      "--group",
+    );
+
+    await catalog.member.transferLeadership(2);
+    void scheduleBackups(catalog, { to: async () => {}, everyMs: 1_000 });
+    const overdue = () =>
+      catalog.member.problems().find(({ code }) => code === "backupOverdue");
+    await until(() => overdue() !== undefined, { everyMs: 500 });
+    assertEquals(overdue()?.message.includes("destination"), false);
+  }));
 
 for (const options of [{}, WITH_WITNESS]) {
   const third = options === WITH_WITNESS ? "witness" : "voter";

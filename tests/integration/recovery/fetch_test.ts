@@ -109,6 +109,16 @@ describe("fetchBackup", () => {
       })
     ));
 
+  it("reports only the message of an admin app's error", () =>
+    withSite((site) =>
+      serving((response) => {
+        response.writeHead(503);
+        response.end('{"error":{"code":"noLeader","message":"No leader"}}');
+      }, async (url) => {
+        assertMatch(`${await failure(site, url)}`, /with 503: No leader/);
+      })
+    ));
+
   it("reports an unreachable server, and a server that responds with an error", () =>
     withSite((site) =>
       serving((response) => {
