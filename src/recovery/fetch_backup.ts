@@ -11,6 +11,7 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
+import { parseWith } from "../codec/parse.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { proxyHint } from "../util/proxy.ts";
@@ -135,7 +136,7 @@ async function requestBackup(
 /** Returns the message of an admin app's error, or any other body as it is. */
 function readReason(body: string): string {
   try {
-    return ERROR_BODY.parse(JSON.parse(body)).error.message;
+    return parseWith(ERROR_BODY, JSON.parse(body)).error.message;
   } catch {
     return body;
   }
