@@ -17,6 +17,7 @@ import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
 import type { GroupBody } from "./schemas.ts";
 
 const RESPONSE_MS = 2_000;
+const RECHECK_MS = 200;
 /** Number of groups that are read before the host gets its next turn. */
 const SLICE_COUNT = 500;
 
@@ -111,10 +112,19 @@ export class GroupSurvey {
   }
 
   async #inspectAll(): Promise<Findings> {
+    // A group that has just woken is not ready while it applies a write, because
+    // its `staleMs` is still high. Report only what outlasts that.
+    const unready = new Set(
+      await this.#mapGroups(({ group, member }) =>
+        member?.status().ready === false ? group : undefined
+      ),
+    );
+    unready.delete(undefined);
+    if (unready.size > 0) await this.#view.pause(RECHECK_MS);
     const first = this.#view.find()?.status();
     const findings = new Map<string, number[]>();
     await this.#mapGroups((listed) => {
-      for (const text of inspect(listed, first)) {
+      for (const text of inspect(listed, first, unready.has(listed.group))) {
         getOrAdd(findings, text, () => []).push(listed.group);
       }
     });
@@ -135,6 +145,7 @@ export class GroupSurvey {
 function* inspect(
   { member, name }: ViewedGroup,
   first: GroupStatus | undefined,
+  wasUnready: boolean,
 ): Generator<string> {
   if (member === undefined) {
     yield `not running on ${first ? `member ${first.id}` : "this host"}`;
@@ -146,7 +157,7 @@ function* inspect(
     return;
   }
   if (leader === null) yield `member ${id} has no leader`;
-  else if (!ready) yield `member ${id} is not ready`;
+  else if (!ready && wasUnready) yield `member ${id} is not ready`;
   // A problem of the whole host appears only once, at its first group.
   const isFirst = member.group === first?.group;
   for (const { code } of isFirst ? member.problems() : ownProblems(member)) {
