@@ -342,25 +342,25 @@ class Series {
         parseBackupNames(names).filter((backup) =>
           backup.historyId === historyId && backup.schedule === schedule
         );
-      const stored = listStored(schedule);
       const nowMs = clock.wallNow();
-      // After a restart, only the destination knows of earlier backups.
-      const groups = source.list();
-      recordBackup(groups, stored.find(({ atMs }) => atMs <= nowMs)?.atMs ?? 0);
       const period = this.#periodAt(nowMs);
-      if (stored.some(({ atMs }) => this.#periodAt(atMs) === period)) {
+      const groups = source.list();
+      if (this.#recall(listStored(schedule), groups, nowMs)) {
         this.#donePeriod = period;
         return;
       }
       const backup = await backUpGroups(source, CAPTURE, { mayOmit: true });
       const { omitted } = backup;
       const isPartial = omitted.length > 0;
-      if (isPartial && period === this.#partialPeriod) {
+      const kind = schedule + formatOmitted(omitted);
+      const lacking = new Set(omitted.map(({ group }) => group));
+      const included = groups.filter(({ group }) => !lacking.has(group));
+      const isStored = this.#recall(listStored(kind), included, nowMs);
+      if (isPartial && (isStored || period === this.#partialPeriod)) {
         backup.release();
         return describeOmitted(omitted);
       }
       const { deployment, group, index } = backup.manifest;
-      const kind = schedule + formatOmitted(omitted);
       const name = formatBackupName({
         atMs: nowMs,
         origin: deriveClusterId([deployment, group]),
@@ -369,8 +369,7 @@ class Series {
         index,
       });
       await upload(backup, store, name, signal);
-      const lacking = new Set(omitted.map(({ group }) => group));
-      recordBackup(groups.filter(({ group }) => !lacking.has(group)), nowMs);
+      recordBackup(included, nowMs);
       const log = logOf(source.member);
       log.write("info", "backup", `${log.subject} stored the backup ${name}`);
       if (isPartial) this.#partialPeriod = period;
@@ -394,6 +393,20 @@ class Series {
     } finally {
       release();
     }
+  }
+
+  /**
+   * Records the time of the latest stored backup, which only the destination knows
+   * after a restart or failover. Returns true if the current period has one.
+   */
+  #recall(
+    stored: readonly { readonly atMs: number }[],
+    groups: readonly ListedGroup[],
+    nowMs: number,
+  ): boolean {
+    recordBackup(groups, stored.find(({ atMs }) => atMs <= nowMs)?.atMs ?? 0);
+    const period = this.#periodAt(nowMs);
+    return stored.some(({ atMs }) => this.#periodAt(atMs) === period);
   }
 
   /**

@@ -134,6 +134,24 @@ describe("scheduled backups of several groups", () => {
       );
     }));
 
+  it("keep the partial backups of earlier periods through repeated restarts", () =>
+    withHosts(1, async (hosts) => {
+      const options = { to: new Bucket(), everyMs: 60_000, keep };
+      const runBriefly = async () => {
+        const { catalog, host } = await hosts.start(1);
+        await (await catalog.create("a", { ifMissing: true })).stop();
+        void scheduleBackups(catalog, options);
+        await until(() => describeOverdue([host]).includes('lack group "a"'));
+        await host.stop();
+        return await options.to.list();
+      };
+      await runBriefly();
+      await sleep(options.everyMs - Date.now() % options.everyMs);
+      const names = await runBriefly();
+      assertEquals(names.length, keep);
+      assertEquals(await runBriefly(), names);
+    }));
+
   it("continue without a failed tenant, and keep its last backups until it recovers", () =>
     withHosts(1, async (hosts) => {
       const { catalog, host } = await hosts.start(1);
