@@ -22,6 +22,9 @@ import {
 } from "./restore.ts";
 import { type Source, streamEntries } from "./source.ts";
 
+/** The largest backup that is loaded only to find out whether it has a catalog. */
+const MAX_PROBED_BYTES = 16 * 1024 * 1024;
+
 /** Returns true for a number from the range of named groups. */
 export function isIssued(group: GroupId): boolean {
   return group > ISSUED_ABOVE && group !== TOMBSTONE_GROUP;
@@ -72,7 +75,9 @@ export class GroupNames {
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
     const catalog = new KvMachine();
     const groups = backup.groups.map(({ group }) => group);
-    if (groups[0] === CATALOG_GROUP && groups.some(isIssued)) {
+    // A partial backup may lack every named group.
+    const mayRead = groups.some(isIssued) || backup.bytes <= MAX_PROBED_BYTES;
+    if (groups[0] === CATALOG_GROUP && mayRead) {
       await readFirstGroup(
         readFile(backup.file),
         async (reader) => catalog.restore(await readMachineBytes(reader)),

@@ -72,6 +72,7 @@ describe("the offline commands with a catalog", () => {
         return tenant;
       }));
       await backUp("complete", [catalog.member, ...tenants]);
+      await backUp("bare", [catalog.member]);
       await first.host.stop();
       await put(acme, "newer");
       await backUp("partial", [catalog.member, ...tenants.slice(0, -1)]);
@@ -166,6 +167,11 @@ describe("the offline commands with a catalog", () => {
     );
     assertEquals([code, out.includes("lacks")], [0, false], err);
     await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
+  });
+
+  it("verify-backup warns of a backup that lacks every tenant", async () => {
+    const { out } = await balsa("verify-backup", path("bare"));
+    assertMatch(out, /^warning: the backup lacks .*"acme"/m);
   });
 
   it("restore does not mix the tenants of two clusters", async () => {
