@@ -135,9 +135,9 @@ export class Transfers {
       id !== core.id && id !== except && this.#context.isAlive(id) &&
       this.#mayLead(id)
     );
-    // A quiesced leader may not have checked on a host whose pings are late.
+    // A member that failed while the group was quiesced still counts as alive.
     const punctual = alive.filter(({ id }) =>
-      !core.quiesced || !engine.connections.isLost(peers.addressOf(id))
+      !engine.connections.isLost(peers.addressOf(id))
     );
     const live = punctual.length > 0 ? punctual : alive;
     const rank = Math.min(...live.map(({ id }) => upgrades.rankOf(id)));

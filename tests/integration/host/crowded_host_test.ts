@@ -144,6 +144,20 @@ describe("a group on a crowded host", () => {
       await world.value(Promise.all([write, transfer]));
     }));
 
+  it("does not hand over to the member whose failure has woken it", async () => {
+    for (const at of [0, 1]) {
+      await withCrowd(1, async (world, [members = []]) => {
+        const leader = await world.leader(members);
+        const { id } = present(members.filter((it) => it !== leader)[at]);
+        await world.crash(id);
+        const broken = { ...LATE, isOpen: false };
+        world.network.peerState(addressOf(leader.id), addressOf(id), broken);
+        await world.advance(2 * TICK_MS);
+        await world.value(leader.transferLeadership());
+      });
+    }
+  });
+
   it("delays a heartbeat while the last one is unanswered", () =>
     withCrowd(1, async (world, [members = []]) => {
       const leader = await world.leader(members);
