@@ -26,7 +26,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "long-timeout-stops-shedding",
     hazard: "H36",
     what: "a caller with a long timeout switches load shedding off",
-    tests: ["tests/integration/host/engine/load_shedder_test.ts"],
+    tests: ["tests/integration/host/calls/load_shedder_test.ts"],
     patches: [{
       file: "src/host/engine/load_shedder.ts",
       find: `Math.min(askedMs, this.#timeoutMs)`,
@@ -37,7 +37,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "burst-is-shed",
     hazard: "H36",
     what: "a burst is judged by the throughput of a few slow calls",
-    tests: ["tests/integration/host/engine/load_shedder_test.ts"],
+    tests: ["tests/integration/host/calls/load_shedder_test.ts"],
     patches: [{
       file: "src/host/engine/load_shedder.ts",
       find: `MAX_GROWTH * interval.backlog`,
