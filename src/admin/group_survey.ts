@@ -11,6 +11,7 @@ import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import { accessOf } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { getOrAdd } from "../util/maps.ts";
+import { sleep } from "../util/timers.ts";
 import type { Guard } from "./guard.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
 import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
@@ -120,8 +121,10 @@ export class GroupSurvey {
       ),
     );
     unready.delete(undefined);
-    if (unready.size > 0) await this.#view.pause(RECHECK_MS);
-    const first = this.#view.find()?.status();
+    const own = this.#view.find();
+    const clock = own && accessOf(own)?.host.clock;
+    if (unready.size > 0) await sleep(RECHECK_MS, { clock });
+    const first = own?.status();
     const findings = new Map<string, number[]>();
     await this.#mapGroups((listed) => {
       for (const text of inspect(listed, first, unready.has(listed.group))) {
