@@ -48,7 +48,11 @@ describe("An admin app responds to the requests of 0.1.0", () => {
       ];
       assertObjectMatch(await ask("members"), { value: { version, members } });
       assertObjectMatch(await ask("readiness"), {
-        value: { ready: true, version: 1, groups: [{ group: 1, voters: [1] }] },
+        value: {
+          ready: true,
+          versions: [[1, [1]]],
+          groups: [{ group: 1, voters: [1] }],
+        },
       });
     }));
 

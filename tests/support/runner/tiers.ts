@@ -203,7 +203,7 @@ const JOINED_BATCHES = [
 
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
-  return /^tests\/\w+\/(?:(?:golden\/|storage\/kv\/|simulator\/)?sqlite|cli\/purge)/
+  return /^tests\/\w+\/(?:(?:golden\/|storage\/kv\/|simulator\/)?sqlite|cli\/purge|catalog\/resources)/
     .test(file);
 }
 

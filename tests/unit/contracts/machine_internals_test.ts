@@ -18,6 +18,7 @@ const HOOKS = Object.keys(
     checkRelease: true,
     checksCommands: true,
     copiesBytes: true,
+    countWrites: true,
     fork: true,
     historyBytes: true,
     isRepair: true,
