@@ -280,7 +280,9 @@ describe("scheduleBackups()", () => {
       assertMentions(overdue()?.message, "orders");
       assertEquals([...to.names].map((it) => it.includes("_partial")), [true]);
       await catalog.member.transferLeadership(2);
-      await until(() => to.writeCount === 2 && !overdue(), { everyMs: 500 });
+      const hasComplete = () =>
+        [...to.names].some((name) => !name.includes("_partial"));
+      await until(() => hasComplete() && !overdue(), { everyMs: 500 });
     }));
 
   it("refuses a missing destination, a URL, and `keep` if the destination is a function", () =>
