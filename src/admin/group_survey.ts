@@ -8,17 +8,15 @@
 import * as z from "zod";
 import { ownProblems, sizeOf } from "../contracts/host_metrics.ts";
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
-import { accessOf } from "../host/access.ts";
+import { accessOf, isHealthy } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { getOrAdd } from "../util/maps.ts";
-import { sleep } from "../util/timers.ts";
 import type { Guard } from "./guard.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
 import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
 import type { GroupBody } from "./schemas.ts";
 
 const RESPONSE_MS = 2_000;
-const RECHECK_MS = 200;
 /** Number of groups that are read before the host gets its next turn. */
 const SLICE_COUNT = 500;
 
@@ -113,21 +111,10 @@ export class GroupSurvey {
   }
 
   async #inspectAll(): Promise<Findings> {
-    // A group that has just woken is not ready while it applies a write, because
-    // its `staleMs` is still high. Report only what outlasts that.
-    const unready = new Set(
-      await this.#mapGroups(({ group, member }) =>
-        member?.status().ready === false ? group : undefined
-      ),
-    );
-    unready.delete(undefined);
-    const own = this.#view.find();
-    const clock = own && accessOf(own)?.host.clock;
-    if (unready.size > 0) await sleep(RECHECK_MS, { clock });
-    const first = own?.status();
+    const first = this.#view.find()?.status();
     const findings = new Map<string, number[]>();
     await this.#mapGroups((listed) => {
-      for (const text of inspect(listed, first, unready.has(listed.group))) {
+      for (const text of inspect(listed, first)) {
         getOrAdd(findings, text, () => []).push(listed.group);
       }
     });
@@ -148,19 +135,19 @@ export class GroupSurvey {
 function* inspect(
   { member, name }: ViewedGroup,
   first: GroupStatus | undefined,
-  wasUnready: boolean,
 ): Generator<string> {
   if (member === undefined) {
     yield `not running on ${first ? `member ${first.id}` : "this host"}`;
     return;
   }
-  const { id, leader, members, ready, stopped } = member.status();
+  const status = member.status();
+  const { id, leader, members, stopped } = status;
   if (stopped !== null) {
     yield `member ${id} has stopped (${stopped.code})`;
     return;
   }
   if (leader === null) yield `member ${id} has no leader`;
-  else if (!ready && wasUnready) yield `member ${id} is not ready`;
+  else if (!isHealthy(member, status)) yield `member ${id} is not ready`;
   // A problem of the whole host appears only once, at its first group.
   const isFirst = member.group === first?.group;
   for (const { code } of isFirst ? member.problems() : ownProblems(member)) {

@@ -6,6 +6,7 @@
  * @module
  */
 import type { MachineInternals } from "../contracts/machine_internals.ts";
+import type { GroupStatus } from "../contracts/status.ts";
 import type { RawNode } from "../core/raw_node.ts";
 import type { MemberId } from "../core/types.ts";
 import type { Clock } from "../util/clock.ts";
@@ -78,4 +79,12 @@ export function accessOf(group: object): MemberAccess | undefined {
     probeIdleLinks: () => context.idleLinks.probe(),
     flushCommitNotice: (to) => notices.flush(to),
   };
+}
+
+/** Like `ready` of the status, but stays true while a write wakes the group. */
+export function isHealthy(
+  group: AnyGroup,
+  status: GroupStatus = group.status(),
+): boolean {
+  return LocalGroup.memberOf(group)?.isHealthy(status) ?? status.ready;
 }

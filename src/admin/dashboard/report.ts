@@ -107,10 +107,10 @@ export class Reporter {
     const { id, role, snapshotBytes, term } = status;
     const { maxStateBytes, stateBytes } = this.#view.usage() ?? status;
     const { reasons, serving } = group.explain();
-    // The members of a quiesced group send nothing, so silence is not a
-    // failure.
-    const isQuiesced = (other: number) =>
-      status.quiesced && (role === "leader" || other === leader) &&
+    // The members of a quiesced group send nothing, so a long silence is not a
+    // failure, even just after the group has woken.
+    const isAlive = (other: number) =>
+      (role === "leader" || other === leader) &&
       accessOf(group)?.isAlive(other);
     const [unready] = this.#view.unready();
     const now = performance.now();
@@ -125,7 +125,7 @@ export class Reporter {
       stateBytes,
       maxStateBytes,
       members: members.map((one) =>
-        isQuiesced(one.id) ? { ...one, lastContactMs: 0 } : one
+        isAlive(one.id) ? { ...one, lastContactMs: 0 } : one
       ),
       serving,
       reasons: reasons.map(withoutFolders),

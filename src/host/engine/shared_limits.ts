@@ -26,7 +26,7 @@ export interface Holder {
    * option has an effect.
    */
   readonly ownLimit?: number;
-  /** Returns the amount in use. Called in every turn, so it must be fast. */
+  /** Returns the amount in use. Called in most turns, so it must be fast. */
   measure(): number;
   /**
    * Reduces the amount, now or soon. Absent for a queue.

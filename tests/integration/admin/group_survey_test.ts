@@ -1,5 +1,6 @@
 /** What an operator sees of the tenants of a catalog. */
 import { it } from "node:test";
+import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -93,6 +94,24 @@ it("the write rate counts each call of a batch", () =>
       (await call(adminApp(catalog), "GET /groups")).json.groups;
     const [, a, b] = groups.map((one) => Math.round(one.writesPerSecond ?? 0));
     assert(a !== 0 && a === b, `${a} and ${b}`);
+  }));
+
+it("the dashboard and /readyz show no outage while a quiesced group wakes", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    await all[0].catalog.ready;
+    const servers = all.map((one) => ({ ...one, app: adminApp(one.host) }));
+    for (const { app, catalog } of servers) {
+      for (let turns = 0; turns < 8; turns++) {
+        await sleep(4_000);
+        const written = put(catalog.member, "a");
+        for (let i = 0; i < turns; i++) await new Promise(setImmediate);
+        const ready = call(app, "GET /readyz?groups=all");
+        assertEquals(await readDashboard(app), "Nothing to do.");
+        assertEquals((await ready).status, 200);
+        await written;
+      }
+    }
   }));
 
 function fail(): never {
