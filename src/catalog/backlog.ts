@@ -5,7 +5,12 @@
  * @module
  */
 import type { GroupId } from "../core/types.ts";
-import { type CatalogEntry, groupOf, ISSUED_ABOVE } from "./entries.ts";
+import {
+  type CatalogEntry,
+  groupOf,
+  ISSUED_ABOVE,
+  publicName,
+} from "./entries.ts";
 
 /** Each change of the list adds work, which the host removes once it is done. */
 export class Backlog {
@@ -25,7 +30,10 @@ export class Backlog {
     if (entry === undefined) this.entries.delete(name);
     else this.entries.set(name, entry);
     const [before, group] = [this.#listed.get(name), groupOf(entry)];
-    if (before !== undefined) this.unlisted.add(before);
+    // A draft that has taken its name is still listed.
+    const isPromoted = name !== publicName(name) &&
+      this.#listed.get(publicName(name)) === before;
+    if (before !== undefined && !isPromoted) this.unlisted.add(before);
     if (group === undefined) this.#listed.delete(name);
     else {
       this.#listed.set(name, group);

@@ -154,7 +154,11 @@ function planChanges(
     members: listed.filter(({ id }) => !removed.includes(id)),
     removed,
   };
+  // A witness votes at once, so a lone voter would depend on it before any contact.
+  const needsVoter = members.filter(hasVote).length === 1 &&
+    to.members.filter(({ role }) => role === "voter").length > 1;
   const changes: MembershipChange[] = [];
+  let isDeferred = false;
   for (const { address, id, role: wanted } of to.members) {
     const role = wanted === "voter" ? "staging" : wanted;
     const own = members.find((member) => member.id === id);
@@ -162,7 +166,8 @@ function planChanges(
     if (holder && holder !== own && to.removed.includes(holder.id)) {
       // The server has lost its disk, so this member's vote is gone already.
       changes.push({ remove: [holder.id] });
-    } else if (own ? own.role === "learner" && role === "staging" : !holder) {
+    } else if (!own && role === "witness" && needsVoter) isDeferred = true;
+    else if (own ? own.role === "learner" && role === "staging" : !holder) {
       changes.push({ add: [{ id, address, role }] });
     }
   }
@@ -179,7 +184,9 @@ function planChanges(
     role === "learner" &&
     members.some((own) => own.id === id && own.role !== role)
   ).map(({ id }) => id);
-  if (changes.length + remove.length + demote.length === 0) return null;
+  if (changes.length + remove.length + demote.length === 0) {
+    return isDeferred ? [] : null;
+  }
   const isShrinking = remove.length + demote.length > 0 &&
     mayShrink(members, to, addedMs);
   return isShrinking ? [...changes, { remove, demote }] : changes;

@@ -142,6 +142,11 @@ export type RaftErrorCode =
    * with a new idempotency key.
    */
   | "groupDeleted"
+  /**
+   * A final backup has fenced the group, usually because it is moving to another
+   * cluster. Repeat the call there, with the same idempotency key.
+   */
+  | "groupFenced"
   // Lifecycle of members and hosts.
   /** The application has stopped the member or its host. Ask another member. */
   | "stopped"
@@ -405,6 +410,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   writeConflict: 409,
   groupExists: 409,
   groupDeleted: 409,
+  groupFenced: 410,
   stopped: 503,
   stranded: 503,
   groupRunning: 409,

@@ -142,6 +142,11 @@ export interface GroupStatus {
   /** True after `drain` of this member or of its host was called. */
   readonly draining: boolean;
   /**
+   * Present once a final backup has fenced the group. The member is then never
+   * `ready`, and calls fail with `groupFenced`.
+   */
+  readonly fenced?: true;
+  /**
    * The versions of the member's machine at `appliedIndex`, or `null` if it has
    * none. If `own` is below `stored`, the member refuses reads and proposals with
    * `outdated`.

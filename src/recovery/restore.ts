@@ -38,6 +38,7 @@ import { EMPTY_CONF } from "../core/types.ts";
 import { STORAGE } from "../codec/storage_option.ts";
 import {
   DEFAULT_SKIP,
+  liftFence,
   MAX_SKIP,
   restoreGroup,
   SKIP_STEP,
@@ -268,7 +269,11 @@ export async function prepareRestore(
         const conf = confFor(reader.manifest, digest, options);
         const { group = reader.manifest.group } = options;
         const target = { storage, group, id, conf, steps };
-        await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
+        // A tenant that had moved away stays fenced, unless it becomes another group.
+        const source = group === reader.manifest.group
+          ? reader
+          : { manifest: reader.manifest, ...await liftFence(reader.chunks()) };
+        await restoreGroup(source, target, (bytes) => progress?.(done + bytes));
         done += reader.bytes;
       });
       if (read.digest === digest) continue;

@@ -9,7 +9,7 @@ import { encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes, startsWith } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { type ProposalOutcome, RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import {
   limitsFromArray,
@@ -66,14 +66,34 @@ export interface SkipEntry {
   readonly type: "skip";
   /** A safe integer ≥ 0. */
   readonly count: number;
+  /** Set for a clone that must not run the original's timers and tasks. */
+  readonly dropsTimers?: boolean | undefined;
 }
 
+/** Why a group has ended: the catalog deletes it, or it took a final backup. */
+export type Fence = "deletion" | "final";
+
 /**
- * Ends the group: members stop applying commands, answering queries and taking
- * snapshots. Replication continues so that the fence reaches every member.
+ * Ends the group: members stop applying commands and answering queries.
+ * Replication continues so that the fence reaches every member. The first fence
+ * of a group decides why it has ended.
  */
 export interface FenceEntry {
   readonly type: "fence";
+  readonly fence: Fence;
+}
+
+/** Returns the error for a call to a group that has ended. */
+export function fenceError(
+  fence: Fence,
+  action: string,
+  outcome?: ProposalOutcome,
+): RaftError {
+  // `stopped` is retryable, because the name may soon lead to a successor.
+  const [code, reason] = fence === "final"
+    ? ["groupFenced", "a final backup has fenced the group"] as const
+    : ["stopped", "the group is being deleted or replaced"] as const;
+  return new RaftError(code, `Cannot ${action}: ${reason}`, { outcome });
 }
 
 /**
@@ -183,6 +203,8 @@ const counts = z.array(count);
 const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
+const skip = z.union([count, z.tuple([count, z.literal(true)])]);
+export const FENCE: z.ZodMiniType<Fence> = z.enum(["deletion", "final"]);
 const nothing = z.null();
 const refusal = z.tuple([z.enum(REFUSAL_CODES), z.string()]);
 
@@ -233,10 +255,11 @@ function toContent(entry: ControlEntry): unknown {
     case "result":
       return [sessionToTuple(entry.session), entry.result];
     case "skip":
-      return entry.count;
+      return entry.dropsTimers ? [entry.count, true] : entry.count;
+    case "fence":
+      return entry.fence;
     case "check":
     case "deferred":
-    case "fence":
     case "purge":
       return null;
     case "checksum":
@@ -268,11 +291,16 @@ function fromContent(
         result: copyBytes(bytes),
       };
     }
-    case "skip":
-      return { type, count: parseWith(count, content) };
+    case "skip": {
+      const parsed = parseWith(skip, content);
+      return typeof parsed === "number"
+        ? { type, count: parsed }
+        : { type, count: parsed[0], dropsTimers: true };
+    }
+    case "fence":
+      return { type, fence: parseWith(FENCE, content) };
     case "check":
     case "deferred":
-    case "fence":
     case "purge":
       parseWith(nothing, content);
       return { type };

@@ -5,6 +5,7 @@
  * @module
  */
 import type { BackupReader } from "../codec/backup_format.ts";
+import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import type { Storage, StoredGroup } from "../contracts/storage.ts";
 import {
   type ConfState,
@@ -13,8 +14,14 @@ import {
   type GroupId,
   type MemberId,
   type SnapshotMeta,
+  type Term,
 } from "../core/types.ts";
 import { encodeControlEntry, isSkipEntry } from "./control_entries.ts";
+import {
+  readSessions,
+  sessionFrames,
+  type SessionSection,
+} from "./session_snapshot.ts";
 
 /**
  * Default number of revisions to skip, far more than can be lost: assigning
@@ -28,6 +35,9 @@ export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 /** `restore` rounds the number of skipped revisions up to a multiple of this. */
 export const SKIP_STEP = 1_000_000_000;
 
+/** The number of terms that a restore skips. */
+export const TERM_SKIP: number = MAX_SKIP / SKIP_STEP;
+
 /** Where and how a group is restored. */
 interface RestoreTarget {
   readonly storage: Pick<Storage, "write" | "snapshotWriter">;
@@ -36,21 +46,29 @@ interface RestoreTarget {
   readonly conf: ConfState;
   /** Revisions to skip, in units of `SKIP_STEP`. */
   readonly steps: number;
+  /** Defaults to `TERM_SKIP` above the backup's term. */
+  readonly firstTerm?: Term;
+  /** See `SkipEntry`. */
+  readonly dropsTimers?: boolean;
 }
 
 export async function restoreGroup(
   reader: Pick<BackupReader, "chunks" | "manifest">,
-  { conf, group, id, steps, storage }: RestoreTarget,
+  { conf, dropsTimers, firstTerm, group, id, steps, storage }: RestoreTarget,
   progress?: (doneBytes: number) => void,
 ): Promise<void> {
   const { index, term } = reader.manifest;
   // Derive the term from `skipRevisions`. Members restored with different
   // values have different entries at this index, and Raft detects conflicts
   // only by term.
-  const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
+  const skip = skipEntry(
+    { index, term: term + steps },
+    steps * SKIP_STEP,
+    dropsTimers,
+  );
   // All members start at the highest term that a skip entry can have, so that
   // no skip entry can overwrite a later entry.
-  const firstTerm = term + MAX_SKIP / SKIP_STEP;
+  firstTerm ??= term + TERM_SKIP;
   const chunks = reader.chunks();
   if (index === 0) {
     // A stale backup can contain a group that has applied nothing yet.
@@ -63,6 +81,23 @@ export async function restoreGroup(
   }
   const hardState = { term: firstTerm, vote: null, commit: index };
   await storage.write([{ group, hardState, entries: [skip] }]);
+}
+
+/**
+ * Removes the fence from a snapshot that starts another group. `section` still
+ * has it. A log entry could not do this, because the group would look fenced
+ * during each replay.
+ */
+export async function liftFence(
+  snapshot: AsyncIterable<Uint8Array>,
+): Promise<Pick<BackupReader, "chunks"> & { section: SessionSection }> {
+  const frames = new SnapshotFrameReader(snapshot);
+  const section = await readSessions(frames);
+  async function* chunks() {
+    yield* sessionFrames({ ...section, fence: undefined });
+    yield* frames.rest();
+  }
+  return { chunks, section };
 }
 
 /** Creates a group with an empty log. */
@@ -86,8 +121,9 @@ export async function createGroup(
 export function skipEntry(
   last: Pick<Entry, "index" | "term">,
   count: number,
+  dropsTimers = false,
 ): Entry {
-  const data = encodeControlEntry({ type: "skip", count });
+  const data = encodeControlEntry({ type: "skip", count, dropsTimers });
   return { type: "command", term: last.term, index: last.index + 1, data };
 }
 

@@ -10,6 +10,7 @@
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
  * [2, [[sequence, digest, index]…]]    the commands of these clients, in order
  * [3, [[index, result]…]]              oldest first
+ * [5, "deletion" or "final"]           only if the group is fenced
  * [4, checksum of the table, number of results]
  * ```
  *
@@ -32,6 +33,7 @@ import {
 } from "../codec/snapshot_frames.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
+import { FENCE, type Fence } from "./control_entries.ts";
 import {
   limitsFromArray,
   limitsToArray,
@@ -45,7 +47,7 @@ import {
 
 const NAME = "balsa.sessions";
 const VERSION = 1;
-const KIND = { clients: 1, commands: 2, results: 3, end: 4 } as const;
+const KIND = { clients: 1, commands: 2, results: 3, end: 4, fence: 5 } as const;
 
 /** Upper bound of the size of a row without its key or result, in bytes. */
 const ROW_OVERHEAD_BYTES = 32;
@@ -81,6 +83,7 @@ const bodyFrame = z.union([
     z.literal(KIND.results),
     z.array(z.tuple([count, BYTE_ARRAY])),
   ]),
+  z.tuple([z.literal(KIND.fence), FENCE]),
   z.tuple([z.literal(KIND.end), count, count]),
 ]);
 
@@ -98,6 +101,8 @@ export interface SessionSection {
   readonly computedBy: readonly MemberId[];
   /** See `VersionEntry`. */
   readonly commandVersion: number;
+  /** Set if the group has ended, see `FenceEntry`. */
+  readonly fence?: Fence | undefined;
   readonly sessions: Sessions;
   /** Oldest first. */
   readonly results: readonly (readonly [index: LogIndex, result: Uint8Array])[];
@@ -122,6 +127,7 @@ export function* sessionFrames(
   yield* rowFrames(writer, KIND.clients, clientRows(sessions));
   yield* rowFrames(writer, KIND.commands, commandRows(sessions));
   yield* rowFrames(writer, KIND.results, results);
+  if (section.fence) yield writer.frame([KIND.fence, section.fence]);
   yield writer.frame([KIND.end, sessions.checksum(), results.length]);
 }
 
@@ -178,6 +184,7 @@ export async function readSessions(
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
   const results: [LogIndex, Uint8Array][] = [];
+  let fence: Fence | undefined;
   for (;;) {
     const frame = parse(bodyFrame, await reader.next());
     switch (frame[0]) {
@@ -195,6 +202,9 @@ export async function readSessions(
           results.push([index, copyBytes(result)]);
         }
         break;
+      case KIND.fence:
+        fence = frame[1];
+        break;
       case KIND.end: {
         const sessions = new Sessions(
           head.limits,
@@ -206,7 +216,7 @@ export async function readSessions(
             "the end of its session section does not match the content",
           );
         }
-        return { ...head, sessions, results };
+        return { ...head, fence, sessions, results };
       }
     }
   }

@@ -8,7 +8,12 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { deriveClusterId } from "../codec/hash.ts";
 import { EMPTY_CONF, type MemberAddress } from "../core/types.ts";
-import { DEFAULT_SKIP, restoreGroup, SKIP_STEP } from "../rsm/restore_group.ts";
+import {
+  DEFAULT_SKIP,
+  liftFence,
+  restoreGroup,
+  SKIP_STEP,
+} from "../rsm/restore_group.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
 
@@ -28,7 +33,8 @@ export async function restoreInMemory(
 ): Promise<MemoryStorage[]> {
   const chunks: Uint8Array[] = [];
   const { groups, manifest } = await readBackup(backup, async (reader) => {
-    for await (const chunk of reader.chunks()) chunks.push(copyBytes(chunk));
+    const lifted = await liftFence(reader.chunks());
+    for await (const chunk of lifted.chunks()) chunks.push(copyBytes(chunk));
   });
   if (groups.length > 1) {
     throw new RangeError(

@@ -21,8 +21,8 @@ export type LeaderWork = (signal: AbortSignal, term: Term) => unknown;
 export interface LeadingGroup {
   events(options: { readonly signal: AbortSignal }): AsyncIterable<GroupEvent>;
   /**
-   * True if the member refuses calls because it stops or has stopped. The events
-   * may not have reported this yet.
+   * True if the member refuses calls because it stops, has stopped or is fenced.
+   * The events may not have reported this yet.
    */
   isStopping(): boolean | Promise<boolean>;
 }
@@ -53,7 +53,9 @@ export async function whileLeading(
       // abort of `lost`. The code `stopped` alone is not enough to tell, since
       // it may come from another group.
       if (lost.aborted || end.signal.aborted) return;
-      if (isRaftError(error, "stopped") && await group.isStopping()) return;
+      const isRefused = isRaftError(error, "stopped") ||
+        isRaftError(error, "groupFenced");
+      if (isRefused && await group.isStopping()) return;
       errors = [error];
       failed.abort();
     }

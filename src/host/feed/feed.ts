@@ -7,6 +7,7 @@ import { deepCopy } from "../../codec/deep_copy.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
+import { fenceError } from "../../rsm/control_entries.ts";
 import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
 import { outdatedError } from "../../rsm/versions.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
@@ -242,6 +243,7 @@ export class Feed implements FeedObserver {
   /** Wakes blocked readers, if anything has happened that concerns them. */
   wake(): void {
     if (this.#readers.size === 0) return;
+    this.#hasNews ||= this.#context.runner.fence === "final";
     if (!this.#hasNews && this.#findReadError() === undefined) return;
     this.#hasNews = false;
     for (const reader of this.#readers) reader.wake();
@@ -275,7 +277,13 @@ export class Feed implements FeedObserver {
     const { historyId } = this.#context.runner;
     for (let bytes = 0;;) {
       const entry = this.#history.after(this.#position(reader));
-      if (entry === undefined) return false;
+      if (entry === undefined) {
+        const { fence, pending } = this.#context.runner;
+        if (fence !== "final" || pending !== undefined) return false;
+        // The reader gets all events before it learns that no more will come.
+        if (bytes > 0) return true;
+        throw fenceError(fence, "watch");
+      }
       const { index, size } = entry;
       if (bytes > 0 && bytes + size > PAGE_BYTES) return true;
       const skipped = index === from.index + 1 ? from.eventCount : 0;

@@ -48,6 +48,14 @@ export function findProblems(
   problems.push(...quota?.problems() ?? [], ...snapshots.problems());
   // A witness never uses its machine, so it needs no worker for tasks either.
   if (isWitness(core.conf, id)) return problems;
+  if (runner.fence === "final") {
+    add(
+      "groupFenced",
+      "a final backup has fenced the group, so it refuses all calls. Delete it once it has moved, or restore that backup in its place",
+    );
+    // Its timers and tasks are meant to wait.
+    return problems;
+  }
   // A replay of the log passes through states whose problems ended long ago.
   const isCurrent = ({ code }: Problem) =>
     hasCaughtUp || CALL_PROBLEMS.includes(code);

@@ -108,18 +108,19 @@ describe("a deletion", () => {
 });
 
 describe("a fenced group", () => {
-  it("refuses writes, reads and backups, also after a restart", () =>
+  it("refuses writes, reads and final backups, also after a snapshot and a restart", () =>
     withHosts(1, async (hosts) => {
       const group = await (await hosts.start(1)).catalog.create("a");
       assert(group instanceof LocalGroup);
       await group.fence();
+      await group.snapshot();
       await hosts.stop();
       const again = await (await hosts.start(1)).catalog.open("a");
       assert(again !== undefined);
       const calls = [
         () => put(again, "a"),
         () => has(again, "a"),
-        () => again.backup(),
+        () => again.backup({ final: true }),
       ];
       for (const call of calls) {
         await assertRejects(call, RaftError, "is being deleted");

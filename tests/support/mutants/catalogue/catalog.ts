@@ -117,7 +117,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a group accepts writes after its fence",
     patches: [{
       file: RUNNER,
-      find: `this.isFenced && control?.type !== "fence"`,
+      find:
+        `this.#fence && (control === undefined || control.type === "clear")`,
       replace: `false`,
     }],
   },
@@ -128,7 +129,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a group answers queries after its fence",
     patches: [{
       file: RUNNER,
-      find: `if (this.isFenced) throw fenced("read");`,
+      find: `if (this.#fence) throw fenceError(this.#fence, "read");`,
       replace: ``,
     }],
   },
@@ -139,7 +140,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a snapshot or backup hides the fence",
     patches: [{
       file: RUNNER,
-      find: `if (this.isFenced) throw fenced("take a snapshot");`,
+      find: `this.#fence = restored.fence;`,
       replace: ``,
     }],
   },

@@ -1,0 +1,241 @@
+/**
+ * Builds a draft, the hidden group of a restore. The host that has the call stores
+ * the backup as the draft's only voter, checks the state, and then adds the other
+ * hosts as it would add new servers.
+ *
+ * @module
+ */
+import type { BackupReader } from "../codec/backup_format.ts";
+import { deriveClusterId } from "../codec/hash.ts";
+import { RaftError } from "../contracts/errors.ts";
+import { internalsOf, RESERVE } from "../contracts/machine_internals.ts";
+import type { GroupStatus } from "../contracts/status.ts";
+import { EMPTY_CONF, type GroupId, type Term } from "../core/types.ts";
+import type { LocalHost } from "../host/raft_host.ts";
+import { KvMachine } from "../machines/kv/machine.ts";
+import {
+  DEFAULT_SKIP,
+  liftFence,
+  restoreGroup,
+  SKIP_STEP,
+  TERM_SKIP,
+} from "../rsm/restore_group.ts";
+import type { SessionSection } from "../rsm/session_snapshot.ts";
+import { formatBytes } from "../util/format_bytes.ts";
+import { SILENT_MS } from "./bootstrap.ts";
+import { draftOf, holdsCatalog } from "./entries.ts";
+import { readNamedGroup } from "./group_backup.ts";
+import type { LocalGroups } from "./local_groups.ts";
+import { hasVote } from "./members.ts";
+import type { CreateGroupOptions } from "./types.ts";
+
+/** Beyond this many skips, revisions would no longer be safe integers. */
+const MAX_SKIPS = 9_000;
+
+/** One call that restores a group. */
+interface DraftRequest extends Pick<CreateGroupOptions, "from" | "timers"> {
+  /** Prefix of the call's error messages. */
+  readonly action: string;
+  readonly name: string;
+  readonly group: GroupId;
+  readonly deadline: number;
+}
+
+export class DraftBuilder<C, R, Q, A, E, M> {
+  /** The term in which the draft begins, once it is stored. */
+  firstTerm: Term = 0;
+  readonly #groups: LocalGroups<C, R, Q, A, E, M>;
+  readonly #request: DraftRequest;
+  readonly #host: LocalHost;
+  readonly #startedAt: number;
+  /** When to stop waiting for the hosts beyond a majority. */
+  #proceedAt: number | undefined;
+
+  constructor(
+    groups: LocalGroups<C, R, Q, A, E, M>,
+    request: DraftRequest,
+  ) {
+    this.#groups = groups;
+    this.#request = request;
+    this.#host = groups.options.host;
+    this.#startedAt = groups.options.host.clock.now();
+  }
+
+  /** Stores the backup and starts this host's member. */
+  async load(backup: AsyncIterable<Uint8Array>): Promise<void> {
+    const { action, from, group, name } = this.#request;
+    const machine = this.#groups.options.newMachine(name, group);
+    const { stateBytes } = internalsOf(machine);
+    await readNamedGroup(
+      backup,
+      { action, from, name },
+      (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
+    );
+    await this.#groups.startMember({ group, name }, machine);
+    // A cluster's backup has only one group if it lacks all named ones.
+    if (machine instanceof KvMachine && holdsCatalog(machine)) {
+      throw new RangeError(`${action}: the backup contains only a catalog`);
+    }
+    if (stateBytes) this.#checkQuota(stateBytes());
+  }
+
+  /**
+   * Continues to replicate the loaded draft. Returns why it must not become
+   * visible yet, or `null`.
+   *
+   * @throws {RaftError} If this release cannot use the state.
+   */
+  advance(): string | null {
+    const { group, name } = this.#request;
+    const status = this.#statusOf(draftOf(name));
+    if (status === undefined) return "this host has not started it yet";
+    const { stopped, versions } = status;
+    if (stopped !== null) throw new RaftError(stopped.code, stopped.message);
+    const { checkedPercent, own = 1, problem, stored = 1 } = versions ?? {};
+    if (own < stored) {
+      throw new RaftError(
+        "unsupportedFormat",
+        `The backup has version ${stored} of the machine, but this host runs version ${own}`,
+      );
+    }
+    if (problem !== undefined) throw new RaftError("machineFailed", problem);
+    if (checkedPercent !== undefined) return "the release check is running";
+    if (!status.ready) return "its member on this host is not ready";
+    this.#groups.reconcileMembersOf(group);
+    return this.#findMissingHosts(status);
+  }
+
+  #findMissingHosts({ members, role, versions }: GroupStatus): string | null {
+    const voters = this.#groups.options.catalog.status().members.filter(
+      hasVote,
+    );
+    const replicas = members.filter(({ id }) =>
+      voters.some((voter) => voter.id === id)
+    );
+    // A staging member becomes a voter only when it has all the data.
+    const usable = replicas.filter(hasVote).filter(({ version }) =>
+      (version ?? Infinity) >= (versions?.stored ?? 0)
+    );
+    if (usable.length <= voters.length / 2) {
+      return "a majority of the hosts must have its data, and a release that can use it";
+    }
+    // With two voters of three, the group would depend on both. So the others get
+    // as much time again, but a host that is down or stuck must not fail the call.
+    const now = this.#host.clock.now();
+    this.#proceedAt ??= now + Math.min(
+      now - this.#startedAt + SILENT_MS,
+      (this.#request.deadline - now) / 2,
+    );
+    const isJoining = replicas.length < voters.length ||
+      replicas.some((one) =>
+        !hasVote(one) &&
+        (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
+      );
+    return isJoining && now < this.#proceedAt ? "a host is catching up" : null;
+  }
+
+  async #store(
+    reader: BackupReader,
+    { hasQuota }: { hasQuota: boolean },
+  ): Promise<void> {
+    const { manifest } = reader;
+    const { address, clock, memory, storageId } = this.#host;
+    const { group, timers } = this.#request;
+    const { id } = this.#groups.options.catalog;
+    const { chunks, section } = await liftFence(reader.chunks());
+    this.#checkTimers(section);
+    const skips = this.#countSkips(manifest.term, section);
+    this.firstTerm = manifest.term + skips * TERM_SKIP;
+    const target = {
+      group,
+      id,
+      conf: {
+        ...EMPTY_CONF,
+        version: manifest.conf.version + 1,
+        voters: [id],
+        addresses: [{ id, address }],
+        clusterId: deriveClusterId([storageId, group, `${clock.random()}`]),
+        restoredThrough: manifest.index + 1,
+      },
+      // A defined machine has no revisions, so it can be restored any number of times.
+      steps: Math.min(skips, MAX_SKIPS) * DEFAULT_SKIP / SKIP_STEP,
+      firstTerm: this.firstTerm,
+      dropsTimers: timers === "drop",
+    };
+    // The exact size is known only after loading, which could exhaust the memory.
+    // The factor leaves room for data that the quota does not count.
+    const maxBytes = hasQuota ? reader.bytes + 2 * memory.maxBytes : Infinity;
+    await this.#host.seedGroup(
+      group,
+      (storage) =>
+        restoreGroup({ manifest, chunks }, { ...target, storage }, (bytes) => {
+          if (bytes > maxBytes) throw overQuota(bytes, "host", memory.maxBytes);
+        }),
+    );
+  }
+
+  #checkTimers({ fence, hasEffects }: SessionSection): void {
+    const { action, timers } = this.#request;
+    if (hasEffects && fence !== "final" && timers === undefined) {
+      throw new TypeError(
+        `${action}: the backup may contain timers and tasks that the original group runs too. Set \`timers\` to "keep" or "drop"`,
+      );
+    }
+    if (!hasEffects && timers === "drop") {
+      throw new RangeError(
+        `${action}: \`timers: "drop"\` requires a machine from defineMachine()`,
+      );
+    }
+  }
+
+  /**
+   * Returns how often to skip, so that the draft's terms and revisions are above
+   * those of every earlier group with its name. Each skip has advanced both, so
+   * the terms tell how many skips the backup has missed.
+   */
+  #countSkips(backupTerm: Term, { hasEffects }: SessionSection): number {
+    const { action, name } = this.#request;
+    const { entries } = this.#groups;
+    const term = Math.max(
+      backupTerm,
+      entries.restoredTerm(name),
+      this.#statusOf(name)?.term ?? 0,
+    );
+    // A recovery of the whole cluster skips revisions in all groups alike.
+    const recoveries = Math.floor(entries.revision / DEFAULT_SKIP);
+    const skips = Math.round((term - backupTerm) / TERM_SKIP) + recoveries + 1;
+    if (hasEffects || backupTerm / TERM_SKIP + skips <= MAX_SKIPS) return skips;
+    throw new RangeError(
+      `${action}: it has been restored so often that its revisions would overflow. Restore an earlier backup under another name`,
+    );
+  }
+
+  #checkQuota(bytes: number): void {
+    const { name } = this.#request;
+    const freedBytes = this.#statusOf(name)?.stateBytes ?? 0;
+    // Undoing a move must work even on a full host.
+    if (bytes <= freedBytes) return;
+    const { maxStateBytes = Infinity } =
+      this.#groups.options.groupOptions?.(name).limits ?? {};
+    // A full group may have used its reserve, and must still be able to move.
+    if (bytes > maxStateBytes * (1 + RESERVE)) {
+      throw overQuota(bytes, "group", maxStateBytes);
+    }
+    const { maxBytes, usedBytes } = this.#host.memory;
+    const room = maxBytes - (usedBytes - bytes - freedBytes);
+    if (bytes > room) throw overQuota(bytes, "host", Math.max(0, room));
+  }
+
+  #statusOf(name: string): GroupStatus | undefined {
+    const groups = this.#groups;
+    return groups.findMember(groups.entries.all.get(name))?.status();
+  }
+}
+
+function overQuota(bytes: number, owner: string, room: number): RaftError {
+  const [size, limit] = [bytes, room].map((one) => formatBytes(one));
+  return new RaftError(
+    "storeFull",
+    `The state has at least ${size}, but the ${owner}'s quota has room for ${limit}`,
+  );
+}

@@ -1,0 +1,104 @@
+/**
+ * Reads the backup from which a named group is restored.
+ *
+ * @module
+ */
+import type { BackupReader } from "../codec/backup_format.ts";
+import { readBackup } from "../codec/backup_set.ts";
+import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
+import type { GroupId } from "../core/types.ts";
+import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { KvMachine } from "../machines/kv/machine.ts";
+import { readSessions } from "../rsm/session_snapshot.ts";
+import { unlessAborted } from "../util/aborts.ts";
+import { isObject } from "../util/is_object.ts";
+import { noop } from "../util/tasks.ts";
+import { CATALOG_GROUP, Entries } from "./entries.ts";
+
+type Backup = GroupBackup | AsyncIterable<Uint8Array>;
+
+export function isBackup(value: unknown): value is Backup {
+  return isObject(value) &&
+    (Symbol.asyncIterator in value || typeof value.chunks === "function");
+}
+
+/** Owns the caller's backup, and can abandon it while it hangs. */
+export class BackupStream {
+  readonly #source: AsyncIterator<Uint8Array>;
+  readonly #first: Promise<IteratorResult<Uint8Array>>;
+  readonly #closing = new AbortController();
+
+  constructor(backup: Backup) {
+    const bytes = Symbol.asyncIterator in backup ? backup : backup.chunks();
+    this.#source = bytes[Symbol.asyncIterator]();
+    // Read at once: the error of an unread Node stream ends the process, and a
+    // generator that has not started releases nothing when it is closed.
+    this.#first = Promise.resolve(this.#source.next());
+    this.#first.catch(noop);
+  }
+
+  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+    const { signal } = this.#closing;
+    for (let next = this.#first;; next = Promise.resolve(this.#source.next())) {
+      const { done, value } = await unlessAborted(next, signal);
+      if (done) return;
+      yield value;
+    }
+  }
+
+  close(): void {
+    if (this.#closing.signal.aborted) return;
+    this.#closing.abort();
+    Promise.resolve(this.#source.return?.()).catch(noop);
+  }
+}
+
+/** Reads the active groups, by name, from the backup of a catalog's own group. */
+export async function readGroupNumbers(
+  reader: BackupReader,
+): Promise<Map<string, GroupId>> {
+  const frames = new SnapshotFrameReader(reader.chunks());
+  await readSessions(frames);
+  const machine = new KvMachine();
+  await machine.restore(frames.rest());
+  const { all } = new Entries(machine, reader.manifest.deployment);
+  const active = [...all.values()].filter((entry) => entry.stage === "active");
+  return new Map(active.map(({ group, name }) => [name, group]));
+}
+
+/**
+ * Verifies a whole backup, and passes one group to `visit`: the only one, or
+ * the one that the backup's catalog calls `from`, which defaults to `name`.
+ *
+ * @throws {RangeError} If the backup lacks that group.
+ */
+export async function readNamedGroup(
+  backup: AsyncIterable<Uint8Array>,
+  { action, from, name }: {
+    readonly action: string;
+    readonly name: string;
+    readonly from: string | undefined;
+  },
+  visit: (reader: BackupReader) => Promise<void>,
+): Promise<void> {
+  let wanted: GroupId | undefined;
+  let isFound = false;
+  await readBackup(backup, async (reader, groupCount) => {
+    const { group } = reader.manifest;
+    if (groupCount === 1 && from !== undefined) {
+      throw new RangeError(
+        `${action}: \`from\` selects a group in a cluster's backup, but this backup has only one group`,
+      );
+    }
+    if (groupCount === 1 || group === wanted) {
+      isFound = true;
+      await visit(reader);
+    } else if (group === CATALOG_GROUP) {
+      wanted = (await readGroupNumbers(reader)).get(from ?? name);
+    } else for await (const _ of reader.chunks());
+  });
+  if (isFound) return;
+  throw new RangeError(
+    `${action}: the backup has no group ${JSON.stringify(from ?? name)}`,
+  );
+}

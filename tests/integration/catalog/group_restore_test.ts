@@ -1,0 +1,432 @@
+/** Restores, clones and moves of one named group. */
+import { createReadStream } from "node:fs";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  combineBackups,
+  defineMachine,
+  type GroupBackup,
+  RaftError,
+  Table,
+} from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
+import * as z from "zod/mini";
+import { joinBytes } from "../../../src/util/bytes.ts";
+import { noop, withResolvers } from "../../../src/util/tasks.ts";
+import {
+  addressOf,
+  has,
+  type Hosts,
+  type KvGroup,
+  put,
+  WITH_WITNESS,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+import { startTenants } from "../../support/catalog/tenants.ts";
+import { present } from "../../support/present.ts";
+import { sleep, until } from "../../support/waiting.ts";
+
+const RESTORE = { replace: true, timers: "keep" } as const;
+
+async function toBytes(backup: GroupBackup): Promise<Uint8Array> {
+  const chunks = [];
+  for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
+  return joinBytes(chunks);
+}
+
+/** Holds back the end of the bytes until `resumed` resolves. */
+async function* stream(bytes: Uint8Array, resumed?: Promise<void>) {
+  yield bytes.subarray(0, -40);
+  await resumed;
+  yield bytes.subarray(-40);
+}
+
+async function assertCode(call: Promise<unknown>, code: string): Promise<void> {
+  const error = await assertRejects(() => call, RaftError);
+  assertEquals(error.code, code, error.message);
+}
+
+async function backUpWithKey(group: KvGroup, key: string): Promise<Uint8Array> {
+  await put(group, key);
+  return await toBytes(await group.backup());
+}
+
+const newShop = defineMachine({
+  state: { reminders: 0 },
+  tasks: { charge: { input: z.int() } },
+  event: z.int(),
+  commands: {
+    order: {
+      input: z.int(),
+      run(_, order, ctx) {
+        ctx.emit(order);
+        ctx.after(0, "charge", order);
+        ctx.after(3_000, "remind");
+      },
+    },
+    remind: { run: (state) => ++state.reminders },
+  },
+  queries: { reminders: (state) => state.reminders },
+});
+
+/** Starts a cluster of one host, whose tasks never finish. */
+async function startShop(hosts: Hosts, id: number) {
+  const host = await hosts.startHost(id, { deployment: `shop-${id}` });
+  const charges: { name: string; key: string; signal: AbortSignal }[] = [];
+  const catalog = await startCatalog(host, {
+    members: [addressOf(id)],
+    newMachine: () => newShop(),
+    onStart: ({ member, name }) =>
+      void member.work({
+        charge(_, { key, signal }) {
+          charges.push({ name, key, signal });
+          return new Promise((resolve) => signal.onabort = resolve);
+        },
+      }),
+  });
+  return { catalog, charges };
+}
+
+describe("catalog.create() with a backup", () => {
+  for (
+    const [what, options] of [["voters", {}], [
+      "a witness",
+      WITH_WITNESS,
+    ]] as const
+  ) {
+    it(`replaces a group without a gap, with ${what}`, () =>
+      withHosts(3, async (hosts) => {
+        const all = await hosts.startAll(() => options);
+        const [{ catalog }] = all;
+        const old = await catalog.create("a");
+        const bytes = await backUpWithKey(old, "yesterday");
+        await put(old, "today");
+        const restoring = catalog.create("a", {
+          backup: stream(bytes),
+          replace: true,
+        });
+        const other = present(all[1]).catalog;
+        await until(() => {
+          assertEquals(other.list().map(({ name }) => name), ["a"]);
+          return other.list()[0]?.group !== old.group;
+        }, { everyMs: 1 });
+        const { group } = await restoring;
+        await assertCode(put(old, "late"), "stopped");
+        await until(() =>
+          all.every(({ host }) => `${host.groups()}` === `1,${group}`)
+        );
+        assertEquals(all.flatMap(({ problems }) => problems), []);
+
+        await hosts.stop();
+        const [again] = await hosts.startAll(() => options);
+        const restored = await again.catalog.open("a");
+        assertEquals(await has(restored, "yesterday"), true);
+        assertEquals(await has(restored, "today"), false);
+        assertEquals(restored?.status().conf.voters.length, 3);
+      }));
+  }
+
+  it("does not show an empty member on a host that was down", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, , third] = await hosts.startAll();
+      const bytes = await backUpWithKey(await catalog.create("a"), "key");
+      await third?.host.stop();
+      await catalog.create("b", { backup: stream(bytes) });
+      const indexes = new Map<string, number>();
+      await hosts.start(3, {
+        onStart: ({ member, name }) =>
+          indexes.set(name, member.status().appliedIndex),
+      });
+      await until(() => indexes.has("b"));
+      assert(present(indexes.get("b")) > 0);
+    }));
+
+  it("finds a group in a cluster's backup", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const [a, b] = [await catalog.create("a"), await catalog.create("b")];
+      await put(b, "of b");
+      const backUp = async (...groups: KvGroup[]) =>
+        combineBackups(
+          await Promise.all(
+            [catalog.member, ...groups].map((it) => it.backup()),
+          ),
+        );
+      const clone = await catalog.create("c", {
+        backup: await backUp(a, b),
+        from: "b",
+      });
+      assertEquals(await has(clone, "of b"), true);
+      for (const backup of [await backUp(a), await backUp()]) {
+        await assertRejects(
+          () => catalog.create("b", { backup, replace: true }),
+          RangeError,
+        );
+      }
+      assertEquals(await has(b, "of b"), true);
+    }));
+
+  it("never repeats a revision, a term or a history under one name", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      let group = await catalog.create("a");
+      const backups = [await backUpWithKey(group, "key")];
+      const measure = async () => {
+        const { result } = await group.propose({
+          type: "put",
+          key: "key",
+          value: Uint8Array.of(),
+        });
+        assert(result.type === "put");
+        return { ...group.status(), revision: result.revision };
+      };
+      for (const [round, at] of [0, 0, 2, 0, 1, 5, 0, 0].entries()) {
+        const before = await measure();
+        if (round % 2 === 1) await catalog.delete("a");
+        const backup = stream(present(backups[at]));
+        group = await catalog.create("a", { backup, replace: true });
+        const after = await measure();
+        assert(after.revision > before.revision + 1e11, `round ${round}`);
+        assert(
+          after.term > before.term && after.historyId !== before.historyId,
+        );
+        backups.push(await backUpWithKey(group, "key"));
+      }
+    }));
+
+  it("leaves the old group intact if it refuses the backup", () =>
+    withHosts(1, async (hosts) => {
+      const groupOptions = { limits: { maxStateBytes: 1e6 } };
+      const { catalog, servers, tenants } = await startTenants(hosts, 2, {
+        groupOptions,
+      });
+      const [old, large] = [present(tenants[0]), present(tenants[1])];
+      await old.commands.save({ key: 1, bytes: 50 });
+      await large.commands.save({ key: 1, bytes: 400_000 });
+      groupOptions.limits.maxStateBytes = 100_000;
+      const refuse = (
+        backup: GroupBackup | AsyncIterable<Uint8Array>,
+        code: string,
+      ) => assertCode(catalog.create("tenant-0", { backup, ...RESTORE }), code);
+      await refuse(await large.backup(), "storeFull");
+      await refuse(await catalog.member.backup(), "unsupportedFormat");
+
+      const bytes = await toBytes(await old.backup());
+      for (let at = 12; at < bytes.length; at += 23) {
+        await refuse(stream(bytes.with(at, ~present(bytes[at]))), "corrupt");
+        await refuse(stream(bytes.subarray(0, at)), "corrupt");
+      }
+
+      const other = await hosts.startHost(2);
+      for (
+        const [version, code] of [[1, "machineFailed"], [
+          2,
+          "unsupportedFormat",
+        ]] as const
+      ) {
+        const machine = defineMachine({
+          version,
+          state: { users: new Table({ key: z.int(), row: z.int() }) },
+          commands: { add: { run: ({ users }) => void users.set(1, 1) } },
+        })();
+        const members = [other.address];
+        const group = await other.startGroup({
+          group: version,
+          machine,
+          members,
+        });
+        await group.commands.add();
+        await refuse(await group.backup(), code);
+      }
+      assertEquals(await old.queries.size(1), 50);
+      await until(() => servers[0]?.host.groups().length === 3);
+    }));
+
+  it("counts a clone against the host's quota, but not a replacement", () =>
+    withHosts(1, async (hosts) => {
+      const host = () => ({ limits: { maxStateBytes: 500_000 } });
+      const { catalog, tenants } = await startTenants(hosts, 1, { host });
+      const old = present(tenants[0]);
+      await old.commands.save({ key: 1, bytes: 300_000 });
+      const restore = async (name: string) =>
+        await catalog.create(name, { backup: await old.backup(), ...RESTORE });
+      await assertCode(restore("clone"), "storeFull");
+      assertEquals(await (await restore("tenant-0")).queries.size(1), 300_000);
+    }));
+
+  it("refuses options that make no sense, and closes the backup", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const bytes = await backUpWithKey(await catalog.create("a"), "key");
+      for (
+        const options of [{ replace: true }, { backup: undefined }, {
+          backup: "a.backup",
+        }]
+      ) {
+        await assertRejects(
+          () => catalog.create("b", Object(options)),
+          TypeError,
+        );
+      }
+      for (
+        const options of [{ ifMissing: true }, { from: "a" }, {
+          timers: "drop",
+        }] as const
+      ) {
+        const backup = stream(bytes);
+        await assertRejects(
+          () => catalog.create("b", { backup, ...options }),
+          RangeError,
+        );
+        assert((await backup.next()).done);
+      }
+      await assertCode(
+        catalog.create("a", { backup: stream(bytes) }),
+        "groupExists",
+      );
+      const backup = createReadStream("no such file");
+      await assertRejects(
+        () => catalog.create("b", { backup }),
+        Error,
+        "ENOENT",
+      );
+      assertEquals(catalog.list().length, 1);
+    }, { realIo: true }));
+
+  for (const name of ["existing", "new"]) {
+    it(`is canceled by a deletion of the ${name} name`, () =>
+      withHosts(3, async (hosts) => {
+        const all = await hosts.startAll();
+        const [{ catalog }, second] = all;
+        const bytes = await backUpWithKey(
+          await catalog.create("existing"),
+          "key",
+        );
+        const backup = stream(bytes, new Promise(noop));
+        const failed = assertCode(
+          catalog.create(name, { backup, replace: true }),
+          "groupDeleted",
+        );
+        await sleep(500);
+        assertEquals(await catalog.open("new"), undefined);
+        assertEquals(await second?.catalog.delete(name), true);
+        await failed;
+        assertEquals(await catalog.open(name), undefined);
+        await until(() =>
+          all.every(({ host }) =>
+            host.groups().length === catalog.list().length + 1
+          )
+        );
+        assertEquals(all.flatMap(({ problems }) => problems), []);
+      }));
+  }
+
+  it("takes effect once per idempotency key, even if the first host stops", () =>
+    withHosts(3, async (hosts) => {
+      const [first, ...others] = await hosts.startAll();
+      const bytes = await backUpWithKey(await first.catalog.create("a"), "key");
+      const { promise, resolve } = withResolvers();
+      const restore = ({ catalog }: typeof first) =>
+        catalog.create("b", {
+          backup: stream(bytes, promise),
+          idempotencyKey: "move",
+          replace: true,
+        });
+      const failed = assertCode(restore(first), "stopped");
+      await sleep(500);
+      const retries = Promise.all(others.map(restore));
+      await first.host.stop();
+      await failed;
+      resolve();
+      const [one, two] = await retries;
+      assertEquals(one?.group, two?.group);
+      await put(present(one), "later");
+      assertEquals(
+        await has(await restore(await hosts.start(1)), "later"),
+        true,
+      );
+    }));
+
+  it("makes the caller choose whether a clone runs timers and tasks", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, charges } = await startShop(hosts, 1);
+      const original = await catalog.create("original");
+      await original.commands.order(1);
+      const clone = async (timers?: "keep" | "drop") =>
+        await catalog.create(`${timers}`, {
+          backup: await original.backup(),
+          timers,
+        });
+      await assertRejects(() => clone(), TypeError, "`timers`");
+      const [kept, dropped] = [await clone("keep"), await clone("drop")];
+      await sleep(5_000);
+      assertEquals([
+        await kept.queries.reminders(),
+        await dropped.queries.reminders(),
+      ], [1, 0]);
+      assertEquals(charges.map(({ name }) => name), ["original", "keep"]);
+      await dropped.commands.order(2);
+      await until(() => charges.length === 3);
+      assertEquals(new Set(charges.map(({ key }) => key)).size, 2);
+    }));
+});
+
+describe("a final backup", () => {
+  it("moves tasks and idempotency keys, and tells callers what happened", () =>
+    withHosts(2, async (hosts) => {
+      const [from, to] = [await startShop(hosts, 1), await startShop(hosts, 2)];
+      const old = await from.catalog.create("a");
+      const seen: unknown[] = [];
+      const follow = async (items: AsyncIterable<unknown>) => {
+        for await (const item of items) seen.push(item);
+      };
+      const readers = [old.watch(), old.live.reminders()]
+        .map((items) => assertCode(follow(items), "groupFenced"));
+      const job = old.whileLeading(noop);
+      await old.commands.order(1, { idempotencyKey: "first" });
+      await until(() => from.charges.length === 1);
+
+      const backup = await old.backup({ final: true });
+      await Promise.all([...readers, job]);
+      assertEquals(seen.length, 2);
+      await until(() => present(from.charges[0]).signal.aborted);
+      await assertCode(
+        old.commands.order(2, { idempotencyKey: "second" }),
+        "groupFenced",
+      );
+      await assertCode(old.barrier(), "groupFenced");
+      const { fenced, ready } = old.status();
+      assertEquals([fenced, ready, old.explain().serving], [
+        true,
+        false,
+        false,
+      ]);
+      assertEquals(old.problems().map(({ code }) => code), ["groupFenced"]);
+
+      const moved = await to.catalog.create("b", { backup });
+      await moved.commands.order(1, { idempotencyKey: "first" });
+      await moved.commands.order(2, { idempotencyKey: "second" });
+      await sleep(5_000);
+      assertEquals(await moved.queries.reminders(), 2);
+      assertEquals(to.charges.length, 2);
+      assert(to.charges.some(({ key }) => key === from.charges[0]?.key));
+      assertEquals([from.charges.length, old.status().quiesced], [1, true]);
+    }));
+
+  it("outlasts snapshots and restarts, until `replace` undoes it", () =>
+    withHosts(1, async (hosts) => {
+      const group = await (await hosts.start(1)).catalog.create("a");
+      await put(group, "key");
+      (await group.backup({ final: true })).release();
+      await group.snapshot();
+      await hosts.stop();
+      const { catalog } = await hosts.start(1);
+      const fenced = present(await catalog.open("a"));
+      await assertCode(put(fenced, "late"), "groupFenced");
+      const backup = await fenced.backup({ final: true });
+      const restored = await catalog.create("a", { backup, replace: true });
+      await put(restored, "late");
+      assertEquals(await has(restored, "key"), true);
+      await assertCode(catalog.member.backup({ final: true }), "unsupported");
+    }));
+});
