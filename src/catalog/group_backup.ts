@@ -55,7 +55,7 @@ export class BackupStream {
 
 /** Reads the active groups, by name, from the backup of a catalog's own group. */
 export async function readGroupNumbers(
-  reader: BackupReader,
+  reader: Pick<BackupReader, "chunks" | "manifest">,
 ): Promise<Map<string, GroupId>> {
   const frames = new SnapshotFrameReader(reader.chunks());
   await readSessions(frames);

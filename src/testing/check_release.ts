@@ -4,15 +4,25 @@
  * @module
  */
 import * as z from "zod/mini";
+import { CATALOG_GROUP } from "../catalog/entries.ts";
+import { readGroupNumbers } from "../catalog/group_backup.ts";
+import type { BackupReader } from "../codec/backup_format.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
+import { liftFence } from "../rsm/restore_group.ts";
 import { incompatibleError } from "../rsm/versions.ts";
+import { noop } from "../util/tasks.ts";
 import { BACKUP } from "./backups.ts";
 
+type GroupReader = Pick<BackupReader, "chunks" | "manifest">;
+
 const ACTION = "Cannot check the release";
+/** A bad release tends to fail all groups alike, so the others are only named. */
+const MAX_EXPLAINED = 10;
 
 const ARGUMENTS = z.object({
   newMachine: callback(),
@@ -20,7 +30,9 @@ const ARGUMENTS = z.object({
 });
 
 const OPTIONS = z.strictObject({
-  filter: z.optional(callback<(group: number) => boolean>()),
+  filter: z.optional(
+    callback<(group: number, name: string | undefined) => boolean>(),
+  ),
   maxEntryBytes: z._default(wholeNumber(), DEFAULT_CONFIG.maxEntryBytes),
 });
 
@@ -29,6 +41,9 @@ const OPTIONS = z.strictObject({
  * does before it becomes ready. Run it in CI to catch a bad migration or schema
  * before you deploy it. Unlike a member, it also checks an unchanged release,
  * and it does not check that the state stays within a quota.
+ *
+ * In a catalog's backup, it checks the named groups one at a time, and names all
+ * that fail.
  *
  * @param newMachine The result of `defineMachine`.
  * @param backup The backup's bytes, such as `createReadStream(path)`.
@@ -41,10 +56,12 @@ export async function checkRelease(
   backup: AsyncIterable<Uint8Array>,
   options: {
     /**
-     * Selects the groups that run this machine. For a catalog, which is itself
-     * group 1, pass `(group) => group > 1`. Default: all groups.
+     * Selects the groups that run this machine. Default: the named groups of a
+     * catalog's backup, and all groups of any other.
      */
-    readonly filter?: ((group: number) => boolean) | undefined;
+    readonly filter?:
+      | ((group: number, name: string | undefined) => boolean)
+      | undefined;
     /**
      * Your members' `limits.maxEntryBytes`.
      *
@@ -54,43 +71,96 @@ export async function checkRelease(
   } = {},
 ): Promise<void> {
   parseOptions(ACTION, ARGUMENTS, { newMachine, backup });
-  const { filter = () => true, maxEntryBytes } = parseOptions(
+  const { filter, maxEntryBytes } = parseOptions(
     ACTION,
     OPTIONS,
     options,
   );
-  const { groups } = await readBackup(backup, async (reader) => {
-    const { manifest } = reader;
-    if (!filter(manifest.group)) {
-      for await (const _ of reader.chunks());
-      return;
-    }
-    const machine = newMachine() as ExtendedMachine<
-      unknown,
-      unknown,
-      unknown,
-      unknown
-    >;
-    const runner = new MachineRunner(machine);
-    if (runner.internals.checkRelease === undefined) {
-      throw new TypeError(`${ACTION}: expected a machine of defineMachine()`);
-    }
-    await runner.restore(manifest, reader.chunks());
-    runner.internals.checkRelease(maxEntryBytes, true);
-    do runner.checkRelease(maxEntryBytes); while (
-      runner.internals.isScanning?.()
-    );
-    const error = incompatibleError(
-      `serve group ${manifest.group}`,
-      runner.versions,
-    );
-    if (error !== undefined) throw error;
-  });
-  const found = groups.map((manifest) => manifest.group);
-  if (found.some(filter)) return;
-  throw new RangeError(
-    `${ACTION}: the filter selects no group, expected one of ${
-      found.join(", ")
-    }`,
+  const names = new Map<number, string>();
+  const isSelected = (group: number) =>
+    filter
+      ? filter(group, names.get(group))
+      : names.size === 0 || names.has(group);
+  const failures = new Map<string, RaftError>();
+  let checkedCount = 0;
+  const { groups } = await readBackup(
+    backup,
+    (whole) =>
+      readToEnd(whole, async (reader) => {
+        const { manifest, manifest: { group } } = reader;
+        const { chunks, section } = await liftFence(reader.chunks());
+        if (group === CATALOG_GROUP && !section.hasEffects) {
+          // This fails if group 1 has a machine of the program's own.
+          const listed = await readGroupNumbers({ chunks, manifest }).catch(
+            noop,
+          );
+          for (const [name, number] of listed ?? []) names.set(number, name);
+          if (names.size > 0) return;
+        }
+        if (!isSelected(group)) return;
+        checkedCount++;
+        const label = JSON.stringify(names.get(group) ?? group);
+        try {
+          await checkGroup(newMachine(), { chunks, manifest }, maxEntryBytes);
+        } catch (error) {
+          if (!isRaftError(error)) throw error;
+          failures.set(label, error);
+        }
+      }),
   );
+  throwFailures(failures);
+  if (checkedCount > 0) return;
+  const found = groups.map((manifest) => manifest.group).join(", ");
+  throw new RangeError(
+    `${ACTION}: none of the backup's groups is selected (${found})`,
+  );
+}
+
+/** Verifies all of a group's bytes, even if `visit` stops early or hides an error. */
+async function readToEnd(
+  reader: BackupReader,
+  visit: (reader: GroupReader) => Promise<void>,
+): Promise<void> {
+  const source = reader.chunks();
+  let next: ReturnType<typeof source.next> | undefined;
+  async function* chunks() {
+    await next; // It may have rejected for an earlier consumer.
+    for (;;) {
+      const { done, value } = await (next = source.next());
+      if (done) return;
+      yield value;
+    }
+  }
+  await visit({ chunks, manifest: reader.manifest });
+  for await (const _ of chunks());
+}
+
+async function checkGroup(
+  machine: unknown,
+  reader: GroupReader,
+  maxEntryBytes: number,
+): Promise<void> {
+  const runner = new MachineRunner(
+    machine as ExtendedMachine<unknown, unknown, unknown, unknown>,
+  );
+  if (runner.internals.checkRelease === undefined) {
+    throw new TypeError(`${ACTION}: expected a machine of defineMachine()`);
+  }
+  await runner.restore(reader.manifest, reader.chunks());
+  runner.internals.checkRelease(maxEntryBytes, true);
+  do runner.checkRelease(maxEntryBytes); while (
+    runner.internals.isScanning?.()
+  );
+  const error = incompatibleError("serve it", runner.versions);
+  if (error !== undefined) throw error;
+}
+
+/** @param failures By the quoted name or the number of the group. */
+function throwFailures(failures: ReadonlyMap<string, RaftError>): void {
+  const [cause] = failures.values();
+  if (cause === undefined) return;
+  const lines = [...failures].map(([label, { code, message }], at) =>
+    `Group ${label}: ${at < MAX_EXPLAINED ? message : code}`
+  );
+  throw new RaftError(cause.code, lines.join("\n"), { cause });
 }

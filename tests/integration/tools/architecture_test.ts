@@ -159,7 +159,7 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  testing: { code: [...inMemory, "storage/kv", "transports/link"] },
+  testing: { code: [...inMemory, "catalog", "storage/kv", "transports/link"] },
   simulator: { code: [...inMemory, "testing"] },
   "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },
