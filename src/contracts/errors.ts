@@ -135,6 +135,11 @@ export type RaftErrorCode =
    * no effect. Run it again.
    */
   | "writeConflict"
+  /**
+   * The catalog behind `rpcApp` has no group with this name. Correct the name, or
+   * call the cluster to which the group has moved.
+   */
+  | "unknownGroup"
   /** The catalog already has this name. Open that group. */
   | "groupExists"
   /**
@@ -355,6 +360,7 @@ export class RaftError extends Error {
   get httpStatus():
     | 400
     | 403
+    | 404
     | 409
     | 410
     | 413
@@ -408,6 +414,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   tooManyKeys: 507,
   storeFull: 507,
   writeConflict: 409,
+  unknownGroup: 404,
   groupExists: 409,
   groupDeleted: 409,
   groupFenced: 410,

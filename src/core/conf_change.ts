@@ -40,6 +40,7 @@ const MAX_REMOVED_ADDRESSES = 100;
 /** A mutable copy of a configuration. */
 interface Draft {
   readonly clusterId: number;
+  readonly restoredThrough: number | undefined;
   version: number;
   voters: Set<MemberId>;
   outgoing: Set<MemberId>;
@@ -273,6 +274,7 @@ function isMember(draft: Draft, id: MemberId): boolean {
 function toDraft(conf: ConfState): Draft {
   return {
     clusterId: conf.clusterId,
+    restoredThrough: conf.restoredThrough,
     version: conf.version,
     voters: new Set(conf.voters),
     outgoing: new Set(conf.votersOutgoing),
@@ -314,6 +316,7 @@ function fromDraft(draft: Draft): ConfState {
       .map(([id, storageId]): MemberStorageId => ({ id, storageId }))
       .sort((a, b) => a.id - b.id),
     clusterId: draft.clusterId,
+    ...draft.restoredThrough ? { restoredThrough: draft.restoredThrough } : {},
   };
 }
 

@@ -205,7 +205,7 @@ export interface ConfState {
   readonly clusterId: number;
   /**
    * The last index of the log that all initial members start with. Only set in
-   * the first configuration of a group that was restored from a backup.
+   * a group that was restored from a backup, and never changes.
    */
   readonly restoredThrough?: LogIndex;
 }

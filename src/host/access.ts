@@ -14,7 +14,9 @@ import type { MemberContext } from "./context/context.ts";
 import type { TurnBudget } from "./engine/turn_budget.ts";
 import type { Feed } from "./feed/feed.ts";
 import { LocalGroup } from "./local_group.ts";
+import type { WaitOptions } from "./options.ts";
 import type { AnyGroup } from "./raft_group.ts";
+import { LocalHost } from "./raft_host.ts";
 
 /** Runs work when Raft can spare the time. */
 export type HostBudget = Pick<TurnBudget, "run">;
@@ -32,9 +34,12 @@ export interface HostAccess {
 /** A live view of a member. Unlike `status()`, it is cheap to read in every call. */
 export interface MemberAccess {
   readonly host: HostAccess;
-  readonly core: Pick<RawNode, "commitIndex" | "role">;
+  readonly core: Pick<RawNode, "commitIndex" | "conf" | "role">;
   readonly runner: Readonly<
-    Pick<MemberContext["runner"], "historyId" | "sessionLimits" | "stateIndex">
+    Pick<
+      MemberContext["runner"],
+      "fence" | "historyId" | "sessionLimits" | "stateIndex"
+    >
   >;
   readonly lifecycle: Readonly<
     Pick<MemberContext["announcer"], "isReady" | "stopped">
@@ -78,6 +83,29 @@ export function accessOf(group: object): MemberAccess | undefined {
     isLeaderUnreachable: () => context.isLeaderUnreachable,
     probeIdleLinks: () => context.idleLinks.probe(),
     flushCommitNotice: (to) => notices.flush(to),
+  };
+}
+
+/** What it takes to serve the named groups of a host. */
+export interface CatalogAccess {
+  readonly host: HostAccess;
+  /** Returns `undefined` until the host has started its catalog. */
+  findCatalog(): GroupLookup | undefined;
+}
+
+/** A part of `Catalog`, which belongs to a higher layer. */
+interface GroupLookup {
+  readonly member: object;
+  get(name: string): AnyGroup | undefined;
+  open(name: string, options: WaitOptions): Promise<AnyGroup | undefined>;
+}
+
+/** Returns `undefined` unless `host` is a `RaftHost` in this thread. */
+export function catalogAccessOf(host: object): CatalogAccess | undefined {
+  if (!(host instanceof LocalHost)) return undefined;
+  return {
+    host: LocalHost.engineOf(host),
+    findCatalog: () => (host.catalog as { catalog?: GroupLookup })?.catalog,
   };
 }
 

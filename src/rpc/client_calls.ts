@@ -68,6 +68,8 @@ export function copyInput<T>(copy: () => T, outcome?: ProposalOutcome): T {
 
 /** Provides the name and the `afterIndex` of each new session. */
 export class SessionSource {
+  /** The log that `recentIndex` belongs to, if the member has named it. */
+  historyId: string | undefined;
   readonly #clock: Clock;
   /** Drawn at the first call, because a Worker has no entropy while it loads. */
   #prefix: string | undefined;
@@ -93,7 +95,8 @@ export class SessionSource {
     return `${this.#prefix ??= draw() + draw()}-${this.#count++}`;
   }
 
-  observe(index: LogIndex, validMs: number): void {
+  observe(index: LogIndex, validMs: number, historyId?: string): void {
+    this.historyId = historyId;
     this.#index = index;
     this.#expiresAt = this.#clock.now() + validMs;
     this.#expiresAtWall = this.#clock.wallNow() + validMs;

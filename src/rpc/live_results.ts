@@ -134,12 +134,14 @@ async function admitRest(
 export async function* streamOnceAdmitted(
   first: DecidedCalls,
   pending: PendingDecisions,
-  open: (first: DecidedCalls, caller: string) => Response,
+  open: (first: DecidedCalls, caller: string) => Promise<Response>,
 ): AsyncGenerator<Uint8Array, void> {
   try {
     for await (const group of pending.groups(first)) {
       const caller = group.admissions.find(isAdmitted)?.caller;
-      if (caller !== undefined) return yield* open(group, caller).body ?? [];
+      if (caller !== undefined) {
+        return yield* (await open(group, caller)).body ?? [];
+      }
       yield utf8.encode(formatRefusals(group.admissions) || PING);
     }
   } catch (error) {

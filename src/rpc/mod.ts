@@ -33,14 +33,15 @@
  */
 import { type Context, Hono } from "hono";
 import { RaftError } from "../contracts/errors.ts";
-import type { AnyGroup, DefinedGroup } from "../host/raft_group.ts";
+import type { DefinedGroup, GroupOf } from "../host/raft_group.ts";
+import type { RaftHost } from "../host/raft_host.ts";
 import { respondToError } from "./bodies.ts";
 import { NodeConnections } from "./node_connections.ts";
 import { describeRoutes } from "./openapi.ts";
 import { ROUTE } from "./protocol.ts";
-import { type RpcOptions, RpcServer } from "./server.ts";
+import { type NamedRpcOptions, type RpcOptions, RpcServer } from "./server.ts";
 
-export type { RpcCall, RpcOptions } from "./server.ts";
+export type { NamedRpcOptions, RpcCall, RpcOptions } from "./server.ts";
 
 /**
  * A Hono app with untyped routes.
@@ -48,6 +49,15 @@ export type { RpcCall, RpcOptions } from "./server.ts";
  * @internal
  */
 type HonoApp = Hono;
+
+/**
+ * The names of a member's commands and queries.
+ *
+ * @internal
+ */
+type CallNameOf<Member> = Member extends { commands: infer C; queries: infer Q }
+  ? keyof (C & Q) & string
+  : never;
 
 /**
  * Creates a Hono app that serves a member's commands, queries and change feed
@@ -109,8 +119,39 @@ export function rpcApp<
     NoInfer<keyof (Member["commands"] & Member["queries"]) & string>
   >,
 ): NoInfer<App>;
-export function rpcApp(member: object, options: RpcOptions): HonoApp {
-  const server = new RpcServer(member as AnyGroup, options); // It checks this.
+/**
+ * Creates a Hono app that serves all named groups of a host's catalog. Each group
+ * has the routes of a single member under `/NAME`, with the name URL-encoded.
+ *
+ * A call fails with `unknownGroup` once a quorum has confirmed that the name does
+ * not exist. If a restore replaces a group, its clients continue on the new one.
+ *
+ * See `docs/guides/multi-raft.md`.
+ *
+ * @typeParam Machine Inferred from `newMachine`. It determines the names that
+ * `expose` accepts.
+ * @typeParam App Your `Hono` type, as for a member.
+ * @param host The host that you pass to `startCatalog`. Until the catalog has
+ * started, calls fail with a retryable error.
+ * @param options As for a member, plus the groups' `newMachine`. `authorize` also
+ * receives the name of the `group`.
+ * @returns An app to mount under any path. It needs no cleanup.
+ * @throws {TypeError | RangeError} If an option is invalid, as for a member.
+ *
+ * @experimental
+ */
+export function rpcApp<
+  Machine,
+  App extends { fetch(request: Request): unknown } = HonoApp,
+>(
+  host: RaftHost,
+  options: NamedRpcOptions<
+    Machine,
+    NoInfer<CallNameOf<GroupOf<() => Machine>>>
+  >,
+): NoInfer<App>;
+export function rpcApp(source: object, options: object): HonoApp {
+  const server = new RpcServer(source, options as RpcOptions); // It checks both.
   let document: object | undefined;
   const connections = new NodeConnections();
   const serve = (respond: (c: Context) => Promise<Response>) => (c: Context) =>
@@ -118,16 +159,23 @@ export function rpcApp(member: object, options: RpcOptions): HonoApp {
     c.env?.incoming?.push === undefined
       ? respond(c)
       : connections.serve(c.env.incoming, () => respond(c));
+  const base = server.isNamed ? "/:group" : "";
   return new Hono()
-    .post(ROUTE, serve(({ req }) => server.call(req.raw)))
-    .get(ROUTE, serve(({ req }) => server.watch(req.raw)))
+    .post(
+      base + ROUTE,
+      serve(({ req }) => server.call(req.raw, undefined, req.param("group"))),
+    )
+    .get(
+      base + ROUTE,
+      serve(({ req }) => server.watch(req.raw, undefined, req.param("group"))),
+    )
     .on(
       ["GET", "POST"],
-      "/:version{v[0-9]+}",
+      `${base}/:version{v[0-9]+}`,
       serve(() => server.runBeforeAuthorization(refuseVersion)),
     )
     .get(
-      "/openapi.json",
+      `${base}/openapi.json`,
       serve((c) =>
         server.runBeforeAuthorization(() => {
           document ??= describeRoutes(server.exposed);

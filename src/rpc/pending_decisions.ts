@@ -89,7 +89,7 @@ export class PendingDecisions {
   readonly #options: DecisionOptions;
   readonly #arrivedAt: number;
   readonly #undecided = new Set<number>();
-  /** Not yet taken. A promise only waits for the host's budget. */
+  /** Not yet taken. A promise only waits for the group and the host's budget. */
   #decided = new Map<number, CallDecision | Promise<CallDecision>>();
   #firstDecidedAt = 0;
   #wake = noop;

@@ -253,8 +253,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: SIMULATED,
     patches: [{
       file: "src/rpc/server.ts",
-      find: `this.#calls.run(admissions, fields, isCbor)`,
-      replace: `this.#calls.run(
+      find: `calls.run(admissions, fields, isCbor)`,
+      replace: `calls.run(
           admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
           fields,
           isCbor,
