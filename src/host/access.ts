@@ -48,6 +48,7 @@ export interface MemberAccess {
   readonly feed: Pick<Feed, "budget" | "read">;
   /** Resolves when the member has stopped. */
   readonly ended: Promise<void>;
+  isHealthy(status: GroupStatus): boolean;
   /** Returns true if this member has recently heard from another one. */
   isAlive(id: MemberId): boolean;
   /** Returns the recent rate of writes. Each call of a batch counts. */
@@ -78,6 +79,7 @@ export function accessOf(group: object): MemberAccess | undefined {
     hooks: runner.internals,
     feed,
     ended,
+    isHealthy: (status) => member.isHealthy(status),
     isAlive: (id) => context.isAlive(id),
     writesPerSecond: () => context.writeRate.perSecond(context.clock.now()),
     isLeaderUnreachable: () => context.isLeaderUnreachable,
@@ -114,5 +116,5 @@ export function isHealthy(
   group: AnyGroup,
   status: GroupStatus = group.status(),
 ): boolean {
-  return LocalGroup.memberOf(group)?.isHealthy(status) ?? status.ready;
+  return accessOf(group)?.isHealthy(status) ?? status.ready;
 }

@@ -123,7 +123,7 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   catalog: {
-    code: [...common, "host", "machines", "npm:zod"],
+    code: [...common, "rsm", "host", "machines", "npm:zod"],
     types: ["core"],
   },
   metrics: { code: [...common, "npm:zod"], types: ["core"] },

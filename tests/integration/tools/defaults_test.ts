@@ -122,6 +122,9 @@ describe("the defaults", () => {
       Number(appliedDefaults(name, file)[0]);
     const long = evaluate("LONG_TIMEOUT_MS", "src/sqlite/database.ts");
     const expected = {
+      "src/catalog/types.ts": [
+        evaluate("RESTORE_MS", "src/catalog/catalog.ts"),
+      ],
       "src/host/defined/named_calls.ts": [
         option("retentionMs", "src/machines/define/releases/release.ts"),
       ],

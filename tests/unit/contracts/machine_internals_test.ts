@@ -19,6 +19,7 @@ const HOOKS = Object.keys(
     checksCommands: true,
     copiesBytes: true,
     countWrites: true,
+    dropTimers: true,
     fork: true,
     historyBytes: true,
     isRepair: true,
