@@ -49,6 +49,19 @@ describe("a deletion", () => {
       assertEquals(catalog.member.status().maxStateBytes, maxStateBytes);
     }));
 
+  it("does not wait to hand over to members that are being deleted too", () =>
+    withHosts(3, async (hosts) => {
+      const all = await hosts.startAll();
+      await put(await all[0].catalog.create("a"), "key");
+      const members = all.map(({ catalog }) => catalog.get("a"));
+      const deleting = all[0].catalog.delete("a");
+      await until(() => {
+        assert(members.every((it) => it?.status().transferTarget === null));
+        return members.every((it) => it?.status().stopped);
+      }, { everyMs: 1 });
+      await deleting;
+    }));
+
   it("keeps the name reserved during a partition, and completes afterwards", () =>
     withHosts(1, async (hosts) => {
       const { catalog, old } = await cutOffGroup(hosts);

@@ -6,6 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { describe, it } from "node:test";
+import { LocalGroup } from "../../../src/host/local_group.ts";
 import { RaftError } from "@balsa/raft";
 import { noop } from "../../../src/util/tasks.ts";
 import {
@@ -107,8 +108,9 @@ describe("a deletion that hangs", () => {
       const gate = newGate();
       const one = await hosts.start(1);
       const old = await one.catalog.create("a");
-      const stop = old.stop.bind(old);
-      old.stop = () => gate.pass().then(stop);
+      assert(old instanceof LocalGroup);
+      const discard = old.discard.bind(old);
+      old.discard = () => gate.pass().then(discard);
       const deleting = one.catalog.delete("a");
       await useNewGroup([one], "b");
       await deleting;
@@ -123,10 +125,11 @@ describe("a deletion that hangs", () => {
       const gate = newGate();
       const { catalog } = await hosts.start(1);
       const old = await catalog.create("a");
-      const stop = old.stop.bind(old);
+      assert(old instanceof LocalGroup);
+      const discard = old.discard.bind(old);
       Object.assign(old, {
         fence: gate.pass,
-        stop: () => gate.pass().then(stop),
+        discard: () => gate.pass().then(discard),
       });
       const force = () =>
         catalog.delete("a", { force: true, timeoutMs: 6_000 });
