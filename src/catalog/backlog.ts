@@ -25,6 +25,11 @@ export class Backlog {
     this.unlisted = new Set(stored.filter((group) => group > ISSUED_ABOVE));
   }
 
+  /** Returns the group that a name leads to. It also works on a witness. */
+  findGroup(name: string): GroupId | undefined {
+    return this.#listed.get(name);
+  }
+
   /** @param entry `undefined` if the name has left the list. */
   update(name: string, entry: CatalogEntry | undefined): void {
     if (entry === undefined) this.entries.delete(name);

@@ -49,7 +49,7 @@ export const MEASURED_HOST: unique symbol = Symbol.for(
 
 /** What all members of a host have in common. */
 export interface MeasuredHost {
-  readonly log: Pick<Log, "nameOf">;
+  readonly log: Pick<Log, "isHidden" | "nameOf">;
   readonly memory: { readonly usedBytes: number; readonly maxBytes: number };
   readonly problems: Pick<ProblemList, "review">;
 }

@@ -29,7 +29,7 @@ type Ranking = (group: Candidate) => number | boolean;
 /** Each alert on a metric with a `group` label needs a ranking here. */
 const RANKINGS: readonly Ranking[] = [
   ({ status }) => status.leader === null,
-  ({ status }) => !status.ready,
+  ({ status }) => !status.ready && !status.fenced,
   ({ status }) => status.members.some(({ lostLog }) => lostLog),
   // A follower that is behind may report that it has no leader, which only the
   // leader's series can refute.

@@ -146,7 +146,8 @@ const GAUGES: readonly Gauge[] = [
   [
     "ready",
     "1 if the member has caught up and knows a leader.",
-    ({ ready }) => ready ? 1 : 0,
+    // A fenced group is never ready, and has the problem `groupFenced` instead.
+    ({ fenced, leader, ready }) => ready || fenced && leader !== null ? 1 : 0,
   ],
   [
     "stale_seconds",
@@ -347,7 +348,7 @@ export class RaftMetrics implements HostMetrics {
   text(): string {
     const text = new MetricsText();
     const now = performance.now();
-    const groups = [...this.#groups.values()].map((one) => observe(one, now));
+    const groups = this.#listVisible().map((one) => observe(one, now));
     this.#writeHost(text);
     this.#writeProblems(text, groups);
     this.#writeMemory(text);
@@ -366,6 +367,12 @@ export class RaftMetrics implements HostMetrics {
       }
     }
     return text.toString();
+  }
+
+  /** A draft would repeat a label, and has no leader until it is loaded. */
+  #listVisible(): TrackedGroup[] {
+    return [...this.#groups.values()]
+      .filter(({ group }) => !findHost(group)?.log.isHidden?.(group.group));
   }
 
   /**
@@ -555,7 +562,7 @@ export class RaftMetrics implements HostMetrics {
         text.sample(labels, value);
       }
     }
-    const groups = [...this.#groups.values()];
+    const groups = this.#listVisible();
     text.begin(
       "balsa_raft_groups",
       "gauge",

@@ -96,6 +96,8 @@ export class Log {
   readonly subject: string;
   /** Names to show in place of group numbers. */
   readonly groupNames: Map<number, string> = new Map();
+  /** Returns true for a draft, and for a group that has lost its name. */
+  isHidden: ((group: number) => boolean) | undefined;
   /** True if plain digits are a name on this host, rather than a number. */
   hasCatalog = false;
   readonly #sink: LogSink | undefined;
