@@ -102,6 +102,8 @@ export async function requireQuorum(
 ): Promise<void> {
   await member.barrier({ timeoutMs }).catch((cause) => {
     if (!isRaftError(cause)) throw cause;
+    // A fenced group refuses the read only after its quorum has responded.
+    if (cause.code === "groupFenced") return;
     const message = cause.message.replace("read", action);
     throw new RaftError(cause.code, message, { outcome: "notAppended", cause });
   });

@@ -232,7 +232,8 @@ export class Operations {
       if (left[0] === undefined) return;
       if (performance.now() < deadline) continue;
       const name = view.nameOf(left[0]);
-      const message = `Group ${name} is still being created or deleted`;
+      const message =
+        `Group ${name} is still being created, restored or deleted`;
       throw unavailable("timeout", message);
     }
   }
@@ -308,7 +309,7 @@ async function checkSuccessor(
   const findRole = () => own.status().members.find(({ id }) => id === to)?.role;
   // This member may not know the newest configuration yet.
   if (findRole() !== "voter" && !isWitness(own)) {
-    await own.barrier({ timeoutMs });
+    await requireQuorum(own, "transfer the leadership", timeoutMs);
   }
   const role = findRole();
   if (role === "voter") return;

@@ -49,6 +49,8 @@ export const statusSchema = z.object({
   maxStateBytes: z.number().optional(),
   /** True if the state is a catalog's list of groups, and otherwise absent. */
   isCatalog: z.boolean().optional(),
+  /** True after a final backup, and otherwise absent. */
+  fenced: z.boolean().optional(),
   /** The size and quota of all the host's states, if it has several groups. */
   host: z.object({ stateBytes: z.number(), maxStateBytes: z.number() })
     .optional(),
@@ -124,6 +126,19 @@ export type SnapshotBody = z.infer<typeof snapshotSchema>;
 
 /** Response of `POST /purge`: the members that have confirmed. */
 export const purgedSchema = z.object({ members: z.array(z.int()) });
+
+/** The largest part of an upload, and the most that nginx accepts by default. */
+export const MAX_PART_BYTES = 1 << 20;
+
+/** Response of `POST /groups/{name}/restore` and `PUT /uploads/{upload}`. */
+export const uploadSchema = z.object({
+  upload: z.uuid(),
+  /** Where the next part must begin. */
+  offset: z.int().min(0),
+  /** The number of the restored group, once it serves. */
+  group: z.int().optional(),
+});
+export type UploadBody = z.infer<typeof uploadSchema>;
 
 /** Response of `GET /explain`. */
 export const explanationSchema = z.object({

@@ -5,14 +5,18 @@
  */
 import fs from "node:fs";
 import process from "node:process";
+import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
+import { readFirstGroup } from "../codec/backup_set.ts";
+import { messageOf } from "../contracts/errors.ts";
 import type { MemberAddress } from "../core/types.ts";
 import { databaseStorage } from "../recovery/database_file.ts";
 import { exportSqlite } from "../recovery/export_sqlite.ts";
-import { fetchBackup } from "../recovery/fetch_backup.ts";
+import { downloadBackup } from "../recovery/fetch_backup.ts";
 import { rememberOwner } from "../recovery/file_owner.ts";
-import { findInBackup, GroupNames } from "../recovery/group_names.ts";
+import { findInBackup, GroupNames, isIssued } from "../recovery/group_names.ts";
 import {
   type CheckedBackup,
+  readFile,
   restore,
   verifyBackup,
 } from "../recovery/restore.ts";
@@ -21,31 +25,64 @@ import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
-import { withBar } from "./output.ts";
+import { progressBar, showProgress, withBar } from "./output.ts";
+import { jsonPost, ResponseError } from "./servers.ts";
+
+/** The statuses with which a member refuses a restore for certain. */
+const REFUSALS = [400, 409, 422, 507];
 
 /** `backup FILE` */
-export async function runBackup(call: Invocation): Promise<CliExitCode> {
-  const { args: [file = ""], io, servers } = call;
+export function runBackup(call: Invocation): Promise<CliExitCode> {
+  return backUp(call, "", call.args[0] ?? "");
+}
+
+/** `groups backup NAME FILE` */
+export function runGroupBackup(call: Invocation): Promise<CliExitCode> {
+  const [name = "", file = ""] = call.args;
+  return backUp(call, `/groups/${encodeURIComponent(name)}`, file);
+}
+
+async function backUp(
+  call: Invocation,
+  prefix: string,
+  file: string,
+): Promise<CliExitCode> {
+  const { flags, io, servers } = call;
+  const [consistency, isFinal] = [flags.get("consistency"), flags.has("final")];
+  if (isFinal && consistency === "stale") {
+    throw usage(
+      "Cannot use --final with --consistency stale: the fence needs a quorum",
+    );
+  }
   if (file === "-") {
     throw usage(
       "Cannot back up to standard output: expected a file, because the backup must be verified before use",
     );
   }
   // Check the token with a small request first, because the errors of
-  // `fetchBackup` contain no advice.
-  const check = await servers.call("/explain");
+  // `downloadBackup` contain no advice.
+  const check = await servers.call(`${prefix}/explain`);
   if (!check.ok) return await call.fail(check);
   await check.arrayBuffer();
-  const consistency = call.flags.get("consistency");
   const query = consistency === undefined ? "" : `?consistency=${consistency}`;
-  const url = await servers.resolveUrl(`/backup${query}`);
+  const [method, path] = isFinal
+    ? ["POST", "/final-backup"] as const
+    : ["GET", `/backup${query}`] as const;
+  const url = await servers.resolveUrl(prefix + path);
   const { headers, tls } = servers;
   const checked = await untilInterrupted((signal) =>
     withBar(
       io,
       { what: "backup" },
       (progress) =>
-        fetchBackup({ url, headers, ...tls, file, progress, signal }),
+        downloadBackup(method, {
+          url,
+          headers,
+          ...tls,
+          file,
+          progress,
+          signal,
+        }),
     )
   );
   const { bytes, groups, manifest } = checked;
@@ -56,8 +93,82 @@ export async function runBackup(call: Invocation): Promise<CliExitCode> {
     `wrote and verified ${file}: ${
       formatBytes(bytes)
     } of "${manifest.deployment}", ${extent}`,
+    ...isFinal ? ["the group is fenced, and refuses all calls"] : [],
   ]);
   return EXIT.ok;
+}
+
+/** `groups restore NAME FILE` */
+export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
+  const { args: [name = "", file = ""], flags, io, servers } = call;
+  const stats = fs.statSync(file);
+  const { size: bytes } = stats;
+  if (!stats.isFile() || bytes === 0) {
+    throw usage(`Cannot restore "${file}": it is empty, or not a regular file`);
+  }
+  // A key derived from the file would ignore a deliberate second restore.
+  const key = flags.get("idempotency-key") ?? crypto.randomUUID();
+  const [from, timers] = [flags.get("from"), flags.get("timers")];
+  const begin = jsonPost({
+    bytes,
+    from,
+    timers,
+    replace: flags.has("replace"),
+  });
+  let { group, offset, upload } = await servers.read(
+    `/groups/${encodeURIComponent(name)}/restore`,
+    uploadSchema,
+    { ...begin, headers: { ...begin.headers, "idempotency-key": key } },
+  );
+  servers.pin();
+  const send = async (signal: AbortSignal) => {
+    // A repeated part does no harm, so the connection can be reused.
+    const init = { method: "PUT", headers: { connection: "keep-alive" } };
+    while (group === undefined) {
+      const body = readPart(file, offset, bytes);
+      const path = `/uploads/${upload}?offset=${offset}`;
+      ({ group, offset } = await servers.read(path, uploadSchema, {
+        ...init,
+        body,
+      }));
+      if (group === undefined) signal.throwIfAborted();
+    }
+  };
+  const describe = () =>
+    offset < bytes
+      ? `upload ${progressBar(offset, bytes)}`
+      : "checking the data and copying it to the other members";
+  await showProgress(io, describe, untilInterrupted(send)).catch((error) => {
+    const isRefused = error instanceof ResponseError &&
+      REFUSALS.includes(error.status);
+    if (isRefused || offset + MAX_PART_BYTES < bytes) throw error;
+    throw new ExitError(
+      EXIT.failed,
+      `${
+        messageOf(error)
+      }. The restore may still finish. To retry it safely, use --idempotency-key ${key}`,
+    );
+  });
+  call.print({ name, group }, [`restored group ${name} from ${file}`]);
+  return EXIT.ok;
+}
+
+/** At the end of the file, the part is empty, and only asks for the result. */
+function readPart(
+  file: string,
+  offset: number,
+  size: number,
+): Uint8Array<ArrayBuffer> {
+  const part = new Uint8Array(Math.min(MAX_PART_BYTES, size - offset));
+  const handle = fs.openSync(file, "r");
+  try {
+    if (fs.readSync(handle, part, 0, part.length, offset) === part.length) {
+      return part;
+    }
+    throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+  } finally {
+    fs.closeSync(handle);
+  }
 }
 
 /** `verify-backup FILE` */
@@ -151,6 +262,7 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
     sameDeployment: flags.has("same-deployment"),
     skipRevisions: call.number("skip-revisions"),
   };
+  if (!flags.has("as-group") && !flags.has("other")) await refuseTenant(file);
   const giveToOwner = rememberOwner(path);
   let hasBegun = false;
   const outcome = await withBar(
@@ -182,6 +294,19 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
     `start every server with deployment "${options.deployment}" and the join option, so that a wrong path cannot bootstrap an empty cluster`,
   ]);
   return EXIT.ok;
+}
+
+/** No catalog would list the group, so the host would refuse to start. */
+async function refuseTenant(file: string): Promise<void> {
+  // The restore reports an unreadable file.
+  const isTenant = await readFirstGroup(
+    readFile(file),
+    ({ manifest }) => Promise.resolve(isIssued(manifest.group)),
+  ).catch(() => false);
+  if (!isTenant || (await verifyBackup(file)).groups.length > 1) return;
+  throw new ToolError(
+    `Cannot restore "${file}": it contains one named group without its catalog. Restore it into a running cluster with \`balsa groups restore\`, or give it a number with --as-group`,
+  );
 }
 
 /** Returns the members of the restored cluster. */

@@ -284,6 +284,7 @@ export const formatStatus: Describe = formatter(
     formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
+      ...status.fenced ? [["fenced", "by a final backup"]] : [],
       ["term", `${status.term}`],
       ["leader", `${status.leader ?? "none"}`],
       ["log", `entries ${status.firstIndex} to ${status.lastIndex}`],

@@ -101,6 +101,12 @@ const AS_GROUP: FlagSpec = {
   help:
     "new group number, allowed only if the data contains a single group (the old number)",
 };
+const CONSISTENCY: FlagSpec = {
+  name: "consistency",
+  value: "linearizable|stale",
+  help:
+    "how recent the data must be; a stale backup works without a quorum (linearizable)",
+};
 const YES: FlagSpec = {
   name: "yes",
   help:
@@ -289,6 +295,52 @@ const GROUP_COMMANDS: Commands = {
     examples: ["acme", "acme --force"],
     run: deleteGroup,
   },
+  "groups backup": {
+    takes: "NAME FILE",
+    help: "back up one group and verify the backup",
+    flags: [
+      {
+        name: "final",
+        help:
+          "first fence the group for good, so that it can move to another cluster",
+      },
+      CONSISTENCY,
+      ...OF_HOST,
+    ],
+    examples: ["acme acme.backup", "acme acme.backup --final"],
+    notes:
+      `With --final, even a command that fails may have fenced the group. It is safe to
+repeat. To undo it, restore the final backup with --replace.`,
+    run: tool("groupBackup"),
+  },
+  "groups restore": {
+    takes: "NAME FILE",
+    help: "create a group from a backup of one group or of a cluster",
+    flags: [{
+      name: "from",
+      value: "NAME",
+      help: "name of the group in a cluster's backup (the new group's name)",
+    }, {
+      name: "replace",
+      help:
+        "replace an existing group, and lose all writes that the backup lacks",
+    }, {
+      name: "timers",
+      value: "keep|drop",
+      help:
+        "whether to run the backup's timers and tasks; required for a defined machine, unless the backup is final",
+    }, {
+      name: "idempotency-key",
+      value: "KEY",
+      help:
+        "do nothing if a restore with this key has succeeded in the last 24 hours (a random key)",
+    }, ...OF_HOST],
+    examples: [
+      "acme monday.backup --replace --timers keep",
+      "acme-copy monday.backup --from acme --timers drop",
+    ],
+    run: tool("groupRestore"),
+  },
 };
 
 const RESTORE: Command = {
@@ -371,12 +423,7 @@ const DATA_COMMANDS: Commands = {
   backup: {
     takes: "FILE",
     help: "back up all groups and verify the backup",
-    flags: [{
-      name: "consistency",
-      value: "linearizable|stale",
-      help:
-        "how recent the data must be; a stale backup works without a quorum (linearizable)",
-    }, ...OF_HOST],
+    flags: [CONSISTENCY, ...OF_HOST],
     examples: ["monday.backup", "monday.backup --consistency stale"],
     run: tool("backup"),
   },

@@ -10,6 +10,8 @@ import { isInstance } from "../util/realm.ts";
 import {
   runBackup,
   runExportSqlite,
+  runGroupBackup,
+  runGroupRestore,
   runRestore,
   runVerifyBackup,
 } from "./backup_commands.ts";
@@ -26,6 +28,8 @@ const TOOLS = {
   dump: runDump,
   exportSqlite: runExportSqlite,
   force: runForce,
+  groupBackup: runGroupBackup,
+  groupRestore: runGroupRestore,
   inspect: runInspect,
   repair: runRepair,
   restore: runRestore,

@@ -77,19 +77,27 @@ const OPTIONS = z.strictObject(
  *   backup or the connection breaks; `corrupt` if the backup is incomplete or
  *   damaged.
  */
-export async function fetchBackup(
+export function fetchBackup(
+  options: FetchBackupOptions,
+): Promise<CheckedBackup> {
+  return downloadBackup("GET", options);
+}
+
+/** Sends the request only once the file is open, because a POST fences a group. */
+export async function downloadBackup(
+  method: "GET" | "POST",
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
   const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
   const checked = await createFile(
     file,
-    async (part) =>
-      writeBackup(readChunks(await requestBackup(options), options), part),
+    (part) => writeBackup(readChunks(method, options), part),
   );
   return { file, ...checked };
 }
 
 async function requestBackup(
+  method: string,
   { ca, cert, headers, key, signal, url }: FetchBackupOptions,
 ): Promise<ReadableStream<Uint8Array>> {
   for (const [name, value] of Object.entries(headers ?? {})) {
@@ -102,7 +110,14 @@ async function requestBackup(
   const hint = proxyHint(url);
   let response: Response;
   try {
-    const request = fetchWithCa(url, { ca, cert, headers, key, signal });
+    const request = fetchWithCa(url, {
+      ca,
+      cert,
+      headers,
+      key,
+      method,
+      signal,
+    });
     response = await within(request, IDLE_TIMEOUT_MS);
   } catch (cause) {
     signal?.throwIfAborted();
@@ -143,10 +158,11 @@ function readReason(body: string): string {
 }
 
 async function* readChunks(
-  body: ReadableStream<Uint8Array>,
-  { progress, signal }: FetchBackupOptions,
+  method: string,
+  options: FetchBackupOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const reader = body.getReader();
+  const { progress, signal } = options;
+  const reader = (await requestBackup(method, options)).getReader();
   // On Deno, an aborted request does not always end a read of its body.
   const cancel = () => reader.cancel().catch(() => {});
   signal?.addEventListener("abort", cancel);

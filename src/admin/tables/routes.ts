@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { createHash } from "node:crypto";
 import type { OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import * as z from "zod";
@@ -26,7 +25,7 @@ import {
 } from "../../machines/define/browse.ts";
 import { REPAIR } from "../../machines/define/calls.ts";
 import { RELEASE_ID } from "../../machines/define/state/fingerprint.ts";
-import { logOf } from "../../util/log.ts";
+import { audit, identify } from "../audit.ts";
 import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";
 import {
@@ -37,7 +36,7 @@ import {
   returns,
   route,
 } from "../middleware.ts";
-import { describeFailure, HttpError, requireQuorum } from "../http_error.ts";
+import { HttpError, requireQuorum } from "../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {
   callResultSchema,
@@ -288,39 +287,4 @@ function toOptionalJson(value: unknown): unknown {
 function refuseQuery(error: unknown): never {
   if (!isRaftError(error)) return refuseCall(error);
   throw new RaftError(error.code, error.message, { outcome: "notAppended" });
-}
-
-/**
- * Logs an action and its outcome. Error messages stay out: they can quote values.
- *
- * @param event Each has its own rate limit, so reads cannot hide a write.
- */
-async function audit<T>(
-  context: Context,
-  { group, host, id }: AnyGroup,
-  action: string,
-  run: () => Promise<T>,
-  event: "operatorWrite" | "operatorRead" = "operatorWrite",
-): Promise<T> {
-  let outcome = "done";
-  try {
-    return await run();
-  } catch (thrown) {
-    const { error } = describeFailure(thrown, "POST").body;
-    const verdict = error.outcome === "unknown" ? "outcome unknown" : "refused";
-    outcome = `${verdict} (${error.code})`;
-    throw thrown;
-  } finally {
-    const log = logOf(host).ofMember(group, id);
-    const line = `${identify(context)} asked to ${action}: ${outcome}`;
-    log.write("warn", event, `${log.subject}: ${line}`);
-  }
-}
-
-/** The hash tells tokens apart, but is too short to confirm a guess. */
-function identify({ req }: Context): string {
-  const token = req.header("authorization")?.split(" ").at(-1);
-  if (token === undefined) return "an operator without a token";
-  const hash = createHash("sha256").update(token).digest("hex");
-  return `the operator with token ${hash.slice(0, 4)}`;
 }

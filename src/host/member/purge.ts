@@ -4,6 +4,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
+import { fenceError } from "../../rsm/control_entries.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
@@ -32,6 +33,9 @@ export async function untilMigrated<C, R, Q, A>(
   if (stored === 0) return;
   const version = Math.max(own, stored);
   const isDone = () => (runner.versions?.oldest ?? 0) >= version;
+  if (runner.fence !== undefined && !isDone()) {
+    throw fenceError(runner.fence, "migrate the state before the purge");
+  }
   if (await poll(member, wait, isDone)) return;
   const find = (code: string) =>
     problems.review().find((problem) => problem.code === code)?.message;

@@ -36,6 +36,9 @@ const OPERATE = [
   "POST /sql",
   "POST /groups",
   "DELETE /groups/:name",
+  "POST /groups/1/final-backup",
+  "POST /groups/:name/restore",
+  "PUT /uploads/:upload",
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 

@@ -78,7 +78,6 @@ it("the dashboard, problems and errors call a group by its name", () =>
     const texts = [
       JSON.stringify(shop.problems()),
       (await call(app, "POST /groups/shop/members", { remove: [1] })).text,
-      (await call(app, "GET /groups/shop/backup")).text,
       (await call(app, "GET /groups/shop/data")).text,
     ];
     assertMentions(`${texts[0]}`, "storeFull", "stateNearQuota");
@@ -209,11 +208,6 @@ it("a backup fails instead of leaving out a group", () =>
     const { catalog } = await hosts.start(1);
     const app = adminApp(catalog, { ...OPTIONS, timeoutMs: 200 });
     const group = await catalog.create("a");
-    assertRefused(
-      await call(app, "GET /groups/a/backup"),
-      409,
-      "notFirstGroup",
-    );
     await group.stop();
     for (const query of ["", "?consistency=stale"]) {
       const { json, status } = await call(app, `GET /backup${query}`);

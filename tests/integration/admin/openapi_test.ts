@@ -93,7 +93,14 @@ describe("GET /openapi.json", () => {
       const { json, status } = await call(app, `${method} ${target}`, body);
       assertMatches(json, (responses[status] ?? responses.default)?.content);
       if (status < 300) checked.add(route);
+      return json;
     };
+    const { upload } = await check(
+      "POST /groups/{name}/restore",
+      "/groups/a/restore",
+      { bytes: 1 },
+    );
+    await check("PUT /uploads/{upload}", `/uploads/${upload}?offset=0`, "x");
     await check("POST /groups", "/groups", { group: 7 });
     await check("GET /groups/{groupSelector}/status", "/groups/none/status");
     await check("DELETE /groups/{name}", "/groups/7");

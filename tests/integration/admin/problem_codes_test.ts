@@ -394,6 +394,16 @@ const SCENARIOS: Record<Code, Scenario> = {
     read = fail;
     return member;
   }),
+  groupFenced: onHosts(async (start) => {
+    const host = await start();
+    const catalog = await startCatalog(host, {
+      members: [host.address],
+      newMachine: () => new Journal(),
+    });
+    const member = await catalog.create("shop");
+    (await member.backup({ final: true })).release();
+    return member;
+  }),
   catalogBlocked: onHosts(async (start) => {
     const host = await start();
     const catalog = await startCatalog(host, {

@@ -1,0 +1,180 @@
+/** Tests uploads, and what operators see of drafts and fenced groups. */
+import { assert, assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import { defineMachine } from "@balsa/raft";
+import { adminApp, scheduleBackups } from "@balsa/raft/admin";
+import { startCatalog } from "@balsa/raft/catalog";
+import { RaftMetrics } from "@balsa/raft/metrics";
+import type { Hono } from "hono";
+import { assertRefused, call } from "../../support/admin/cluster.ts";
+import {
+  addressOf,
+  has,
+  type Hosts,
+  put,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
+import { sleep, until } from "../../support/waiting.ts";
+import { readDashboard, runCli } from "./operator_view.ts";
+
+async function start(hosts: Hosts) {
+  const metrics = hosts.ids.map(() => new RaftMetrics());
+  const all = await hosts.startAll((id) => ({
+    host: { metrics: metrics[id - 1] },
+  }));
+  const apps: Hono[] = all.map(({ host }) =>
+    adminApp(host, { insecure: true })
+  );
+  const [{ catalog, host }] = all;
+  await put(await catalog.create("a"), "key");
+  const app = present(apps[0]);
+  const backup = await (await app.request("/groups/a/backup")).arrayBuffer();
+  return { all, app, apps, backup, catalog, host, metrics };
+}
+
+/** Returns a function that sends a range of the backup. */
+async function begin(app: Hono, name: string, backup: ArrayBuffer) {
+  const options = { bytes: backup.byteLength, replace: true };
+  const { json } = await call(app, `POST /groups/${name}/restore`, options);
+  return async (from: number, to?: number) => {
+    const init = { method: "PUT", body: backup.slice(from, to) };
+    const response = await app.request(
+      `/uploads/${json.upload}?offset=${from}`,
+      init,
+    );
+    return { status: response.status, ...await response.json() };
+  };
+}
+
+async function assertOperable(
+  { all, apps, metrics }: Awaited<ReturnType<typeof start>>,
+) {
+  const texts = metrics.map((one) => one.text());
+  for (const app of apps) {
+    texts.push(await runCli(app, "metrics"));
+    await runCli(app, "ready");
+    const { members } = (await call(app, "GET /restart-plan")).json;
+    for (const { reason } of members) assertEquals(reason, null);
+  }
+  for (const text of texts) {
+    assertEquals(text.match(/(?<=^balsa_raft_)(ready|groups_without).*/gm), [
+      "groups_without_leader 0",
+      'ready{group="number:1"} 1',
+      'ready{group="a"} 1',
+    ]);
+  }
+  const backups: string[] = [];
+  for (const { catalog } of all) {
+    void scheduleBackups(catalog, {
+      everyMs: 5_000,
+      to: async (_, stream) => backups.push(await new Response(stream).text()),
+    });
+  }
+  await until(() => backups.length > 0);
+  assertMentions(present(backups[0]), "BALSASET", "key");
+}
+
+describe("An upload", () => {
+  it("ignores repeated and misplaced parts", () =>
+    withHosts(1, async (hosts) => {
+      const { app, backup, catalog } = await start(hosts);
+      const send = await begin(app, "b", backup);
+      const results = await Promise.all([send(0, 9), send(0, 9), send(20, 30)]);
+      assertEquals(results.map(({ offset }) => offset), [9, 9, 9]);
+      assertEquals((await send(backup.byteLength + 1)).status, 400);
+      const { group } = await send((await send(9)).offset);
+      assertEquals(group, catalog.get("b")?.group);
+      assert(await has(catalog.get("b"), "key"));
+    }));
+
+  it("of an incomplete backup is the client's fault", () =>
+    withHosts(1, async (hosts) => {
+      const { app, backup } = await start(hosts);
+      const send = await begin(app, "a", backup.slice(0, -1));
+      const { error, status } = await send((await send(0)).offset);
+      assertEquals([status, error.code, error.outcome], [
+        422,
+        "corrupt",
+        "notAppended",
+      ]);
+    }));
+
+  it("that stalls is canceled, and frees its place", () =>
+    withHosts(1, async (hosts) => {
+      const { app, backup, catalog, host } = await start(hosts);
+      const before = [catalog.list(), host.groups()];
+      const send = await begin(app, "a", backup);
+      const { offset } = await send(0, -40);
+      for (const name of "bcd") await begin(app, name, backup);
+      const another = () => call(app, "POST /groups/e/restore", { bytes: 1 });
+      assertRefused(await another(), 503, "overloaded");
+      await sleep(35_000);
+      assertEquals((await send(offset)).error.code, "noSuchUpload");
+      assertEquals([catalog.list(), host.groups()], before);
+      assertEquals((await another()).status, 200);
+    }));
+});
+
+describe("The views of an operator", () => {
+  it("hide drafts", () =>
+    withHosts(3, async (hosts) => {
+      const started = await start(hosts);
+      const { all, app, backup } = started;
+      for (const name of "ab") await (await begin(app, name, backup))(0, -40);
+      await sleep(1_000);
+      assertEquals(all[1]?.host.groups().length, 4);
+      await assertOperable(started);
+      assertMentions(await runCli(app, "groups"), "with problems  none");
+      assertEquals(await runCli(app, "explain"), "this member can serve");
+      // A draft may contain the data that is to be erased.
+      assertMentions((await call(app, "POST /purge")).text, "restored");
+    }));
+
+  it("let a new version be deployed while a group is fenced", () =>
+    withHosts(1, async (hosts) => {
+      const deploy = async (version: number) => {
+        await hosts.stop();
+        const newMachine = defineMachine({
+          version,
+          migrations: version === 2 ? { 2: {} } : {},
+          state: { count: 0 },
+          commands: { add: { run: (state) => ++state.count } },
+        });
+        return await startCatalog(await hosts.startHost(1), {
+          members: [addressOf(1)],
+          newMachine: () => newMachine(),
+        });
+      };
+      const tenant = await (await deploy(1)).create("a");
+      await tenant.commands.add();
+      (await tenant.backup({ final: true })).release();
+      const app = adminApp(await deploy(2), { insecure: true });
+      await runCli(app, "ready", "--wait=10s");
+      // The group will never migrate, so waiting for that would not help.
+      assertMentions((await call(app, "POST /groups/a/purge")).text, "fenced");
+    }));
+
+  it("show a fenced group, which blocks nothing", () =>
+    withHosts(3, async (hosts) => {
+      const started = await start(hosts);
+      const { app } = started;
+      assertRefused(await call(app, "POST /final-backup"), 501, "unsupported");
+      await call(app, "POST /groups/a/final-backup");
+      await sleep(1_000);
+      await assertOperable(started);
+      for (const command of ["groups", "explain", "metrics"]) {
+        assertMentions(await runCli(app, command), "groupFenced");
+      }
+      assertMentions(await readDashboard(app), "groupFenced");
+      assertMentions(await runCli(app, "status", "--group=a"), "fenced");
+      assertRefused(
+        await call(app, "GET /groups/a/readyz"),
+        503,
+        "groupFenced",
+      );
+      assertMentions(await runCli(app, "purge"), "group a on members 1, 2, 3");
+      await runCli(app, "transfer", "--group=a");
+    }));
+});
