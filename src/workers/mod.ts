@@ -1,7 +1,7 @@
 /**
  * Runs groups in worker threads, so that they use several cores. The main
  * thread starts a {@linkcode WorkerHost}, and each worker calls
- * {@linkcode runWorker}. See `docs/guides/multi-raft.md`.
+ * {@linkcode runWorker}. See `docs/guides/hosts.md`.
  *
  * This entry point is **experimental**: its API and its data formats may change
  * in any release.

@@ -30,7 +30,7 @@ describe("the multi-Raft guide's Bun executable", () => {
     const [project, server] = [temporaryDirectory(), temporaryDirectory()];
     await run(project, setupCommands("bun"));
     await writeWorkerProgram(project);
-    await run(project, findCommands("docs/guides/multi-raft.md", "bun build"));
+    await run(project, findCommands("docs/guides/hosts.md", "bun build"));
     renameSync(`${project}/main`, `${server}/main`);
     rmSync(project, { recursive: true });
     assertEquals(await shell(server, "PATH=; ./main; ./main"), "3 0\n6 0");

@@ -1,4 +1,4 @@
-/** Runs the program with worker threads in docs/guides/multi-raft.md. */
+/** Runs the program with worker threads in docs/guides/hosts.md. */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { writeWorkerProgram } from "../../support/e2e/docs/workers.ts";
@@ -7,7 +7,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 
-describe("the program with worker threads in docs/guides/multi-raft.md", () => {
+describe("the program with worker threads in docs/guides/hosts.md", () => {
   it("prints the documented output on its first and second run", async () => {
     const directory = temporaryDirectory();
     await writeWorkerProgram(directory);

@@ -115,7 +115,7 @@ describe("The JSR package", () => {
   });
 
   it("runs the guide's WorkerHost", async () => {
-    const page = "docs/guides/multi-raft.md";
+    const page = "docs/guides/hosts.md";
     const main = quote(page, /`main\.ts`:\n.*?```ts ignore\n(.*?)```/s);
     save("worker.ts", quote(page, /`worker\.ts`:\n.*?```ts ignore\n(.*?)```/s));
     save("main.ts", withPorts(main, await freePorts(1)));

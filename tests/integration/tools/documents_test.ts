@@ -127,7 +127,10 @@ describe("the documents", () => {
       "docs/guides/hosts.md",
       "docs/guides/hosts.md",
       "docs/guides/hosts.md",
+      "docs/guides/hosts.md",
+      "docs/guides/hosts.md",
       "docs/guides/plain-raft.md",
+      "docs/guides/multi-raft.md", // multi_raft_test.ts
       "docs/guides/multi-raft.md",
       "docs/guides/multi-raft.md",
       "docs/guides/tenants.md",

@@ -1,12 +1,12 @@
-/** Extracts the program with worker threads from the multi-Raft guide. */
+/** Extracts the program with worker threads from the guide on hosts. */
 import { assertEquals, assertExists } from "@std/assert";
 import { freePorts } from "../../ports.ts";
 
 /** Writes both files of the program into a directory. */
 export async function writeWorkerProgram(directory: string): Promise<void> {
-  const text = await Deno.readTextFile("docs/guides/multi-raft.md");
+  const text = await Deno.readTextFile("docs/guides/hosts.md");
   const [worker, main, ...others] = [
-    ...text.matchAll(/```ts ignore\n(.*?)```/gs),
+    ...text.matchAll(/```ts ignore\n(import .*?)```/gs),
   ].map(([, code]) => code);
   assertExists(worker);
   assertExists(main);
