@@ -42,6 +42,8 @@ export class TaskChecks {
   readonly #tasks = new Map<string, Task>();
   /** By the id of the task's timer, or of its report's. */
   readonly #pending = new Map<string, Task>();
+  /** The end of all keys, which must never change. */
+  #origin: string | undefined;
 
   constructor(marks: MarkCounter<BankMark>) {
     this.#marks = marks;
@@ -89,13 +91,14 @@ export class TaskChecks {
 
   /** Called when a member calls a function. */
   started(
-    { core, group, id }: SimMember,
+    { core, id }: SimMember,
     [name, order]: readonly [TaskName, number],
     { attempt, key }: TaskContext,
   ): Task {
     const task = this.#tasks.get(`${name} ${order}`) ??
       refute({ name, order }, `runs on member ${id}, but is not committed`);
-    if (key !== `${task.id}@${group}`) {
+    this.#origin ??= key.slice(task.id.length + 1);
+    if (key !== `${task.id}@${this.#origin}`) {
       refute(task, `has the id ${task.id}, but runs with the key ${key}`);
     }
     const term = core?.term ?? 0;
