@@ -232,6 +232,13 @@ export const STEPS: readonly Step[] = [
     runs: () => [""],
   }),
   campaign({
+    name: "moves",
+    description: "Move tenants, with a kill or a partition at each step",
+    requires: ["namespaces"],
+    program: "tests/verify/moves/main.ts",
+    runs: (seed) => [`--seed ${seed}`],
+  }),
+  campaign({
     name: "etcd",
     description: "Compare responses with a real etcd, and run etcdctl",
     requires: ["etcd"],

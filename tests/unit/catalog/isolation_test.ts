@@ -6,8 +6,8 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { describe, it } from "node:test";
-import { LocalGroup } from "../../../src/host/local_group.ts";
 import { RaftError } from "@balsa/raft";
+import { LocalGroup } from "../../../src/host/local_group.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import {
   faultyMachine,

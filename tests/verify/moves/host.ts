@@ -1,0 +1,266 @@
+/**
+ * A host with a catalog and the default timing. The mover uses its HTTP routes. The
+ * test calls it through its standard input, which also works during a partition.
+ *
+ * @module
+ */
+import { randomFillSync } from "node:crypto";
+import {
+  createServer,
+  type IncomingMessage,
+  type ServerResponse,
+} from "node:http";
+import { join } from "node:path";
+import process from "node:process";
+import { pipeline } from "node:stream/promises";
+import { crc32 } from "node:zlib";
+import { isRaftError, RaftHost } from "../../../mod.ts";
+import { Entries, isDraft } from "../../../src/catalog/entries.ts";
+import { startCatalog } from "../../../src/catalog/mod.ts";
+import { KvMachine } from "../../../src/machines/kv/mod.ts";
+import { inParallel } from "../../../src/util/tasks.ts";
+import {
+  KvStorage,
+  openDenoKv,
+  openSqliteKv,
+} from "../../../storage/kv/mod.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
+import { TcpTransport } from "../../../transports/tcp/mod.ts";
+import { notify, serveCalls } from "../../support/e2e/rpc.ts";
+import { present } from "../../support/present.ts";
+import { until } from "../../support/waiting.ts";
+import { measureTurns } from "../overload/meter.ts";
+import { Breakpoints } from "./breakpoints.ts";
+import { BLOCK_BYTES, type Summary } from "./ledgers.ts";
+import { kindOf } from "./machines.ts";
+
+export interface HostOptions {
+  readonly deployment: string;
+  readonly address: string;
+  readonly members: readonly string[];
+  readonly storage: "wal" | "sqlite" | "deno-kv";
+  readonly directory: string;
+  readonly breakpoints: string;
+}
+
+/** What the application could see of a group. */
+export interface Sighting {
+  readonly name: string;
+  readonly group: number;
+  readonly summary?: Summary;
+  readonly taskKey?: string;
+}
+
+export type Calls = typeof calls;
+
+const options: HostOptions = JSON.parse(present(process.argv[2]));
+const { address, deployment, directory, members } = options;
+const breakpoints = new Breakpoints(options.breakpoints);
+const list = new KvMachine();
+const entries = new Entries(list, deployment);
+const findDraft = () => [...entries.all.values()].find(isDraft);
+
+/** Returns this host's part in building a group, if it is a draft. */
+function roleIn(group: number): "builder" | "follower" | undefined {
+  const draft = findDraft();
+  if (draft?.stage !== "restoring" || draft.group !== group) return undefined;
+  return draft.builder === catalog.member.id ? "builder" : "follower";
+}
+
+function newStorage() {
+  const path = join(directory, "raft", "raft.db");
+  const storage = options.storage === "wal"
+    ? new WalStorage({ directory: join(directory, "raft") })
+    : new KvStorage({
+      open: () =>
+        options.storage === "sqlite"
+          ? openSqliteKv({ path })
+          : openDenoKv(path),
+    });
+  const openWriter = storage.snapshotWriter.bind(storage);
+  storage.snapshotWriter = async (group, meta) => {
+    const writer = await openWriter(group, meta);
+    const write = writer.write.bind(writer);
+    writer.write = async (...args) => {
+      const isWritten = await write(...args);
+      if (roleIn(group) === "follower") breakpoints.reach("replicating");
+      return isWritten;
+    };
+    return writer;
+  };
+  return storage;
+}
+
+function newMachine(name: string, group: number) {
+  const machine = kindOf(name).create(join(directory, `${group}`));
+  const restore = machine.restore.bind(machine);
+  machine.restore = async (...args) => {
+    await restore(...args);
+    if (roleIn(group) === "builder") breakpoints.reach("loaded");
+  };
+  return machine;
+}
+
+const apply = list.apply.bind(list);
+list.apply = (commands) => {
+  const results = apply(commands);
+  for (const entry of entries.all.values()) {
+    const { stage } = entry;
+    if (stage === "accepted" || stage === "deleting") breakpoints.reach(stage);
+    if (stage === "active" && entry.isRestored) breakpoints.reach("promoted");
+  }
+  return results;
+};
+
+/** The smallest state that each group has shown. */
+const smallest = new Map<number, number>();
+
+async function observe(name: string, member?: { group: number }) {
+  if (member === undefined) return;
+  const { group } = member;
+  try {
+    const summary = await kindOf(name).connect(member).read("quick");
+    const size = Object.values(summary.counts)
+      .reduce((sum, count) => sum + count, summary.blocks);
+    if (size >= (smallest.get(group) ?? Infinity)) return;
+    smallest.set(group, size);
+    notify<Sighting>({ name, group, summary });
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+  }
+}
+
+const host = await RaftHost.start({
+  deployment,
+  address,
+  storage: newStorage(),
+  transport: new TcpTransport({ insecure: true }),
+  limits: { maxStateBytes: 1e9 },
+  log: { info: console.error, warn: console.error, error: console.error },
+});
+const catalog = await startCatalog(host, {
+  members,
+  machine: list,
+  newMachine,
+  onStart({ member, name, signal }) {
+    const { group } = member;
+    void observe(name, member);
+    kindOf(name).connect(member)
+      .work?.((taskKey) => notify<Sighting>({ name, group, taskKey }));
+    signal.onabort = () => breakpoints.reach("erasing");
+  },
+});
+const propose = catalog.member.propose.bind(catalog.member);
+catalog.member.propose = (...args) => {
+  if (findDraft()?.stage === "accepted") breakpoints.reach("switching");
+  return propose(...args);
+};
+setInterval(() => {
+  for (const entry of entries.all.values()) {
+    if (entry.stage === "active" && !entry.isRestored) continue;
+    void observe(entry.name, catalog.get(entry.name));
+  }
+}, 50);
+
+// Tells a busy computer from a host that blocks its thread.
+const takeTurns = measureTurns(100);
+setInterval(() => {
+  const turns = takeTurns();
+  if (turns.gapMs > 500) console.error(`paused: ${JSON.stringify(turns)}`);
+}, 1_000);
+
+/** At the breakpoint, holds back the rest, which would fit in the sockets' buffers. */
+async function* send(chunks: AsyncIterable<Uint8Array>) {
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    yield chunk.slice();
+    bytes += chunk.length;
+    if (bytes > 2 * BLOCK_BYTES) {
+      await until(() => !breakpoints.isSet("streaming"));
+    }
+  }
+}
+
+async function* receive(chunks: AsyncIterable<Uint8Array>) {
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    yield chunk;
+    bytes += chunk.length;
+    if (bytes > BLOCK_BYTES) breakpoints.reach("streaming");
+  }
+}
+
+async function route(request: IncomingMessage, response: ServerResponse) {
+  const [, name, detail] = present(request.url).split("/");
+  if (!name) return;
+  const timeoutMs = Number(request.headers["timeout-ms"]);
+  if (request.method === "PUT") {
+    await catalog.create(name, {
+      backup: receive(request),
+      replace: detail === "replace",
+      idempotencyKey: name,
+      timeoutMs,
+    });
+  } else if (request.method === "DELETE") {
+    breakpoints.reach("undeleted");
+    await catalog.delete(name, { timeoutMs });
+  } else {
+    const member = await catalog.open(name, { timeoutMs });
+    // A retry must not fence the group that has replaced the original.
+    if (member?.group !== Number(detail)) return void response.writeHead(410);
+    breakpoints.reach("unfenced");
+    const backup = await member.backup({ final: true, timeoutMs });
+    breakpoints.reach("fenced");
+    await pipeline(send(backup.chunks()), response);
+  }
+}
+
+createServer((request, response) => {
+  route(request, response).catch((error) => {
+    console.error(`${request.method} failed: ${error}`);
+    response.statusCode = 503;
+  }).finally(() => response.end());
+}).listen(80, "0.0.0.0");
+
+const calls = {
+  ready: () => catalog.ready,
+  async create(name: string, blocks: number) {
+    const member = await catalog.create(name);
+    const tenant = kindOf(name).connect(member);
+    let checksum = 0;
+    await inParallel([...Array(blocks).keys()], 8, async (at) => {
+      const block = randomFillSync(new Uint8Array(BLOCK_BYTES));
+      checksum += crc32(block);
+      await tenant.addBlock(at, block);
+    });
+    return { group: member.group, checksum };
+  },
+  delete: (name: string) => catalog.delete(name),
+  /** Writes only if the number of the name's group is in the range. */
+  async write(
+    name: string,
+    [writer, sequence]: [string, number],
+    { max = Infinity, min = 0 } = {},
+  ) {
+    const member = catalog.get(name);
+    if (!member || member.group < min || member.group > max) return undefined;
+    const count = await kindOf(name).connect(member).count(writer, sequence);
+    return { group: member.group, count };
+  },
+  async read(name: string) {
+    const member = present(await catalog.open(name));
+    await member.barrier();
+    return await kindOf(name).connect(member).read("full");
+  },
+  inventory: () => ({
+    // Includes drafts and reserved names.
+    names: [...entries.names()],
+    listed: catalog.list().map(({ group }) => group),
+    stored: host.groups(),
+    voters: catalog.list().map(({ name }) =>
+      catalog.get(name)?.status().conf.voters.length
+    ),
+  }),
+};
+await serveCalls((name, args) => Reflect.get(calls, name)(...args));
+process.exit(0);
