@@ -8,9 +8,10 @@ import { readBackup } from "../codec/backup_set.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { paced, SLICE_BYTES } from "../host/snapshots/chunk_streams.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import { readSessions } from "../rsm/session_snapshot.ts";
-import { unlessAborted } from "../util/aborts.ts";
+import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 import { CATALOG_GROUP, Entries } from "./entries.ts";
@@ -37,12 +38,20 @@ export class BackupStream {
     this.#first.catch(noop);
   }
 
-  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
-    const { signal } = this.#closing;
+  /** If neither the source nor the storage waits, other groups still get turns. */
+  chunks(clock: Clock): AsyncIterable<Uint8Array> {
+    return paced(this.#slices(), { clock, signal: this.#closing.signal });
+  }
+
+  async *#slices(): AsyncGenerator<Uint8Array, void, undefined> {
     for (let next = this.#first;; next = Promise.resolve(this.#source.next())) {
-      const { done, value } = await unlessAborted(next, signal);
+      const { done, value } = await next;
       if (done) return;
-      yield value;
+      let rest = value;
+      for (; rest.length > SLICE_BYTES; rest = rest.subarray(SLICE_BYTES)) {
+        yield rest.subarray(0, SLICE_BYTES);
+      }
+      yield rest;
     }
   }
 

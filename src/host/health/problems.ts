@@ -12,7 +12,8 @@ import type { StatusSources } from "./status.ts";
 const CALL_PROBLEMS = ["handlerBug", "callNearLimit", "callOverLimit"];
 
 export function findProblems(
-  { announcer, core, engine, id, machineWatch, quota, runner }: MemberContext,
+  { announcer, core, engine, group, id, machineWatch, quota, runner }:
+    MemberContext,
   { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
   hasCaughtUp: boolean,
 ): Problem[] {
@@ -56,6 +57,8 @@ export function findProblems(
     // Its timers and tasks are meant to wait.
     return problems;
   }
+  // The application cannot attach a worker to a draft, or act on its state.
+  if (engine.log.isHidden?.(group)) return problems;
   // A replay of the log passes through states whose problems ended long ago.
   const isCurrent = ({ code }: Problem) =>
     hasCaughtUp || CALL_PROBLEMS.includes(code);

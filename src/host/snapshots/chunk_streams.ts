@@ -12,7 +12,7 @@ import type { SnapshotProgress } from "../context/announcer.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /** Bytes to process before other work gets its turn. */
-const SLICE_BYTES = 128 << 10;
+export const SLICE_BYTES: number = 128 << 10;
 /** Fixed cost per chunk, because even a small one takes time. */
 const CHUNK_OVERHEAD_BYTES = 1 << 10;
 

@@ -141,6 +141,54 @@ describe("catalog.create() with a backup", () => {
       assert(present(indexes.get("b")) > 0);
     }));
 
+  it("serves other groups while it reads a backup that never waits", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const group = await catalog.create("a");
+      const value = new Uint8Array(500_000);
+      for (const key of "abcdefgh") {
+        await group.propose({ type: "put", key, value });
+      }
+      const bytes = await toBytes(await group.backup());
+      async function* backup() {
+        yield bytes.subarray(0, value.length);
+        let isServed = false;
+        put(group, "key").then(() => isServed = true, noop);
+        yield bytes.subarray(value.length);
+        assert(isServed);
+      }
+      await catalog.create("b", { backup: backup() });
+    }));
+
+  it("does not ask for a task worker while the group is hidden", () =>
+    withHosts(2, async (hosts) => {
+      const warnings: string[] = [];
+      const warn = (line: string) => void warnings.push(line);
+      const log = { info: noop, warn, error: warn };
+      const [first] = await Promise.all(
+        hosts.ids.map(async (id) =>
+          startCatalog(await hosts.startHost(id, { log }), {
+            members: hosts.ids.map(addressOf),
+            newMachine(name) {
+              assert(
+                id === 1 || name === "a",
+                "keeps the draft from a majority",
+              );
+              return newShop();
+            },
+            onStart: ({ member }) => void member.work({ charge: noop }),
+          })
+        ),
+      );
+      const catalog = present(first);
+      const backup = await (await catalog.create("a")).backup({ final: true });
+      await assertCode(
+        catalog.create("b", { backup, timeoutMs: 15_000 }),
+        "timeout",
+      );
+      assertEquals(warnings.filter((it) => it.includes("noTaskWorker")), []);
+    }));
+
   it("finds a group in a cluster's backup", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
