@@ -69,7 +69,8 @@ export function createBackup(
   { deployment, group, clock, onRelease }: BackupContext,
 ): GroupBackup {
   const { index, term, conf } = meta;
-  const takenAtMs = Math.round(clock.wallNow());
+  // A clock before 1970 would make the backup unreadable.
+  const takenAtMs = Math.max(0, Math.round(clock.wallNow()));
   const manifest = { deployment, group, index, term, conf, takenAtMs };
   const { signal } = new AbortController();
   let isReleased = false;
