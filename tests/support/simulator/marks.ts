@@ -402,6 +402,21 @@ export const REMOTE_MARKS = [
 
 export type RemoteMark = (typeof REMOTE_MARKS)[number];
 
+/** The steps of a restore or a move, at each of which faults are aimed. */
+const MOVE_STAGES = [
+  "fencing",
+  "fenced",
+  "restoring",
+  "loading",
+  "replicating",
+  "accepted",
+  "switching",
+  "promoted",
+  "deleting",
+] as const;
+
+export type MoveStage = (typeof MOVE_STAGES)[number];
+
 /** Marks that only the scenarios reach. */
 export const SCENARIO_MARKS = [
   // The catalog.
@@ -413,6 +428,21 @@ export const SCENARIO_MARKS = [
   "catalogHostRemoved",
   "catalogDiskReplaced",
   "catalogServerLost",
+  // Restores and moves.
+  "tenant:restore",
+  "tenant:clone",
+  "tenant:move",
+  "tenant:moveBack",
+  "tenant:undo",
+  "tenant:race",
+  "restoreDeleted",
+  ...MOVE_STAGES.flatMap((stage) =>
+    [
+      `hostCrashed:${stage}`,
+      `hostIsolated:${stage}`,
+      `moverCrashed:${stage}`,
+    ] as const
+  ),
   // Hosts without ids.
   "hostJoined",
   "listedWitnessRejoined",

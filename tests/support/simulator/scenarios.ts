@@ -7,12 +7,14 @@ import { BandwidthScenario } from "./scenarios/bandwidth.ts";
 import { CatalogScenario } from "./scenarios/catalog.ts";
 import { DiscoveryScenario } from "./scenarios/discovery.ts";
 import { MiddleboxScenario } from "./scenarios/middlebox.ts";
+import { MovesScenario } from "./scenarios/moves.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
 /** The scenarios that give the same run on every runtime. */
 export const CAMPAIGN_SCENARIOS = [
   "catalog",
+  "moves",
   "discovery",
   "bandwidth",
   "middlebox",
@@ -35,6 +37,7 @@ export async function simulateNamed(
       catalog: CatalogScenario,
       discovery: DiscoveryScenario,
       middlebox: MiddleboxScenario,
+      moves: MovesScenario,
     }[name];
   return await simulateScenario((...given) => new Scenario(...given), run);
 }

@@ -6,12 +6,15 @@
 import type { Mutant } from "../mutant.ts";
 
 const BOOTSTRAP = "src/catalog/bootstrap.ts";
+const BUILDER = "src/catalog/draft_builder.ts";
 const CALLS = "src/catalog/catalog.ts";
+const DRAFTS = "src/catalog/drafts.ts";
 const ENTRIES = "src/catalog/entries.ts";
 const GROUPS = "src/catalog/local_groups.ts";
 const MEMBERS = "src/catalog/members.ts";
 const RUNNER = "src/rsm/machine_runner.ts";
 const DELETION_TESTS = ["tests/unit/catalog/deletion_test.ts"];
+const RESTORE_TESTS = ["tests/integration/catalog/group_restore_test.ts"];
 const hazard = "H80";
 
 /** All mutants of this file. */
@@ -52,8 +55,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a program gets a group that the leader can still give up",
     patches: [{
       file: GROUPS,
-      find: `if (entry.stage !== "active") return;`,
-      replace: `if (!("group" in entry)) return;`,
+      find: `entry.stage !== "active" || this.#isLoading(entry)`,
+      replace: `!("group" in entry) || this.#isLoading(entry)`,
     }],
   },
   {
@@ -83,7 +86,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     patches: [{
       file: GROUPS,
       find:
-        `await this.#options.host.destroyGroup(group, { wholeGroup: true });`,
+        `await this.options.host.destroyGroup(group, { wholeGroup: true });`,
       replace: ``,
     }],
   },
@@ -363,7 +366,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
       file: CALLS,
-      find: `if (!ready || hasRemoved(members)) return true;`,
+      find: `if (!isCurrent || hasRemoved(members)) return true;`,
       replace: `return false;`,
     }],
   },
@@ -388,6 +391,126 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     patches: [{
       file: GROUPS,
       find: `this.#overview = overview;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-promotes-without-fence",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a replaced group still accepts writes",
+    patches: [{
+      file: DRAFTS,
+      find: `await old.fence();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-accepts-a-minority",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a restore succeeds before a majority has the data",
+    patches: [{
+      file: BUILDER,
+      find: `usable.length <= voters.length / 2`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "catalog-snapshot-lacks-fence",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a member that restarts forgets a final backup",
+    patches: [{
+      file: RUNNER,
+      find: `fence: this.#fence,`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-announces-an-empty-member",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a program gets a restored group before its data",
+    patches: [{
+      file: GROUPS,
+      find: ` || this.#isLoading(entry)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-deletes-a-promoted-draft",
+    scenario: "moves",
+    tests: ["tests/unit/catalog/backlog_test.ts"],
+    hazard: "§6.4",
+    what: "a host deletes a draft that has taken its name",
+    patches: [{
+      file: "src/catalog/backlog.ts",
+      find: ` && !isPromoted`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-starts-a-partial-draft",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a builder starts a draft whose data is incomplete",
+    patches: [{
+      file: GROUPS,
+      find: `isCurrent && entry.builder !== catalog.id`,
+      replace: `isCurrent && !this.drafts.building.has(entry.group)`,
+    }],
+  },
+  {
+    id: "catalog-repeats-revisions",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "two restores of one backup repeat terms and revisions",
+    patches: [{
+      file: BUILDER,
+      find: `Math.round((term - backupTerm) / TERM_SKIP)`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "catalog-restores-twice",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a retried restore discards the writes since the first",
+    patches: [{
+      file: "src/catalog/restore.ts",
+      find: `if (receipt !== undefined) return receipt.revision;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-deletion-spares-a-draft",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a group appears after its name was deleted",
+    patches: [{
+      file: ENTRIES,
+      find: `drop(draftOf(name)),`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-keeps-a-reservation",
+    scenario: "moves",
+    tests: RESTORE_TESTS,
+    hazard: "§6.4",
+    what: "a canceled restore blocks its name forever",
+    patches: [{
+      file: ENTRIES,
+      find: `ifUnchanged({ name, revision: draft.created }, [drop(name)]),`,
       replace: ``,
     }],
   },

@@ -10,7 +10,11 @@ import {
   ISSUED_ABOVE,
 } from "../../../../src/catalog/entries.ts";
 import { hasVote } from "../../../../src/catalog/members.ts";
-import type { Catalog, CatalogOptions } from "../../../../src/catalog/types.ts";
+import type {
+  Catalog,
+  CatalogOptions,
+  StartedGroup,
+} from "../../../../src/catalog/types.ts";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
 import type {
   GroupStatus,
@@ -36,7 +40,16 @@ const SETTLE_MS = 3_000;
 const MAX_SERVERS = 9;
 const MAX_MEMBERS = 5;
 
+interface ClusterOptions {
+  readonly name?: string;
+  readonly size?: number;
+  readonly onStart?: (started: StartedGroup<KvGroup, KvMachine>) => void;
+}
+
 export class CatalogHosts {
+  readonly name: string;
+  readonly servers: Server[] = [];
+  readonly #onStart: ClusterOptions["onStart"];
   readonly #deployment: Deployment;
   readonly #checks: CatalogChecks;
   readonly #random: SimRandom;
@@ -46,8 +59,8 @@ export class CatalogHosts {
   /** The ids that the operator has given to the servers, or that they have got. */
   readonly #ids = new Map<Server, MemberId>();
   readonly #catalogs = new Map<LocalHost | undefined, Catalog<KvGroup>>();
-  /** The catalog's machines of all processes, also of those that have ended. */
-  readonly #machines: KvMachine[] = [];
+  /** The lists of all processes, also of those that have ended. */
+  readonly #lists = [new Entries(new KvMachine(), "")];
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();
   /** The initial member that is a witness. */
@@ -55,15 +68,20 @@ export class CatalogHosts {
   /** The member whose server never returns, and which nobody removes. */
   #lost: MemberId | undefined;
   #lastId = 0;
-  /** The name of the deployment. */
-  #name = "";
 
-  constructor(deployment: Deployment, checks: CatalogChecks) {
+  constructor(
+    deployment: Deployment,
+    checks: CatalogChecks,
+    { name = "simulation", onStart, size = deployment.options.members }:
+      ClusterOptions = {},
+  ) {
+    this.name = name;
+    this.#onStart = onStart;
     this.#deployment = deployment;
     this.#checks = checks;
     this.#random = deployment.random.fork("operator");
     this.#isAutomatic = this.#random.chance(0.5);
-    const length = Math.min(deployment.options.members, MAX_MEMBERS);
+    const length = Math.min(size, MAX_MEMBERS);
     this.#initial = Array.from({ length }, () => this.#addServer());
     const hasWitness = !this.#isAutomatic && this.#random.chance(0.5);
     this.#witness = hasWitness ? this.#initial[2] : undefined;
@@ -76,16 +94,14 @@ export class CatalogHosts {
 
   /** The newest list that any host has applied. */
   get entries(): Entries {
-    const newest = this.#machines.reduce(
+    return this.#lists.reduce(
       (best, one) => one.revision > best.revision ? one : best,
-      new KvMachine(),
     );
-    return new Entries(newest, this.#name);
   }
 
   /** The newest status of the catalog's group on any running host. */
   get status(): GroupStatus | undefined {
-    return this.#deployment.servers
+    return this.servers
       .flatMap((server) => this.catalogOf(server)?.member.status() ?? [])
       .sort((one, other) => other.conf.version - one.conf.version)[0];
   }
@@ -101,14 +117,13 @@ export class CatalogHosts {
   }
 
   serverOf(id: MemberId): Server | undefined {
-    return this.#deployment.servers.find((one) => this.#ids.get(one) === id);
+    return this.servers.find((one) => this.#ids.get(one) === id);
   }
 
   /** See `Program`. */
   async run(server: Server, host: LocalHost): Promise<void> {
     const { marks, options: { core, protocol }, time } = this.#deployment;
     const { process } = server;
-    this.#name = host.deployment;
     const { electionTicks, heartbeatTicks, maxCommittedBytes, quiesceTicks } =
       core;
     const tuning = {
@@ -122,7 +137,7 @@ export class CatalogHosts {
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const snapshots = { entries: everyCount || undefined, trailing };
     const machine = new KvMachine({ history: 5 });
-    this.#machines.push(machine);
+    this.#lists.push(new Entries(machine, this.name));
     this.#watchStarts(host);
     this.#watchDeletions(host);
     let isReady = false;
@@ -137,16 +152,18 @@ export class CatalogHosts {
         snapshots,
         tuning,
       }),
-      onStart: ({ member, name }) => {
+      onStart: (started) => {
+        const { member, name } = started;
         if (process.isOver) return;
         if (!isReady && groupOf(this.entries.all.get(name)) !== member.group) {
           marks.hit("catalogResumedDeleted");
         }
         const { lastIndex } = member.status();
         if (lastIndex === 0) marks.hit("catalogJoinedLate");
-        this.#deployment.spawn(async () =>
-          await this.#checks.started(name, member.group, time.now)
-        );
+        this.#deployment.spawn(async () => {
+          this.#onStart?.(started);
+          await this.#checks.started(name, member.group, time.now);
+        });
       },
       onProblem: ({ cause, message }) => {
         if (isRaftError(cause) || process.isOver) return;
@@ -251,6 +268,8 @@ export class CatalogHosts {
 
   #addServer(): Server {
     const server = this.#deployment.addServer();
+    server.cluster = this.name;
+    this.servers.push(server);
     this.#newId(server);
     return server;
   }
@@ -268,7 +287,7 @@ export class CatalogHosts {
   > {
     const initial = this.#initial;
     if (this.#isAutomatic) {
-      const known = this.#deployment.servers.filter((one) =>
+      const known = this.servers.filter((one) =>
         one === server || !one.isRetired
       );
       return { members: known.map(({ address }) => address) };
@@ -319,7 +338,7 @@ export class CatalogHosts {
   }
 
   async #changeOne({ conf, members }: GroupStatus): Promise<void> {
-    const { servers } = this.#deployment;
+    const { servers } = this;
     const random = this.#random;
     const { id, role } = random.pick(members);
     const server = this.serverOf(id);

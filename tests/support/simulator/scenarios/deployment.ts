@@ -207,6 +207,8 @@ export class Server {
   host: LocalHost | undefined;
   /** If true, the server does not start again. */
   isRetired = false;
+  /** The `deployment` option of its hosts. */
+  cluster = "simulation";
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
   #life = 0;
@@ -298,7 +300,7 @@ export class Server {
     const start = transport.start.bind(transport);
     transport.start = (own, handler) => start(own, this.#replaying(handler));
     const host = await LocalHost.start(parseHostOptions({
-      deployment: "simulation",
+      deployment: this.cluster,
       address: this.address,
       storage: this.disk.open(process),
       transport,
