@@ -112,8 +112,11 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const replicas = members.filter(({ id }) =>
       voters.some((voter) => voter.id === id)
     );
-    // A staging member becomes a voter only when it has all the data.
-    const usable = replicas.filter(hasVote).filter(({ version }) =>
+    // A staging member becomes a voter only when it has all the data, but a
+    // witness votes before any contact. Once all hosts vote, any quorum is a majority.
+    const voting = replicas.filter(hasVote);
+    const usable = voting.filter(({ matchIndex, role, version }) =>
+      (role === "voter" || matchIndex || voting.length === voters.length) &&
       (version ?? Infinity) >= (versions?.stored ?? 0)
     );
     if (usable.length <= voters.length / 2) {

@@ -126,6 +126,27 @@ describe("catalog.create() with a backup", () => {
       }));
   }
 
+  it("does not count a witness that has not joined towards the majority", () =>
+    withHosts(5, async (hosts) => {
+      const members = [1, 2, 3, 4, 5].map((id) =>
+        id === 3
+          ? { address: addressOf(id), role: "witness" as const }
+          : addressOf(id)
+      );
+      const [{ catalog }, , ...others] = await hosts.startAll(() => ({
+        members,
+      }));
+      const bytes = await backUpWithKey(await catalog.create("a"), "key");
+      for (const { host } of others) {
+        host.startGroup = () => Promise.reject(new Error("Cannot start"));
+      }
+      await assertCode(
+        catalog.create("b", { backup: stream(bytes), timeoutMs: 20_000 }),
+        "timeout",
+      );
+      assertEquals(await catalog.open("b"), undefined);
+    }));
+
   it("does not show an empty member on a host that was down", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }, , third] = await hosts.startAll();
