@@ -109,7 +109,7 @@ async function capture(
     for (;; await view.pause(POLL_MS)) {
       let failure: unknown;
       const backup = await view.find(group)?.backup(options).catch((error) => {
-        // A group can be fenced or stopped before its deletion shows in the list.
+        // A group can be stopped before its deletion shows in the list.
         if (!isRaftError(error, "stopped")) throw error;
         failure = error;
       });

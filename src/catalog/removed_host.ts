@@ -13,7 +13,7 @@ import type { GroupStatus } from "../contracts/status.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
-import { type CatalogEntry, publicName } from "./entries.ts";
+import type { CatalogEntry } from "./entries.ts";
 import type { WantedMembers } from "./members.ts";
 
 /** Name of the request. */
@@ -46,7 +46,7 @@ export function toOverview(
 ): Overview | null {
   if (!ready || conf.witnesses.includes(id)) return null;
   const groups = entries.filter((entry) => "group" in entry)
-    .map(({ group, name }) => ({ name: publicName(name), group }));
+    .map(({ group, name }) => ({ name, group }));
   const own = members.map(({ id, address, role }) => ({ id, address, role }));
   return { groups, members: own, removed: conf.removed };
 }

@@ -143,8 +143,8 @@ export type RaftErrorCode =
   /** The catalog already has this name. Open that group. */
   | "groupExists"
   /**
-   * The catalog created the group, but it was deleted since. Create it again,
-   * with a new idempotency key.
+   * The catalog created the group, but it was deleted since, or during its
+   * restore. Create it again, with a new idempotency key.
    */
   | "groupDeleted"
   /**

@@ -111,7 +111,7 @@ export function catalogAccessOf(host: object): CatalogAccess | undefined {
   };
 }
 
-/** Like `ready` of the status, but stays true while a write wakes the group. */
+/** Like `ready` of the status, but also true for a waking or a fenced group. */
 export function isHealthy(
   group: AnyGroup,
   status: GroupStatus = group.status(),

@@ -43,7 +43,7 @@ export class GroupNames {
 
   private constructor(groups: readonly GroupId[], catalog: KvMachine) {
     this.#groups = groups;
-    // The deployment matters only to entries that are being deleted.
+    // The deployment matters only to entries that are not active.
     this.#entries = new Entries(catalog, "");
     for (const entry of this.#entries.all.values()) {
       if (entry.stage === "active") this.#names.set(entry.group, entry.name);
