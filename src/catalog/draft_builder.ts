@@ -31,6 +31,8 @@ import type { CreateGroupOptions } from "./types.ts";
 
 /** Beyond this many skips, revisions would no longer be safe integers. */
 const MAX_SKIPS = 9_000;
+/** No real group gets this far. An overflow would fail the whole host's storage. */
+const MAX_COUNTER = 2 ** 48;
 
 /** One call that restores a group. */
 interface DraftRequest extends Pick<CreateGroupOptions, "from" | "timers"> {
@@ -145,6 +147,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { address, clock, memory, storageId } = this.#host;
     const { group, timers } = this.#request;
     const { id } = this.#groups.options.catalog;
+    checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks());
     this.#checkTimers(section);
     const skips = this.#countSkips(manifest.term, section);
@@ -232,6 +235,21 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   #statusOf(name: string): GroupStatus | undefined {
     const groups = this.#groups;
     return groups.findMember(groups.entries.all.get(name))?.status();
+  }
+}
+
+function checkManifest({ conf, index, term }: BackupReader["manifest"]): void {
+  if (index === 0) {
+    throw new RaftError(
+      "corrupt",
+      "The backup has no state, because its member had not received any yet",
+    );
+  }
+  if (Math.max(conf.version, index, term) > MAX_COUNTER) {
+    throw new RaftError(
+      "corrupt",
+      "The backup's index, term or membership version is too large",
+    );
   }
 }
 

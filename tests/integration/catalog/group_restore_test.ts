@@ -11,6 +11,10 @@ import {
 } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import * as z from "zod/mini";
+import {
+  backupChunks,
+  BackupReader,
+} from "../../../src/codec/backup_format.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
 import { noop, withResolvers } from "../../../src/util/tasks.ts";
 import {
@@ -309,6 +313,26 @@ describe("catalog.create() with a backup", () => {
       }
       assertEquals(await old.queries.size(1), 50);
       await until(() => servers[0]?.host.groups().length === 3);
+    }));
+
+  it("refuses a backup without state, or whose counters would overflow", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await startShop(hosts, 1);
+      const old = await catalog.create("a");
+      const max = Number.MAX_SAFE_INTEGER;
+      const conf = { ...old.status().conf, version: max };
+      for (
+        const change of [{ index: 0 }, { index: max }, { term: max }, { conf }]
+      ) {
+        const reader = await BackupReader.open((await old.backup()).chunks());
+        const manifest = { ...reader.manifest, ...change };
+        const backup = backupChunks(manifest, reader.chunks());
+        await assertCode(
+          catalog.create("a", { backup, ...RESTORE }),
+          "corrupt",
+        );
+      }
+      await old.commands.order(1);
     }));
 
   it("counts a clone against the host's quota, but not a replacement", () =>
