@@ -506,6 +506,17 @@ describe("a final backup", () => {
       assertEquals([from.charges.length, old.status().quiesced], [1, true]);
     }));
 
+  it("is refused by a host that has missed its undoing", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, , third] = await hosts.startAll();
+      await catalog.create("a");
+      const old = present(await third?.catalog.open("a"));
+      const backup = await old.backup({ final: true });
+      hosts.network.partition([1, 2].map(addressOf), [addressOf(3)]);
+      await put(await catalog.create("a", { backup, replace: true }), "key");
+      await assertRejects(() => old.backup({ final: true }), RaftError);
+    }));
+
   it("outlasts snapshots and restarts, until `replace` undoes it", () =>
     withHosts(1, async (hosts) => {
       const group = await (await hosts.start(1)).catalog.create("a");
