@@ -46,6 +46,8 @@ interface DraftRequest extends Pick<CreateGroupOptions, "from" | "timers"> {
 export class DraftBuilder<C, R, Q, A, E, M> {
   /** The term in which the draft begins, once it is stored. */
   firstTerm: Term = 0;
+  /** Identifies the group that the backup was taken from, once it is stored. */
+  source = "";
   readonly #groups: LocalGroups<C, R, Q, A, E, M>;
   readonly #request: DraftRequest;
   readonly #host: LocalHost;
@@ -68,7 +70,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { action, from, group, name } = this.#request;
     const machine = this.#groups.options.newMachine(name, group);
     const { stateBytes } = internalsOf(machine);
-    await readNamedGroup(
+    this.source = await readNamedGroup(
       backup,
       { action, from, name },
       (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),

@@ -4,7 +4,7 @@
  * @module
  */
 import type { BackupReader } from "../codec/backup_format.ts";
-import { readBackup } from "../codec/backup_set.ts";
+import { readBackup, readFirstGroup } from "../codec/backup_set.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
@@ -27,9 +27,11 @@ export function isBackup(value: unknown): value is Backup {
 export class BackupStream {
   readonly #source: AsyncIterator<Uint8Array>;
   readonly #first: Promise<IteratorResult<Uint8Array>>;
+  readonly #manifest: GroupBackup["manifest"] | undefined;
   readonly #closing = new AbortController();
 
   constructor(backup: Backup) {
+    if ("manifest" in backup) this.#manifest = backup.manifest;
     const bytes = Symbol.asyncIterator in backup ? backup : backup.chunks();
     this.#source = bytes[Symbol.asyncIterator]();
     // Read at once: the error of an unread Node stream ends the process, and a
@@ -55,11 +57,27 @@ export class BackupStream {
     }
   }
 
+  /** Identifies the group that the backup was taken from. Replaces `chunks`. */
+  async readSource(): Promise<string> {
+    return sourceOf(
+      this.#manifest ??
+        await readFirstGroup(
+          this.#slices(),
+          ({ manifest }) => Promise.resolve(manifest),
+        ),
+    );
+  }
+
   close(): void {
     if (this.#closing.signal.aborted) return;
     this.#closing.abort();
     Promise.resolve(this.#source.return?.()).catch(noop);
   }
+}
+
+/** Omits the index, because a retry may take the backup again. */
+function sourceOf({ deployment, group }: GroupBackup["manifest"]): string {
+  return `${group}@${deployment}`;
 }
 
 /** Reads the active groups, by name, from the backup of a catalog's own group. */
@@ -79,6 +97,7 @@ export async function readGroupNumbers(
  * Verifies a whole backup, and passes one group to `visit`: the only one, or
  * the one that the backup's catalog calls `from`, which defaults to `name`.
  *
+ * @returns The same as {@linkcode BackupStream.readSource}.
  * @throws {RangeError} If the backup lacks that group.
  */
 export async function readNamedGroup(
@@ -89,10 +108,10 @@ export async function readNamedGroup(
     readonly from: string | undefined;
   },
   visit: (reader: BackupReader) => Promise<void>,
-): Promise<void> {
+): Promise<string> {
   let wanted: GroupId | undefined;
   let isFound = false;
-  await readBackup(backup, async (reader, groupCount) => {
+  const { manifest } = await readBackup(backup, async (reader, groupCount) => {
     const { group } = reader.manifest;
     if (groupCount === 1 && from !== undefined) {
       throw new RangeError(
@@ -106,7 +125,7 @@ export async function readNamedGroup(
       wanted = (await readGroupNumbers(reader)).get(from ?? name);
     } else for await (const _ of reader.chunks());
   });
-  if (isFound) return;
+  if (isFound) return sourceOf(manifest);
   throw new RangeError(
     `${action}: the backup has no group ${JSON.stringify(from ?? name)}`,
   );

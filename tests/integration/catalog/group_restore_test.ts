@@ -517,6 +517,23 @@ describe("a final backup", () => {
       await assertRejects(() => old.backup({ final: true }), RaftError);
     }));
 
+  it("does not mistake a later move for a retry with the same key", () =>
+    withHosts(2, async (hosts) => {
+      const [a, b] = [await startShop(hosts, 1), await startShop(hosts, 2)];
+      await a.catalog.create("a");
+      const move = async (from: typeof a, to: typeof a) => {
+        const group = present(await from.catalog.open("a"));
+        return await to.catalog.create("a", {
+          backup: (await group.backup({ final: true })).chunks(),
+          idempotencyKey: "move",
+          replace: true,
+        });
+      };
+      assertEquals((await move(a, b)).group, (await move(a, b)).group);
+      await (await move(b, a)).commands.order(1);
+      await assertCode(move(a, b), "keyReused");
+    }));
+
   it("outlasts snapshots and restarts, until `replace` undoes it", () =>
     withHosts(1, async (hosts) => {
       const group = await (await hosts.start(1)).catalog.create("a");

@@ -486,8 +486,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a retried restore discards the writes since the first",
     patches: [{
       file: "src/catalog/restore.ts",
-      find: `if (receipt !== undefined) return receipt.revision;`,
-      replace: ``,
+      find: `if (receipt !== undefined) {`,
+      replace: `if (receipt?.revision === -1) {`,
     }],
   },
   {
