@@ -92,6 +92,26 @@ async function startShop(hosts: Hosts, id: number) {
 }
 
 describe("catalog.create() with a backup", () => {
+  it("does not share its idempotency key with a concurrent deletion", () =>
+    withHosts(3, async (hosts) => {
+      const all = await hosts.startAll();
+      const bytes = await backUpWithKey(await all[0].catalog.create("a"), "k");
+      for (const [at, { catalog }] of all.entries()) {
+        for (let delayMs = 0; delayMs < 10; delayMs++) {
+          const name = `${at} ${delayMs}`;
+          const options = { idempotencyKey: name };
+          const results = await Promise.allSettled([
+            catalog.create(name, { ...options, backup: stream(bytes) }),
+            sleep(delayMs).then(() => all[0].catalog.delete(name, options)),
+          ]);
+          assertEquals(results.map(({ status }) => status).sort(), [
+            "fulfilled",
+            "rejected",
+          ]);
+        }
+      }
+    }));
+
   for (
     const [what, options] of [["voters", {}], [
       "a witness",
