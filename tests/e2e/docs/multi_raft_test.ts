@@ -24,23 +24,34 @@ const env = {
   JWT_SECRET: crypto.randomUUID(),
   RAFT_SECRET: crypto.randomUUID(),
 };
-/** The mover's statements with an effect. */
-const STEP = /await (?:save|fetch|here\.create)\(.*;/g;
+/** The statements with an effect, and the check that precedes an undo. */
+const STEP = /await (?:save|admin|here\.create|member\.backup)\((?!home).*;/g;
+const [MOVE_STEPS, UNDO_STEPS] = [6, 5];
 
-/**
- * Makes the mover fail after the step that a file names. Each run also gets new
- * idempotency keys, as if the earlier ones had expired.
- */
+/** Makes one run crash or pause after the step that a file names. */
+const FAULTS = `
+const readFault = () => Deno.readTextFileSync("fault");
+async function afterStep(step: number) {
+  if (readFault() === "crash " + step) throw new Error("Crash");
+  if (readFault() !== "pause " + step) return;
+  Deno.writeTextFileSync("fault", "paused");
+  while (readFault() === "paused") await new Promise((go) => setTimeout(go, 5));
+}`;
+
+/** Under the fault "expired", a run gets a new idempotency key. */
 function addFaults(code: string): string {
   let step = 0;
-  return code.replaceAll("plan.id", "crypto.randomUUID()").replace(
-    STEP,
-    (statement) =>
-      `${statement} if (Deno.readTextFileSync("fault") === "${++step}") throw new Error("Crash");`,
-  );
+  const faulty = code
+    .replace(STEP, (statement) => `${statement} await afterStep(${++step});`)
+    .replaceAll(
+      "} = plan;",
+      `} = readFault() === "expired" ? { ...plan, id: crypto.randomUUID() } : plan;`,
+    );
+  assertEquals(step, MOVE_STEPS + UNDO_STEPS);
+  return faulty + FAULTS;
 }
 
-it(`the mover in ${PAGE} resumes after each step, while a client writes`, async () => {
+it(`the mover in ${PAGE} and its undo survive crashes and each other`, async () => {
   const cwd = temporaryDirectory();
   const ports = await freePorts(4);
   const localize = (text: string) =>
@@ -53,21 +64,34 @@ it(`the mover in ${PAGE} resumes after each step, while a client writes`, async 
       "`tenant-",
       `\`${cwd}/tenant-`,
     );
-    writeFileSync(`${cwd}/${name}.ts`, addFaults(code));
+    writeFileSync(
+      `${cwd}/${name}.ts`,
+      name === "move" ? addFaults(code) : code,
+    );
   }
-  const failAfter = (step: number) => writeFileSync(`${cwd}/fault`, `${step}`);
-  const send = async (cluster: number, method: string, path: string) => {
+  const setFault = (fault: string) => writeFileSync(`${cwd}/fault`, fault);
+  const send = async (
+    cluster: number,
+    method: string,
+    path: string,
+    body: string | null = null,
+  ) => {
     const response = await fetch(
       `http://127.0.0.1:${ports[2 + cluster % 2]}${path}`,
       {
         method,
-        headers: { authorization: `Bearer ${env.ADMIN_TOKEN}` },
+        body,
+        headers: {
+          authorization: `Bearer ${env.ADMIN_TOKEN}`,
+          ...body && { "content-type": "application/json" },
+        },
       },
     );
     await response.text();
     return response.status;
   };
   const moveTo = (cluster: number) => send(cluster, "POST", "/moves/acme");
+  const undoAt = (cluster: number) => send(cluster, "DELETE", "/moves/acme");
 
   const page = localize(readFileSync(PAGE, "utf8"));
   await using stack = new AsyncDisposableStack();
@@ -87,7 +111,7 @@ it(`the mover in ${PAGE} resumes after each step, while a client writes`, async 
       { limitMs: 60_000, everyMs: 50 },
     );
   }
-  failAfter(0);
+  setFault("");
   const script = present(page.match(/^post\(\)[^`]*/m)?.[0]);
   await promisify(execFile)("sh", ["-ec", script], {
     cwd,
@@ -107,9 +131,7 @@ it(`the mover in ${PAGE} resumes after each step, while a client writes`, async 
   );
 
   let count = await acme.add(1, "first");
-  const stepCount = [...tutorialFile("move.ts", PAGE).matchAll(STEP)].length;
-  assertEquals(stepCount, 6);
-  for (let step = 1; step <= stepCount; step++) {
+  for (let step = 1; step <= MOVE_STEPS; step++) {
     const [from, to] = [step, step + 1];
     let isMoving = true;
     const write = async () => {
@@ -118,10 +140,22 @@ it(`the mover in ${PAGE} resumes after each step, while a client writes`, async 
       }
     };
     const move = async () => {
-      failAfter(step);
+      setFault(`crash ${step}`);
       assertEquals(await moveTo(to), 500);
-      failAfter(0);
-      if (step < stepCount) assertEquals(await moveTo(from), 500);
+      setFault("expired");
+      if (step === 2) {
+        const body = JSON.stringify({ group: "acme" });
+        assertEquals(await send(to, "POST", "/admin/groups", body), 201);
+        assertEquals(await moveTo(to), 500, "adopted an empty group");
+        assertEquals(await send(to, "DELETE", "/admin/groups/acme"), 200);
+      }
+      if (step >= 3) assertEquals(await undoAt(from), 500);
+      if (step < MOVE_STEPS) assertEquals(await moveTo(from), 500);
+      if (step === 3) {
+        // Without the key, the copy looks like any other group of this name.
+        assertEquals(await moveTo(to), 500);
+        setFault("");
+      }
       assertEquals(await moveTo(to), 200);
     };
     await Promise.all([write(), move().finally(() => isMoving = false)]);
@@ -129,7 +163,39 @@ it(`the mover in ${PAGE} resumes after each step, while a client writes`, async 
     assertEquals([await acme.add(1, "first"), await acme.total()], [1, count]);
   }
 
-  assertEquals(await send(stepCount + 1, "DELETE", "/admin/groups/acme"), 200);
+  const [home, away] = [MOVE_STEPS + 1, MOVE_STEPS];
+  const assertAtHome = async () => {
+    assertEquals(await send(away, "GET", "/admin/groups/acme/status"), 404);
+    assertEquals(await send(home, "GET", "/admin/groups/acme/readyz"), 200);
+    assertEquals(await acme.add(1, `key ${count}`), ++count);
+  };
+  const pauseAfter = async (step: number, run: () => Promise<number>) => {
+    setFault(`pause ${step}`);
+    const running = run();
+    await until(() => readFileSync(`${cwd}/fault`, "utf8") === "paused");
+    return () => (setFault(""), running);
+  };
+  // Other runs overtake one that has paused, as they would follow a crash.
+  for (let step = 1; step < MOVE_STEPS + UNDO_STEPS; step++) {
+    const isUndo = step > MOVE_STEPS;
+    if (isUndo) {
+      setFault("crash 2");
+      assertEquals(await moveTo(away), 500);
+    }
+    const resume = await pauseAfter(
+      step,
+      () => isUndo ? undoAt(home) : moveTo(away),
+    );
+    if (step > MOVE_STEPS + 1) assertEquals(await moveTo(away), 500);
+    if (step < 3 || step > MOVE_STEPS + 1) {
+      assertEquals(await undoAt(home), 200);
+    } else assertEquals([await moveTo(away), await moveTo(home)], [200, 200]);
+    await assertAtHome();
+    await resume();
+    await assertAtHome();
+  }
+
+  assertEquals(await send(home, "DELETE", "/admin/groups/acme"), 200);
   assertEquals(
     (await assertRejects(acme.total, RaftError)).code,
     "unknownGroup",
