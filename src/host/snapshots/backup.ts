@@ -33,6 +33,7 @@ export interface GroupBackup {
    *
    * @throws {RaftError} `machineFailed` if the machine cannot stream its state.
    * The bytes read so far are then not a valid backup.
+   * @throws {TypeError} If the backup has already been read or released.
    */
   chunks(): AsyncGenerator<Uint8Array, void, undefined>;
   /**
@@ -74,6 +75,7 @@ export function createBackup(
   const manifest = { deployment, group, index, term, conf, takenAtMs };
   const { signal } = new AbortController();
   let isReleased = false;
+  let isRead = false;
   const release = () => {
     if (isReleased) return;
     isReleased = true;
@@ -81,6 +83,13 @@ export function createBackup(
     source.release?.();
   };
   async function* chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+    // The machine could yield a partial state, which would get a valid digest.
+    if (isRead || isReleased) {
+      throw new TypeError(
+        "Cannot read the backup: it has already been read or released. Take another one",
+      );
+    }
+    isRead = true;
     try {
       const sliceBytes = SLICE_BYTES;
       const pace = { clock, signal, sliceBytes, inBackground: true };

@@ -55,6 +55,29 @@ async function backUpWithKey(group: KvGroup, key: string): Promise<Uint8Array> {
   return await toBytes(await group.backup());
 }
 
+/** Frees a snapshot on release, as a machine with a database cursor does. */
+class ByteList {
+  readonly command = z.int();
+  #bytes: number[] = [];
+  apply(entries: readonly { command: number }[]) {
+    return entries.map(({ command }) => this.#bytes.push(command));
+  }
+  query(_: void) {
+    return this.#bytes.length;
+  }
+  snapshot() {
+    const bytes = [...this.#bytes];
+    return {
+      chunks: () => stream(Uint8Array.from(bytes)),
+      release: () => void bytes.splice(0),
+    };
+  }
+  async restore(chunks: AsyncIterable<Uint8Array>) {
+    this.#bytes = [];
+    for await (const chunk of chunks) this.#bytes.push(...chunk);
+  }
+}
+
 const newShop = defineMachine({
   state: { reminders: 0 },
   tasks: { charge: { input: z.int() } },
@@ -353,6 +376,26 @@ describe("catalog.create() with a backup", () => {
         );
       }
       await old.commands.order(1);
+    }));
+
+  it("refuses a backup whose state an earlier call has released", () =>
+    withHosts(1, async (hosts) => {
+      const catalog = await startCatalog(await hosts.startHost(1), {
+        members: [addressOf(1)],
+        newMachine: () => new ByteList(),
+      });
+      const old = await catalog.create("a");
+      await old.propose(1);
+      const backup = await old.backup();
+      await assertCode(catalog.create("a", { backup }), "groupExists");
+      const options = { replace: true, idempotencyKey: "key" };
+      await catalog.create("a", { backup, ...options }).catch(noop);
+      assertEquals(await catalog.get("a")?.read(), 1);
+
+      // The retry of a call that has succeeded needs no state.
+      const fresh = { backup: await old.backup(), ...options };
+      const { group } = await catalog.create("a", fresh);
+      assertEquals((await catalog.create("a", fresh)).group, group);
     }));
 
   it("counts a clone against the host's quota, but not a replacement", () =>
