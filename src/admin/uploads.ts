@@ -14,7 +14,7 @@ import { within } from "../util/timers.ts";
 import { HttpError, unavailable } from "./http_error.ts";
 import type { UploadBody } from "./schemas.ts";
 
-const MAX_RESTORES = 4;
+export const MAX_RESTORES = 4;
 /** An upload that gets no request for this long is canceled and forgotten. */
 const STALL_MS = 30_000;
 /** How long a request waits for the restore. `Bun.serve` allows 10 s. */

@@ -310,7 +310,7 @@ const GROUP_COMMANDS: Commands = {
     examples: ["acme acme.backup", "acme acme.backup --final"],
     notes:
       `With --final, even a command that fails may have fenced the group. It is safe to
-repeat. To undo it, restore the final backup with --replace.`,
+repeat with a new FILE. To undo it, restore the latest final backup with --replace.`,
     run: tool("groupBackup"),
   },
   "groups restore": {

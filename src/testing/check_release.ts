@@ -15,6 +15,7 @@ import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import { liftFence } from "../rsm/restore_group.ts";
 import { incompatibleError } from "../rsm/versions.ts";
+import { formatSelector } from "../util/group_selector.ts";
 import { noop } from "../util/tasks.ts";
 import { BACKUP } from "./backups.ts";
 
@@ -101,7 +102,14 @@ export async function checkRelease(
         checkedCount++;
         const label = JSON.stringify(names.get(group) ?? group);
         try {
-          await checkGroup(newMachine(), { chunks, manifest }, maxEntryBytes);
+          const name = formatSelector(
+            names.get(group) ?? group,
+            names.size > 0,
+          );
+          await checkGroup(newMachine(), { chunks, manifest }, {
+            maxEntryBytes,
+            name,
+          });
         } catch (error) {
           if (!isRaftError(error)) throw error;
           failures.set(label, error);
@@ -138,7 +146,7 @@ async function readToEnd(
 async function checkGroup(
   machine: unknown,
   reader: GroupReader,
-  maxEntryBytes: number,
+  { maxEntryBytes, name }: { maxEntryBytes: number; name: string },
 ): Promise<void> {
   const runner = new MachineRunner(
     machine as ExtendedMachine<unknown, unknown, unknown, unknown>,
@@ -146,6 +154,12 @@ async function checkGroup(
   if (runner.internals.checkRelease === undefined) {
     throw new TypeError(`${ACTION}: expected a machine of defineMachine()`);
   }
+  runner.internals.attach?.({
+    groupName: () => name,
+    historyId: () => runner.historyId,
+    electionMs: Infinity,
+    reviewProblems: noop,
+  });
   await runner.restore(reader.manifest, reader.chunks());
   runner.internals.checkRelease(maxEntryBytes, true);
   do runner.checkRelease(maxEntryBytes); while (

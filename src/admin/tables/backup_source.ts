@@ -4,6 +4,7 @@
  * @module
  */
 import { readBackup } from "../../codec/backup_set.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import { listTables, scanTable } from "../../machines/define/browse.ts";
 import { readSnapshot } from "../../machines/define/snapshot.ts";
 import type { Store } from "../../machines/define/store/store.ts";
@@ -22,11 +23,22 @@ export async function openBackup(
 ): Promise<TableSource> {
   const stores: Store[] = [];
   const wanted = name === undefined ? name : await findInBackup(file, name);
-  await readBackup(readFile(file), async (reader) => {
+  await readBackup(readFile(file), async (reader, groupCount) => {
     const { group } = reader.manifest;
     const bytes = await readMachineBytes(reader);
     if (group === (wanted ?? group) && stores.length === 0) {
-      stores.push(await readSnapshot(bytes));
+      stores.push(
+        await readSnapshot(bytes).catch((cause) => {
+          const isOtherMachine = isRaftError(cause, "unsupportedFormat");
+          if (
+            !isOtherMachine || name !== undefined || groupCount === 1
+          ) throw cause;
+          throw new RangeError(
+            `Cannot read "${file}": its first group has no tables. Choose another with --group`,
+            { cause },
+          );
+        }),
+      );
     } else for await (const _ of bytes);
   });
   const [store] = stores;
