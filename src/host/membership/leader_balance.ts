@@ -21,9 +21,11 @@ const MAX_SHARE = 1 / 8;
 export const RETURN_MS = 600_000;
 /**
  * A host that returns again within `RETURN_MS` must stay connected this long,
- * so that a flapping link does not keep interrupting groups.
+ * so that a flapping link does not keep interrupting groups. Each further flap
+ * adds as much again, because a link that only idle groups use looks healthy.
  */
 const HOLD_DOWN_MS = 60_000;
+const MAX_HOLD_DOWN_MS = RETURN_MS / 2;
 /** Initial backoff after a failed transfer; doubles with each failure. */
 const FIRST_PAUSE_MS = 10_000;
 
@@ -77,11 +79,14 @@ export class LeaderBalance implements HostObserver {
   peerReturned(address: string): void {
     const now = this.#options.clock.now();
     const earlier = this.#recipients.get(address);
+    const holdMs = earlier === undefined
+      ? 0
+      : Math.max(0, earlier.retryAt - now) + HOLD_DOWN_MS;
     this.#recipients.set(address, {
       until: now + RETURN_MS,
       led: new Set(),
       failures: earlier?.failures ?? new Map(),
-      retryAt: earlier === undefined ? now : now + HOLD_DOWN_MS,
+      retryAt: now + Math.min(holdMs, MAX_HOLD_DOWN_MS),
       pauseMs: earlier?.pauseMs ?? 0,
     });
     this.#timer ??= this.#startTimer();

@@ -112,6 +112,7 @@ describe("LeaderBalance", () => {
    */
   class Rig {
     readonly #clock = new ManualClock();
+    readonly #balance: LeaderBalance;
     readonly #groups: { leaderAddress: string }[];
 
     constructor(count: number, request: (group: number) => Promise<void>) {
@@ -132,8 +133,12 @@ describe("LeaderBalance", () => {
       }));
       this.#groups = groups;
       const clock = this.#clock;
-      new LeaderBalance({ clock, groups: () => groups })
-        .peerReturned("b:1");
+      this.#balance = new LeaderBalance({ clock, groups: () => groups });
+      this.reconnect();
+    }
+
+    reconnect(): void {
+      this.#balance.peerReturned("b:1");
     }
 
     /** Transfers all leaderships of host `b:1` to another host. */
@@ -171,6 +176,21 @@ describe("LeaderBalance", () => {
     await rig.advance(60_000);
     // Each host leads 10 of the other 20 groups.
     assertEquals(requests, 22);
+  });
+
+  it("waits longer for each flap of a link, but at most five minutes", async () => {
+    for (const flaps of [1, 2, 3, 20]) {
+      let requests = 0;
+      const rig = new Rig(32, () => {
+        requests++;
+        return Promise.resolve();
+      });
+      for (let i = 0; i < flaps; i++) rig.reconnect();
+      await rig.advance(Math.min(flaps, 5) * 60_000 - 5_000);
+      assertEquals(requests, 0);
+      await rig.advance(60_000);
+      assertEquals(requests, 16);
+    }
   });
 
   it("hands over at most an eighth of its groups in one step", async () => {
