@@ -271,7 +271,13 @@ describe("catalog.create() with a backup", () => {
       const clone = await catalog.create("c", {
         backup: await backUp(a, b),
         from: "b",
+        idempotencyKey: "clone",
       });
+      const retry = { backup: await backUp(a, b), idempotencyKey: "clone" };
+      await assertCode(
+        catalog.create("c", { ...retry, from: "a" }),
+        "keyReused",
+      );
       assertEquals(await has(clone, "of b"), true);
       for (const backup of [await backUp(a), await backUp()]) {
         await assertRejects(
