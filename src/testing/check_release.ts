@@ -72,11 +72,7 @@ export async function checkRelease(
   } = {},
 ): Promise<void> {
   parseOptions(ACTION, ARGUMENTS, { newMachine, backup });
-  const { filter, maxEntryBytes } = parseOptions(
-    ACTION,
-    OPTIONS,
-    options,
-  );
+  const { filter, maxEntryBytes } = parseOptions(ACTION, OPTIONS, options);
   const names = new Map<number, string>();
   const isSelected = (group: number) =>
     filter

@@ -28,10 +28,11 @@ const newShop = defineMachine({
       run(state) {
         startCount++;
         if (prices.size > 0) return prices.size;
-        for (let item = 0; item < 100; item++) {
-          prices.set(item, state.total++);
+        // The debugger reads this variable, so the bundler must not have to rename it.
+        for (let priceId = 0; priceId < 100; priceId++) {
+          prices.set(priceId, state.total++);
           // The watchdog would forgive a single pause.
-          if (item !== 30 && item !== 60) continue;
+          if (priceId !== 30 && priceId !== 60) continue;
           // deno-lint-ignore no-debugger
           if (isDebugged) debugger;
           else process.kill(process.pid, "SIGSTOP");

@@ -17,7 +17,7 @@ async function readResults(child: TestProcess): Promise<unknown> {
   return JSON.parse((await child.line(/^\[.*/))[0]);
 }
 
-/** Waits at each breakpoint, and then adds the value of `item` to `seen`. */
+/** Waits at each breakpoint, and then adds the value of `priceId` to `seen`. */
 async function attachDebugger(url: string, seen: unknown[]): Promise<void> {
   const socket = new WebSocket(url);
   const pending: ((result: unknown) => void)[] = [];
@@ -36,7 +36,7 @@ async function attachDebugger(url: string, seen: unknown[]): Promise<void> {
     const [{ callFrameId }] = params.callFrames;
     // Evaluating an expression uses CPU time, which the watchdog would blame.
     const expression =
-      "for (const start = process.cpuUsage(); process.cpuUsage(start).user < 5e5;); item";
+      "for (const start = process.cpuUsage(); process.cpuUsage(start).user < 5e5;); priceId";
     seen.push(
       await send("Debugger.evaluateOnCallFrame", { callFrameId, expression }),
     );

@@ -69,6 +69,11 @@ export const admin = adminApp(member);
 export const app = new Hono().route("/rpc", rpc).route("/admin", admin);
 
 const host = await RaftHost.start(anything);
+export const tenants = rpcApp(host, {
+  newMachine: newUsers,
+  expose: ["join"],
+  authorize: ({ group }) => group,
+});
 const machine = new KvMachine();
 export const kv = await host.startGroup({ group: 1, id: 1, machine });
 export const locked = withLock(kv, machine, anything, (...args) => args);
