@@ -20,7 +20,7 @@ export interface NamedMember {
   readonly name: string;
   readonly member: Pick<
     RaftGroup<unknown, unknown, unknown, unknown>,
-    "changeMembership" | "status" | "transferLeadership"
+    "barrier" | "changeMembership" | "status" | "transferLeadership"
   >;
 }
 
@@ -76,6 +76,10 @@ export class GroupMembers {
       (this.#addedAt.get(group) ?? -Infinity);
     const changes = wanted && planChanges(status, wanted, addedMs);
     if (changes === null) return true;
+    if (status.quiesced && wanted?.removed.includes(status.leader ?? 0)) {
+      // Wake the group, or it would not notice that its leader is gone.
+      group.member.barrier().catch(noop);
+    }
     if (changes?.length === 0) return false;
     if (status.role !== "leader" || this.#changing.has(group)) return false;
     if (changes === undefined && !isRemoved(catalog)) return false;

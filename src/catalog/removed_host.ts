@@ -22,6 +22,7 @@ const RESPONSE_MS = 2_000;
 
 /** An up-to-date host's view of the catalog. */
 export interface Overview extends WantedMembers {
+  readonly clusterId: number;
   /** Includes groups that are bootstrapping or waiting to be fenced. */
   readonly groups: readonly {
     readonly name: string;
@@ -30,6 +31,7 @@ export interface Overview extends WantedMembers {
 }
 
 const SCHEMA: z.ZodMiniType<Overview> = z.object({
+  clusterId: z.int(),
   groups: z.array(z.object({ name: z.string(), group: z.int() })),
   removed: z.array(z.int()),
   members: z.array(z.object({
@@ -48,13 +50,14 @@ export function toOverview(
   const groups = entries.filter((entry) => "group" in entry)
     .map(({ group, name }) => ({ name, group }));
   const own = members.map(({ id, address, role }) => ({ id, address, role }));
-  return { groups, members: own, removed: conf.removed };
+  const { clusterId, removed } = conf;
+  return { clusterId, groups, members: own, removed };
 }
 
-/** Fetches an overview from any host that knows member `id` was removed. */
+/** Fetches an overview from any host of this cluster that knows of the removal. */
 export async function askForOverview(
   host: Pick<GroupHost, "request">,
-  id: number,
+  { conf, id }: Pick<GroupStatus, "conf" | "id">,
   addresses: Iterable<string>,
 ): Promise<Overview | undefined> {
   const responses = await Promise.all(
@@ -64,5 +67,9 @@ export async function askForOverview(
     ),
   );
   return responses.map((response) => SCHEMA.safeParse(response).data)
+    // A member that never joined does not know its cluster.
+    .filter((one) =>
+      conf.voters.length === 0 || one?.clusterId === conf.clusterId
+    )
     .find((overview) => overview?.removed.includes(id));
 }

@@ -7,6 +7,10 @@ import {
   GroupMembers,
   type NamedMember,
 } from "../../../src/catalog/members.ts";
+import {
+  askForOverview,
+  toOverview,
+} from "../../../src/catalog/removed_host.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
@@ -316,6 +320,7 @@ describe("the leader of a group", () => {
         name: `${at}`,
         member: {
           status: () => own,
+          barrier: () => Promise.resolve(),
           transferLeadership: () => Promise.resolve(),
           changeMembership() {
             turns.push(`${at}`);
@@ -357,6 +362,7 @@ describe("the leader of a group", () => {
         const member = {
           status: () => own,
           changeMembership: fail("change"),
+          barrier: () => Promise.resolve(),
           transferLeadership: fail("transfer"),
         };
         assertEquals(membersFor(known).reconcile({ name: "a", member }), false);
@@ -365,3 +371,34 @@ describe("the leader of a group", () => {
       }
     }));
 });
+
+it("a follower wakes a quiesced group only if its leader's host was removed", () =>
+  withStatuses((own, wanted) => {
+    const members = membersFor({
+      ...wanted,
+      conf: { ...wanted.conf, removed: [2] },
+    });
+    const woken: number[] = [];
+    for (const leader of [2, 3]) {
+      const member: NamedMember["member"] = {
+        status: () => ({ ...own, leader, quiesced: true, role: "follower" }),
+        barrier: () => Promise.resolve(void woken.push(leader)),
+        changeMembership: () => Promise.reject(),
+        transferLeadership: () => Promise.reject(),
+      };
+      members.reconcile({ name: "a", member });
+    }
+    assertEquals(woken, [2]);
+    return Promise.resolve();
+  }));
+
+it("a removed host ignores the overview of another cluster", () =>
+  withStatuses(async (own, wanted) => {
+    const request = (address: string) => {
+      const clusterId = own.conf.clusterId + (address === "other" ? 1 : 0);
+      const conf = { ...wanted.conf, clusterId, removed: [own.id] };
+      return Promise.resolve(toOverview({ ...wanted, conf }, []));
+    };
+    const overview = await askForOverview({ request }, own, ["other", "own"]);
+    assertEquals(overview?.clusterId, own.conf.clusterId);
+  }));
