@@ -54,6 +54,7 @@ describe("A host responds to the requests of 0.1.0", () => {
       const catalog = await startCatalog(host, { ...MEMBER, newMachine });
       const { group } = await catalog.create("orders");
       assertEquals(await ask("balsa.catalog.overview"), {
+        clusterId: catalog.member.status().conf.clusterId,
         groups: [{ name: "orders", group }],
         members: [{ id: 1, address: "a:1", role: "voter" }],
         removed: [],
