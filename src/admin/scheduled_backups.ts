@@ -569,7 +569,7 @@ async function openStore(to: Settings["to"]): Promise<BackupStore> {
   if (typeof to !== "string") return to;
   // Imported lazily, because edge runtimes have no file system.
   const { BackupDirectory } = await import(
-    "../recovery/backup_directory.ts"
+    "../recovery/backup/backup_directory.ts"
   );
   return new BackupDirectory(to);
 }

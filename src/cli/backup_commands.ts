@@ -9,17 +9,21 @@ import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
 import { readFirstGroup } from "../codec/backup_set.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { MemberAddress } from "../core/types.ts";
-import { databaseStorage } from "../recovery/database_file.ts";
-import { exportSqlite } from "../recovery/export_sqlite.ts";
-import { downloadBackup } from "../recovery/fetch_backup.ts";
-import { rememberOwner } from "../recovery/file_owner.ts";
-import { findInBackup, GroupNames, isIssued } from "../recovery/group_names.ts";
+import { databaseStorage } from "../recovery/files/database_file.ts";
+import { exportSqlite } from "../recovery/backup/export_sqlite.ts";
+import { downloadBackup } from "../recovery/backup/fetch_backup.ts";
+import { rememberOwner } from "../recovery/files/file_owner.ts";
+import {
+  findInBackup,
+  GroupNames,
+  isIssued,
+} from "../recovery/groups/group_names.ts";
 import {
   type CheckedBackup,
   readFile,
   restore,
   verifyBackup,
-} from "../recovery/restore.ts";
+} from "../recovery/restore/restore.ts";
 import { ToolError } from "../recovery/tool_error.ts";
 import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { formatBytes } from "../util/format_bytes.ts";

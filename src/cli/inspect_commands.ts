@@ -4,14 +4,14 @@
  * @module
  */
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { dump } from "../recovery/dump.ts";
+import { dump } from "../recovery/inspect/dump.ts";
 import {
   type GroupInspection,
   inspect,
   type Inspection,
   listDataFiles,
-} from "../recovery/inspect.ts";
-import { type Verification, verify } from "../recovery/verify.ts";
+} from "../recovery/inspect/inspect.ts";
+import { type Verification, verify } from "../recovery/inspect/verify.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT } from "./exit.ts";

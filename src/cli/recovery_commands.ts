@@ -10,13 +10,17 @@ import {
   forceNewCluster,
   type ForceOptions,
   planForceNewCluster,
-} from "../recovery/force_new_cluster.ts";
-import { describeForce } from "../recovery/force_summary.ts";
-import { planRepair, repair, type RepairPlan } from "../recovery/repair.ts";
+} from "../recovery/force/force_new_cluster.ts";
+import { describeForce } from "../recovery/force/force_summary.ts";
+import {
+  planRepair,
+  repair,
+  type RepairPlan,
+} from "../recovery/repair/repair.ts";
 import {
   finishReplacement,
   type ReplaceReason,
-} from "../recovery/replace_directory.ts";
+} from "../recovery/files/replace_directory.ts";
 import { describeGroups } from "../util/describe_groups.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, usage } from "./exit.ts";

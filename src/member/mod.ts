@@ -48,7 +48,7 @@ import type { DnsMembers, ListedMember } from "../host/options.ts";
 import type { GroupFor } from "../host/raft_group.ts";
 import type { HostUse } from "../host/raft_host.ts";
 import { resolveMembers } from "../host/settings.ts";
-import type { RestoreAtStart } from "../recovery/restore_at_start.ts";
+import type { RestoreAtStart } from "../recovery/restore/restore_at_start.ts";
 import { isRecord } from "../util/is_object.ts";
 import { onStopRequest } from "../util/signals.ts";
 import {
@@ -62,7 +62,7 @@ export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitWithError } from "./exit.ts";
 export { drainable } from "./drainable.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
-export type { RestoreAtStart } from "../recovery/restore_at_start.ts";
+export type { RestoreAtStart } from "../recovery/restore/restore_at_start.ts";
 
 /**
  * Options of {@linkcode startMember}.
@@ -328,7 +328,9 @@ async function prepareRestore(
   if (restore === undefined) return undefined;
   // `checkRestore` has refused a restore without an id.
   const { id = 0, members } = recoveredMember(settings);
-  const { restoreAtStart } = await import("../recovery/restore_at_start.ts");
+  const { restoreAtStart } = await import(
+    "../recovery/restore/restore_at_start.ts"
+  );
   const member = { deployment, directory, group, id, members, storage };
   return restoreAtStart(member, restore);
 }

@@ -28,16 +28,16 @@
  * @experimental
  * @module
  */
-export type { ProgressListener } from "./copy_group.ts";
-export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
-export { forceNewClusterFrom } from "./force_from.ts";
-export type { ForceFromOptions } from "./force_new_cluster.ts";
+export type { ProgressListener } from "./groups/copy_group.ts";
+export { fetchBackup, type FetchBackupOptions } from "./backup/fetch_backup.ts";
+export { forceNewClusterFrom } from "./force/force_from.ts";
+export type { ForceFromOptions } from "./force/force_new_cluster.ts";
 export {
   type CheckedBackup,
   restore,
   type RestoreOptions,
   type RestoreOutcome,
   verifyBackup,
-} from "./restore.ts";
+} from "./restore/restore.ts";
 export { ToolError } from "./tool_error.ts";
 export type { BackupContents } from "../codec/backup_set.ts";

@@ -16,7 +16,7 @@
  * - `lock-*`: see `lock.ts`.
  * - `*.tmp`: an unfinished file. Ignored.
  * - `before-*`, `part-*`, `next-*`, `incoming-*`: the folders of `balsa repair` and
- *   `balsa force-new-cluster`, see `src/recovery/replace_directory.ts`.
+ *   `balsa force-new-cluster`, see `src/recovery/files/replace_directory.ts`.
  *
  * **Header** (identity file, start of each segment):
  *

@@ -8,8 +8,8 @@ import { isRaftError } from "../../contracts/errors.ts";
 import { listTables, scanTable } from "../../machines/define/browse.ts";
 import { readSnapshot } from "../../machines/define/snapshot.ts";
 import type { Store } from "../../machines/define/store/store.ts";
-import { findInBackup } from "../../recovery/group_names.ts";
-import { readFile, readMachineBytes } from "../../recovery/restore.ts";
+import { findInBackup } from "../../recovery/groups/group_names.ts";
+import { readFile, readMachineBytes } from "../../recovery/restore/restore.ts";
 import type { TableSource } from "./pages.ts";
 
 /**

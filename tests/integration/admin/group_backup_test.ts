@@ -5,7 +5,7 @@ import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { Entries } from "../../../src/catalog/entries.ts";
 import { readBackup } from "../../../src/codec/backup_set.ts";
-import { readMachineBytes } from "../../../src/recovery/restore.ts";
+import { readMachineBytes } from "../../../src/recovery/restore/restore.ts";
 import { TOKEN } from "../../support/admin/cluster.ts";
 import { faultyMachine } from "../../support/catalog/faulty_machines.ts";
 import {

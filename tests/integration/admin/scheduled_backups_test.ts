@@ -5,7 +5,7 @@ import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { type BackupStore, scheduleBackups } from "@balsa/raft/admin";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { verifyBackup } from "@balsa/raft/recovery";
-import { BackupDirectory } from "../../../src/recovery/backup_directory.ts";
+import { BackupDirectory } from "../../../src/recovery/backup/backup_directory.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import {
   addressOf,

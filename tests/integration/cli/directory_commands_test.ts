@@ -19,8 +19,8 @@ import {
   hostRecordEntry,
   TOMBSTONE_GROUP,
 } from "../../../src/codec/host_records.ts";
-import { dump } from "../../../src/recovery/dump.ts";
-import { repair } from "../../../src/recovery/repair.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
+import { repair } from "../../../src/recovery/repair/repair.ts";
 import { balsa, runAs } from "../../support/cli/run.ts";
 import {
   CONF,

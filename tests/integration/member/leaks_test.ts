@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { adminApp } from "../../../src/admin/mod.ts";
 import { startMember } from "../../../src/member/mod.ts";
-import { fetchBackup } from "../../../src/recovery/fetch_backup.ts";
+import { fetchBackup } from "../../../src/recovery/backup/fetch_backup.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { WebSocketTransport } from "../../../transports/websocket/mod.ts";
 import { CA } from "../../support/certificates.ts";

@@ -12,7 +12,7 @@ import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { shutDownOnSignal } from "@balsa/raft/member";
 import { forceNewClusterFrom, restore } from "@balsa/raft/recovery";
 import { MemoryStorage } from "@balsa/raft/testing";
-import { streamEntries } from "../../../src/recovery/source.ts";
+import { streamEntries } from "../../../src/recovery/groups/source.ts";
 import { call, TOKEN } from "../../support/admin/cluster.ts";
 import { addressOf } from "../../support/catalog/hosts.ts";
 import {

@@ -8,8 +8,8 @@ import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { readBackup } from "../../../src/codec/backup_set.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { addressOf, withSite } from "../../support/recovery/support.ts";
 
 /** Returns a backup whose state is `group` bytes long. */

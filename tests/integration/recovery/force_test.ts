@@ -1,14 +1,14 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { ToolError } from "@balsa/raft/recovery";
-import { readHostRecords } from "../../../src/recovery/copy_group.ts";
-import { openPath } from "../../../src/recovery/database_file.ts";
+import { readHostRecords } from "../../../src/recovery/groups/copy_group.ts";
+import { openPath } from "../../../src/recovery/files/database_file.ts";
 import {
   forceNewCluster,
   type ForceOptions,
   planForceNewCluster,
-} from "../../../src/recovery/force_new_cluster.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
+} from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import { isRaftError } from "@balsa/raft";
 import type { ConfChange, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { FrozenFileSystem } from "../../../src/recovery/frozen_file_system.ts";
+import { FrozenFileSystem } from "../../../src/recovery/files/frozen_file_system.ts";
 import {
   nodeFileSystem,
   type WalFileSystem,

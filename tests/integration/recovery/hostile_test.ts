@@ -19,9 +19,9 @@ import {
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { ToolError } from "@balsa/raft/recovery";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair } from "../../../src/recovery/repair.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { planRepair } from "../../../src/recovery/repair/repair.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import {
   flip,
   keepSnapshot,

@@ -18,15 +18,15 @@ import {
   hostRecordEntry,
   TOMBSTONE_GROUP,
 } from "../../../src/codec/host_records.ts";
-import { dump } from "../../../src/recovery/dump.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
 import {
   forceNewCluster,
   planForceNewCluster,
-} from "../../../src/recovery/force_new_cluster.ts";
-import { FrozenFileSystem } from "../../../src/recovery/frozen_file_system.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair, repair } from "../../../src/recovery/repair.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+} from "../../../src/recovery/force/force_new_cluster.ts";
+import { FrozenFileSystem } from "../../../src/recovery/files/frozen_file_system.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { STRIDE } from "../../support/effort.ts";
 import {
   CONF,

@@ -21,18 +21,18 @@ import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { restore, ToolError } from "@balsa/raft/recovery";
-import { giveToOwner } from "../../../src/recovery/file_owner.ts";
+import { giveToOwner } from "../../../src/recovery/files/file_owner.ts";
 import {
   forceNewCluster,
   type ForceOptions,
-} from "../../../src/recovery/force_new_cluster.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair, repair } from "../../../src/recovery/repair.ts";
+} from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
 import {
   finishReplacement,
   replaceDirectory,
-} from "../../../src/recovery/replace_directory.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+} from "../../../src/recovery/files/replace_directory.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { Tombstones } from "../../../src/host/startup/tombstones.ts";

@@ -10,9 +10,9 @@ import {
   verifyBackup,
 } from "@balsa/raft/recovery";
 import { formatBackupName } from "../../../src/codec/backup_name.ts";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { FeedReader } from "../../support/host/feeds.ts";
 import { present } from "../../support/present.ts";
 import {

@@ -10,10 +10,10 @@ import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
-import { dump } from "../../../src/recovery/dump.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair, repair } from "../../../src/recovery/repair.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {

@@ -13,7 +13,7 @@ import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
 import { ToolError } from "@balsa/raft/recovery";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import type {
   KvAnswer,
   KvCommand,

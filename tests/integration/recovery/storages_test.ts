@@ -20,12 +20,12 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
 import { forceNewClusterFrom, restore, ToolError } from "@balsa/raft/recovery";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { databaseStorage } from "../../../src/recovery/database_file.ts";
-import { dump } from "../../../src/recovery/dump.ts";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
-import { planRepair, repair } from "../../../src/recovery/repair.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { databaseStorage } from "../../../src/recovery/files/database_file.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { present } from "../../support/present.ts";
 import {
   addressOf,

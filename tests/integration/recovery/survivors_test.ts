@@ -18,8 +18,8 @@ import {
   forceNewCluster,
   type ForceOptions,
   planForceNewCluster,
-} from "../../../src/recovery/force_new_cluster.ts";
-import { inspect } from "../../../src/recovery/inspect.ts";
+} from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import {
   addressOf,
   contents,

@@ -9,7 +9,7 @@ import { startMember } from "@balsa/raft/member";
 import { type Database, openDatabase } from "@balsa/raft/sqlite";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { setChunks } from "../../../src/codec/backup_set.ts";
-import { exportSqlite } from "../../../src/recovery/export_sqlite.ts";
+import { exportSqlite } from "../../../src/recovery/backup/export_sqlite.ts";
 import { balsa } from "../../support/cli/run.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";

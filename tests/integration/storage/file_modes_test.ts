@@ -7,7 +7,7 @@ import { adminApp } from "../../../src/admin/mod.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startMember } from "../../../src/member/mod.ts";
-import { fetchBackup } from "../../../src/recovery/fetch_backup.ts";
+import { fetchBackup } from "../../../src/recovery/backup/fetch_backup.ts";
 import { openDenoKv } from "../../../storage/kv/deno.ts";
 import { KvStorage } from "../../../storage/kv/kv_storage.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";

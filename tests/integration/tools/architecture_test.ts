@@ -231,10 +231,10 @@ const upwardImports: readonly string[] = [
   "mod.ts -> src/machines/define/store/keys.ts",
   "mod.ts -> src/machines/define/types.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
-  "src/recovery/dump.ts -> src/machines/define/describe_effect.ts",
+  "src/recovery/inspect/dump.ts -> src/machines/define/describe_effect.ts",
   // The tools would otherwise show tenants as numbers.
-  "src/recovery/group_names.ts -> src/catalog/entries.ts",
-  "src/recovery/group_names.ts -> src/machines/kv/machine.ts",
+  "src/recovery/groups/group_names.ts -> src/catalog/entries.ts",
+  "src/recovery/groups/group_names.ts -> src/machines/kv/machine.ts",
 ];
 
 /**

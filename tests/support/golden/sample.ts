@@ -15,7 +15,7 @@ import { MemoryNetwork } from "@balsa/raft/testing";
 import { restore } from "@balsa/raft/recovery";
 import { setChunks } from "../../../src/codec/backup_set.ts";
 import { MINOR_RELEASE } from "../../../src/codec/minor_release.ts";
-import { appendHostRecord } from "../../../src/recovery/copy_group.ts";
+import { appendHostRecord } from "../../../src/recovery/groups/copy_group.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { present } from "../present.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";

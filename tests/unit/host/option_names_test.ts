@@ -17,7 +17,7 @@ import { RawNode } from "../../../src/core/raw_node.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../../src/core/types.ts";
 import { startCustomMember } from "../../../src/member/start_member.ts";
 import { RaftMetrics } from "../../../src/metrics/mod.ts";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
 import { fetchBackup, restore } from "../../../src/recovery/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
 import { KvStorage } from "../../../storage/kv/mod.ts";

@@ -2,9 +2,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { fetchBackup, restore, verifyBackup } from "@balsa/raft/recovery";
-import { dump } from "../../../src/recovery/dump.ts";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
-import { verify } from "../../../src/recovery/verify.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import { verify } from "../../../src/recovery/inspect/verify.ts";
 import { type Acknowledged, type Drill, Load, withDrill } from "./drill.ts";
 
 const TRIO = [1, 2, 3] as const;

@@ -1,5 +1,5 @@
 /** Uses the tools for operators on the data of a defined machine. */
-import { inspect } from "../../../src/recovery/inspect.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import {

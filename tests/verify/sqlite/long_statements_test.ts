@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Part } from "../../../src/codec/sqlite_format.ts";
-import { dump } from "../../../src/recovery/dump.ts";
+import { dump } from "../../../src/recovery/inspect/dump.ts";
 import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
 import { until } from "../../support/waiting.ts";
 

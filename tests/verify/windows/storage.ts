@@ -14,8 +14,8 @@ import { defineMachine } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import * as z from "zod";
-import { forceNewCluster } from "../../../src/recovery/force_new_cluster.ts";
-import { repair } from "../../../src/recovery/repair.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import { repair } from "../../../src/recovery/repair/repair.ts";
 import {
   nodeFileSystem,
   type WalFileSystem,

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
 import { restore } from "@balsa/raft/recovery";
-import { forceNewCluster } from "../../../../src/recovery/force_new_cluster.ts";
+import { forceNewCluster } from "../../../../src/recovery/force/force_new_cluster.ts";
 import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
 import { startKv } from "../../../support/e2e/examples/kv/program.ts";
 import type { TestProcess } from "../../../support/e2e/process.ts";

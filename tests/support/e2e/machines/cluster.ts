@@ -4,7 +4,7 @@
  * @module
  */
 import { assertEquals } from "@std/assert";
-import { dump } from "../../../../src/recovery/dump.ts";
+import { dump } from "../../../../src/recovery/inspect/dump.ts";
 import { bundleOf } from "../../../../tools/programs.ts";
 import { freePorts } from "../../ports.ts";
 import { present } from "../../present.ts";

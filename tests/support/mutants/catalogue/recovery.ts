@@ -13,7 +13,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "members that were restored from different backups form one cluster",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore.ts",
+      file: "src/recovery/restore/restore.ts",
       find: `[deployment, group, addresses, digest]`,
       replace: `[deployment, group, addresses]`,
     }],
@@ -35,7 +35,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a cluster with the old name does not refuse the old member ids",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore.ts",
+      file: "src/recovery/restore/restore.ts",
       find: `voters: ids,
     removed,`,
       replace: `voters: ids,`,
@@ -47,7 +47,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a backup that was replaced after its verification is restored",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore.ts",
+      file: "src/recovery/restore/restore.ts",
       find: `if (read.digest === digest) continue;`,
       replace: `if (read.groups.length === groups.length) continue;`,
     }],
@@ -69,7 +69,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "an interrupted recovery is never finished",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/fill_storage.ts",
+      file: "src/recovery/groups/fill_storage.ts",
       find:
         `if ((await readRecovery(target))?.isFinished === false) return false;`,
       replace: ``,
@@ -81,7 +81,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a recovery overwrites data that has accepted writes",
     tests: ["tests/integration/recovery/start_test.ts"],
     patches: [{
-      file: "src/recovery/fill_storage.ts",
+      file: "src/recovery/groups/fill_storage.ts",
       find: `return isUsed ||`,
       replace: `return isUsed &&`,
     }],
@@ -92,7 +92,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a plan creates a cluster on a server that it is not for",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/force_new_cluster.ts",
+      file: "src/recovery/force/force_new_cluster.ts",
       find: `(storageId ?? owner.storageId)`,
       replace: `(owner.storageId ?? storageId)`,
     }],
@@ -103,7 +103,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a server that has lost its new storage forces a second cluster",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/force_new_cluster.ts",
+      file: "src/recovery/force/force_new_cluster.ts",
       find: `record.storageId !== targetId`,
       replace: `record.storageId === targetId`,
     }],
@@ -148,7 +148,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a repair makes the data of an interrupted recovery look complete",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/salvage.ts",
+      file: "src/recovery/repair/salvage.ts",
       find: `!await hasAnyRun(members)`,
       replace: `await hasAnyRun(members)`,
     }],
@@ -182,7 +182,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
       "an unregistered member rejoins its group after losing votes and entries",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/repair.ts",
+      file: "src/recovery/repair/repair.ts",
       find: `isRegistered || others.length > 0`,
       replace: `isRegistered`,
     }],
@@ -193,7 +193,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the only member assigns the revisions of its lost entries again",
     tests: ["tests/integration/recovery/repair_test.ts"],
     patches: [{
-      file: "src/recovery/repair.ts",
+      file: "src/recovery/repair/repair.ts",
       find: `isAlone ? [skipEntry(last, DEFAULT_SKIP)] : []`,
       replace: `isAlone ? [skipEntry(last, 1)] : []`,
     }],
@@ -204,7 +204,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the tombstones of lost members replace those of destroyed members",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/copy_group.ts",
+      file: "src/recovery/groups/copy_group.ts",
       find: `(stored?.lastIndex ?? 0) + 1`,
       replace: `1`,
     }],
@@ -215,7 +215,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a group that has lost all its data is kept as if it were new",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/repair.ts",
+      file: "src/recovery/repair/repair.ts",
       find: `if (lastIndex === 0 && trace.hasData) return [];`,
       replace: ``,
     }],

@@ -1,6 +1,6 @@
 /** Tests data directories that have lost a group. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { inspect } from "../../../../../src/recovery/inspect.ts";
+import { inspect } from "../../../../../src/recovery/inspect/inspect.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { join } from "node:path";
 import { it } from "node:test";

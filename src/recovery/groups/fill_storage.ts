@@ -12,13 +12,13 @@ import {
   type RecoveryRecord,
   type SuccessorRecord,
   TOMBSTONE_GROUP,
-} from "../codec/host_records.ts";
-import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
-import { isRaftError } from "../contracts/errors.ts";
-import type { Storage } from "../contracts/storage.ts";
+} from "../../codec/host_records.ts";
+import { FIRST_RELEASE, MINOR_RELEASE } from "../../codec/minor_release.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import type { Storage } from "../../contracts/storage.ts";
 import { appendHostRecord, readHostRecords } from "./copy_group.ts";
 import type { Source } from "./source.ts";
-import { ToolError } from "./tool_error.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** An open storage that receives data. */
 export type RecoveryTarget = Pick<Source, "opened" | "storage">;

@@ -6,14 +6,14 @@
  */
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { describeIoError, errorCode } from "../../storage/common/errors.ts";
+import { describeIoError, errorCode } from "../../../storage/common/errors.ts";
 import type {
   FileHandle,
   OpenMode,
   WalFileSystem,
-} from "../../storage/node/file_system.ts";
-import type { DirectoryLock } from "../../storage/node/lock.ts";
-import { isZero } from "../../storage/wal/segment.ts";
+} from "../../../storage/node/file_system.ts";
+import type { DirectoryLock } from "../../../storage/node/lock.ts";
+import { isZero } from "../../../storage/wal/segment.ts";
 
 const PAGE_BYTES = 64 << 10;
 /** Granularity of read errors. */

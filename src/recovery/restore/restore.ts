@@ -6,17 +6,20 @@
 import fs from "node:fs";
 import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
-import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import { holdsLog, KEPT_PREFIX } from "../../storage/wal/directory.ts";
-import { WalStorage } from "../../storage/wal/mod.ts";
-import type { BackupManifest, BackupReader } from "../codec/backup_format.ts";
-import { findLostHistory } from "../codec/backup_name.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { holdsLog, KEPT_PREFIX } from "../../../storage/wal/directory.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
+import type {
+  BackupManifest,
+  BackupReader,
+} from "../../codec/backup_format.ts";
+import { findLostHistory } from "../../codec/backup_name.ts";
 import {
   type BackupContents,
   readBackup,
   readFirstGroup,
-} from "../codec/backup_set.ts";
-import { deriveClusterId } from "../codec/hash.ts";
+} from "../../codec/backup_set.ts";
+import { deriveClusterId } from "../../codec/hash.ts";
 import {
   callback,
   type OptionShape,
@@ -24,35 +27,35 @@ import {
   text,
   utf8Text,
   wholeNumber,
-} from "../codec/options.ts";
-import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
-import { messageOf } from "../contracts/errors.ts";
-import type { Storage } from "../contracts/storage.ts";
+} from "../../codec/options.ts";
+import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import type { Storage } from "../../contracts/storage.ts";
 import type {
   ConfState,
   GroupId,
   MemberAddress,
   MemberId,
-} from "../core/types.ts";
-import { EMPTY_CONF } from "../core/types.ts";
-import { STORAGE } from "../codec/storage_option.ts";
+} from "../../core/types.ts";
+import { EMPTY_CONF } from "../../core/types.ts";
+import { STORAGE } from "../../codec/storage_option.ts";
 import {
   DEFAULT_SKIP,
   liftFence,
   MAX_SKIP,
   restoreGroup,
   SKIP_STEP,
-} from "../rsm/restore_group.ts";
-import { readSessions } from "../rsm/session_snapshot.ts";
-import { type ProgressListener, usedMemberIds } from "./copy_group.ts";
-import { refuseUnfinished } from "./data_directory.ts";
+} from "../../rsm/restore_group.ts";
+import { readSessions } from "../../rsm/session_snapshot.ts";
+import { type ProgressListener, usedMemberIds } from "../groups/copy_group.ts";
+import { refuseUnfinished } from "../files/data_directory.ts";
 import {
   type Fill,
   recoverOnce,
   type Recovery,
   withTarget,
-} from "./fill_storage.ts";
-import { ToolError } from "./tool_error.ts";
+} from "../groups/fill_storage.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** Options of {@linkcode restore}. */
 export interface RestoreOptions {

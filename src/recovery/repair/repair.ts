@@ -8,40 +8,43 @@
  */
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
-import { nodeFileSystem } from "../../storage/node/file_system.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import {
   newestConf,
   type Storage,
   type StoredGroup,
-} from "../contracts/storage.ts";
-import { allMembers } from "../core/tracker.ts";
+} from "../../contracts/storage.ts";
+import { allMembers } from "../../core/tracker.ts";
 import type {
   AppliedConf,
   GroupId,
   LogIndex,
   MemberId,
-} from "../core/types.ts";
-import { DEFAULT_SKIP, skipEntry } from "../rsm/restore_group.ts";
-import { type GroupTrace, withConf } from "./check_segment.ts";
+} from "../../core/types.ts";
+import { DEFAULT_SKIP, skipEntry } from "../../rsm/restore_group.ts";
+import { type GroupTrace, withConf } from "../inspect/check_segment.ts";
 import {
   appendHostRecord,
   copyGroup,
   type GroupSource,
   type ProgressListener,
-} from "./copy_group.ts";
-import { findLockHolder } from "./data_directory.ts";
-import { recordRelease } from "./fill_storage.ts";
-import { GroupNames } from "./group_names.ts";
-import { replaceDirectory, type Replacement } from "./replace_directory.ts";
+} from "../groups/copy_group.ts";
+import { findLockHolder } from "../files/data_directory.ts";
+import { recordRelease } from "../groups/fill_storage.ts";
+import { GroupNames } from "../groups/group_names.ts";
+import {
+  replaceDirectory,
+  type Replacement,
+} from "../files/replace_directory.ts";
 import {
   type DroppedData,
   findMemberId,
   type Salvage,
   salvage,
 } from "./salvage.ts";
-import { ToolError } from "./tool_error.ts";
-import type { Verification } from "./verify.ts";
+import { ToolError } from "../tool_error.ts";
+import type { Verification } from "../inspect/verify.ts";
 
 /** A group that the repair keeps. */
 export interface SavedGroup {

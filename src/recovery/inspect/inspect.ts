@@ -4,13 +4,13 @@
  * @module
  */
 import { join } from "node:path";
-import { nodeFileSystem } from "../../storage/node/file_system.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import {
   newestConf,
   type Storage,
   type StorageRepair,
   type StoredGroup,
-} from "../contracts/storage.ts";
+} from "../../contracts/storage.ts";
 import type {
   ConfState,
   HardState,
@@ -18,12 +18,12 @@ import type {
   MemberId,
   Term,
   TermRun,
-} from "../core/types.ts";
-import type { NamedGroup } from "../util/describe_groups.ts";
-import { fileSize } from "./data_directory.ts";
-import { openPath } from "./database_file.ts";
-import { readRecovery } from "./fill_storage.ts";
-import { GroupNames } from "./group_names.ts";
+} from "../../core/types.ts";
+import type { NamedGroup } from "../../util/describe_groups.ts";
+import { fileSize } from "../files/data_directory.ts";
+import { openPath } from "../files/database_file.ts";
+import { readRecovery } from "../groups/fill_storage.ts";
+import { GroupNames } from "../groups/group_names.ts";
 
 /** The state of one group. */
 export interface GroupInspection extends NamedGroup {

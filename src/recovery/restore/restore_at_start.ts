@@ -10,23 +10,23 @@ import {
   parseOptions,
   text,
   wholeNumber,
-} from "../codec/options.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import type { OpenedStorage, Storage } from "../contracts/storage.ts";
-import type { GroupId } from "../core/types.ts";
-import { MAX_SKIP } from "../rsm/restore_group.ts";
+} from "../../codec/options.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
+import type { GroupId } from "../../core/types.ts";
+import { MAX_SKIP } from "../../rsm/restore_group.ts";
 import {
   openTarget,
   readRecovery,
   recoverOnce,
   type RecoveryTarget,
-} from "./fill_storage.ts";
+} from "../groups/fill_storage.ts";
 import {
   prepareRestore,
   requireLogOrEmpty,
   type RestoreOptions,
 } from "./restore.ts";
-import { ToolError } from "./tool_error.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** Selects the backup from which a member starts. */
 export interface RestoreAtStart

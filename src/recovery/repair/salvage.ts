@@ -5,39 +5,39 @@
  *
  * @module
  */
-import type { GroupState } from "../../storage/wal/groups.ts";
-import { readEntries, type ReadSource } from "../../storage/wal/reader.ts";
-import { SnapshotStore } from "../../storage/wal/snapshots/store.ts";
+import type { GroupState } from "../../../storage/wal/groups.ts";
+import { readEntries, type ReadSource } from "../../../storage/wal/reader.ts";
+import { SnapshotStore } from "../../../storage/wal/snapshots/store.ts";
 import {
   describeInterruption,
   parseHostRecord,
   type RecoveryRecord,
   TOMBSTONE_GROUP,
-} from "../codec/host_records.ts";
-import { isRaftError, type RaftError } from "../contracts/errors.ts";
-import type { Storage, StoredGroup } from "../contracts/storage.ts";
+} from "../../codec/host_records.ts";
+import { isRaftError, type RaftError } from "../../contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import {
   EMPTY_CONF,
   type Entry,
   INITIAL_HARD_STATE,
   type LogIndex,
   type MemberId,
-} from "../core/types.ts";
-import { hasRunSinceRecovery } from "../rsm/restore_group.ts";
-import type { GroupTrace, GroupTraces } from "./check_segment.ts";
-import type { GroupSource } from "./copy_group.ts";
+} from "../../core/types.ts";
+import { hasRunSinceRecovery } from "../../rsm/restore_group.ts";
+import type { GroupTrace, GroupTraces } from "../inspect/check_segment.ts";
+import type { GroupSource } from "../groups/copy_group.ts";
 import {
   type DirectoryOwner,
   openFrozen,
   type ReadOnlyLog,
   readOwner,
   rebuildOwner,
-} from "./data_directory.ts";
-import { streamEntries } from "./source.ts";
-import { FrozenFileSystem } from "./frozen_file_system.ts";
-import { LogReplay } from "./replay.ts";
-import { ToolError } from "./tool_error.ts";
-import { type Verification, verifyOnce } from "./verify.ts";
+} from "../files/data_directory.ts";
+import { streamEntries } from "../groups/source.ts";
+import { FrozenFileSystem } from "../files/frozen_file_system.ts";
+import { LogReplay } from "../inspect/replay.ts";
+import { ToolError } from "../tool_error.ts";
+import { type Verification, verifyOnce } from "../inspect/verify.ts";
 
 /** Data that cannot be read. */
 export interface DroppedData {

@@ -10,12 +10,12 @@
  * @module
  */
 import * as z from "zod/mini";
-import { findDatabaseKind } from "../../storage/node/database_kind.ts";
-import { resolveLinks } from "../../storage/node/file_system.ts";
+import { findDatabaseKind } from "../../../storage/node/database_kind.ts";
+import { resolveLinks } from "../../../storage/node/file_system.ts";
 import {
   describeInterruption,
   TOMBSTONE_GROUP,
-} from "../codec/host_records.ts";
+} from "../../codec/host_records.ts";
 import {
   callback,
   type OptionShape,
@@ -23,12 +23,12 @@ import {
   text,
   utf8Text,
   wholeNumber,
-} from "../codec/options.ts";
+} from "../../codec/options.ts";
 import {
   newestConf,
   type Storage,
   type StoredGroup,
-} from "../contracts/storage.ts";
+} from "../../contracts/storage.ts";
 import type {
   ConfChangeStep,
   Entry,
@@ -36,29 +36,32 @@ import type {
   LogIndex,
   MemberId,
   Term,
-} from "../core/types.ts";
-import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../rsm/restore_group.ts";
-import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
+} from "../../core/types.ts";
+import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../../rsm/restore_group.ts";
+import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import {
   appendHostRecord,
   copyGroup,
   type ProgressListener,
   readHostRecords,
   usedMemberIds,
-} from "./copy_group.ts";
-import { openFrozen } from "./data_directory.ts";
-import { openPath, replaceDatabase } from "./database_file.ts";
+} from "../groups/copy_group.ts";
+import { openFrozen } from "../files/data_directory.ts";
+import { openPath, replaceDatabase } from "../files/database_file.ts";
 import {
   type Fill,
   type NewStorage,
   readRecovery,
   readSuccessors,
   recoverOnce,
-} from "./fill_storage.ts";
-import { FrozenFileSystem } from "./frozen_file_system.ts";
-import { GroupNames } from "./group_names.ts";
-import { replaceDirectory, type Replacement } from "./replace_directory.ts";
-import { type Source, streamEntries } from "./source.ts";
+} from "../groups/fill_storage.ts";
+import { FrozenFileSystem } from "../files/frozen_file_system.ts";
+import { GroupNames } from "../groups/group_names.ts";
+import {
+  replaceDirectory,
+  type Replacement,
+} from "../files/replace_directory.ts";
+import { type Source, streamEntries } from "../groups/source.ts";
 import {
   compareSurvivors,
   requireIdle,
@@ -66,7 +69,7 @@ import {
   type Survivor,
   withOthers,
 } from "./survivors.ts";
-import { ToolError } from "./tool_error.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** Options of `forceNewClusterFrom`. */
 export interface ForceFromOptions {

@@ -4,22 +4,22 @@
  *
  * @module
  */
-import { CATALOG_GROUP, Entries, ISSUED_ABOVE } from "../catalog/entries.ts";
-import { readFirstGroup } from "../codec/backup_set.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import type { GroupId } from "../core/types.ts";
-import { KvMachine } from "../machines/kv/machine.ts";
-import { MachineRunner } from "../rsm/machine_runner.ts";
-import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
-import { NUMBER_PREFIX, parseSelector } from "../util/group_selector.ts";
-import { noop } from "../util/tasks.ts";
+import { CATALOG_GROUP, Entries, ISSUED_ABOVE } from "../../catalog/entries.ts";
+import { readFirstGroup } from "../../codec/backup_set.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import type { GroupId } from "../../core/types.ts";
+import { KvMachine } from "../../machines/kv/machine.ts";
+import { MachineRunner } from "../../rsm/machine_runner.ts";
+import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
+import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
+import { noop } from "../../util/tasks.ts";
 import type { GroupSource } from "./copy_group.ts";
 import {
   type CheckedBackup,
   readFile,
   readMachineBytes,
   verifyBackup,
-} from "./restore.ts";
+} from "../restore/restore.ts";
 import { type Source, streamEntries } from "./source.ts";
 
 /** The largest backup that is loaded only to find out whether it has a catalog. */

@@ -21,17 +21,17 @@ import {
   renamePath,
   resolveLinks,
   retryWhileHeld,
-} from "../../storage/node/file_system.ts";
-import { lockDirectory } from "../../storage/node/lock.ts";
+} from "../../../storage/node/file_system.ts";
+import { lockDirectory } from "../../../storage/node/lock.ts";
 import {
   findUnfinishedSwap,
   KEPT_PREFIX,
-} from "../../storage/wal/directory.ts";
-import { WalStorage } from "../../storage/wal/mod.ts";
+} from "../../../storage/wal/directory.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 import { requireDataDirectory } from "./data_directory.ts";
 import { giveToOwner } from "./file_owner.ts";
-import { type NewStorage, writeStorage } from "./fill_storage.ts";
-import { ToolError } from "./tool_error.ts";
+import { type NewStorage, writeStorage } from "../groups/fill_storage.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** The files and folders of a log. All others stay where they are. */
 const LOG_NAME = /^(identity|closed|snapshots|\d{16}\.(wal|idx))(\.tmp)?$/;

@@ -4,14 +4,14 @@
  *
  * @module
  */
-import { RECORD_HEADER_BYTES } from "../../storage/wal/format.ts";
-import { isKnownRecord } from "../../storage/wal/groups.ts";
+import { RECORD_HEADER_BYTES } from "../../../storage/wal/format.ts";
+import { isKnownRecord } from "../../../storage/wal/groups.ts";
 import {
   isIntact,
   readRecord,
   type RecordView,
-} from "../../storage/wal/records.ts";
-import { viewOf } from "../util/bytes.ts";
+} from "../../../storage/wal/records.ts";
+import { viewOf } from "../../util/bytes.ts";
 
 /** The intact records on both sides of the damage. */
 export interface IntactRecords {

@@ -8,10 +8,10 @@ import {
   hostRecordEntry,
   parseHostRecord,
   TOMBSTONE_GROUP,
-} from "../codec/host_records.ts";
-import { RaftError } from "../contracts/errors.ts";
-import type { Storage, StoredGroup } from "../contracts/storage.ts";
-import { allMembers } from "../core/tracker.ts";
+} from "../../codec/host_records.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../contracts/storage.ts";
+import { allMembers } from "../../core/tracker.ts";
 import {
   type ConfState,
   EMPTY_CONF,
@@ -20,8 +20,8 @@ import {
   type GroupId,
   type HardState,
   type MemberId,
-} from "../core/types.ts";
-import { createGroup, installSnapshot } from "../rsm/restore_group.ts";
+} from "../../core/types.ts";
+import { createGroup, installSnapshot } from "../../rsm/restore_group.ts";
 import { BATCH_BYTES, type Source, streamEntries } from "./source.ts";
 
 /** Reports progress in bytes read or written. */

@@ -5,13 +5,13 @@
  */
 import fs from "node:fs";
 import { dirname } from "node:path";
-import { errorCode } from "../../storage/common/errors.ts";
+import { errorCode } from "../../../storage/common/errors.ts";
 import {
   nodeFileSystem,
   removePath,
   renamePath,
-} from "../../storage/node/file_system.ts";
-import { ToolError } from "./tool_error.ts";
+} from "../../../storage/node/file_system.ts";
+import { ToolError } from "../tool_error.ts";
 
 /**
  * @param write Creates and flushes the temporary file `part`.

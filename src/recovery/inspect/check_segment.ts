@@ -6,8 +6,8 @@
 import {
   readFully,
   type WalFileSystem,
-} from "../../storage/node/file_system.ts";
-import { readCheckpoint } from "../../storage/wal/checkpoint.ts";
+} from "../../../storage/node/file_system.ts";
+import { readCheckpoint } from "../../../storage/wal/checkpoint.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -17,8 +17,8 @@ import {
   type LogIdentity,
   readFrameHead,
   RECORD,
-} from "../../storage/wal/format.ts";
-import { readSegmentHeader } from "../../storage/wal/identity.ts";
+} from "../../../storage/wal/format.ts";
+import { readSegmentHeader } from "../../../storage/wal/identity.ts";
 import {
   isIntact,
   readConf,
@@ -27,12 +27,12 @@ import {
   readRunHead,
   readSnapshot,
   type RecordView,
-} from "../../storage/wal/records.ts";
-import { findRemains, type ScanTarget } from "../../storage/wal/scan.ts";
-import { crc32 } from "../codec/checksum.ts";
-import { messageOf } from "../contracts/errors.ts";
-import { newestConf } from "../contracts/storage.ts";
-import type { AppliedConf, GroupId, MemberId } from "../core/types.ts";
+} from "../../../storage/wal/records.ts";
+import { findRemains, type ScanTarget } from "../../../storage/wal/scan.ts";
+import { crc32 } from "../../codec/checksum.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import { newestConf } from "../../contracts/storage.ts";
+import type { AppliedConf, GroupId, MemberId } from "../../core/types.ts";
 import { intactRecords } from "./intact_records.ts";
 import type { LogReplay } from "./replay.ts";
 

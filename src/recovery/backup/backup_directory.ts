@@ -9,8 +9,8 @@ import {
   nodeFileSystem,
   removePath,
   renamePath,
-} from "../../storage/node/file_system.ts";
-import { type BackupContents, readBackup } from "../codec/backup_set.ts";
+} from "../../../storage/node/file_system.ts";
+import { type BackupContents, readBackup } from "../../codec/backup_set.ts";
 
 /** The temporary files of {@linkcode BackupDirectory}. */
 const TEMPORARY = /^\.balsa-[\da-f-]{36}\.part$/;

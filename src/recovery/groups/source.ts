@@ -7,8 +7,8 @@ import type {
   OpenedStorage,
   Storage,
   StoredGroup,
-} from "../contracts/storage.ts";
-import type { Entry, LogIndex } from "../core/types.ts";
+} from "../../contracts/storage.ts";
+import type { Entry, LogIndex } from "../../core/types.ts";
 
 /** Approximate number of bytes per read or write of entries. */
 export const BATCH_BYTES: number = 4 << 20;

@@ -3,16 +3,16 @@
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { newestConf, type StoredGroup } from "../contracts/storage.ts";
-import { isVoter, jointVote } from "../core/tracker.ts";
-import type { ConfState, GroupId, Term } from "../core/types.ts";
-import { getOrAdd } from "../util/maps.ts";
-import { readHostRecords } from "./copy_group.ts";
-import { openPath } from "./database_file.ts";
-import { belongsToCatalog, isIssued } from "./group_names.ts";
-import type { Source } from "./source.ts";
-import { ToolError } from "./tool_error.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import { newestConf, type StoredGroup } from "../../contracts/storage.ts";
+import { isVoter, jointVote } from "../../core/tracker.ts";
+import type { ConfState, GroupId, Term } from "../../core/types.ts";
+import { getOrAdd } from "../../util/maps.ts";
+import { readHostRecords } from "../groups/copy_group.ts";
+import { openPath } from "../files/database_file.ts";
+import { belongsToCatalog, isIssued } from "../groups/group_names.ts";
+import type { Source } from "../groups/source.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** The data of one group in one directory. */
 export interface Survivor

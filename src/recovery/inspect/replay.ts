@@ -12,11 +12,11 @@
 import {
   type GroupCheckpoint,
   readCheckpoint,
-} from "../../storage/wal/checkpoint.ts";
-import type { RecordPlace } from "../../storage/wal/entry_index.ts";
-import { RECORD } from "../../storage/wal/format.ts";
-import { appendRun, GroupState } from "../../storage/wal/groups.ts";
-import { LiveBytes } from "../../storage/wal/live_bytes.ts";
+} from "../../../storage/wal/checkpoint.ts";
+import type { RecordPlace } from "../../../storage/wal/entry_index.ts";
+import { RECORD } from "../../../storage/wal/format.ts";
+import { appendRun, GroupState } from "../../../storage/wal/groups.ts";
+import { LiveBytes } from "../../../storage/wal/live_bytes.ts";
 import {
   readCompact,
   readConf,
@@ -25,8 +25,8 @@ import {
   readRunHead,
   readSnapshot,
   type RecordView,
-} from "../../storage/wal/records.ts";
-import { allMembers } from "../core/tracker.ts";
+} from "../../../storage/wal/records.ts";
+import { allMembers } from "../../core/tracker.ts";
 import {
   type AppliedConf,
   type ConfState,
@@ -38,7 +38,7 @@ import {
   type MemberId,
   type SnapshotMeta,
   type Term,
-} from "../core/types.ts";
+} from "../../core/types.ts";
 
 /** The position of a record, and the sequence of its frame. */
 export interface FramedPlace extends RecordPlace {

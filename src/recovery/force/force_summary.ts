@@ -4,9 +4,9 @@
  *
  * @module
  */
-import { describeGroups } from "../util/describe_groups.ts";
+import { describeGroups } from "../../util/describe_groups.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
-import { isIssued } from "./group_names.ts";
+import { isIssued } from "../groups/group_names.ts";
 
 /** @param program The name of the command line, for advice. */
 export function* describeForce(

@@ -10,18 +10,18 @@ import {
   type OptionShape,
   parseOptions,
   text,
-} from "../codec/options.ts";
-import { parseWith } from "../codec/parse.ts";
-import { messageOf, RaftError } from "../contracts/errors.ts";
-import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
-import { proxyHint } from "../util/proxy.ts";
-import { checkHeaderValue, redactUrls } from "../util/redact.ts";
-import { within } from "../util/timers.ts";
+} from "../../codec/options.ts";
+import { parseWith } from "../../codec/parse.ts";
+import { messageOf, RaftError } from "../../contracts/errors.ts";
+import { isLocalError, unwrapFetchError } from "../../util/fetch_errors.ts";
+import { proxyHint } from "../../util/proxy.ts";
+import { checkHeaderValue, redactUrls } from "../../util/redact.ts";
+import { within } from "../../util/timers.ts";
 import { writeBackup } from "./backup_directory.ts";
-import type { ProgressListener } from "./copy_group.ts";
-import { createFile } from "./create_file.ts";
+import type { ProgressListener } from "../groups/copy_group.ts";
+import { createFile } from "../files/create_file.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
-import type { CheckedBackup } from "./restore.ts";
+import type { CheckedBackup } from "../restore/restore.ts";
 
 /** Options of {@linkcode fetchBackup}. */
 export interface FetchBackupOptions {

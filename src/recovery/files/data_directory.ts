@@ -4,22 +4,26 @@
  * @module
  */
 import { resolve } from "node:path";
-import { corruption, errorCode, failed } from "../../storage/common/errors.ts";
+import {
+  corruption,
+  errorCode,
+  failed,
+} from "../../../storage/common/errors.ts";
 import {
   findDatabaseKind,
   listDatabases,
-} from "../../storage/node/database_kind.ts";
+} from "../../../storage/node/database_kind.ts";
 import {
   nodeFileSystem,
   type WalFileSystem,
-} from "../../storage/node/file_system.ts";
-import { lockHolder } from "../../storage/node/lock.ts";
+} from "../../../storage/node/file_system.ts";
+import { lockHolder } from "../../../storage/node/lock.ts";
 import {
   describeSwap,
   findUnfinishedSwap,
   holdsLog,
-} from "../../storage/wal/directory.ts";
-import { readIfExists } from "../../storage/wal/durable_file.ts";
+} from "../../../storage/wal/directory.ts";
+import { readIfExists } from "../../../storage/wal/durable_file.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -28,15 +32,15 @@ import {
   IDENTITY_PLACE,
   type LogIdentity,
   MAX_HEADER_BYTES,
-} from "../../storage/wal/format.ts";
-import { identityPath, requireValid } from "../../storage/wal/identity.ts";
-import { listSegments, segmentPath } from "../../storage/wal/segment.ts";
-import { listIfExists } from "../../storage/wal/snapshots/group_folder.ts";
-import { createWal, type WalStorage } from "../../storage/wal/wal.ts";
-import { isRaftError } from "../contracts/errors.ts";
+} from "../../../storage/wal/format.ts";
+import { identityPath, requireValid } from "../../../storage/wal/identity.ts";
+import { listSegments, segmentPath } from "../../../storage/wal/segment.ts";
+import { listIfExists } from "../../../storage/wal/snapshots/group_folder.ts";
+import { createWal, type WalStorage } from "../../../storage/wal/wal.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
-import type { Source } from "./source.ts";
-import { ToolError } from "./tool_error.ts";
+import type { Source } from "../groups/source.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** Maximum number of attempts to read a directory that is being changed. */
 export const MAX_ATTEMPTS = 5;

@@ -5,15 +5,19 @@
  * @module
  */
 import fs from "node:fs";
-import type { BackupManifest } from "../codec/backup_format.ts";
-import { readBackup } from "../codec/backup_set.ts";
-import { readSnapshot } from "../codec/sqlite_format.ts";
-import { isRaftError } from "../contracts/errors.ts";
-import type { GroupId } from "../core/types.ts";
-import type { ProgressListener } from "./copy_group.ts";
-import { createFile } from "./create_file.ts";
-import { readFile, readMachineBytes, verifyBackup } from "./restore.ts";
-import { ToolError } from "./tool_error.ts";
+import type { BackupManifest } from "../../codec/backup_format.ts";
+import { readBackup } from "../../codec/backup_set.ts";
+import { readSnapshot } from "../../codec/sqlite_format.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import type { GroupId } from "../../core/types.ts";
+import type { ProgressListener } from "../groups/copy_group.ts";
+import { createFile } from "../files/create_file.ts";
+import {
+  readFile,
+  readMachineBytes,
+  verifyBackup,
+} from "../restore/restore.ts";
+import { ToolError } from "../tool_error.ts";
 
 interface ExportOptions {
   readonly backup: string;

@@ -4,34 +4,34 @@
  * @module
  */
 import { basename, dirname, join, resolve } from "node:path";
-import { describeIoError, errorCode } from "../../storage/common/errors.ts";
-import { readIfExists } from "../../storage/wal/durable_file.ts";
-import { FRAME, type FrameHead } from "../../storage/wal/format.ts";
-import { identityPath } from "../../storage/wal/identity.ts";
+import { describeIoError, errorCode } from "../../../storage/common/errors.ts";
+import { readIfExists } from "../../../storage/wal/durable_file.ts";
+import { FRAME, type FrameHead } from "../../../storage/wal/format.ts";
+import { identityPath } from "../../../storage/wal/identity.ts";
 import {
   indexPath,
   listIndexFiles,
   listSegments,
   segmentPath,
-} from "../../storage/wal/segment.ts";
+} from "../../../storage/wal/segment.ts";
 import {
   decodeSegmentIndex,
   membersIn,
   type SegmentIndex,
-} from "../../storage/wal/segment_index.ts";
+} from "../../../storage/wal/segment_index.ts";
 import {
   readShutdownMarker,
   shutdownMarkerPath,
-} from "../../storage/wal/shutdown_marker.ts";
+} from "../../../storage/wal/shutdown_marker.ts";
 import {
   inspectSnapshot,
   parseSnapshotName,
-} from "../../storage/wal/snapshots/snapshot_file.ts";
-import { GROUP_NAME } from "../../storage/wal/snapshots/store.ts";
-import { describeInterruption } from "../codec/host_records.ts";
-import { isRaftError, type RaftErrorCode } from "../contracts/errors.ts";
-import type { StorageRepair, StoredGroup } from "../contracts/storage.ts";
-import type { GroupId, MemberId } from "../core/types.ts";
+} from "../../../storage/wal/snapshots/snapshot_file.ts";
+import { GROUP_NAME } from "../../../storage/wal/snapshots/store.ts";
+import { describeInterruption } from "../../codec/host_records.ts";
+import { isRaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import type { StorageRepair, StoredGroup } from "../../contracts/storage.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import {
   checkSegment,
   type FileProblem,
@@ -39,7 +39,7 @@ import {
   type SegmentReport,
   withConf,
 } from "./check_segment.ts";
-import type { ProgressListener } from "./copy_group.ts";
+import type { ProgressListener } from "../groups/copy_group.ts";
 import {
   type DirectoryOwner,
   fileSize,
@@ -49,13 +49,13 @@ import {
   openFrozen,
   readOwner,
   rebuildOwner,
-} from "./data_directory.ts";
-import { readRecovery } from "./fill_storage.ts";
+} from "../files/data_directory.ts";
+import { readRecovery } from "../groups/fill_storage.ts";
 import type {
   FrozenFileSystem,
   UnreadableBlock,
-} from "./frozen_file_system.ts";
-import { GroupNames } from "./group_names.ts";
+} from "../files/frozen_file_system.ts";
+import { GroupNames } from "../groups/group_names.ts";
 import type { LogReplay } from "./replay.ts";
 
 /** Whether the directory can be opened. */

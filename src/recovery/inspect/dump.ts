@@ -4,24 +4,24 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
-import { errorCode } from "../../storage/common/errors.ts";
-import { decodeCbor } from "../codec/cbor.ts";
-import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { isRaftError } from "../contracts/errors.ts";
+import { errorCode } from "../../../storage/common/errors.ts";
+import { decodeCbor } from "../../codec/cbor.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import type {
   ConfChange,
   Entry,
   GroupId,
   LogIndex,
   Term,
-} from "../core/types.ts";
-import { describeEffect } from "../machines/define/describe_effect.ts";
-import { decodeEntry } from "../rsm/command_codec.ts";
-import { isInstance } from "../util/realm.ts";
-import { MAX_ATTEMPTS } from "./data_directory.ts";
-import { openPath } from "./database_file.ts";
-import { GroupNames } from "./group_names.ts";
-import { streamEntries } from "./source.ts";
+} from "../../core/types.ts";
+import { describeEffect } from "../../machines/define/describe_effect.ts";
+import { decodeEntry } from "../../rsm/command_codec.ts";
+import { isInstance } from "../../util/realm.ts";
+import { MAX_ATTEMPTS } from "../files/data_directory.ts";
+import { openPath } from "../files/database_file.ts";
+import { GroupNames } from "../groups/group_names.ts";
+import { streamEntries } from "../groups/source.ts";
 
 /** Selects the entries to read. */
 export interface DumpOptions {

@@ -5,29 +5,29 @@
  */
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
-import { lockDatabase } from "../../storage/kv/database_folder.ts";
-import { lockDenoKv, openDenoKv } from "../../storage/kv/deno.ts";
-import { readDeployment } from "../../storage/kv/identity.ts";
-import { KvStorage } from "../../storage/kv/kv_storage.ts";
-import { openSqliteKv } from "../../storage/kv/sqlite.ts";
+import { lockDatabase } from "../../../storage/kv/database_folder.ts";
+import { lockDenoKv, openDenoKv } from "../../../storage/kv/deno.ts";
+import { readDeployment } from "../../../storage/kv/identity.ts";
+import { KvStorage } from "../../../storage/kv/kv_storage.ts";
+import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
 import {
   type DatabaseKind,
   findDatabaseKind,
-} from "../../storage/node/database_kind.ts";
+} from "../../../storage/node/database_kind.ts";
 import {
   nodeFileSystem,
   removePath,
   renamePath,
   resolveLinks,
-} from "../../storage/node/file_system.ts";
-import type { Storage } from "../contracts/storage.ts";
+} from "../../../storage/node/file_system.ts";
+import type { Storage } from "../../contracts/storage.ts";
 import { createFile } from "./create_file.ts";
 import { openReadOnly } from "./data_directory.ts";
-import { type NewStorage, writeStorage } from "./fill_storage.ts";
+import { type NewStorage, writeStorage } from "../groups/fill_storage.ts";
 import { giveToOwner } from "./file_owner.ts";
 import { keptName, type Replacement } from "./replace_directory.ts";
-import { openSource, type Source } from "./source.ts";
-import { ToolError } from "./tool_error.ts";
+import { openSource, type Source } from "../groups/source.ts";
+import { ToolError } from "../tool_error.ts";
 
 /** The files that the engines keep beside a database. */
 const SUFFIXES = ["-wal", "-shm", ".lock"];

@@ -4,15 +4,15 @@
  * @module
  */
 import * as z from "zod/mini";
-import { type OptionShape, parseOptions, text } from "../codec/options.ts";
-import { STORAGE } from "../codec/storage_option.ts";
-import { appendHostRecord } from "./copy_group.ts";
+import { type OptionShape, parseOptions, text } from "../../codec/options.ts";
+import { STORAGE } from "../../codec/storage_option.ts";
+import { appendHostRecord } from "../groups/copy_group.ts";
 import {
   type Fill,
   isRecoveredFrom,
   recoverOnce,
   withTarget,
-} from "./fill_storage.ts";
+} from "../groups/fill_storage.ts";
 import {
   createFill,
   type ForceFromOptions,
@@ -21,7 +21,7 @@ import {
   storageSource,
 } from "./force_new_cluster.ts";
 import { describeForce } from "./force_summary.ts";
-import { openSource } from "./source.ts";
+import { openSource } from "../groups/source.ts";
 import { withOthers } from "./survivors.ts";
 
 const OPTIONS = z.strictObject(

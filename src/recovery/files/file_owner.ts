@@ -6,7 +6,7 @@
 import fs from "node:fs";
 import { dirname, join } from "node:path";
 import process from "node:process";
-import { resolveLinks } from "../../storage/node/file_system.ts";
+import { resolveLinks } from "../../../storage/node/file_system.ts";
 
 /**
  * Gives `made` and everything in it to the owner of `model`. Follows no links,
