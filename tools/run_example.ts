@@ -25,7 +25,7 @@ const RAFT_SECRET = "only-for-members-on-this-host-0123";
 const IDS = [1, 2, 3];
 
 /** The programs of each example, apart from the key-value server. */
-export const EXAMPLES: ReadonlyMap<string, Example> = new Map([
+const EXAMPLES: ReadonlyMap<string, Example> = new Map([
   ["counter", script("counter")],
   ["durable_objects", (args) => [
     { command: [...WRANGLER, ...args], cwd: "examples/durable_objects" },

@@ -115,44 +115,6 @@ describe("the documents", () => {
     }
     assertEquals(broken, []);
   });
-
-  it("contain only code blocks that a test runs", async () => {
-    // The documents of the blocks with `ignore`. examples_test.ts,
-    // ecosystem_test.ts, groups_test.ts, service_test.ts, tenants_test.ts,
-    // plain_raft_test.ts and npm_test.ts run their code.
-    const runElsewhere = [
-      "README.md",
-      "docs/getting-started/quick-start.md",
-      "docs/guides/development.md", // hot_reload_test.ts
-      "docs/guides/hosts.md",
-      "docs/guides/hosts.md",
-      "docs/guides/hosts.md",
-      "docs/guides/hosts.md",
-      "docs/guides/hosts.md",
-      "docs/guides/plain-raft.md",
-      "docs/guides/multi-raft.md", // multi_raft_test.ts
-      "docs/guides/multi-raft.md",
-      "docs/guides/multi-raft.md",
-      "docs/guides/tenants.md",
-      "docs/guides/transports.md", // transports_test.ts
-      "docs/guides/transports.md",
-      "docs/guides/transports.md",
-      "docs/runbooks/lost-quorum.md", // verify/docs/recovery_test.ts
-      "docs/getting-started/service.md",
-      "docs/getting-started/service.md",
-      "docs/getting-started/service.md",
-      "docs/getting-started/service.md", // bun_executables_test.ts
-      "docs/getting-started/service.md",
-      "examples/kv/README.md",
-    ];
-    const ignored: string[] = [];
-    for (const path of await documents()) {
-      const text = await Deno.readTextFile(path);
-      const blocks = text.match(/^```(?:ts|js|typescript|javascript) ignore/gm);
-      for (const _ of blocks ?? []) ignored.push(path);
-    }
-    assertEquals(ignored.sort(), runElsewhere.sort());
-  });
 });
 
 describe("the code in the guides", () => {

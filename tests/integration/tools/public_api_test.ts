@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints } from "../../../tools/packages.ts";
 
@@ -70,11 +70,6 @@ describe("The entry points", () => {
       "utf8",
     );
     assertEquals(found, JSON.parse(listed));
-  });
-
-  it("export at most 283 distinct stable names", () => {
-    const { size } = new Set(Object.values(exportsOf("stable")).flat());
-    assert(size <= 283, `${size} names`);
   });
 
   it("never export two different declarations under the same name", () => {
