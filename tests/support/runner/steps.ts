@@ -188,9 +188,9 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed}`],
   }),
   campaign({
-    name: "lives",
-    description: "Take services through 1,000 lives of faults and releases",
-    program: "tests/support/machines/life/main.ts",
+    name: "model",
+    description: "Check services against a model in 1,000 runs with faults",
+    program: "tests/support/machines/model/main.ts",
     runs: (seed) => [seedRange(seed, 1_000)],
   }),
   campaign({

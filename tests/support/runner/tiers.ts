@@ -174,7 +174,7 @@ export const LEFT_TO_VERIFY: readonly string[] = [
 
 /** Tests that call Deno's API or command line, or load TypeScript from a guide. */
 const DENO_ONLY: readonly RegExp[] = [
-  /^tests\/integration\/machines\/define\/(?:full_webhooks|life)_test/,
+  /^tests\/integration\/machines\/define\/(?:full_webhooks|model_runs)_test/,
   /^tests\/integration\/docs\/prefer_leader_test/,
   /^tests\/integration\/tools\/(?!std_assert)/,
   /^tests\/integration\/recovery\/(mistakes|storages)_test/,

@@ -6,7 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 
 const QUOTA_TESTS = ["tests/unit/machines/define/leader/quota_test.ts"];
-const LIVES = ["tests/integration/machines/define/life_test.ts"];
+const MODEL_RUNS = ["tests/integration/machines/define/model_runs_test.ts"];
 
 /** All mutants of this file. */
 export const QUOTAS: readonly Mutant[] = [
@@ -47,7 +47,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "insert-hides-behind-update",
     hazard: "–",
     what: "an insert that also updates a row uses the reserve",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `rows > 0 || timers > 0 && !changesRow`,
@@ -58,7 +58,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "lone-timer-uses-reserve",
     hazard: "–",
     what: "a command that only adds a timer uses the reserve",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `if (table === TIMERS) timers += added;`,
@@ -69,7 +69,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "claim-counts-as-new",
     hazard: "–",
     what: "an update that starts a timer fails at the quota",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `timers > 0 && !changesRow`,
@@ -80,7 +80,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "large-update-counts-as-new",
     hazard: "–",
     what: "a large update fails at the quota",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `isNew ? "new"`,
@@ -91,7 +91,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "updates-take-whole-reserve",
     hazard: "–",
     what: "updates leave no room for timers",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `update: 0.4`,
@@ -102,7 +102,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "timers-stop-with-updates",
     hazard: "–",
     what: "timers get no more of the reserve than updates",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `timer: 1 }`,
@@ -113,7 +113,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "keys-use-reserve",
     hazard: "–",
     what: "idempotency keys take the room of updates and timers",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: ` + measureKeys(store)`,
@@ -124,7 +124,7 @@ export const QUOTAS: readonly Mutant[] = [
     id: "range-delete-frees-nothing",
     hazard: "–",
     what: "a deleted range does not offset a command's other writes",
-    tests: LIVES,
+    tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",
       find: `bytes -= tree.measureRange(from, to);`,

@@ -1,4 +1,4 @@
-/** What a life needs of a service, and the actions that all services share. */
+/** What a model-based run needs of a service, and the actions that all services share. */
 import fc from "fast-check";
 import { present } from "../../present.ts";
 import { type Deployment, FAULTS, IDS } from "./deployment.ts";
@@ -63,7 +63,7 @@ export abstract class Service<Model = unknown> {
   async finish(): Promise<void> {
     this.site.ambush = undefined;
     await this.stabilize();
-    // Stuck work retries every minute, which is too slow for a life that has failed.
+    // Stuck work retries every minute, which is too slow for a run that has failed.
     const hasFailed = this.site.journal.violations.size > 0;
     const limitMs = hasFailed ? 60 * MINUTE_MS : DAY_MS;
     let left = await this.drain();

@@ -1,4 +1,4 @@
-/** Records what happens in a life, what it reaches, and which rules it breaks. */
+/** Records what happens in a run, what it reaches, and which rules it breaks. */
 import { inspect, isDeepStrictEqual } from "node:util";
 
 /** The states that a campaign must reach, besides every action. */

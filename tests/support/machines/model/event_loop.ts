@@ -1,6 +1,6 @@
 /**
  * Replaces the event loop, the clocks and the entropy of this process, so that a
- * life depends only on its seed, and waiting costs nothing. Import it before the
+ * run depends only on its seed, and waiting costs nothing. Import it before the
  * library, which saves the timers on import.
  *
  * This *host time* drives elections and deadlines. The machines have the test
@@ -75,7 +75,7 @@ export async function runLoop(
     if (clock.fireNext(clock.now())) continue;
     if (ready.length > 0) ready.shift()?.();
     else if (isRunning && !clock.fireNext(LIFETIME_MS)) {
-      throw new Error("The life hangs");
+      throw new Error("The run hangs");
     }
   }
   await new Promise((resolve) => setImmediate(resolve));

@@ -1,4 +1,4 @@
-/** Draws the life of a service from a seed, runs it, and shrinks it. */
+/** Draws the steps of a model-based run from a seed, runs them, and shrinks them. */
 import { runLoop } from "./event_loop.ts";
 import fc from "fast-check";
 import { present } from "../../present.ts";
@@ -69,8 +69,8 @@ function drawSteps(seed: number): Step[] {
   return fc.sample(kindOf(seed).step, { seed, numRuns: STEPS, unbiased: true });
 }
 
-/** A life goes on after a violation, unless that is an exception. */
-export async function live(
+/** A run continues after a broken rule. Only an exception ends it early. */
+export async function runModel(
   seed: number,
   steps: readonly Step[] = drawSteps(seed),
 ): Promise<Journal> {
@@ -96,7 +96,7 @@ export async function live(
 }
 
 /**
- * Drops the steps that it does not take to break `rule`. Halving needs far fewer
+ * Drops the steps that are not needed to break `rule`. Halving needs far fewer
  * runs than fast-check's shrinker, which also tries to simplify each step.
  */
 export async function shrink(seed: number, rule: string): Promise<Journal> {
@@ -104,8 +104,8 @@ export async function shrink(seed: number, rule: string): Promise<Journal> {
   for (let size = STEPS >> 1; size > 0; size >>= 1) {
     for (let end = steps.length; end > 0; end -= size) {
       const fewer = steps.filter((_, at) => at < end - size || at >= end);
-      if ((await live(seed, fewer)).violations.has(rule)) steps = fewer;
+      if ((await runModel(seed, fewer)).violations.has(rule)) steps = fewer;
     }
   }
-  return await live(seed, steps);
+  return await runModel(seed, steps);
 }

@@ -13,7 +13,7 @@ import {
   type Release,
 } from "./office_machine.ts";
 import type { Entry } from "./ranges.ts";
-import { type Prediction, predictRoom, type Reading } from "./room.ts";
+import { predictFit, type Prediction, type Reading } from "./quota.ts";
 
 /** The part of the office that this module uses. */
 interface Office {
@@ -124,7 +124,7 @@ export class Releases {
     const rule = "1: a release is refused only for its own faults";
     site.journal.check(
       rule,
-      lacksRoom(problem) || seemsRenamed || strandsJobs,
+      exceedsQuota(problem) || seemsRenamed || strandsJobs,
       problem,
     );
     site.journal.reach("release refused");
@@ -147,7 +147,7 @@ export class Releases {
     const { model, site } = this.#office;
     const { oldest = 0 } = site.status.versions ?? {};
     const isPaused = oldest < this.#current.version;
-    return predictRoom(model.docs, [this.#current, next], readings, isPaused);
+    return predictFit(model.docs, [this.#current, next], readings, isPaused);
   }
 
   /**
@@ -166,7 +166,7 @@ export class Releases {
     }
     const { problem, stored = 0 } = versions() ?? {};
     const next = present(site.releases.get(id));
-    const isRefused = lacksRoom(problem);
+    const isRefused = exceedsQuota(problem);
     if (problem !== undefined && !isRefused) return problem;
     const prediction = this.#predict(next, before, this.#read(id));
     const { final, fits, growth, peak } = prediction;
@@ -209,7 +209,7 @@ export class Releases {
     for (const id of upgraded) {
       const problem = await this.#awaitCheck(id, before);
       if (problem === undefined) continue;
-      if (!lacksRoom(problem)) {
+      if (!exceedsQuota(problem)) {
         throw new Error(`A running release is refused: ${problem}`);
       }
       journal.reach("release refused after a restart");
@@ -246,7 +246,7 @@ export class Releases {
     const problem = await this.#install(present(id), next);
     const isReady = () => site.cluster.member(present(id)).status().ready;
     if (problem !== undefined) {
-      if (next === this.#previous || !lacksRoom(problem)) {
+      if (next === this.#previous || !exceedsQuota(problem)) {
         throw new Error(`A running release is refused: ${problem}`);
       }
       if (rest.length > 0) return await this.rollBack();
@@ -280,7 +280,7 @@ export class Releases {
   }
 }
 
-function lacksRoom(problem: string | undefined): boolean {
+function exceedsQuota(problem: string | undefined): boolean {
   return problem?.includes("would grow") === true;
 }
 

@@ -35,7 +35,7 @@ export interface Prediction {
  * @param readings Tasks go on during a check, so it sees a size between these.
  * @param isPaused True if an earlier rewrite has an unknown part left to do.
  */
-export function predictRoom(
+export function predictFit(
   docs: readonly Entry[],
   [current, next]: readonly [NewOffice, NewOffice],
   readings: readonly Reading[],
