@@ -19,7 +19,7 @@ import {
 import { readEntryPoints } from "../../../tools/packages.ts";
 
 /** The imports that a part may have. Imports in `types` must be type-only. */
-interface Wall {
+interface ImportRule {
   readonly code: readonly string[];
   readonly types?: readonly string[];
 }
@@ -59,7 +59,7 @@ const inMemory: readonly string[] = [
  * The allowed imports of each part. A name with a colon, such as `node:`,
  * allows all specifiers that begin with it.
  */
-const walls: Readonly<Record<string, Wall>> = {
+const importRules: Readonly<Record<string, ImportRule>> = {
   util: { code: [] },
   core: { code: [] },
   contracts: { code: ["util"], types: ["core"] },
@@ -217,10 +217,10 @@ const walls: Readonly<Record<string, Wall>> = {
 };
 
 /** The Raft library with its adapters. All other parts are built on it. */
-const lowerStorey =
+const libraryLayer =
   /^(?:mod\.ts$|storage\/|transports\/|src\/(?:codec|contracts|core|host|recovery|rsm|util)\/)/;
 
-/** The only imports from the lower storey into the upper one. */
+/** The only imports from the Raft library into the layer that is built on it. */
 const upwardImports: readonly string[] = [
   // Most programs define a machine, so the root module exports what that takes.
   "mod.ts -> src/machines/define/define_machine.ts",
@@ -368,17 +368,17 @@ function importedNames({ from, specifier }: Import): string[] {
   });
 }
 
-function breaches(): string[] {
+function findForbiddenImports(): string[] {
   const found: string[] = [];
   for (const edge of graph.imports) {
-    const room = unitOf(edge.from);
-    if (outside.includes(room)) continue;
-    if (edge.isLocal && unitOf(edge.to) === room) continue;
-    const wall = walls[room];
-    const allowed = wall !== undefined &&
-      (isAllowed(edge, wall.code) ||
+    const part = unitOf(edge.from);
+    if (outside.includes(part)) continue;
+    if (edge.isLocal && unitOf(edge.to) === part) continue;
+    const rule = importRules[part];
+    const allowed = rule !== undefined &&
+      (isAllowed(edge, rule.code) ||
         (edge.isTypeOnly || edge.to === CORE_TYPES) &&
-          isAllowed(edge, wall.types ?? []));
+          isAllowed(edge, rule.types ?? []));
     if (!allowed) found.push(describeImport(edge));
   }
   return found;
@@ -416,18 +416,18 @@ describe("Module graph", () => {
   });
 
   it("contains all parts of the project", () => {
-    const rooms = new Set(graph.files.map(unitOf));
-    const empty = Object.keys(walls).filter((room) => !rooms.has(room));
+    const parts = new Set(graph.files.map(unitOf));
+    const empty = Object.keys(importRules).filter((part) => !parts.has(part));
     assertEquals(empty, []);
   });
 
   it("has only allowed imports between parts", () => {
-    assertEquals(breaches(), []);
+    assertEquals(findForbiddenImports(), []);
   });
 
   it("has only the listed imports from the Raft library into what is built on it", () => {
     const found = graph.imports.filter(({ from, to, isLocal }) =>
-      isLocal && lowerStorey.test(from) && !lowerStorey.test(to)
+      isLocal && libraryLayer.test(from) && !libraryLayer.test(to)
     );
     assertEquals(found.map(describeImport).sort(), upwardImports);
   });
@@ -666,10 +666,10 @@ describe("Imports of third-party packages", () => {
   before(load);
 
   it("include cbor-x only in three files of src/codec", () => {
-    const doors = graph.imports
+    const importers = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
       .map(({ from }) => from);
-    assertEquals([...new Set(doors)].sort(), [
+    assertEquals([...new Set(importers)].sort(), [
       "src/codec/cbor.ts",
       "src/codec/client_cbor.ts",
       "src/codec/wire.ts",
