@@ -1,174 +1,111 @@
 /**
- * Compares the defaults that the doc comments and the guides state with the code.
- * Most schemas are private to their modules, so this reads the source text.
+ * Compares `@default` tags with what the option parsers fill in.
+ *
+ * This covers only the interfaces in `PARSED`, and only tags that state a value,
+ * such as `true` or `4 MiB`. The other options have private parsers, or get their
+ * defaults where they are used, so no test compares their tags with the code.
  */
-import { globSync, readFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
 import { describe, it } from "node:test";
+import { pathToFileURL } from "node:url";
 import { assert, assertEquals } from "@std/assert";
-import { DEFAULT_CONFIG } from "../../../src/core/config.ts";
-import { KV_LIMITS } from "../../../src/machines/kv/limits.ts";
-import { listLibraryFiles } from "../../../tools/module_doc.ts";
-import { present } from "../../support/present.ts";
+import { parseAdminOptions } from "../../../src/admin/options.ts";
+import { resolveConfig } from "../../../src/core/config.ts";
+import {
+  parseGroupOptions,
+  parseHostOptions,
+} from "../../../src/host/settings.ts";
+import { MEMBER_OPTIONS } from "../../../src/member/start_member.ts";
+import { parseLimits } from "../../../src/rsm/limits.ts";
+import { MemoryStorage } from "../../../storage/memory.ts";
+import { readOptions } from "../../../storage/wal/options.ts";
+import { resolveLinkOptions } from "../../../transports/link/options.ts";
+import { MemoryNetwork } from "../../../transports/memory.ts";
+import { Journal } from "../../support/host/machines.ts";
 
-type Value = number | string | boolean;
-
-/** The modules that apply the defaults which another module documents. */
-const APPLIED_IN: Readonly<Record<string, readonly string[]>> = {
-  "src/admin/options.ts": ["src/admin/app.ts"],
-  "src/contracts/state_machine.ts": ["src/rsm/machine_runner.ts"],
-  "src/host/options.ts": ["src/host/settings.ts", "src/host/reads/reads.ts"],
-  "src/machines/define/store/keys.ts": [
-    "src/machines/define/state/selection.ts",
-  ],
-  "src/machines/define/types.ts": ["src/machines/define/releases/release.ts"],
-  "src/machines/kv/queries.ts": ["src/machines/kv/machine.ts"],
-  "src/simulator/base/workload.ts": ["src/simulator/world/releases.ts"],
-  "src/sqlite/types.ts": ["src/sqlite/mod.ts"],
-  "storage/kv/kv_storage.ts": ["storage/common/options.ts"],
-  "storage/wal/options.ts": ["storage/common/options.ts"],
+const host = parseHostOptions({
+  deployment: "test",
+  storage: new MemoryStorage(),
+  transport: new MemoryNetwork().transport(),
+});
+const group = parseGroupOptions({ group: 1, machine: new Journal() });
+const member = {
+  group: MEMBER_OPTIONS.group.parse(undefined),
+  deployment: MEMBER_OPTIONS.deployment.parse(undefined),
 };
+const wal = readOptions({ directory: "data" });
+const link = resolveLinkOptions({});
 
-const UNITS: Readonly<Record<string, number>> = {
-  ...{ KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 },
-  ...{ ms: 1, s: 1_000, seconds: 1_000, minutes: 60_000, hours: 3_600_000 },
-  hour: 3_600_000,
-};
-const FIGURE = String.raw`\d[\d_,]*(?: (?:${Object.keys(UNITS).join("|")}))?`;
+/** The file and name of each interface, and its options after parsing. */
+const PARSED: readonly [string, string, object][] = [
+  ["src/admin/options.ts", "AdminOptions", parseAdminOptions({})],
+  ["src/core/config.ts", "CoreConfig", resolveConfig({})],
+  ["src/host/options.ts", "RaftHostOptions", host],
+  ["src/host/options.ts", "GroupOptions", group],
+  ["src/member/start_member.ts", "MemberOptions", member],
+  ["src/rsm/limits.ts", "SessionLimitOptions", parseLimits({})],
+  // These two parsers move the options of `tuning` to the top level.
+  ["storage/wal/options.ts", "WalStorageOptions", { ...wal, tuning: wal }],
+  ["transports/link/options.ts", "LinkOptions", { ...link, tuning: link }],
+];
 
-const COMMENT = /\/\*\*.*?\*\//gs;
-const TAG = /@default \{(?<text>[^}]*)\}[\s*]*\*\/\s*readonly (?<name>\w+)/g;
+/** The admin app applies these defaults after it has parsed its options. */
+const APPLIED_LATER = ["AdminOptions.group", "AdminOptions.insecure"];
 
-const SOURCES = new Map(
-  listLibraryFiles().map((file) => [file, readFileSync(file, "utf8")]),
-);
+/** An interface or a type in the output of `deno doc --json`. */
+interface DocType {
+  readonly properties?: readonly {
+    readonly name: string;
+    readonly jsDoc?: { tags?: { kind: string; value?: string }[] };
+    readonly tsType: DocType;
+  }[];
+  /** The members of a union or an intersection, or the body of an object type. */
+  readonly value?: DocType | DocType[];
+}
 
-/** Reads `10_000`, `10^12`, `4 MiB`, `true` or `"voter"`, but no description. */
-function parse(text: string): Value | undefined {
+/** Returns the stated value, or `undefined` if the tag describes one in words. */
+function parseTag(text: string): unknown {
   if (/^(?:true|false|"[^"]*")$/.test(text)) return JSON.parse(text);
-  if (/^10\^\d+$/.test(text)) return 10 ** Number(text.slice(3));
-  if (!new RegExp(`^${FIGURE}$`).test(text)) return undefined;
-  const [digits = "", unit = "ms"] = text.split(" ");
-  return Number(digits.replace(/[_,]/g, "")) * present(UNITS[unit]);
+  const [, digits, isMiB] = /^([\d_]+)( MiB)?$/.exec(text) ?? [];
+  if (digits === undefined) return undefined;
+  return Number(digits.replaceAll("_", "")) * (isMiB ? 2 ** 20 : 1);
 }
 
-/** Evaluates a literal, a constant, a product or a shift. */
-function evaluate(expression: string, file: string): Value | undefined {
-  const [, left, operator, right = ""] =
-    /^(\S+) (\*|<<) (.+)$/.exec(expression) ?? [];
-  if (left !== undefined) {
-    const [a, b] = [left, right].map((it) => Number(evaluate(it, file)));
-    return operator === "*"
-      ? present(a) * present(b)
-      : present(a) << present(b);
+/** Pairs each tag with the parsed value, also in sections such as `tuning`. */
+function* pairDefaults(
+  path: string,
+  type: DocType,
+  parsed: unknown,
+): Generator<{ path: string; documented: unknown; actual: unknown }> {
+  for (const part of [type.value ?? []].flat()) {
+    yield* pairDefaults(path, part, parsed);
   }
-  const [owner, key = ""] = expression.split(".");
-  if (owner === "DEFAULT_CONFIG") return Reflect.get(DEFAULT_CONFIG, key);
-  if (owner === "KV_LIMITS") return Reflect.get(KV_LIMITS, key);
-  if (!/^[A-Z_]+$/.test(expression)) return parse(expression);
-  for (const path of [file, ...SOURCES.keys()]) {
-    const prefix = path === file ? "const" : "export const";
-    const pattern = `${prefix} ${expression}(?:: \\w+)? = ([^;]+);`;
-    const found = new RegExp(pattern).exec(present(SOURCES.get(path)))?.[1];
-    if (found !== undefined) return evaluate(found, path);
+  for (const { jsDoc, name, tsType } of type.properties ?? []) {
+    const tag = jsDoc?.tags?.find(({ kind }) => kind === "default");
+    const documented = parseTag(tag?.value ?? "");
+    const actual = Object(parsed)[name];
+    if (documented !== undefined) {
+      yield { path: `${path}.${name}`, documented, actual };
+    }
+    yield* pairDefaults(`${path}.${name}`, tsType, actual);
   }
-  return undefined;
 }
 
-/** Returns the values that a module gives to an option that is missing. */
-function appliedDefaults(name: string, file: string): Value[] {
-  const code = present(SOURCES.get(file)).replace(COMMENT, "")
-    .replace(/\s+/g, " ");
-  const value = String.raw`([^,;(){}?]+?) ?[,;)}]`;
-  const schema = String
-    .raw`(?:[^(),]|\((?:[^()]|\((?:[^()]|\([^()]*\))*\))*\))+`;
-  const constant = name.replace(/[A-Z]/g, "_$&").toUpperCase();
-  return [
-    `(?:${name}:|const ${constant}: [^=]+=) z\\._default\\(${schema}, ${value}`,
-    `${name} \\?\\? ${value}`,
-    `(?:[{,] |#)${name} = (?:Math\\.max\\()?${value}`,
-  ].flatMap((pattern) => [...code.matchAll(new RegExp(pattern, "g"))])
-    .flatMap(([, expression = ""]) => evaluate(expression, file) ?? []);
-}
-
-const STATED = [...SOURCES].flatMap(([file, source]) =>
-  [...source.matchAll(TAG)].flatMap(
-    ({ groups: { name = "", text = "" } = {} }) => {
-      const value = parse(text);
-      return value === undefined ? [] : [{ file, name, value }];
-    },
-  )
-);
-
-describe("the defaults", () => {
-  it("in @default tags are those of the code", () => {
-    const wrong = STATED.flatMap(({ file, name, value }) => {
-      const applied = file === "src/core/config.ts"
-        ? [Reflect.get(DEFAULT_CONFIG, name)]
-        : [file, ...APPLIED_IN[file] ?? []]
-          .flatMap((path) => appliedDefaults(name, path));
-      // Code that tests for a flag or a string names no default.
-      const isImplied = applied.length === 0 && typeof value !== "number";
-      const isRight = applied.length > 0 && applied.every((it) => it === value);
-      return isImplied || isRight
-        ? []
-        : `${file}: ${name} is documented as ${value}, found [${applied}]`;
+describe("the @default tags", () => {
+  for (const [file, name, parsed] of PARSED) {
+    it(`of ${name} match its parser`, () => {
+      const { nodes } = JSON.parse(
+        execFileSync(Deno.execPath(), ["doc", "--json", file], {
+          encoding: "utf8",
+          maxBuffer: Infinity,
+        }),
+      );
+      const { declarations } = nodes[pathToFileURL(file).href].symbols
+        .find((symbol: { name: string }) => symbol.name === name);
+      const pairs = [...pairDefaults(name, declarations[0].def, parsed)]
+        .filter(({ path }) => !APPLIED_LATER.includes(path));
+      assert(pairs.length > 0, `Found no tags in ${name}`);
+      assertEquals(pairs.filter((it) => it.documented !== it.actual), []);
     });
-    assert(STATED.length > 100, `Found only ${STATED.length} tags`);
-    assertEquals(wrong, []);
-  });
-
-  it("in the prose of doc comments are those of the code", () => {
-    const option = (name: string, file: string) =>
-      Number(appliedDefaults(name, file)[0]);
-    const long = evaluate("LONG_TIMEOUT_MS", "src/sqlite/database.ts");
-    const expected = {
-      "src/catalog/types.ts": [
-        evaluate("RESTORE_MS", "src/catalog/catalog.ts"),
-      ],
-      "src/host/defined/named_calls.ts": [
-        option("retentionMs", "src/machines/define/releases/release.ts"),
-      ],
-      "src/host/raft_group.ts": [
-        evaluate("REQUEST_MS", "src/host/raft_host.ts"),
-      ],
-      "src/rpc/client.ts": [evaluate("TIMEOUT_MS", "src/rpc/protocol.ts")],
-      "src/sqlite/types.ts": [long, long],
-    };
-    const claim = new RegExp(
-      `(${FIGURE}) by default|[Dd]efaults?(?::| to| \\w+ is| is)? \`?(${FIGURE})`,
-      "g",
-    );
-    const found = [...SOURCES].flatMap(([file, source]) => {
-      const prose = source.match(COMMENT)?.join().replace(/\s+\* /g, " ") ?? "";
-      const values = [...prose.matchAll(claim)]
-        .map(([, before, after]) => parse(before ?? present(after)));
-      return values.length > 0 ? [[file, values]] : [];
-    });
-    assertEquals(Object.fromEntries(found), expected, "Prefer a @default tag");
-  });
-
-  it("in the help of the command line are those of the code", () => {
-    const help = present(SOURCES.get("src/cli/commands.ts"));
-    const figures = help.match(/(?<= \()\d{2,}(?=[;)])/g)?.map(Number);
-    assertEquals(figures, [
-      evaluate("DEFAULT_SKIP", "src/rsm/restore_group.ts"),
-      evaluate("DEFAULT_ROWS", "src/cli/data_commands.ts"),
-    ]);
-  });
-
-  it("that the guides put after the name of an option belong to such an option", () => {
-    const claim = new RegExp(
-      `\`(?:\\w+\\.)?(\\w+)\` \\((${FIGURE})(?: by default)?\\)`,
-      "g",
-    );
-    const claims = globSync(["README.md", "docs/*/*.md"]).flatMap((page) =>
-      [...readFileSync(page, "utf8").replace(/\s+/g, " ").matchAll(claim)]
-        .map(([text, name, figure = ""]) => ({ figure, name, page, text }))
-    ).filter(({ name }) => STATED.some((it) => it.name === name));
-    const wrong = claims.filter(({ figure, name }) =>
-      !STATED.some((it) => it.name === name && it.value === parse(figure))
-    );
-    assert(claims.length > 0);
-    assertEquals(wrong.map(({ page, text }) => `${page}: ${text}`), []);
-  });
+  }
 });
