@@ -75,7 +75,7 @@ import type {
 } from "../contracts/status.ts";
 import { LOG, type Log, type LogOwner } from "../util/log.ts";
 import { withResolvers } from "../util/tasks.ts";
-import { deepCopy, type RpcChannel } from "./rpc_channel.ts";
+import { copyArguments, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
   type GroupCall,
@@ -427,7 +427,7 @@ export class RemoteGroup<C, R, Q, A, E>
       number,
       client,
       method,
-      args: deepCopy(args),
+      args: copyArguments(args),
       // Pass non-objects through, for the worker to reject.
       options: isObject(options) ? others : options,
       isObserved,

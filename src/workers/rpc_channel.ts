@@ -12,8 +12,10 @@ import {
   RaftError,
   type RaftErrorOptions,
 } from "../contracts/errors.ts";
+import { deepCopy } from "../codec/deep_copy.ts";
+import { copyBytes } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
-import { isInstance, prototypeOf } from "../util/realm.ts";
+import { isInstance, isPlainObject } from "../util/realm.ts";
 import { Sources } from "./sources.ts";
 
 /** Carries messages to another thread and back. */
@@ -134,7 +136,7 @@ export class RpcChannel {
 
   /**
    * Calls a method of the other thread. The arguments must not change until the
-   * end of the current macrotask, see {@linkcode deepCopy}.
+   * end of the current macrotask, see {@linkcode copyArguments}.
    *
    * @throws {TypeError} If an argument cannot be copied.
    */
@@ -271,48 +273,26 @@ export class RpcChannel {
       const error = uncopyable(cause);
       if (type === "call") this.#take(id)?.reject(error);
       else if (type !== "result") {
-        this.#port.post([deepCopy(message, withPlainCause)]);
+        this.#port.post([withPlainCauses(message) as RpcMessage]);
       } else this.#port.post([{ type: "error", id, error: pack(error) }]);
     }
   }
 }
 
 /**
- * Copies a value for a call, so that the caller may change the original
- * immediately. For plain data, this is much faster than structured clone.
- * Structured clone would also copy the whole buffer behind a short
- * `Uint8Array`.
+ * Copies the arguments of a call, so that the caller may change the originals
+ * immediately. For plain data, this is much faster than structured clone, which
+ * would also copy the whole buffer behind a short `Uint8Array`.
  *
- * @param replace Returns the value to copy for a property.
- * @throws {TypeError} If the value cannot be copied.
+ * @throws {TypeError} If an instance of a class cannot be copied.
  */
-export function deepCopy<T>(
-  value: T,
-  replace?: (name: string, part: unknown) => unknown,
-): T;
-export function deepCopy(
-  value: unknown,
-  replace = (_name: string, part: unknown) => part,
-): unknown {
-  if (typeof value !== "object" || value === null) return value;
-  if (Array.isArray(value)) return value.map((part) => deepCopy(part, replace));
-  if (isInstance(value, Uint8Array)) return new Uint8Array(value);
-  if (isInstance(value, Map)) return new Map(deepCopy([...value], replace));
-  if (isInstance(value, Set)) return new Set(deepCopy([...value], replace));
-  if (prototypeOf(value) === Object.prototype) {
-    return Object.fromEntries(
-      Object.entries(value).map(([name, part]) => [
-        name,
-        deepCopy(replace(name, part), replace),
-      ]),
-    );
-  }
-  return clone(value);
+export function copyArguments(args: readonly unknown[]): readonly unknown[] {
+  return deepCopy(args, { copyBytes, copyInstance: clone });
 }
 
 /**
- * Copies a value by structured clone. Unlike {@linkcode deepCopy}, this keeps
- * shared memory shared.
+ * Copies a value by structured clone. Unlike {@linkcode copyArguments}, this
+ * keeps shared memory shared.
  *
  * @throws {TypeError} If the value cannot be copied.
  */
@@ -325,12 +305,20 @@ export function clone<T>(value: T): T {
 }
 
 /**
- * Replaces the cause of an error by an error with the same message, because an
- * application can throw values that cannot be copied.
+ * Replaces each `cause` by an error with the same message, because an application
+ * can throw values that cannot be copied.
  */
-function withPlainCause(name: string, part: unknown): unknown {
-  const isCause = name === "cause" && part !== undefined;
-  return isCause ? new Error(messageOf(part)) : part;
+function withPlainCauses(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withPlainCauses);
+  if (!isPlainObject(value)) return value;
+  return Object.fromEntries(
+    Object.entries(value).map(([name, part]) => [
+      name,
+      name === "cause" && part !== undefined
+        ? new Error(messageOf(part))
+        : withPlainCauses(part),
+    ]),
+  );
 }
 
 function uncopyable(cause: unknown): TypeError {

@@ -14,7 +14,7 @@ import { messageOf } from "../../../../src/contracts/errors.ts";
 import { toParser } from "../../../../src/contracts/state_machine.ts";
 import { describeData } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
-import { deepCopy } from "../../../../src/workers/rpc_channel.ts";
+import { deepCopy } from "../../../../src/codec/deep_copy.ts";
 import { Leader } from "../../../support/machines/define/support.ts";
 
 const realm = createContext();
