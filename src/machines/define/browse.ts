@@ -36,9 +36,12 @@ const MAX_PAGE_BYTES = 128 << 10;
 export interface TableSize {
   readonly name: string;
   readonly rowCount: number;
-  /** What counts toward the quota, including the indexes. */
+  /** The bytes that count toward the quota, including the indexes. */
   readonly bytes: number;
-  /** Those of the running release, also before a pending rename. */
+  /**
+   * The indexes that the running release declares, even if it has yet to rename
+   * the table.
+   */
   readonly indexes?: { name: string; on: Index["on"][number][] }[] | undefined;
 }
 
@@ -100,12 +103,15 @@ function measureTable(store: Store, name: string): number {
   return bytes;
 }
 
-/** The index of the timers is internal. */
+/** Hides the index of the timers, which is internal. */
 function indexesOf(store: Tables, table: string): readonly Index[] | undefined {
   return table === TIMERS ? undefined : store.indexes(table)?.indexing.indexes;
 }
 
-/** @param release Tells tasks from commands, which the store cannot. */
+/**
+ * @param release Tells tasks from commands, because the store does not record
+ * which a timer calls.
+ */
 export function scanTable(
   store: Tables,
   { from, index: name, limit, table, term, to }: PageRange,

@@ -32,7 +32,10 @@ export interface Effect<Outcome = Reply> {
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
-/** The request that records that a timer or task is about to run. Same input. */
+/**
+ * The request that records that a timer or task is about to run. Its input is
+ * the timer's id.
+ */
 export const ATTEMPT = "$attempt";
 /** The request that records the outcome of a task. Its input is a `Settlement`. */
 export const SETTLE = "$settle";
@@ -62,7 +65,7 @@ export function parseCall(call: unknown): NamedCall {
       }, expected { name, input }. Use member.commands or member.queries`,
     );
   }
-  // Absent fields take no space on the wire.
+  // Omit undefined fields, which would take space on the wire.
   const parsed: { -readonly [Part in keyof NamedCall]: NamedCall[Part] } = {
     name,
     input,

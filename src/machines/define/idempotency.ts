@@ -32,7 +32,7 @@ import type { Write } from "./store/writes.ts";
 export const KEYS = "$keys";
 /** Maps `[expiresAt, digest of the key]` to a {@linkcode Charge}. */
 const EXPIRY = "$keyExpiry";
-/** Maps a caller to the bytes that it holds. */
+/** Maps a caller to the bytes that its keys use. */
 const USAGE = "$keyUsage";
 /** Has one row, the {@linkcode Totals}. */
 const TOTALS = "$keyTotals";
@@ -45,9 +45,9 @@ export const KEY_BYTES = 240;
 const STEPS_PER_RETENTION = 12;
 const WARNING_RATIO = 0.8;
 /**
- * The default limit is a part of the state's quota. A full store still stores
- * keys, or a delete with a key could fail, so they exceed the quota by this part
- * at most.
+ * The default limit for keys, as a fraction of the state's quota. A full store
+ * still accepts keys, because a delete with a key must not fail. Keys can
+ * therefore exceed the quota by up to this fraction.
  */
 export const QUOTA_RATIO = 1 / 4;
 /** Expiring this many bytes of keys takes a few milliseconds. */
@@ -82,8 +82,8 @@ export function runOnce(
 ): Effect {
   const { caller = NO_CALLER, name } = call;
   const id = digestKey(call);
-  // This precedes `handle`, which may change the input, or in a later release
-  // refuse it.
+  // Compute the digest before `handle` runs. The handler may change the input,
+  // and a later release may reject it.
   const callDigest = digest([name, canonicalize(call.input)]);
   const first = readRow<FirstCall>(store, KEYS, encodeKey(id));
   if (first !== undefined) {
@@ -99,7 +99,8 @@ export function runOnce(
 
   const effect = handle();
   const { reply } = effect;
-  // A bug has changed nothing, and the retry should work once it is fixed.
+  // Do not store the key after a bug. The call changed nothing, and a retry
+  // should succeed once the bug is fixed.
   if (reply.error?.isBug) return effect;
 
   const { retentionMs } = release.idempotency;
@@ -166,7 +167,8 @@ export function planExpiry(
   const [expiresAt] = decodeKey(first) as [number, string];
   const { time, wallTime } = readTotals(store);
   const step = stepMs(release);
-  // Waiting for the time of a leader that was far ahead would stop all expiry.
+  // If an earlier leader's clock was far ahead, waiting for its time would stop
+  // all expiry.
   const wasAhead = wallTime > now + step;
   return expiresAt <= time || wasAhead ? now : wallTime + step;
 }
@@ -196,7 +198,8 @@ export function* checkKeyCapacity(
       `${whose} is running out of room for idempotency keys, after which new keys are refused. They take ${
         formatBytes(used)
       }. The room of ${room} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
-    // The message needs no admin token, and an identity may be private.
+    // Only the log names the caller, whose identity may be private. The message
+    // can be read without an admin token.
     cause: largest === NO_CALLER
       ? undefined
       : `The caller ${JSON.stringify(largest)} holds the most`,

@@ -18,7 +18,7 @@ import type { Term } from "../../core/types.ts";
 import type { ReadonlyTable, Table } from "./state/table.ts";
 
 /**
- * What {@linkcode defineMachine} needs. The compiler infers all type
+ * The argument of {@linkcode defineMachine}. The compiler infers all type
  * parameters.
  *
  * @typeParam Inputs The schema of each command

@@ -303,12 +303,12 @@ class LeafPage {
     return this.#usedBytes + Math.min(this.#usedBytes, MAX_FREE_BYTES);
   }
 
-  /** Compacts the live records into a new buffer of `room` bytes. */
-  #reallocate(room = this.#defaultCapacity): void {
+  /** Compacts the live records into a new buffer of `capacity` bytes. */
+  #reallocate(capacity = this.#defaultCapacity): void {
     const source = this.#bytes;
     // A record with a long key can be larger than a whole page.
     const target = new Uint8Array(
-      Math.max(MIN_BUFFER_BYTES, room, this.#usedBytes),
+      Math.max(MIN_BUFFER_BYTES, capacity, this.#usedBytes),
     );
     const oldValues = this.#longValues;
     this.#longValues = undefined;

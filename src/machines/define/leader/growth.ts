@@ -1,9 +1,11 @@
 /**
  * Decides which writes a full store refuses.
  *
- * New work stops at the quota. Accepted work often has to grow before it can be
- * deleted, so updates, the results of tasks and timers go on in a *reserve*. Each
- * of these stages may use more of it than the one that feeds it.
+ * New work is refused at the quota. Work that was already accepted often has to
+ * grow before it can be deleted, so updates, task results and timers may use a
+ * *reserve* beyond the quota. Each of these *stages* may use more of the
+ * reserve than the previous one, so that an earlier stage cannot block a later
+ * one.
  *
  * Only the application's own data counts here: rows, fields and the commands of
  * timers. The library's records of keys, retries and migrations have limits of
@@ -42,11 +44,11 @@ export function findLimit(
 }
 
 /**
- * Returns how many bytes and rows more the writes of one transaction add than remove, and
- * their stage if they come from a caller. A command is new work if it adds more
- * rows than it deletes, or adds timers without changing a row.
+ * Returns the net bytes and rows that the writes of one transaction add, and
+ * the stage that applies if a caller made them. A command is new work if it
+ * adds more rows than it deletes, or adds timers without changing a row.
  *
- * @param convert Returns what a replaced row counts as.
+ * @param convert Returns the bytes to count as the old value of a replaced row.
  */
 export function measureGrowth(
   store: Tables,
@@ -54,7 +56,10 @@ export function measureGrowth(
   convert = (_table: string, _key: string, row: StoreRow): Uint8Array =>
     row.value,
 ): { bytes: number; rows: number; stage: GrowthStage } {
-  /** Ranges may overlap each other, and the rows that are written after them. */
+  /**
+   * The tables after the range deletions so far. Ranges may overlap each other
+   * and later writes, and no row may be subtracted twice.
+   */
   const trimmed = new Map<string, RecordTree>();
   let bytes = 0;
   let rows = 0;
@@ -94,7 +99,8 @@ export function measureGrowth(
 function weigh(table: string, key: string, value?: Uint8Array): number {
   if (value === undefined) return 0;
   if (table === TIMERS) {
-    // Without its id and its failures, a timer that restarts itself keeps its size.
+    // Ignore the id and the failures, so that a timer that restarts itself does
+    // not count as growth.
     const { name, input } = decodeTimer(decodeCbor(value));
     const bytes = encodeCborBorrowed([name, input], Infinity);
     return RETRY_BYTES + measureRecord("", bytes);

@@ -22,7 +22,10 @@ import {
 
 /** Maximum number of timers proposed at once. */
 const MAX_DUE_TIMERS = 256;
-/** Lower, because after another failover these run one at a time. */
+/**
+ * The limit for suspects is lower, because after another failover they would
+ * run one at a time.
+ */
 const MAX_SUSPECTS = 64;
 
 export class TimerPlanner {

@@ -12,16 +12,24 @@ import { suggestRepair } from "./repair.ts";
 /** Returns why the release rejects a record, or `undefined`. */
 type RecordCheck = (id: RowId) => string | undefined;
 
-/** More rows than this are not worth repairing by hand. */
+/**
+ * With more rejected rows than this, the summary suggests no repair command.
+ */
 const MAX_REPAIRS = 10;
 const NO_VALUE = new Uint8Array(0);
 
-/** Keeps the key of every rejected record, so that the counts follow the writes. */
+/**
+ * Keeps the key of every rejected record, so that the counts stay correct as
+ * records are overwritten or deleted.
+ */
 export class Findings {
   readonly #keys = new Store();
   /** A summary for each table. It is missing while its count is out of date. */
   readonly #summaries = new Map<string, string>();
-  /** The tables written since their summary. One row can cure another's duplicate. */
+  /**
+   * The tables that were written after their summary was made. A write to one
+   * row can make another valid, by removing its duplicate in a unique index.
+   */
   readonly #written = new Set<string>();
 
   get tables(): string[] {
@@ -54,7 +62,10 @@ export class Findings {
     if (tree.size < size) this.#summaries.delete(table);
   }
 
-  /** Validates the examples again, to avoid keeping every reason in memory. */
+  /**
+   * Describes the rejected records of a table: their number, and an example.
+   * The example is validated again here, so that no reasons are kept in memory.
+   */
   summarize(table: string, validate: RecordCheck, group: string): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
@@ -64,7 +75,8 @@ export class Findings {
     for (const [key] of tree.from("")) {
       const id = { table, key };
       const reason = validate(id);
-      // Its duplicate may be gone, or a schema that reads the clock accepts it now.
+      // The record is valid now: its duplicate is gone, or its schema depends
+      // on the clock.
       if (reason === undefined) return this.forget({ type: "delete", ...id });
       const isFew = tree.size <= MAX_REPAIRS;
       examples.push(isFew ? suggestRepair(reason, id, group) : reason);

@@ -13,13 +13,16 @@ import type { Release } from "./release.ts";
 import { readCurrentIndexes } from "./release_record.ts";
 import { nameAfterUpgrade } from "./row_check.ts";
 
-/** Leaves out the release record, or almost every release would grow the state. */
+/**
+ * Returns the size of the rows and indexes. `META` is left out because it holds
+ * the release record, which would make almost every release count as growth.
+ */
 export function measureData(store: Store): number {
   return store.bytes + store.indexBytes - store.bytesOf(META);
 }
 
-/** A sum, and the highest value that it has had. */
-class Course {
+/** A running total, and the highest value that it has reached. */
+class PeakCounter {
   total = 0;
   peak = 0;
 
@@ -30,17 +33,21 @@ class Course {
 }
 
 /**
- * The sums of one scan, which must follow the order of the rewrite. The trial
- * measures the rest, such as fields.
+ * Adds up the growth of the rows and indexes during one scan. Rows must be
+ * added in the order of the rewrite, or the peak would be wrong. The trial
+ * upgrade measures all other growth, such as that of fields.
  */
 export class Forecast {
-  /** What the rewrite will add. The store has the new indexes already. */
-  readonly rewrite = new Course();
   /**
-   * The same without a migration that the current release has begun, which must
-   * not block a fix.
+   * The bytes that the rewrite will add to the rows. The new indexes are not
+   * included, because the store has already built them.
    */
-  readonly ownRewrite = new Course();
+  readonly rewrite = new PeakCounter();
+  /**
+   * Like `rewrite`, but without the growth from migrations that the current
+   * release has already begun. That growth must not block a release with a fix.
+   */
+  readonly ownRewrite = new PeakCounter();
   /** Additional bytes of indexes, compared with the current release. */
   indexGrowth = 0;
   /** How the current release sees each table whose size may change. */

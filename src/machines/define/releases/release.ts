@@ -24,7 +24,10 @@ import { guardMigration } from "./row_migration.ts";
 
 /** A command or a query. */
 export interface Handler<Context> {
-  /** The schema, or why there is none. */
+  /**
+   * The input schema. Without one, the handler takes no input (`"none"`) or any
+   * input (`"unchecked"`).
+   */
   readonly input: object | "none" | "unchecked";
   /** Returns the input for `run`, or throws. */
   readonly parse: (input: unknown) => unknown;
@@ -40,7 +43,10 @@ export interface Task extends Pick<Handler<never>, "parse"> {
 
 /** The eager part of a migration. Rows are converted lazily. */
 export interface VersionStep {
-  /** What the whole migration covers, in words. It must not change once it has run. */
+  /**
+   * Describes each rename, conversion and deletion of the migration. The list
+   * must not change once the migration has run.
+   */
   readonly changes: readonly string[];
   readonly migrateFields:
     | ((fields: object, tables: object) => unknown)
@@ -60,9 +66,12 @@ export interface Release {
   readonly fingerprint: () => string;
   readonly fields: ReadonlyMap<string, Field>;
   readonly tables: readonly string[];
-  /** For the fields, and the tables with schemas. They apply after all migrations. */
+  /**
+   * The validators of the fields, and of each table with schemas. They check a
+   * row after all its migrations.
+   */
   readonly validators: ReadonlyMap<string, RowValidator>;
-  /** For the tables that have any. */
+  /** The indexes by table. Tables without indexes are absent. */
   readonly indexes: ReadonlyMap<string, readonly Index[]>;
   readonly tasks: ReadonlyMap<string, Task>;
   readonly commands: ReadonlyMap<string, Handler<object>>;
@@ -74,7 +83,10 @@ export interface Release {
   };
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
-  /** By the name that the table has after all renames, in ascending order. */
+  /**
+   * The row migrations of each table, oldest first. Keyed by the table's name
+   * after all renames.
+   */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
 }
 
@@ -266,7 +278,8 @@ function parseHandlers(
 ): Map<string, Handler<object>> {
   return new Map(
     checkedEntries(handlers).map(([name, { input, run }]) => [name, {
-      // A function with a third parameter may only be skipping the second.
+      // A query with three parameters may declare the input only to reach the
+      // third.
       input: input === ANYTHING
         ? run.length === 2 ? "unchecked" : "none"
         : input ?? "none",

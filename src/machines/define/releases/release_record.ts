@@ -21,11 +21,13 @@ interface ReleaseRecord {
   /** The fingerprints of the release and its predecessor. */
   readonly current: string;
   readonly previous: string;
-  /** The tables and fields that it declares. */
+  /** The tables and fields that the current release declares. */
   readonly names: string[];
   /** True if the release was admitted although it may reject stored data. */
   readonly wasExempt: boolean;
-  /** Its indexes, so that the next release can tell how much room they take. */
+  /**
+   * The current release's indexes, so that the next one can compute their size.
+   */
   readonly indexes: (readonly [table: string, on: Index["on"]])[];
 }
 
@@ -39,9 +41,10 @@ export function isCurrent(store: Tables, release: Release): boolean {
 
 /**
  * Returns true if the release may serve although it rejects stored data. That
- * holds for an accepted release, and for the one that the current release replaced.
- * Otherwise, the timer of a new command would take all old members out of service
- * in the middle of a rollout, and rule out the rollback.
+ * applies to a release that an operator has accepted, and to the previous
+ * release. If the previous release were refused, a timer for a new command
+ * would take all old members out of service during a rolling upgrade, and
+ * prevent a rollback.
  */
 export function isExempt(store: Tables, release: Release): boolean {
   const { current, previous, wasExempt } = readReleaseRecord(store);
@@ -73,7 +76,8 @@ export function writeReleaseRecord(
   const own = release.fingerprint();
   if (own === current) return;
   const meta = transaction.rows(META);
-  // A release that was rolled back must check what is written from now on.
+  // After a rollback, do not record the newer release as the previous one. It
+  // would be exempt, but has to check what is written from now on.
   const replaced = own === previous ? "" : current;
   const names = declaredNames(release);
   const wasExempt = isExempt(store, release);
@@ -88,8 +92,9 @@ export function writeReleaseRecord(
 }
 
 /**
- * A conversion that is added too late would convert rows on every read, but never
- * rewrite them. They would change back when the migration is deleted.
+ * Refuses edits to a migration that has already run. A conversion that is added
+ * later would apply on every read, but the rows would never be rewritten. They
+ * would then revert when the migration is deleted.
  *
  * @throws {TypeError} If the release changes what a past migration covers.
  */
@@ -113,7 +118,10 @@ export function assertNoneEdited(store: Tables, { steps }: Release): void {
   }
 }
 
-/** @throws {AbandonedDataError} */
+/**
+ * @throws {AbandonedDataError} If the release adds a table or field and stops
+ * declaring another that has data, which suggests a rename without a migration.
+ */
 export function assertNoneAbandoned(
   original: Tables,
   migrated: Tables,
@@ -122,14 +130,15 @@ export function assertNoneAbandoned(
   if (isCurrent(original, release) || isAccepted(original, release)) return;
   const declared = declaredNames(release);
   const { previous, names } = readReleaseRecord(original);
-  // The new name of a renamed table cannot be that of another one too.
+  // The target of a declared rename does not count as an added table.
   const renamed = [...release.steps]
     .filter(([version]) => version > original.versions.stored)
     .flatMap(([, step]) => [...step.renamedTables.values()]);
   const known = [...names, ...storedNames(original), ...label(renamed, [])];
   const added = declared.filter((name) => !known.includes(name));
   const gone = storedNames(migrated).filter((name) => !declared.includes(name));
-  // Only an empty table can have been renamed without a migration.
+  // In a rollback, only tables matter. The newer release may have renamed an
+  // empty table without a migration, but never a field, which is always stored.
   const isHarmless = previous === release.fingerprint()
     ? !gone.some((name) => name.startsWith("table "))
     : gone.length === 0;
@@ -141,7 +150,10 @@ export function assertNoneAbandoned(
   );
 }
 
-/** A new version cannot be accepted, because it could not be rolled back. */
+/**
+ * An acceptance does not apply to a release that raises the version, because
+ * that could not be rolled back.
+ */
 function isAccepted(store: Tables, release: Release): boolean {
   const key = acceptanceKey(idOfRelease(release.fingerprint()));
   return store.versions.stored === release.version &&

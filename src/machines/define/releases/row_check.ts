@@ -72,7 +72,7 @@ export function createRowCheck(
   };
 }
 
-/** Throws if an index cannot list a converted row, or has a duplicate of it. */
+/** Throws if a converted row cannot be indexed, or violates a unique index. */
 export function checkIndexes(
   store: Tables,
   table: string,

@@ -13,7 +13,10 @@ import { copyValue } from "../store/values.ts";
 
 /** The name and value of a property that no migration knows. */
 const PROBE = "$balsa-probe";
-/** Rows that are dictionaries can have any number of property names. */
+/**
+ * Bounds the cache of approved changes, because rows that are dictionaries can
+ * have any number of property names.
+ */
 const MAX_APPROVED = 16;
 const decoder = new TextDecoder();
 
@@ -30,7 +33,8 @@ export function guardMigration(
   const convert: typeof migrate = (row, key) =>
     runWatched(path, () => migrate(row, key));
   // The probe costs more than most migrations. Rows with the same properties
-  // before and after have taken the same path, so one of them stands for all.
+  // before and after have taken the same code path, so only the first of them
+  // is probed.
   const approved: PropertyChange[] = [];
   return {
     version,
@@ -92,12 +96,16 @@ function findForgotten(
     const text = decoder.decode(encodeCborBorrowed(result, MAX_VALUE_BYTES));
     return text.includes(PROBE) ? [] : lost;
   } catch {
-    // Only a function that processes the whole row can trip over the probe.
+    // The probe made the function throw, so the function processes every
+    // property and has forgotten none.
     return [];
   }
 }
 
-/** Skips the reads of `...row`, which run from `ownKeys` up to the probe. */
+/**
+ * Adds the properties that are read by name to `named`. Ignores the reads of
+ * `...row`, which begin with `ownKeys` and end at the probe.
+ */
 function recordReads(row: object, named: Set<PropertyKey>): object {
   let isEnumerating = false;
   return new Proxy(row, {

@@ -2,13 +2,15 @@
  * The plain fields of a state: what they accept, and how the members agree on
  * their initial values.
  *
- * Each process computes its own initial values, and they may be random. The first
- * use of a field decides. A command stores the leader's value in the field. A query
- * cannot, because an older release may still lead, so it *pins* its value in
- * `META`, where the release finds it when it stores the field.
+ * Each process computes its own initial values, and they may be random. The
+ * first use of a field therefore fixes its value. A command stores the leader's
+ * value in the field. A query cannot do that, because an older release may
+ * still lead. Instead, it *pins* its value in `META`, and the release uses the
+ * pinned value when it stores the field.
  *
- * Pins are numbered, and a release takes the first one that it accepts. They cannot
- * be named after the schema, because the source of a refinement varies among builds.
+ * Pins are numbered, and a release takes the first one that it accepts. A pin's
+ * key cannot include a hash of the schema, because the source of a refinement
+ * varies among builds.
  *
  * @module
  */
@@ -40,11 +42,14 @@ type ValueShape = string | null | ReadonlyMap<string, ValueShape>;
 /** A field of a release. */
 export interface Field {
   readonly key: string;
-  /** Encoded. */
+  /** The initial value as CBOR. */
   readonly initial: Uint8Array;
   /** The schema, or the shape of the initial value. */
   readonly constraint: unknown;
-  /** Returns the pinned initial value, or else the key in `META` that is free for it. */
+  /**
+   * Returns the pinned initial value, or else the next free key in `META` for a
+   * pin.
+   */
   findPin(meta: Pick<Rows, "get" | "has">): {
     readonly key: string;
     readonly pinned?: { readonly value: unknown };

@@ -1,5 +1,6 @@
 /**
- * Tells whether two definitions make the same demands on stored data.
+ * Hashes a definition, to tell whether two releases accept the same stored
+ * data.
  *
  * @module
  */
@@ -7,13 +8,19 @@ import { HashPair } from "../../../codec/hash.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { isInstance } from "../../../util/realm.ts";
 
-/** Ends the walk through a schema that generates new schemas without end. */
+/**
+ * These limits end the traversal of a schema that generates new schemas
+ * forever.
+ */
 const MAX_DEPTH = 100;
 const MAX_OBJECTS = 50_000;
 
 /** Parts of a Zod definition that vary without changing what is accepted. */
 const IRRELEVANT = /^(?:_.*|defaultValue|error|when)$/;
-/** Where a class keeps its parser, and Zod 3 its inner schemas. */
+/**
+ * Inherited properties that are hashed too: the `parse` method of a class, and
+ * the inner schemas of Zod 3.
+ */
 const INHERITED = ["parse", "schema", "shape"];
 /** A time in ISO format, or in seconds or milliseconds since 1970. */
 const TIMESTAMP = /\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}[\d.]*/g;
@@ -33,7 +40,8 @@ export function idOfRelease(fingerprint: string): string {
 /**
  * Hashes names and schemas by their structure, and functions by their source.
  * JSON Schema would omit refinements, and not every library generates it. A
- * needless difference, such as from another bundler, only costs a check.
+ * needless difference, such as from another bundler, only causes an extra
+ * release check.
  */
 export function fingerprint(parts: unknown): string {
   const exact = new HashPair(1, 2);

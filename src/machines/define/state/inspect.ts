@@ -6,7 +6,7 @@
 import { decodeKey } from "../store/keys.ts";
 import type { Rows } from "./transaction.ts";
 
-/** As many as the runtimes show of an array. */
+/** The runtimes show the same number of items for an array. */
 const MAX_ROWS = 100;
 
 export const INSPECT = Symbol.for("nodejs.util.inspect.custom");

@@ -21,8 +21,9 @@ export interface Page<Key, Row, After = Key> {
   /** At most `limit` keys and rows, in the order of the scan. */
   entries: [key: Key, row: Row][];
   /**
-   * The `after` of the next page. Absent if no more rows are in the range. Whoever
-   * gets it can read the key of the last entry, and on an index, its indexed values.
+   * The `after` of the next page. Absent if no more rows are in the range. It
+   * reveals the key of the last entry, and on an index, that entry's indexed
+   * values.
    */
   next?: After;
 }
@@ -68,7 +69,10 @@ class LazyEntries implements LazyProperty {
 
 type LazyPage = { readonly [LAZY]: LazyEntries };
 
-/** Shared, because V8 keeps an object's own getter alive until a full collection. */
+/**
+ * All pages share these accessors, because V8 keeps a per-object getter alive
+ * until a full garbage collection.
+ */
 const ENTRIES = {
   configurable: true,
   enumerable: true,

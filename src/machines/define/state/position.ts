@@ -1,7 +1,8 @@
 /**
- * The `next` of a page of an index: its last entry, then a checksum of that entry
- * and of the *scope* in which it is valid. Anyone can read or forge a position, so
- * the checksum detects only mistakes, and the range alone limits what a page shows.
+ * The `next` of a page of an index: its last entry, then a checksum of that
+ * entry and of the *scope* in which it is valid. Anyone can read or forge a
+ * position, so the checksum detects only mistakes. Only the range limits which
+ * rows a page can return.
  *
  * Applications store positions, so their form must not change.
  *
@@ -11,13 +12,19 @@ import { HashPair } from "../../../codec/hash.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
 import { MAX_KEY_LENGTH } from "../store/keys.ts";
 
-/** Must be equal on all members and in all releases that accept a position. */
+/**
+ * What a position is valid for, such as its index and direction. A scope must
+ * be equal on all members, and in all releases that accept the position.
+ */
 export type PositionScope = readonly unknown[];
 
 const CHECKSUM_LENGTH = 16;
 /** An entry holds the values and a key, and an escape has up to six characters. */
 const MAX_LENGTH = 6 * 2 * (MAX_KEY_LENGTH + 2) + CHECKSUM_LENGTH;
-/** Most digits of a number need an escape, and `replace` is slow for so many. */
+/**
+ * The escaped form of each ASCII character. Most digits of an encoded number
+ * need an escape, and a lookup table is faster than `replace` for so many.
+ */
 const ASCII: readonly string[] = Array.from(
   { length: 128 },
   (_, code) => escapeUnit(code),
@@ -35,7 +42,10 @@ function toHex(word: number): string {
   return (word & 0xffff).toString(16).padStart(4, "0");
 }
 
-/** Returns `undefined` unless {@linkcode addChecksum} gave `checked` in this scope. */
+/**
+ * Returns the text without its checksum, or `undefined` if the checksum does
+ * not match in this scope.
+ */
 export function removeChecksum(
   scope: PositionScope,
   checked: string,
@@ -74,7 +84,10 @@ export function parsePosition(
   );
 }
 
-/** Not a bug of the handler, because `after` comes from a caller. */
+/**
+ * Returns a `HandlerError`, because a bad `after` is the caller's mistake and
+ * not a bug in the handler.
+ */
 export function invalidPosition(action: string): HandlerError {
   return new HandlerError(
     "invalidPosition",

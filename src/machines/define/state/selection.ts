@@ -49,7 +49,10 @@ export function hasMissingPart({ from, prefix, to }: AnyRange): boolean {
 export class Selection {
   readonly #rows: () => Rows;
   readonly #index: Index | undefined;
-  /** In the order of the scan. Only missing values make gaps between them. */
+  /**
+   * The selected sort keys, in scan order. There are several intervals only if
+   * rows with missing index values are skipped.
+   */
   readonly #intervals: readonly Bounds[];
   readonly #reverse: boolean;
   readonly #offset: number;
@@ -57,8 +60,9 @@ export class Selection {
 
   /**
    * @param encode Returns the intervals of sort keys, in ascending order.
-   * @param resume Returns the sort key that `after` stands for, if there is one.
-   * With it, `after` is a cursor. Otherwise it is a bound, which `encode` applies.
+   * @param resume Returns the sort key that `after` stands for, if there is
+   * one. If `resume` is given, `after` is a cursor. Otherwise, `after` is a
+   * bound, which `encode` applies.
    * @throws {TypeError | RangeError} If the range is invalid.
    * @throws {HandlerError} If the cursor is invalid.
    */
@@ -77,7 +81,8 @@ export class Selection {
     this.#offset = range.offset ?? 0;
     this.#limit = range.limit ?? Infinity;
     let intervals = hasMissingPart(range) ? [] : encode();
-    // A cursor is no bound, so the second page is allowed whenever the first is.
+    // A cursor does not count as a bound, so a range that is valid for the
+    // first page is valid for later pages too.
     const { from, prefix, to } = range;
     const bounds = resume ? { from, prefix, to } : range;
     if (!index && mixesShapes(bounds)) {
@@ -157,7 +162,10 @@ export class Selection {
     return page;
   }
 
-  /** Returns the last entry too if more follow. */
+  /**
+   * Returns the keys of a page. `last` is its last entry, and is set only if
+   * more rows follow.
+   */
   #findPage(rows: Rows): { keys: string[]; last?: string } {
     // No handler runs during this scan, so the index need not be frozen.
     const tree = this.#lookUp(rows, 1);
@@ -201,7 +209,10 @@ export class Selection {
     }
   }
 
-  /** A table needs no fixed tree, because an edit cannot move its rows. */
+  /**
+   * Returns the entries of the index, or `undefined` for a table. A table can
+   * be scanned directly, because editing a row does not change its position.
+   */
   #lookUp(rows: Rows, limit: number): RecordTree | undefined {
     return this.#index && rows.lookUp(this.#index, limit);
   }
@@ -241,7 +252,7 @@ export class Selection {
   }
 }
 
-/** Gets the sort key of a row. */
+/** Turns the sort key of a row into a result, such as the row or its key. */
 type SortKeyReader<T> = (key: string, rows: Rows) => T;
 
 export function readRow<Row>(key: string, rows: Rows): Row {
@@ -256,14 +267,18 @@ function describeAction(index: Index | undefined): string {
   return index ? `Cannot use the index ${index.id}` : "Cannot select rows";
 }
 
-/** From outside the range, a cursor would give the first page again, or an empty one. */
+/**
+ * A cursor must lie within the range. Otherwise, it would silently return the
+ * first page again, or an empty page.
+ */
 function contains(intervals: readonly Bounds[], sortKey: string): boolean {
   return intervals.some(({ from, to }) => sortKey >= from && sortKey < to);
 }
 
 /**
- * `{ to: [tenant, date] }` would include all earlier tenants. `after` does not
- * close a range, because it may come from a caller.
+ * Returns true for an open range over keys of several parts that has no prefix.
+ * For example, `{ to: [tenant, date] }` would include all earlier tenants.
+ * `after` does not close a range, because it may come from a caller.
  */
 function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
   const { after, from, prefix, to } = range;
@@ -275,7 +290,10 @@ function lacksPrefix(range: AnyRange, index: Index | undefined): boolean {
   );
 }
 
-/** Tuples sort last, so a key that is still JSON text would bound nothing. */
+/**
+ * Returns true if the prefix is a tuple but a bound is not, such as a key that
+ * is still JSON text. All tuples sort after such a bound, so it would not work.
+ */
 function mixesShapes({ after, from, prefix, to }: AnyRange): boolean {
   return Array.isArray(prefix) && prefix.length > 0 &&
     [from, to, after].some((bound) =>

@@ -43,7 +43,10 @@ const bindings = new WeakMap<
   { access: RowAccess; indexes: readonly Index[] }
 >();
 
-/** Kept outside the class, so that they are not part of its public type. */
+/**
+ * The schemas are kept outside the class, so that they are not part of its
+ * public type.
+ */
 const declaredSchemas = new WeakMap<object, TableSchemas>();
 
 const INDEX = z.strictObject({

@@ -134,8 +134,9 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   /**
    * Iterates over the keys and rows of a range.
    *
-   * The order is fixed when the iteration begins, so the loop may change indexed
-   * values. Rows that have left the range by their turn are skipped.
+   * The order is fixed when the iteration begins, so the loop may change
+   * indexed values. A row that has left the range before the loop reaches it is
+   * skipped.
    */
   entries(
     range: CursorRange<Present<Values>, string> = {},
@@ -186,7 +187,10 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
     return new Selection(this.#rows, range, encode, resume, index);
   }
 
-  /** Leaves out `from` and `to`, which may follow the clock from page to page. */
+  /**
+   * The scope omits `from` and `to`, because bounds that depend on the current
+   * time change from page to page.
+   */
   #toScope({ prefix = [], reverse = false }: AnyRange): PositionScope {
     const { id, on } = this.#index;
     const { origin } = this.#rows();
@@ -195,8 +199,9 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
 }
 
 /**
- * Leaves out the rows whose comparison with a bound reaches a missing value. These
- * sort first, so `from` already excludes them, but each value of `to` makes a gap.
+ * Returns the intervals of a range, without the rows that would match only by
+ * comparing a missing value with a bound. Missing values sort first, so `from`
+ * already excludes them, but each value of `to` needs a gap for them.
  */
 function toIntervals(index: Index, range: AnyRange): Bounds[] {
   let { from, to } = toIndexBounds(index, range);
@@ -213,7 +218,8 @@ function toIntervals(index: Index, range: AnyRange): Bounds[] {
 }
 
 /**
- * Treats a missing value like any other, so that an operator can browse its rows.
+ * Returns the bounds of a range. Unlike `toIntervals`, it includes rows with
+ * missing values, so that an operator can browse them.
  *
  * @throws {TypeError} If a bound is invalid.
  * @throws {HandlerError} If it is too long.

@@ -2,8 +2,8 @@
  * Secondary indexes. Each member derives them from the rows, so they are in no
  * effect, snapshot or checksum, and a new one needs no backfill.
  *
- * The sort key of an entry is that of its *values*, a tuple, followed by that of
- * its row.
+ * The sort key of an entry is the encoded tuple of its indexed *values*,
+ * followed by the sort key of its row.
  *
  * @module
  */
@@ -65,7 +65,7 @@ export function isMissing(value: unknown): boolean {
   return value === undefined || value === null;
 }
 
-/** @throws {TypeError} If the value has no place in an index. */
+/** @throws {TypeError} If the value's type cannot be indexed. */
 export function encodeValue(id: string | undefined, value: unknown): string {
   if (isMissing(value)) return MISSING;
   const isNumeric = typeof value === "boolean" || isInstance(value, Date);
@@ -124,7 +124,10 @@ export function checkLength(
   throw new HandlerError("tooLong", message, { index: name });
 }
 
-/** Leaves out the indexes that cannot list the row. Writes and the release check report those. */
+/**
+ * Returns the row's values for each index, or `undefined` where they cannot be
+ * indexed. Writes and the release check report such rows.
+ */
 export function listRow(
   indexes: readonly Pick<Index, "on">[],
   key: string,
@@ -157,9 +160,10 @@ export class IndexSet {
   bytes = 0;
   readonly #trees: readonly (readonly [Index, RecordTree])[];
   /**
-   * The listings of old rows. A migration may read the clock, so running it again
-   * might not find the entries. They do not count toward `bytes`, or they could fill
-   * the store and so pause the rewrite that frees them.
+   * The listings of rows with pending migrations. A migration may read the
+   * clock, so running it again might give other values and miss the entries.
+   * The listings do not count toward `bytes`. Otherwise, they could fill the
+   * store and pause the rewrite that frees them.
    */
   readonly #remembered: RecordTree;
 
@@ -192,7 +196,7 @@ export class IndexSet {
     return remembered ? decodeOwnCbor(remembered.value) as Listing : UNLISTED;
   }
 
-  /** Follows a write to the table. */
+  /** Updates the entries after a write to the table. */
   update(
     key: string,
     before: StoreRow | undefined,
@@ -296,7 +300,10 @@ export class IndexSet {
   }
 }
 
-/** Returns true if the entries of a range of rows have the same bounds. */
+/**
+ * Returns true if a range of rows has the same bounds in the index as in the
+ * table, so that its entries can be deleted as one range.
+ */
 export function isAligned({ on }: Index, { from, to }: Bounds): boolean {
   if (from === ALL.from) return to === ALL.to;
   const parts = splitKey(from);

@@ -1,5 +1,6 @@
 /**
- * A row as a tree holds it: its bytes, and its version in place of a revision.
+ * How rows are stored in a `RecordTree`, whose `revision` holds the row's
+ * version.
  *
  * @module
  */

@@ -33,7 +33,8 @@ export class StagedStore implements Tables {
 
   constructor(applied: Store) {
     this.#applied = applied;
-    // This view is upgraded, but the fork may lack the table with the version.
+    // This view is upgraded, but the fork may lack `META`, which holds the
+    // version. Version 0 selects the release's indexes.
     this.#forked = new Store((name) => applied.findIndexing(name, 0));
     this.#bytes = applied.bytes;
   }

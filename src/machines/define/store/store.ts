@@ -43,7 +43,7 @@ export interface Tables {
 
 /**
  * Returns the indexes of the table that has this name in this version of the
- * data. Version 0 stands for that of the release.
+ * data. Version 0 means the release's own version.
  */
 export type FindIndexing = (
   name: string,
@@ -210,8 +210,9 @@ export class Store implements Tables {
   }
 
   /**
-   * An upgrade writes the version last. Until then, a table that it has created
-   * under a name that it has freed is taken for the old one.
+   * Rebuilds the indexes that an upgrade has assigned wrongly. An upgrade
+   * writes the version last. If it renames a table and creates another under
+   * the old name, the new table has the old table's indexes until then.
    */
   #reindex(): void {
     for (const [name, table] of this.#tables) {

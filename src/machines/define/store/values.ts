@@ -17,7 +17,10 @@ import {
 } from "../../../codec/value_size.ts";
 import { prototypeOf } from "../../../util/realm.ts";
 
-/** The depth is below the encoder's own, because effects and entries wrap values. */
+/**
+ * `maxDepth` is below the encoder's limit, because effects and entries add
+ * levels of nesting.
+ */
 export const RULES: ValueRules = { maxDepth: 200, findFault: findLoss };
 
 /** A meter, or a byte limit that applies together with `MAX_VALUES`. */

@@ -1,9 +1,9 @@
 /**
  * Adjusts timers to a clock that has gone back.
  *
- * A *rewind* restarts the wait of each timer that was scheduled in what is now the
- * future. The new time may be the wrong one, so a timer returns to its deadline if
- * the clock has caught up with its start.
+ * A *rewind* restarts the delay of each timer that was scheduled at a time that
+ * now lies in the future. The new time may itself be wrong, so a timer gets its
+ * original deadline back if the clock catches up with the timer's start time.
  *
  * @module
  */
@@ -36,7 +36,10 @@ export function isRewindDue(store: Tables, now: number): boolean {
   return cursor !== undefined || latest > now + REWIND_AFTER_MS;
 }
 
-/** Returns true if a due timer was rewound for a time that has proved wrong. */
+/**
+ * Returns true if a timer is due only because of a rewind, and the clock has
+ * since caught up again.
+ */
 export function isPremature({ id, startedAt }: Timer, now: number): boolean {
   return now < parseDeadline(id) && startedAt <= now + SKEW_MS;
 }

@@ -46,7 +46,8 @@ export function listFailedTimers(
       ? `a task ${name} has failed and is being retried: fix the cause`
       : `a timer of the command ${name} has failed and is being retried: fix the command`;
     const cancel = formatCommand(group, "timers cancel", id);
-    // A timer that only lacks room is healthy, and cancelling it would lose work.
+    // Do not suggest cancelling a timer that only waits for free space. It is
+    // healthy, and its work would be lost.
     const message = error === "storeFull" && !tasks.has(name)
       ? `a timer of the command ${name} waits for room in the store. ${QUOTA_ADVICE}`
       : `${what}, or run ${cancel} (${error})`;

@@ -13,7 +13,10 @@ import { readRow, type Store, type Tables } from "../store/store.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode TimerRow}. */
 export const TIMERS = "$timers";
-/** With tasks, an index gives each its own queue. The other timers are in `""`. */
+/**
+ * If the machine has tasks, this index gives each task name its own queue. The
+ * timers of commands are in the queue `""`.
+ */
 export const QUEUES: Index = { name: "", id: "$queues", on: ["queue"] };
 /** Maps the id of a failed or rewound timer to its new `dueAt`. */
 export const POSTPONED = "$postponed";
@@ -38,7 +41,10 @@ const CLOCK_KEY = encodeKey("");
 /** Clocks that differ by no more than this count as equal. */
 export const SKEW_MS = 10_000;
 const MAX_ID_LENGTH = 100;
-/** What a failure adds to a timer. No quota can refuse that, so it counts upfront. */
+/**
+ * The bytes that a failure adds to a timer. Recording a failure cannot be
+ * refused, so these bytes count toward the quota from the start.
+ */
 export const RETRY_BYTES = 150;
 
 /** The command of a timer, its raw input, how often it has failed, and why. */
@@ -48,16 +54,16 @@ export interface TimerRow {
   readonly failures: number;
   readonly error?: string | undefined;
   readonly startedAt: number;
-  /** Its delay or its latest backoff. */
+  /** The timer's delay, or its latest backoff after a failure. */
   readonly waitMs: number;
   readonly origin: Origin | undefined;
 }
 
-/** What later releases need to know about the one that created a timer. */
+/** What later releases need to know about the release that created a timer. */
 interface Origin {
   /** The command that expects the result of this task. */
   readonly report?: string;
-  /** True if it already rejected the input of this report. */
+  /** True for a report whose input even the creating release rejected. */
   readonly wasInvalid?: boolean;
 }
 
@@ -66,8 +72,9 @@ export interface Timer extends Omit<TimerRow, "waitMs"> {
   readonly id: string;
   readonly attempts?: Attempts | undefined;
   /**
-   * Defined while the timer is quarantined: how often in a row that was its own
-   * fault, or 0 if it only waits because its command is paused.
+   * Defined while the timer is quarantined: how many times in a row its own
+   * failures have quarantined it, or 0 if it only waits because its command is
+   * paused.
    */
   readonly quarantines?: number | undefined;
 }
@@ -82,7 +89,7 @@ export interface Attempts {
 }
 export const NO_ATTEMPTS: Attempts = { count: 0, term: 0 };
 export type QuarantineKey = [name: string, dueAt: number, id: string];
-/** The circuit breaker of a name, which pauses all its timers. */
+/** The circuit breaker of a command or task, which pauses all its timers. */
 interface Breaker {
   readonly crashCount: number;
   readonly pausedUntil: number;
@@ -170,7 +177,10 @@ export function readClock(store: Tables): ScheduleClock {
   return decodeClock(readRow(store, CLOCK, CLOCK_KEY) ?? [-Infinity]);
 }
 
-/** Returns the room that the timers may still need to record a failure. */
+/**
+ * Returns the bytes reserved for the timers that have not recorded a failure
+ * yet.
+ */
 export function measureRetries(store: Store): number {
   const count = (table: string) => store.tree(table)?.size ?? 0;
   return RETRY_BYTES * (count(TIMERS) - count(POSTPONED));
@@ -184,7 +194,7 @@ export function isStartedIn(id: string, term: Term): boolean {
   return id.includes(`-${sortable(term)}`);
 }
 
-/** Returns the time for which a timer was started, or `NaN` for an invalid id. */
+/** Returns a timer's original deadline, or `NaN` for an invalid id. */
 export function parseDeadline(id: string): number {
   return Number.parseInt(id);
 }
@@ -239,7 +249,8 @@ export class TimerTable {
     const { attempts, error, id, name, quarantines } = timer;
     this.remove(id);
     this.#put(timer, now, dueAt);
-    // Only failed timers should stay where `listFailedTimers` looks.
+    // `listFailedTimers` reads only the first rows of `POSTPONED`, so leave out
+    // a healthy timer that is back at its original deadline.
     if (error !== undefined || dueAt !== parseDeadline(id)) {
       this.#set(POSTPONED, id, dueAt);
     }
@@ -249,7 +260,10 @@ export class TimerTable {
     if (attempts?.count) this.setAttempts(id, attempts);
   }
 
-  /** Moves a timer that has not run. A pause applies again once it is due. */
+  /**
+   * Moves a timer that has not run. If its command is paused, the pause is
+   * checked again when the timer is due.
+   */
   reschedule(timer: Timer, now: number, dueAt: number): void {
     const quarantines = timer.quarantines || undefined;
     this.move({ ...timer, quarantines }, now, dueAt);
@@ -294,7 +308,7 @@ export class TimerTable {
     this.#set(TIMERS, [dueAt, id], encodeRow(row, origin));
     const clock = this.#transaction.rows(CLOCK).get(CLOCK_KEY);
     const { latest, cursor } = decodeClock(clock ?? [0]);
-    // The margin saves most timers this write.
+    // Store a later time, so that most timers need not write the clock.
     if (now > latest) this.setClock({ latest: now + SKEW_MS, cursor });
   }
 

@@ -30,7 +30,9 @@ import {
 } from "./timer_table.ts";
 
 const MAX_ERROR_LENGTH = 500;
-/** Applies in a full store, where a failure must fit in `RETRY_BYTES`. */
+/**
+ * The limit of an error in a full store, where it must fit in `RETRY_BYTES`.
+ */
 const BRIEF_ERROR_BYTES = 64;
 /** Ordinary failovers hardly ever interrupt the same timer this often. */
 const MAX_ATTEMPTS = 3;
@@ -54,7 +56,10 @@ const afterFailure: RetryDelay = (retries) =>
   Math.min(1_000 * 2 ** retries, 60_000);
 /** Unbounded, because each retry costs a failover until the command is fixed. */
 const afterCrash: RetryDelay = (retries) => HOUR_MS * 2 ** retries;
-/** Starts lower, because unrelated failovers can also interrupt a long task. */
+/**
+ * Shorter than `afterCrash`, because unrelated failovers can also interrupt a
+ * long task.
+ */
 const afterTaskCrash: RetryDelay = (retries) =>
   Math.min(60_000 * 6 ** retries, 24 * HOUR_MS);
 /** Starts low, because the server may only have been overloaded. */
@@ -69,8 +74,9 @@ export const SETTLEMENT = z.object({
   result: z.optional(BYTE_ARRAY),
   error: z.optional(z.string()),
   /**
-   * What has failed, unless it is the function: the schema of the `input`, so that
-   * nothing ran, the encoding of the `result`, or the schema of the `report`.
+   * Absent if the task's function itself threw. `input`: the schema rejected
+   * the input, so nothing ran. `result`: the result cannot be encoded.
+   * `report`: the report's schema rejected the result.
    */
   fault: z.optional(z.enum(["input", "result", "report"])),
   /** If set, the attempt has no outcome yet. */
@@ -86,15 +92,18 @@ export function countCrashes(
   return count > 0 && (last >= term || suspension) ? count - 1 : count;
 }
 
-/** The effect must fit, and the input may already fill half of it. */
+/**
+ * Truncates an error so that the timer's effect fits in an entry. The timer's
+ * input may already fill half of the entry.
+ */
 export function abbreviate(error: unknown, maxBytes: number): string {
   return messageOf(error).slice(0, Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
 }
 
-/** Cuts a reason to what a full store can take. */
+/** Truncates a reason further, for a full store. */
 export function truncateReason(reason: string): string {
-  const room = new Uint8Array(BRIEF_ERROR_BYTES);
-  return reason.slice(0, new TextEncoder().encodeInto(reason, room).read);
+  const buffer = new Uint8Array(BRIEF_ERROR_BYTES);
+  return reason.slice(0, new TextEncoder().encodeInto(reason, buffer).read);
 }
 
 /** Returns the command or task that a timer needs, but the release lacks. */
@@ -103,8 +112,8 @@ export function findMissingName(
   { commands, tasks }: TimerHandlers,
 ): string | undefined {
   if (!commands.has(name) && !tasks.has(name)) return name;
-  const isServed = !report || tasks.get(name)?.report || commands.has(report);
-  return isServed ? undefined : report;
+  const canReport = !report || tasks.get(name)?.report || commands.has(report);
+  return canReport ? undefined : report;
 }
 
 /** Closes the open attempts of a timer, and counts `count` failures. */
@@ -113,7 +122,10 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
   return { ...timer, attempts: NO_ATTEMPTS, failures, error };
 }
 
-/** The decisions of one request. Each ignores a timer that no longer exists. */
+/**
+ * Changes the timers for one request. Each method ignores a timer that no
+ * longer exists.
+ */
 export class Timers {
   readonly #table: TimerTable;
   readonly #release: TimerHandlers;
@@ -128,9 +140,10 @@ export class Timers {
   /** Removes and returns a timer, if it can run now. */
   takeDue(id: string): Timer | undefined {
     const timer = this.#findDue(id);
-    // An attempt that ends here has crashed no leader.
+    // If the timer is held back, clear its attempts, because it crashed no
+    // leader.
     if (!timer || this.#holdBack({ ...timer, attempts: NO_ATTEMPTS })) return;
-    // This commits only if the command succeeds.
+    // The removal is committed only if the command succeeds.
     this.#finish(timer);
     return timer;
   }
@@ -140,7 +153,7 @@ export class Timers {
     const timer = this.#table.find(id, this.#now);
     if (timer === undefined) return;
     const failed = fail(timer, 1, reason);
-    // The leader has survived, so the others with this name need not pause.
+    // The leader has survived, so other timers with this name need not pause.
     if (isOverLimit(error)) this.#quarantine(failed, afterOverLimit);
     else this.#postpone(failed, timer.failures);
   }
@@ -151,7 +164,8 @@ export class Timers {
     const attempts = timer?.attempts ?? NO_ATTEMPTS;
     if (timer === undefined || attempts.term === term) return;
     const isTask = this.#release.tasks.has(timer.name);
-    // A command is checked when it fires, but a task has no later request.
+    // A command's timer can be held back when it fires. A task starts right
+    // after this request, so it must be held back now.
     if (isTask && this.#holdBack(timer)) return;
     const crashes = countCrashes(attempts, term);
     if (crashes < MAX_ATTEMPTS) {
@@ -159,7 +173,8 @@ export class Timers {
     }
     const reason = "it has blocked or crashed several leaders in a row";
     const backoff = isTask ? afterTaskCrash : afterCrash;
-    // Failures plus attempts number the runs, so count the attempt dropped below.
+    // A run's number is its failures plus its attempts. One attempt is dropped
+    // below, so count it as a failure.
     this.#recordCrash(fail(timer, 1, reason), backoff, attempts.term);
     // The retry gets a single attempt.
     this.#table.setAttempts(id, { count: MAX_ATTEMPTS - 1, term: 0 });
@@ -200,8 +215,9 @@ export class Timers {
   }
 
   /**
-   * Ends the backoff of a failed timer. Returns false if there is none. It keeps
-   * its attempts, so if it still crashes, that costs only one more failover.
+   * Ends the backoff of a failed timer. Returns false if no failed timer has
+   * this id. The timer keeps its attempts, so another crash costs only one
+   * failover.
    */
   retry(id: string): boolean {
     const timer = this.#table.find(id);
@@ -213,7 +229,10 @@ export class Timers {
     return true;
   }
 
-  /** Defers the timer instead if this release cannot run it, as after a rollback. */
+  /**
+   * Returns a timer if it is due. If this release cannot run it, as after a
+   * rollback, defers it and returns `undefined`.
+   */
   #findDue(id: string): Timer | undefined {
     const timer = this.#table.find(id, this.#now);
     const missing = timer && findMissingName(timer, this.#release);
@@ -221,7 +240,9 @@ export class Timers {
     this.#defer({ ...timer, error: `a leader's release lacked ${missing}` });
   }
 
-  /** Moves a due timer that must not run yet. Returns false for any other. */
+  /**
+   * Reschedules a due timer that must not run yet, and returns true if it did.
+   */
   #holdBack(timer: Timer): boolean {
     const now = this.#now;
     if (isPremature(timer, now)) {
@@ -231,7 +252,8 @@ export class Timers {
     }
     const { pausedUntil } = this.#table.getBreaker(timer.name);
     if (now >= pausedUntil || timer.quarantines) return false;
-    // A successful retry of a timer that crashed may end the pause early.
+    // Check again within an hour, because a successful retry of a timer that
+    // crashed ends the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
     const error = "others with this name have blocked or crashed a leader";
     this.#table.move({ ...timer, error, quarantines: 0 }, now, until);
@@ -247,7 +269,10 @@ export class Timers {
     this.#table.remove(id);
   }
 
-  /** With no failures to count, the backoff grows with how late the timer is. */
+  /**
+   * Delays a timer without counting a failure, so the backoff is based on how
+   * overdue the timer is.
+   */
   #defer(timer: FailedTimer): void {
     const now = this.#now;
     const lateMs = Math.max(now - parseDeadline(timer.id), afterFailure(0));
@@ -271,7 +296,8 @@ export class Timers {
   #recordCrash(timer: FailedTimer, backoff: RetryDelay, crash: Term): void {
     const { error, name, quarantines } = timer;
     this.#quarantine(timer, backoff);
-    // If retries counted, a few bad timers would pause the others forever.
+    // Only a timer's first quarantine counts toward the breaker. Otherwise, a
+    // few bad timers would pause all others forever.
     if (quarantines) return;
     const old = this.#table.getBreaker(name);
     // A crash counts only once, however many tasks it has interrupted.

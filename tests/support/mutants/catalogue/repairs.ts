@@ -34,9 +34,9 @@ export const REPAIRS: readonly Mutant[] = [
     id: "forecast-omits-rewrite",
     hazard: "–",
     what: "a migration may grow the rows past the quota",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/room_check.ts",
+      file: "src/machines/define/releases/quota_check.ts",
       find: `rewrite.peak + upgradeBytes`,
       replace: `upgradeBytes`,
     }],
@@ -45,7 +45,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "forecast-omits-old-indexes",
     hazard: "–",
     what: "existing indexes count as growth",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
       file: "src/machines/define/releases/forecast.ts",
       find: `this.indexGrowth -= measureKeyOnly(values + key)`,
@@ -56,7 +56,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "begun-migration-blocks-fix",
     hazard: "–",
     what: "a paused migration counts against the next release",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
       file: "src/machines/define/releases/forecast.ts",
       find: `if (begun.length > 0) {`,
@@ -66,10 +66,10 @@ export const REPAIRS: readonly Mutant[] = [
   {
     id: "full-store-refuses-any-release",
     hazard: "–",
-    what: "a release needs room although it adds nothing",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    what: "a release needs free space although it adds nothing",
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/room_check.ts",
+      file: "src/machines/define/releases/quota_check.ts",
       find: `growth === 0 || isSmall || `,
       replace: ``,
     }],
@@ -78,7 +78,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "forecast-omits-peak",
     hazard: "–",
     what: "only the final size of a rewrite is checked",
-    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
       file: "src/machines/define/releases/forecast.ts",
       find: `Math.max(this.peak, this.total)`,
@@ -89,7 +89,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "forecast-ignores-renames",
     hazard: "–",
     what: "the peak is predicted for another order of the tables",
-    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
       file: "src/machines/define/releases/release_check.ts",
       find: `rename(a) < rename(b)`,
@@ -100,9 +100,9 @@ export const REPAIRS: readonly Mutant[] = [
     id: "full-store-refuses-small-release",
     hazard: "–",
     what: "one full group stops a rollout",
-    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/room_check.ts",
+      file: "src/machines/define/releases/quota_check.ts",
       find: ` || isSmall`,
       replace: ``,
     }],
@@ -111,10 +111,10 @@ export const REPAIRS: readonly Mutant[] = [
     id: "small-releases-are-unbounded",
     hazard: "–",
     what: "small releases grow the state past the reserve",
-    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/room_check.ts",
-      find: `this.#room.endOfReserve()`,
+      file: "src/machines/define/releases/quota_check.ts",
+      find: `this.#usage.endOfReserve()`,
       replace: `Infinity`,
     }],
   },
@@ -122,7 +122,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "rewrite-forgets-what-it-has-spent",
     hazard: "–",
     what: "each step of a rewrite gets a new allowance",
-    tests: ["tests/integration/machines/define/releases/rewrite_room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
       file: "src/machines/define/releases/migrations.ts",
       find: `encodeCbor(spent)`,
@@ -133,7 +133,7 @@ export const REPAIRS: readonly Mutant[] = [
     id: "forecast-is-never-repeated",
     hazard: "–",
     what: "deleted rows still count against a release",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
       file: "src/machines/define/releases/release_check.ts",
       find: `if (needsRescan) this.#scan = "due";`,
@@ -141,10 +141,10 @@ export const REPAIRS: readonly Mutant[] = [
     }],
   },
   {
-    id: "migration-reserves-no-room",
+    id: "migration-reserves-no-quota",
     hazard: "–",
-    what: "the groups of a host count on the same room",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    what: "the groups of a host count on the same free space",
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
       file: "src/host/engine/state_memory.ts",
       find: `this.bytes + reservedBytes`,
@@ -154,8 +154,8 @@ export const REPAIRS: readonly Mutant[] = [
   {
     id: "refused-member-stops-ticking",
     hazard: "–",
-    what: "an idle group misses that another has made room",
-    tests: ["tests/integration/machines/define/releases/room_test.ts"],
+    what: "an idle group misses that another has freed space",
+    tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
       file: "src/host/member/member.ts",
       find: ` && !this.#release.needsTicks`,

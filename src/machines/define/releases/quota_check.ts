@@ -1,10 +1,12 @@
 /**
- * Refuses a release under which the state would grow past the quota at any point of
- * the rewrite. A small growth may use the reserve, so that one full group does not
- * stop a rollout.
+ * Refuses a release under which the state would grow past the quota at any
+ * point of the rewrite. A release that adds little may use the reserve beyond
+ * the quota (see `leader/growth.ts`), so that one full group does not stop a
+ * rolling upgrade.
  *
- * A refusal is reviewed as the state and the quota change. A pass is final, so that
- * callers cannot take upgraded members out of service by filling the store.
+ * A refused release is checked again as the state and the quota change. Once it
+ * has passed, it is never refused, so that callers cannot take upgraded members
+ * out of service by filling the store.
  *
  * @module
  */
@@ -12,8 +14,8 @@ import { QUOTA_ADVICE } from "../../../contracts/problem_list.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
 import type { Forecast } from "./forecast.ts";
 
-export interface Room {
-  /** Both as in the member's status. */
+export interface QuotaUsage {
+  /** `stateBytes` and `maxStateBytes` are those of the member's status. */
   stateBytes(): number;
   maxStateBytes(): number;
   /** The value of `stateBytes` at which the reserve is used up. */
@@ -21,48 +23,55 @@ export interface Room {
 }
 
 /**
- * Returns how much one release may add to a full state. The rewrite grants itself
- * the same amount, so it can finish whatever the check has passed.
+ * Returns how much one release may add to a full state. The rewrite uses the
+ * same allowance, so a release that has passed the check can finish its
+ * rewrite.
  */
 export function findAllowance(maxStateBytes: number): number {
   return Math.max(1_024, Math.floor(maxStateBytes / 100));
 }
 
-export class RoomCheck {
+export class QuotaCheck {
   refusal: string | undefined;
-  readonly #room: Room;
+  readonly #usage: QuotaUsage;
   /** Once the release has passed: the predicted peak, and the growth still to come. */
   #granted: { readonly size: number; readonly pending: number } | undefined;
 
-  constructor(room: Room) {
-    this.#room = room;
+  constructor(usage: QuotaUsage) {
+    this.#usage = usage;
   }
 
   /** The part of the predicted growth that is still to come. */
   get reservedBytes(): number {
     const { pending = 0, size = 0 } = this.#granted ?? {};
-    return Math.max(0, Math.min(pending, size - this.#room.stateBytes()));
+    return Math.max(0, Math.min(pending, size - this.#usage.stateBytes()));
   }
 
-  /** For a release that has run already, or that an operator has accepted. */
+  /**
+   * Skips the check, for a release that has already led or that an operator has
+   * accepted.
+   */
   waive(): void {
     this.refusal = undefined;
     this.#granted ??= { size: 0, pending: 0 };
   }
 
-  /** @param upgradeBytes By how much the trial has grown the state. */
+  /**
+   * @param upgradeBytes The bytes that the trial upgrade added to the state.
+   */
   review(forecast: Forecast, upgradeBytes: number): void {
     if (this.#granted !== undefined) return;
     const { indexGrowth, ownRewrite, rewrite } = forecast;
-    // The rewrite cannot tell what was freed before it began, so that pays for
-    // nothing in a state that is still full.
+    // Bytes that the upgrade or a dropped index frees do not offset the
+    // rewrite's growth, because the rewrite counts only its own steps against
+    // the allowance.
     const growth = Math.max(0, indexGrowth + upgradeBytes) + ownRewrite.peak;
-    const bytes = this.#room.stateBytes();
+    const bytes = this.#usage.stateBytes();
     const pending = rewrite.peak + upgradeBytes;
     const size = bytes + pending;
-    const quota = this.#room.maxStateBytes();
+    const quota = this.#usage.maxStateBytes();
     const isSmall = growth <= findAllowance(quota) &&
-      bytes + upgradeBytes + ownRewrite.peak < this.#room.endOfReserve();
+      bytes + upgradeBytes + ownRewrite.peak < this.#usage.endOfReserve();
     if (growth === 0 || isSmall || size < quota) {
       this.refusal = undefined;
       this.#granted = { size, pending };

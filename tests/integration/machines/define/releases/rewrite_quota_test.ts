@@ -149,7 +149,7 @@ describe("a release for a state that is at its quota", () => {
 
   const harmless: Record<string, Changes> = {
     "adds a few bytes to each row": { growth: [8, 8] },
-    "takes back the room that it has freed": { growth: [-400, 400] },
+    "reuses the space that it has freed": { growth: [-400, 400] },
   };
   for (const [what, changes] of Object.entries(harmless)) {
     it(`finishes a migration that ${what}`, () =>

@@ -221,7 +221,7 @@ describe("a release that would grow the state past the quota", () => {
       await cluster.member(1).commands.add();
     }));
 
-  it("cannot count on room that another group of the host will need", () =>
+  it("cannot count on space that another group of the host will need", () =>
     withSharedQuota(async (start) => {
       {
         await using old = await start({}, {});
