@@ -96,7 +96,7 @@ export function parseProposedCall(proposed: unknown): NamedCall {
   checkSize(call.input, Infinity, MAX_INPUT_VALUES);
   if (call.name !== BATCH) return call;
   throw new TypeError(
-    `The name ${BATCH} is reserved, expected a command's name`,
+    `The name ${BATCH} is reserved for internal use`,
   );
 }
 

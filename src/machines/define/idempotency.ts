@@ -114,7 +114,7 @@ export function runOnce(
     const whose = free < 0 ? "the group" : "this caller";
     throw new RaftError(
       "tooManyKeys",
-      `Cannot call ${name}: ${whose} has no room for another idempotency key until older ones expire (idempotency.maxBytes)`,
+      `Cannot call ${name}: ${whose} has reached its limit for idempotency keys (idempotency.maxBytes). Retry when older keys have expired`,
     );
   }
   const step = stepMs(release);
@@ -183,7 +183,7 @@ export function* checkKeyCapacity(
   if (used === 0) return;
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
   const whose = used < maxBytes * WARNING_RATIO
-    ? "one caller, whom the log names,"
+    ? "one caller (named in the log)"
     : "the group";
   const keyBytes = used / (store.tree(KEYS)?.size ?? 1);
   // A key is kept for an extra step, and its expiry is rounded up to another.
@@ -191,18 +191,18 @@ export function* checkKeyCapacity(
   const rate = maxBytes / keyBytes / (lifetimeMs / 1_000);
   const total = Number(rate.toPrecision(2));
   const single = Number((rate / 2).toPrecision(2));
-  const room = formatBytes(maxBytes);
+  const limit = formatBytes(maxBytes);
   yield {
     code: "keysNearLimit",
     message:
-      `${whose} is running out of room for idempotency keys, after which new keys are refused. They take ${
+      `${whose} is near its limit for idempotency keys, at which new keys are refused. All keys together use ${
         formatBytes(used)
-      }. The room of ${room} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
+      }. The limit of ${limit} sustains about ${total} keyed calls per second, or ${single} from one caller. Raise idempotency.maxBytes`,
     // Only the log names the caller, whose identity may be private. The message
     // can be read without an admin token.
     cause: largest === NO_CALLER
       ? undefined
-      : `The caller ${JSON.stringify(largest)} holds the most`,
+      : `The caller ${JSON.stringify(largest)} holds the most key data`,
   };
 }
 

@@ -313,14 +313,16 @@ function assertComplete(
   for (const [sortKey, { lease }] of store.from("")) {
     if (lease === 0) continue;
     if (leases.get(lease) === undefined) {
-      throw corrupt(`it lacks lease ${lease}, which has keys`);
+      throw corrupt(`the snapshot lacks lease ${lease}, which has keys`);
     }
     leases.move(sortKey, 0, lease);
   }
   const found = [store.revision, store.size, store.digest, leases.digest];
   if (found.every((number, at) => number === end[at + 1])) return;
   throw corrupt(
-    `its end frame has the numbers ${end.slice(1).join(", ")}, but its ` +
+    `the snapshot's end frame has the numbers ${
+      end.slice(1).join(", ")
+    }, but its ` +
       `content has ${found.join(", ")} (revision, keys, and two digests)`,
   );
 }
@@ -332,7 +334,7 @@ function parseHeader(content: readonly unknown[]): z.infer<typeof header> {
   if (content[1] !== VERSION) {
     throw new RaftError(
       "unsupportedFormat",
-      `Cannot restore a key-value store: its format has version ` +
+      `Cannot restore a key-value store: the snapshot's format has version ` +
         `${content[1]}, expected ${VERSION}`,
     );
   }

@@ -446,6 +446,6 @@ function refusalError({ type }: KvResult, action: string): RaftError {
     )
     : new RaftError(
       "invariantBroken",
-      `Cannot ${action}: the store returned ${type}, expected a lease`,
+      `Cannot ${action}: the store returned ${type} instead of a lease`,
     );
 }

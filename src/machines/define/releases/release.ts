@@ -238,7 +238,7 @@ function checkedEntries<T>(parts: Readonly<Record<string, T>>): [string, T][] {
   for (const name of Object.keys(parts)) {
     if (name.startsWith("$") || name.length > MAX_NAME_LENGTH) {
       throw new RangeError(
-        `${ACTION}: it has the name "${name}", expected at most ${MAX_NAME_LENGTH} characters and no "$" at the start`,
+        `${ACTION}: the name "${name}" is invalid. A name has at most ${MAX_NAME_LENGTH} characters, and must not start with "$"`,
       );
     }
   }
@@ -320,12 +320,12 @@ function parseMigrations(
   for (const [key, { [FIELDS]: migrateFields, $rename, ...byTable }] of given) {
     if (Number(key) > definition.version) {
       throw new RangeError(
-        `${ACTION}: it has migrations[${key}] and version ${definition.version}. Set version: ${key}`,
+        `${ACTION}: migrations[${key}] is newer than version ${definition.version}. Set version: ${key}`,
       );
     }
     if (key !== String(version) || version === 1) {
       throw new RangeError(
-        `${ACTION}: it has migrations[${key}] and version ${definition.version}, expected migrations without gaps that start at 2 or later and end at the version`,
+        `${ACTION}: migrations[${key}] is out of sequence. Migrations must be numbered without gaps, start at 2 or later, and end at version ${definition.version}`,
       );
     }
     const renamedTables = new Map(checkedEntries($rename ?? {}));
@@ -347,7 +347,7 @@ function parseMigrations(
         migrations.set(current, [step, ...migrations.get(current) ?? []]);
       } else if (current === undefined) {
         throw new RangeError(
-          `${ACTION}: migrations[${key}].${table} names no table. To convert plain fields, use ${FIELDS}`,
+          `${ACTION}: migrations[${key}].${table} is not a table of the state. To convert plain fields, use ${FIELDS}`,
         );
       }
     }
@@ -389,7 +389,7 @@ function undoRenames(
     const current = names.get(to);
     if (current === undefined || renames.has(to) || targets.has(to)) {
       throw new RangeError(
-        `${ACTION}: migrations[${version}] renames ${from} to ${to}, expected a table of the state that no other rename of this migration names`,
+        `${ACTION}: migrations[${version}] renames ${from} to ${to}, but the new name must be a table of the state, and must not appear in another rename of this migration`,
       );
     }
     targets.add(to);

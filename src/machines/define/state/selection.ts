@@ -92,7 +92,7 @@ export class Selection {
     }
     if (lacksPrefix(bounds, index)) {
       throw new TypeError(
-        `${action}: an open range over keys of several parts needs a prefix. Add the parts that it stays in, such as prefix: [tenant], or prefix: [] for all rows`,
+        `${action}: an open range over keys of several parts needs a prefix. Pass the leading parts that all its keys share, such as prefix: [tenant], or prefix: [] for all rows`,
       );
     }
     if (resume && range.after !== undefined) {

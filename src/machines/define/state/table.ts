@@ -212,7 +212,9 @@ export class Table<
     const index = indexes?.find((index) => index.name === name);
     if (index !== undefined) return new TableIndex(rows, index);
     throw new TypeError(
-      `Cannot use the index ${String(name)}: the table has none with this name`,
+      `Cannot use the index ${
+        String(name)
+      }: the table has no index with this name`,
     );
   }
 
@@ -362,7 +364,7 @@ export class Table<
     const rows = bindings.get(this)?.access(access);
     if (rows !== undefined) return rows;
     throw new TypeError(
-      "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",
+      "Cannot use the table: this object only declares it. Use the table from the handler's `state` argument",
     );
   }
 }

@@ -108,7 +108,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
       return row;
     }
     throw new TypeError(
-      `Cannot use the index ${id}: get() has ${values.length} values, expected ${on.length}`,
+      `Cannot use the index ${id}: get() received ${values.length} values, expected ${on.length}`,
     );
   }
 

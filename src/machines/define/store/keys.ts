@@ -141,7 +141,7 @@ export function encodeStoredKey(key: unknown): string {
   }
   if (!isTuple || isPlainArray(key)) return encodeKey(key);
   throw new TypeError(
-    "Cannot store the key: it has a class or extra properties, expected a plain array",
+    "Cannot store the key: a tuple key must be a plain array, without a subclass or extra properties",
   );
 }
 

@@ -49,7 +49,7 @@ export function listFailedTimers(
     // Do not suggest cancelling a timer that only waits for free space. It is
     // healthy, and its work would be lost.
     const message = error === "storeFull" && !tasks.has(name)
-      ? `a timer of the command ${name} waits for room in the store. ${QUOTA_ADVICE}`
+      ? `a timer of the command ${name} cannot run because the state is full. ${QUOTA_ADVICE}`
       : `${what}, or run ${cancel} (${error})`;
     found.push({ code: "timerFailed", subject: name, message });
   }
@@ -97,7 +97,7 @@ export function* listLateTasks(
       if (count > 0 && suspension !== "storeFull") continue;
       if (count === 0 && now < dueAt + LATE_MS) break;
       const message = suspension
-        ? `the result of a task ${name} waits for room in the store. ${QUOTA_ADVICE}`
+        ? `the result of a task ${name} cannot be stored because the state is full. ${QUOTA_ADVICE}`
         : `a task ${name} has been due for more than 5 minutes: if the leader has called member.work(), raise the task's concurrency or lower its timeoutMs`;
       yield { code: "taskLate", subject: name, message };
       break;

@@ -255,7 +255,8 @@ export class Timers {
     // Check again within an hour, because a successful retry of a timer that
     // crashed ends the pause early.
     const until = Math.min(pausedUntil, now + HOUR_MS);
-    const error = "others with this name have blocked or crashed a leader";
+    const error =
+      "other timers with this name have blocked or crashed a leader";
     this.#table.move({ ...timer, error, quarantines: 0 }, now, until);
     return true;
   }

@@ -112,7 +112,7 @@ export const QUOTAS: readonly Mutant[] = [
   {
     id: "keys-use-reserve",
     hazard: "–",
-    what: "idempotency keys take the room of updates and timers",
+    what: "idempotency keys use up the reserve of updates and timers",
     tests: MODEL_RUNS,
     patches: [{
       file: "src/machines/define/leader/growth.ts",

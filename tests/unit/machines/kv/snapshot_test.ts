@@ -227,7 +227,7 @@ describe("KvMachine.restore()", () => {
     const header = ["balsa.kv", 1, 5, 0, false, 10, 1_000, 0];
     const value = utf8("v");
     const shape = "a frame has an unexpected structure";
-    const numbers = "its end frame has the numbers";
+    const numbers = "the snapshot's end frame has the numbers";
     const row = (key: unknown, revision: unknown = 1, lease = 0) => [
       ...[key, value, revision, 1, 1, lease],
     ];
@@ -252,7 +252,7 @@ describe("KvMachine.restore()", () => {
       ],
       [[header, [1, [...row("b"), ...row("a")]]], 'key "a" is not in order'],
       [[header, [1, row("a")], [1, row("a")]], 'key "a" is not in order'],
-      [[header, [1, row("a", 1, 7)], end], "it lacks lease 7"],
+      [[header, [1, row("a", 1, 7)], end], "the snapshot lacks lease 7"],
       [[header, [2, [5, "a", value, 0]]], "revision 5 of its history"],
       [[header, [2, [7, "a", value, 0]]], "revision 7 of its history"],
       [[header, [2, [6, "a", value, 0, 8, "a", value, 0]]], "revision 8"],

@@ -207,7 +207,12 @@ describe("the quota of a defined machine", () => {
       assertEquals(leader.ask("size"), ROW_COUNT - 1);
       assertEquals(leader.problems.length, 1);
       const problem = present(leader.problems[0]);
-      assertMentions(problem, "timerFailed", "waits for room", "maxStateBytes");
+      assertMentions(
+        problem,
+        "timerFailed",
+        "cannot run because the state is full",
+        "maxStateBytes",
+      );
       assert(!problem.includes("cancel"), problem);
       leader.call("edit", [["clear", 0, ROW_COUNT]]);
       clock.now += 1_000;

@@ -399,7 +399,7 @@ describe("A task", () => {
         await worker.advance(300_000);
         assert(hooksOf(worker.machine).stateBytes() < 28_000);
       }
-      assertMentions(worker.problems.join(), "taskLate", "room");
+      assertMentions(worker.problems.join(), "taskLate", "the state is full");
       isReportBroken = false;
       await worker.advance(60_000);
       assertEquals(worker.events.length, 30);
