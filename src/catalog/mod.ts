@@ -3,9 +3,6 @@
  * groups is replicated, and every host that calls {@linkcode startCatalog}
  * follows it.
  *
- * This entry point is **experimental**: its API and its data formats may change
- * in any release.
- *
  * @example Create a group
  * ```ts
  * import { defineMachine, RaftHost } from "@balsa/raft";
@@ -33,7 +30,6 @@
  * await host.stop();
  * ```
  *
- * @experimental
  * @module
  */
 export { startCatalog } from "./catalog.ts";

@@ -2,12 +2,13 @@
  * The Raft protocol as a pure, synchronous state machine, for programs that
  * have their own event loop, storage and network.
  *
- * This entry point is **experimental**: its API may change in any release.
- *
  * A {@linkcode RawNode} takes ticks, messages and proposals. It returns a
  * {@linkcode Ready}: what to write, what to send before and after the write,
  * and what to apply. It reads no clock and does no I/O. The caller provides the
  * random numbers.
+ *
+ * The core defines no encoding for its entries and messages. Before you store or
+ * send them, read `docs/reference/compatibility.md`.
  *
  * Sections such as "thesis §6.4" refer to
  * [Ongaro's thesis about Raft](https://github.com/ongardie/dissertation).
@@ -42,7 +43,6 @@
  * assert.equal(node.appliedIndex, 1);
  * ```
  *
- * @experimental
  * @module
  */
 export { type CoreConfig, DEFAULT_CONFIG } from "./config.ts";

@@ -43,7 +43,11 @@ export interface RawNodeOptions {
   readonly restored: RestoredState;
   /** Returns random numbers, uniform in [0, 1). */
   readonly random: () => number;
-  /** Copied into the first entry of each term that this member leads. */
+  /**
+   * Copied into the first entry of each term that this member leads.
+   *
+   * @ignore
+   */
   readonly historyId?: string | undefined;
 }
 

@@ -2,8 +2,6 @@
  * Downloads, verifies and restores backups, and recovers from a lost quorum. To
  * inspect or repair a data directory, use the command line; see `docs/runbooks/index.md`.
  *
- * This entry point is **experimental**: its API may change in any release.
- *
  * @example Verify a backup before you rely on it
  * ```ts
  * import { defineMachine } from "@balsa/raft";
@@ -25,7 +23,6 @@
  * console.log(await verifyBackup(`${folder}/backup`));
  * ```
  *
- * @experimental
  * @module
  */
 export type { ProgressListener } from "./groups/copy_group.ts";

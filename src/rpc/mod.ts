@@ -137,8 +137,6 @@ export function rpcApp<
  * receives the name of the `group`.
  * @returns An app to mount under any path. It needs no cleanup.
  * @throws {TypeError | RangeError} If an option is invalid, as for a member.
- *
- * @experimental
  */
 export function rpcApp<
   Machine,

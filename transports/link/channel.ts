@@ -46,6 +46,8 @@ export interface ByteChannel {
    * Sends the acceptor's first frame, which does not imply that the peer is
    * authenticated. After a refusal, this also ends the channel. If this method
    * is missing, `write` sends the frame.
+   *
+   * @ignore
    */
   sendHandshakeResponse?(
     frame: Uint8Array,
@@ -61,6 +63,8 @@ export interface ByteChannel {
   /**
    * Called on an inbound channel before the response to an accepted hello is
    * written. A channel may keep its buffers small until then.
+   *
+   * @ignore
    */
   authenticated?(): void;
   /** Closes the channel after all written bytes were sent. Never rejects. */
@@ -137,13 +141,23 @@ export interface SocketFactory {
   /**
    * Called before `listen`, with the same address. Rejects if
    * listening there would let unknown peers join the deployment.
+   *
+   * @ignore
    */
   checkExposure?(address: string): Promise<void>;
-  /** Absent if the socket factory does not authenticate hosts. */
+  /**
+   * Absent if the socket factory does not authenticate hosts.
+   *
+   * @ignore
+   */
   readonly credentials?: SocketCredentials | undefined;
 }
 
-/** The credentials with which a {@linkcode SocketFactory} proves its address. */
+/**
+ * The credentials with which a {@linkcode SocketFactory} proves its address.
+ *
+ * @internal
+ */
 export interface SocketCredentials {
   /** The result of the latest check. */
   readonly status: CredentialStatus;

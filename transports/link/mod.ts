@@ -3,8 +3,6 @@
  * and the link layer adds the handshake, authentication, bounded queues, pings,
  * reconnects and resumable snapshots. See `docs/guides/transports.md`.
  *
- * This entry point is **experimental**: its API may change in any release.
- *
  * @example A transport over Unix sockets
  * ```ts
  * import { once } from "node:events";
@@ -29,7 +27,6 @@
  * }, { secret });
  * ```
  *
- * @experimental
  * @module
  */
 import * as z from "zod/mini";
@@ -55,7 +52,6 @@ export {
   type ListenEvents,
   type Listening,
   type RefusalCode,
-  type SocketCredentials,
   type SocketFactory,
 } from "./channel.ts";
 export { streamToChannel } from "./duplex_channel.ts";

@@ -153,7 +153,11 @@ export interface CheckedBackup extends BackupContents {
 export interface RestoreOutcome extends CheckedBackup {
   /** Id of the new storage. */
   readonly storageId: string;
-  /** The initial configuration of the first group. */
+  /**
+   * The initial configuration of the first group.
+   *
+   * @ignore
+   */
   readonly conf: ConfState;
   /** True if nothing was written, because this backup was restored before. */
   readonly isRepeated: boolean;

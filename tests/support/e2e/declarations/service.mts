@@ -5,12 +5,14 @@
 import {
   defineMachine,
   field,
+  type GroupOf,
   HandlerError,
   isRaftError,
   RaftHost,
   Table,
 } from "@balsa/raft";
 import { adminApp, limitBodies } from "@balsa/raft/admin";
+import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { connect } from "@balsa/raft/client";
 import { KvMachine, withLock } from "@balsa/raft/machines/kv";
 import { drainable, startMember } from "@balsa/raft/member";
@@ -74,6 +76,13 @@ export const tenants = rpcApp(host, {
   expose: ["join"],
   authorize: ({ group }) => group,
 });
+export const catalog = await startCatalog(host, {
+  newMachine: () => newUsers(),
+});
+export const kvCatalog = await startCatalog(host, {
+  newMachine: () => new KvMachine(),
+});
+catalog satisfies Catalog<GroupOf<typeof newUsers>>;
 const machine = new KvMachine();
 export const kv = await host.startGroup({ group: 1, id: 1, machine });
 export const locked = withLock(kv, machine, anything, (...args) => args);
