@@ -1,6 +1,7 @@
 /**
  * Restarts the members one after another while clients write and read, and
- * counts failed requests.
+ * counts failed requests. Between the restarts, named groups are created, backed
+ * up, restored and deleted.
  *
  * @module
  */
@@ -12,6 +13,7 @@ import {
   type TransportName,
 } from "../../support/e2e/examples/kv/cluster.ts";
 import type { Command } from "../../support/e2e/process.ts";
+import { NamedGroups } from "./rolling_groups.ts";
 
 /** Time limit for a member to become ready after its restart. */
 const WAIT_TIMEOUT_MS = 60_000;
@@ -165,6 +167,8 @@ export async function runRolling(
   try {
     await cluster.startAll();
     await cluster.caughtUp();
+    const groups = new NamedGroups(cluster);
+    await groups.prepare();
     const work = Promise.all(clients.map(run));
     await pause();
     const leader = await cluster.leader();
@@ -182,7 +186,8 @@ export async function runRolling(
       const stopped = performance.now();
       await cluster.start(id, program);
       // The next member may stop when this one is ready.
-      await untilItMayStop(order[(at + 1) % order.length] ?? id, ports);
+      const next = order[(at + 1) % order.length] ?? id;
+      await untilItMayStop(next, ports);
       const stopMs = Math.round(stopped - start);
       const startMs = Math.round(performance.now() - stopped);
       report(
@@ -190,10 +195,13 @@ export async function runRolling(
           describeTimes(times.slice(from))
         }`,
       );
+      phase = `after the restart of member ${id}`;
+      await groups.change(id, next);
       await pause();
     }
     isOver = true;
     await work;
+    report(`${await groups.check()} named groups have their data`);
   } finally {
     isOver = true;
     for (const client of clients) client.end();

@@ -1,0 +1,108 @@
+/**
+ * Changes the named groups of the key-value example during a rolling upgrade.
+ *
+ * @module
+ */
+import { join } from "node:path";
+import { assertEquals } from "@std/assert";
+import { balsa } from "../../support/cli/run.ts";
+import type { KvCluster } from "../../support/e2e/examples/kv/cluster.ts";
+
+/** Tracks what each group must contain. The example's names are numbers. */
+export class NamedGroups {
+  readonly #cluster: KvCluster;
+  readonly #values = new Map<number, string>();
+  readonly #deleted: number[] = [];
+  /** Groups that earlier releases wrote, and that a later step changes. */
+  readonly #older: number[] = [];
+  #count = 0;
+
+  constructor(cluster: KvCluster) {
+    this.#cluster = cluster;
+  }
+
+  /** Creates the groups that exist before the first restart. */
+  async prepare(): Promise<void> {
+    for (const id of this.#cluster.ids) {
+      await this.#create(id);
+      this.#older.push(await this.#create(id), await this.#create(id));
+    }
+  }
+
+  /** Passes backups in both directions between two members, and deletes groups. */
+  async change(upgraded: number, other: number): Promise<void> {
+    const pairs = [[upgraded, other], [other, upgraded]] as const;
+    for (const [from, to] of pairs) {
+      const older = this.#older.pop() ?? 0;
+      const created = await this.#create(from);
+      await this.#copy({ from, to, source: older, target: ++this.#count });
+      const replace = { from, to, source: older, target: created };
+      await this.#copy(replace, { restore: ["--replace"] });
+      await this.#write(from, older);
+      const move = { from, to, source: older, target: ++this.#count };
+      await this.#copy(move, { backup: ["--final"] });
+      await this.#run(to, "delete", `${older}`);
+      this.#values.delete(older);
+      this.#deleted.push(older);
+    }
+  }
+
+  /** Reads every group on every member, and returns the number of groups. */
+  async check(): Promise<number> {
+    for (const id of this.#cluster.ids) {
+      for (const [name, value] of this.#values) {
+        const found = await this.#send(id, "GET", `${name}?key=k`);
+        assertEquals(found, `200 completed:${value}`, `${name} on ${id}`);
+      }
+      for (const name of this.#deleted) {
+        const found = await this.#send(id, "GET", `${name}?key=k`);
+        assertEquals(found.slice(0, 3), "404", `${name} on ${id}: ${found}`);
+      }
+    }
+    return this.#values.size;
+  }
+
+  async #create(id: number): Promise<number> {
+    const name = ++this.#count;
+    await this.#run(id, "create", `${name}`);
+    await this.#write(id, name);
+    return name;
+  }
+
+  async #write(id: number, name: number): Promise<void> {
+    const value = crypto.randomUUID();
+    const response = await this.#send(
+      id,
+      "PUT",
+      `${name}?key=k&value=${value}`,
+    );
+    assertEquals(response, "200 completed:OK");
+    this.#values.set(name, value);
+  }
+
+  /** Backs up `source` on the member `from`, and restores it on `to`. */
+  async #copy(
+    { from, source, target, to }: Record<
+      "from" | "to" | "source" | "target",
+      number
+    >,
+    { backup = [], restore = [] }: Record<string, readonly string[]> = {},
+  ): Promise<void> {
+    const file = join(this.#cluster.directory, `${target}.backup`);
+    await this.#run(from, "backup", `${source}`, file, ...backup);
+    await this.#run(to, "restore", `${target}`, file, ...restore);
+    this.#values.set(target, this.#values.get(source) ?? "");
+  }
+
+  async #run(id: number, ...args: string[]): Promise<void> {
+    const endpoint = ["--endpoint", this.#cluster.url(id)];
+    const { code, err } = await balsa("groups", ...args, ...endpoint);
+    assertEquals(code, 0, `balsa groups ${args.join(" ")} on ${id}: ${err}`);
+  }
+
+  async #send(id: number, method: string, path: string): Promise<string> {
+    const url = `${this.#cluster.url(id)}/cluster/${path}`;
+    const response = await fetch(url, { method });
+    return `${response.status} ${await response.text()}`;
+  }
+}
