@@ -60,6 +60,29 @@ describe("A host responds to the requests of 0.1.0", () => {
         removed: [],
       });
       assertEquals(typeof await ask("balsa.catalog.followed"), "number");
+      assertEquals(await ask("balsa.catalog.followed", "orders"), 3);
+      assertEquals(await ask("balsa.catalog.startFailed", group), false);
+      assertEquals(await ask("balsa.catalog.building", group), false);
+    }));
+
+  it("for the list of groups that a witness follows", () =>
+    withPeer(async (host, ask) => {
+      const newMachine = () => new KvMachine();
+      const catalog = await startCatalog(host, { ...MEMBER, newMachine });
+      for (const name of ["a", "b"]) await catalog.create(name);
+      const { clusterId } = catalog.member.status().conf;
+      const page = { id: 1, clusterId, isCurrent: true, revision: 6 };
+      const stage = "active";
+      const a = { name: "a", stage, group: 1_000_001, created: 1, revision: 3 };
+      const b = { name: "b", stage, group: 1_000_004, created: 4, revision: 6 };
+      const list = (request: unknown) => ask("balsa.catalog.list", request);
+      assertEquals(await list({}), { ...page, entries: [a, b] });
+      assertEquals(await list({ from: "b" }), { ...page, entries: [b] });
+      assertEquals(await list({ known: 3 }), {
+        ...page,
+        entries: [b],
+        changed: ["b"],
+      });
     }));
 });
 

@@ -7,6 +7,7 @@ import { assertArrayIncludes, assertEquals } from "@std/assert";
 import { useDurableObjectKv } from "@balsa/raft/storage/kv";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { withPeer } from "../../support/golden/peer.ts";
+import { RECOVERIES } from "../../support/golden/recoveries.ts";
 import { describeSample, RELEASES } from "../../support/golden/sample.ts";
 import { SAMPLES } from "../../support/golden/samples.ts";
 import {
@@ -19,7 +20,10 @@ SQLITE_SAMPLES.forEach(describeSample);
 it("has a sample for every folder of golden files", () => {
   const names = [...SAMPLES, ...SQLITE_SAMPLES].map(({ name }) => name);
   for (const version of readdirSync(RELEASES)) {
-    assertArrayIncludes(names, readdirSync(join(RELEASES, version)));
+    assertArrayIncludes(
+      [...names, RECOVERIES],
+      readdirSync(join(RELEASES, version)),
+    );
   }
 });
 

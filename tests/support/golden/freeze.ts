@@ -7,8 +7,9 @@ import { cpSync, existsSync } from "node:fs";
 import { join } from "node:path";
 import manifest from "../../../deno.json" with { type: "json" };
 import { temporaryDirectory } from "../temporary_directory.ts";
+import { freezeRecoveries, RECOVERIES } from "./recoveries.ts";
 import { freeze, RELEASES } from "./sample.ts";
-import { SAMPLES } from "./samples.ts";
+import { MOVES, SAMPLES } from "./samples.ts";
 import { SQLITE_SAMPLES } from "./sqlite_samples.ts";
 
 const target = join(RELEASES, manifest.version);
@@ -22,5 +23,6 @@ const folder = temporaryDirectory();
 for (const sample of [...SAMPLES, ...SQLITE_SAMPLES]) {
   await freeze(sample, join(folder, sample.name));
 }
+await freezeRecoveries(join(folder, MOVES.name), join(folder, RECOVERIES));
 cpSync(folder, target, { recursive: true });
 console.log(target);

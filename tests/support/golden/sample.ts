@@ -9,7 +9,7 @@ import { cp, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { RaftHost, type Storage } from "@balsa/raft";
+import { type GroupBackup, RaftHost, type Storage } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { restore } from "@balsa/raft/recovery";
@@ -43,6 +43,8 @@ interface Program {
   write(round: number): Promise<void>;
   read(): Promise<unknown>;
   history?(): Promise<unknown>;
+  /** Returns further backups to freeze, by the names of their files. */
+  backups?(): Promise<Record<string, GroupBackup>>;
   /** Members of different releases compare this value during an upgrade. */
   checksum(): number | undefined;
 }
@@ -61,15 +63,25 @@ export async function freeze(sample: Sample, folder: string): Promise<void> {
       join(folder, "backup"),
       backups.length > 1 ? setChunks(backups) : present(backups[0]).chunks(),
     );
+    for (const [name, one] of Object.entries(await program.backups?.() ?? {})) {
+      await writeFile(join(folder, name), one.chunks());
+    }
     await writeFile(join(folder, "expected.json"), await observe(program));
   });
 }
 
+/** Returns the folder with this name in each release that has one. */
+export function findFrozen(
+  name: string,
+): { readonly version: string; readonly folder: string }[] {
+  return readdirSync(RELEASES)
+    .filter((version) => readdirSync(join(RELEASES, version)).includes(name))
+    .map((version) => ({ version, folder: join(RELEASES, version, name) }));
+}
+
 /** Registers the tests of a sample for each release that has frozen it. */
 export function describeSample(sample: Sample): void {
-  for (const version of readdirSync(RELEASES)) {
-    if (!readdirSync(join(RELEASES, version)).includes(sample.name)) continue;
-    const folder = join(RELEASES, version, sample.name);
+  for (const { folder, version } of findFrozen(sample.name)) {
     const expected = async () =>
       JSON.parse(await readFile(join(folder, "expected.json"), "utf8"));
 
@@ -98,9 +110,7 @@ export function describeSample(sample: Sample): void {
         await withHost(smallWal(directory), deployment, async (host) => {
           const program = await sample.start(host);
           // A restore skips revisions, which changes the history and the checksum.
-          const state = JSON.parse(
-            JSON.stringify(await program.read(), toJson),
-          );
+          const state = toPlain(await program.read());
           assertEquals(state, (await expected()).state);
           await program.write(3);
         });
@@ -110,17 +120,20 @@ export function describeSample(sample: Sample): void {
 }
 
 /** Stands in for the releases between the data's and this one. */
-async function markAsUpgraded(storage: Storage): Promise<void> {
-  await storage.open({ deployment: "golden" });
+export async function markAsUpgraded(
+  storage: Storage,
+  deployment = "golden",
+): Promise<void> {
+  await storage.open({ deployment });
   await appendHostRecord(storage, { release: MINOR_RELEASE });
   await storage.close();
 }
 
-async function withHost(
+export async function withHost<T>(
   storage: Storage,
   deployment: string,
-  use: (host: RaftHost) => Promise<void>,
-): Promise<void> {
+  use: (host: RaftHost) => Promise<T>,
+): Promise<T> {
   const host = await RaftHost.start({
     deployment,
     address: "a:1",
@@ -128,14 +141,14 @@ async function withHost(
     transport: new MemoryNetwork().transport(),
     log: false,
   });
-  await use(host).finally(() => host.stop());
+  return await use(host).finally(() => host.stop());
 }
 
 function createStorage(sample: Sample, directory: string): Storage {
   return sample.storage?.(directory) ?? smallWal(directory);
 }
 
-function smallWal(directory: string): Storage {
+export function smallWal(directory: string): Storage {
   return new WalStorage({ directory, segmentBytes: 4_096 });
 }
 
@@ -146,6 +159,11 @@ async function observe(program: Program): Promise<string> {
     checksum: program.checksum(),
   };
   return `${JSON.stringify(found, toJson, 2)}\n`;
+}
+
+/** Converts a value to the form that it has in `expected.json`. */
+export function toPlain(value: unknown): unknown {
+  return JSON.parse(JSON.stringify(value, toJson));
 }
 
 function toJson(_key: string, value: unknown): unknown {

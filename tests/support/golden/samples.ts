@@ -5,8 +5,14 @@
  */
 import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
-import { defineMachine, HandlerError, Table } from "@balsa/raft";
-import { startCatalog } from "@balsa/raft/catalog";
+import {
+  defineMachine,
+  type GroupOf,
+  HandlerError,
+  isRaftError,
+  Table,
+} from "@balsa/raft";
+import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { rpcApp } from "@balsa/raft/rpc";
 import { unwrapReply } from "../../../src/contracts/named_calls.ts";
@@ -24,7 +30,7 @@ import { MEMBER, type Sample } from "./sample.ts";
 const DAY_MS = 86_400_000;
 const CENTURY_MS = 36_500 * DAY_MS;
 
-const newTables = defineMachine({
+export const newTables = defineMachine({
   state: {
     byNumber: new Table<number, unknown>(),
     byText: new Table<string, number>(),
@@ -365,13 +371,65 @@ const CATALOG: Sample = {
         const created = await catalog.create(`group-${round}`);
         await created.commands.add(round);
       },
-      read: () =>
-        Promise.all(
-          catalog.list().map(async ({ name }) => {
-            const { group, queries } = present(await catalog.open(name));
-            return { name, group, rows: await queries.rows() };
-          }),
-        ),
+      read: () => readGroups(catalog),
+      checksum: () => machine.checksum(),
+    };
+  },
+};
+
+/** Returns the rows of each named group, or "fenced". */
+export function readGroups(
+  catalog: Catalog<GroupOf<typeof newTables>>,
+): Promise<unknown[]> {
+  return Promise.all(
+    catalog.list().map(async ({ group, name }) => {
+      const rows = await present(await catalog.open(name)).queries.rows()
+        .catch((error) => {
+          if (isRaftError(error, "groupFenced")) return "fenced";
+          throw error;
+        });
+      return { name, group, rows };
+    }),
+  );
+}
+
+/** Groups that were cloned, replaced or fenced, and the backups of single groups. */
+export const MOVES: Sample = {
+  name: "moves",
+  async start(host) {
+    const machine = new KvMachine();
+    const newMachine = newTables;
+    const catalog = await startCatalog(host, {
+      ...MEMBER,
+      machine,
+      newMachine,
+    });
+    await catalog.ready;
+    const open = async (name: string) => present(await catalog.open(name));
+    return {
+      async write(round) {
+        const [name, clone] = [`fenced-${round}`, `restored-${round}`];
+        const original = await catalog.create(name, { idempotencyKey: name });
+        await original.commands.add(round);
+        await catalog.create(clone, {
+          backup: await original.backup(),
+          timers: "drop",
+        });
+        await original.commands.add(10 * round);
+        const { group } = await open(clone);
+        const moved = await catalog.create(clone, {
+          backup: await original.backup({ final: true }),
+          replace: true,
+          idempotencyKey: clone,
+        });
+        await until(() => host.member(group) === undefined);
+        await moved.commands.add(100 * round);
+      },
+      read: () => readGroups(catalog),
+      backups: async () => ({
+        "group.backup": await (await open("restored-2")).backup(),
+        "final.backup": await (await open("fenced-2")).backup({ final: true }),
+      }),
       checksum: () => machine.checksum(),
     };
   },
@@ -384,4 +442,5 @@ export const SAMPLES: readonly Sample[] = [
   MIGRATION,
   KV,
   CATALOG,
+  MOVES,
 ];
