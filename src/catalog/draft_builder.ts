@@ -35,7 +35,8 @@ const MAX_SKIPS = 9_000;
 const MAX_COUNTER = 2 ** 48;
 
 /** One call that restores a group. */
-interface DraftRequest extends Pick<CreateGroupOptions, "from" | "timers"> {
+interface DraftRequest
+  extends Pick<CreateGroupOptions, "from" | "replace" | "timers"> {
   /** Prefix of the call's error messages. */
   readonly action: string;
   readonly name: string;
@@ -67,12 +68,12 @@ export class DraftBuilder<C, R, Q, A, E, M> {
 
   /** Stores the backup and starts this host's member. */
   async load(backup: AsyncIterable<Uint8Array>): Promise<void> {
-    const { action, from, group, name } = this.#request;
+    const { action, from, group, name, replace } = this.#request;
     const machine = this.#groups.options.newMachine(name, group);
     const { stateBytes } = internalsOf(machine);
     this.source = await readNamedGroup(
       backup,
-      { action, from, name },
+      { action, from, name, replace },
       (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
     );
     await this.#groups.startMember({ group, name }, machine);

@@ -98,24 +98,41 @@ export async function readGroupNumbers(
  * the one that the backup's catalog calls `from`, which defaults to `name`.
  *
  * @returns The same as {@linkcode BackupStream.readSource}.
- * @throws {RangeError} If the backup lacks that group.
+ * @throws {RangeError} If the backup lacks that group. Unless `from` or `replace`
+ * is given, the only group may have any name.
  */
 export async function readNamedGroup(
   backup: AsyncIterable<Uint8Array>,
-  { action, from, name }: {
+  { action, from, name, replace }: {
     readonly action: string;
     readonly name: string;
     readonly from: string | undefined;
+    readonly replace: boolean | undefined;
   },
   visit: (reader: BackupReader) => Promise<void>,
 ): Promise<string> {
   let wanted: GroupId | undefined;
   let isFound = false;
   const { manifest } = await readBackup(backup, async (reader, groupCount) => {
-    const { group } = reader.manifest;
-    if (groupCount === 1 && from !== undefined) {
+    const { group, name: found } = reader.manifest;
+    if (groupCount === 1 && from !== undefined && found !== from) {
       throw new RangeError(
-        `${action}: \`from\` selects a group in a cluster's backup, but this backup has only one group`,
+        `${action}: the backup has no group ${
+          JSON.stringify(from)
+        }. Its only group ${
+          found === undefined ? "has no name" : `is ${JSON.stringify(found)}`
+        }`,
+      );
+    }
+    // The wrong file would destroy one tenant's data, and expose another's.
+    if (
+      groupCount === 1 && replace && from === undefined &&
+      (found ?? name) !== name
+    ) {
+      throw new RangeError(
+        `${action}: the backup belongs to the group ${
+          JSON.stringify(found)
+        }. To restore another group's data, name it with --from or the option \`from\``,
       );
     }
     if (groupCount === 1 || group === wanted) {

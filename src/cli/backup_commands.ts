@@ -204,7 +204,7 @@ async function addNames(checked: CheckedBackup): Promise<NamedBackup> {
 function* describeBackup(backup: NamedBackup): Generator<string> {
   const { file, groups, manifest, missing, bytes, digest } = backup;
   for (const { deployment, group, index, name, term } of groups) {
-    if (name !== undefined) continue;
+    if (name !== undefined && group !== manifest.group) continue;
     yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
   }
   const named = groups.filter(({ name }) => name !== undefined);

@@ -319,7 +319,7 @@ repeat with a new FILE. To undo it, restore the latest final backup with --repla
     flags: [{
       name: "from",
       value: "NAME",
-      help: "name of the group in a cluster's backup (the new group's name)",
+      help: "name of the group in the backup (the new group's name)",
     }, {
       name: "replace",
       help:

@@ -8,8 +8,8 @@
  * 12   …  frames, see `snapshot_frames.ts`
  *  +  32  SHA-256 of everything before
  *
- * ["manifest", deployment, group, index, term, configuration, time,
- *  digest algorithm]                       first
+ * ["manifest", deployment, group, name or undefined, index, term, configuration,
+ *  time, digest algorithm]                 first
  * ["data", offset, bytes]                  the snapshot, in order
  * ["end", bytes]                           last
  * ```
@@ -50,6 +50,8 @@ export interface BackupManifest {
   readonly deployment: string;
   /** Number of the group from which the backup was taken. */
   readonly group: GroupId;
+  /** Name of that group, if it belonged to a catalog. */
+  readonly name?: string | undefined;
   /** Index of the last entry in the backup. */
   readonly index: LogIndex;
   /** Term of that entry. */
@@ -67,6 +69,7 @@ const manifestFrame = struct({
   type: z.literal("manifest"),
   deployment: z.string().check(z.minLength(1), z.maxLength(1_024)),
   group: z.int().check(z.minimum(1)),
+  name: z.optional(z.string().check(z.minLength(1), z.maxLength(1_024))),
   index: natural,
   term: natural,
   conf: z.unknown(),

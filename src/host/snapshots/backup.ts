@@ -60,6 +60,7 @@ const MIN_CHUNK_BYTES = 64 << 10;
 export interface BackupContext {
   readonly deployment: string;
   readonly group: number;
+  readonly name: string | undefined;
   readonly clock: Clock;
   readonly onRelease?: () => void;
 }
@@ -67,12 +68,13 @@ export interface BackupContext {
 /** Turns a captured state into a backup. */
 export function createBackup(
   { meta, source }: Capture,
-  { deployment, group, clock, onRelease }: BackupContext,
+  { deployment, group, name, clock, onRelease }: BackupContext,
 ): GroupBackup {
   const { index, term, conf } = meta;
   // A clock before 1970 would make the backup unreadable.
   const takenAtMs = Math.max(0, Math.round(clock.wallNow()));
-  const manifest = { deployment, group, index, term, conf, takenAtMs };
+  const origin = { deployment, group, ...name === undefined ? {} : { name } };
+  const manifest = { ...origin, index, term, conf, takenAtMs };
   const { signal } = new AbortController();
   let isReleased = false;
   let isRead = false;

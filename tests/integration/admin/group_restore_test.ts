@@ -36,7 +36,7 @@ async function start(hosts: Hosts) {
 
 /** Returns a function that sends a range of the backup. */
 async function begin(app: Hono, name: string, backup: ArrayBuffer) {
-  const options = { bytes: backup.byteLength, replace: true };
+  const options = { bytes: backup.byteLength, from: "a", replace: true };
   const { json } = await call(app, `POST /groups/${name}/restore`, options);
   return async (from: number, to?: number) => {
     const init = { method: "PUT", body: backup.slice(from, to) };

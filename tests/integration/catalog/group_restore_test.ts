@@ -329,8 +329,13 @@ describe("catalog.create() with a backup", () => {
       const refuse = (
         backup: GroupBackup | AsyncIterable<Uint8Array>,
         code: string,
-      ) => assertCode(catalog.create("tenant-0", { backup, ...RESTORE }), code);
-      await refuse(await large.backup(), "storeFull");
+        from?: string,
+      ) =>
+        assertCode(
+          catalog.create("tenant-0", { backup, from, ...RESTORE }),
+          code,
+        );
+      await refuse(await large.backup(), "storeFull", "tenant-1");
       await refuse(await catalog.member.backup(), "unsupportedFormat");
 
       const bytes = await toBytes(await old.backup());
@@ -411,9 +416,44 @@ describe("catalog.create() with a backup", () => {
       const old = present(tenants[0]);
       await old.commands.save({ key: 1, bytes: 300_000 });
       const restore = async (name: string) =>
-        await catalog.create(name, { backup: await old.backup(), ...RESTORE });
+        await catalog.create(name, {
+          backup: await old.backup(),
+          from: "tenant-0",
+          ...RESTORE,
+        });
       await assertCode(restore("clone"), "storeFull");
       assertEquals(await (await restore("tenant-0")).queries.size(1), 300_000);
+    }));
+
+  it("replaces a group with another one's data only if `from` names it", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const names = ["a", "b", "c"];
+      for (const name of names) await put(await catalog.create(name), name);
+      const files = new Map<string, Uint8Array>();
+      for (const name of names) {
+        files.set(
+          name,
+          await toBytes(await present(catalog.get(name)).backup()),
+        );
+      }
+      for (const [owner, bytes] of files) {
+        for (const from of [undefined, ...names]) {
+          const old = present(catalog.get("a"));
+          const restoring = catalog.create("a", {
+            backup: stream(bytes),
+            from,
+            replace: true,
+          });
+          if (owner === (from ?? "a")) {
+            assert(await has(await restoring, owner));
+          } else {
+            await assertRejects(() => restoring, RangeError, `"${owner}"`);
+            assertEquals(catalog.get("a")?.group, old.group);
+            await put(old, "still writable");
+          }
+        }
+      }
     }));
 
   it("refuses options that make no sense, and closes the backup", () =>
@@ -431,7 +471,7 @@ describe("catalog.create() with a backup", () => {
         );
       }
       for (
-        const options of [{ ifMissing: true }, { from: "a" }, {
+        const options of [{ ifMissing: true }, { from: "c" }, {
           timers: "drop",
         }] as const
       ) {
@@ -466,7 +506,7 @@ describe("catalog.create() with a backup", () => {
         );
         const backup = stream(bytes, new Promise(noop));
         const failed = assertCode(
-          catalog.create(name, { backup, replace: true }),
+          catalog.create(name, { backup, from: "existing", replace: true }),
           "groupDeleted",
         );
         await sleep(500);
@@ -491,6 +531,7 @@ describe("catalog.create() with a backup", () => {
       const restore = ({ catalog }: typeof first) =>
         catalog.create("b", {
           backup: stream(bytes, promise),
+          from: "a",
           idempotencyKey: "move",
           replace: true,
         });

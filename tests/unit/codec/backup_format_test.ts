@@ -12,6 +12,7 @@ import { isRaftError } from "../../../src/contracts/errors.ts";
 const manifest: BackupManifest = {
   deployment: "orders",
   group: 3,
+  name: "acme",
   index: 41,
   term: 7,
   conf: { ...EMPTY_CONF, version: 2, voters: [1, 2], removed: [9] },
