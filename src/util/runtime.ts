@@ -14,5 +14,10 @@ export function isWorkerd(): boolean {
  * break web bundles.
  */
 export function builtinModule<Module>(id: string): Module | undefined {
-  return Reflect.get(globalThis, "process")?.getBuiltinModule?.(id) as Module;
+  try {
+    return Reflect.get(globalThis, "process")?.getBuiltinModule?.(id) as Module;
+  } catch {
+    // Some runtimes throw if the module does not exist.
+    return undefined;
+  }
 }

@@ -18,6 +18,7 @@ import {
   text,
 } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import { builtinModule } from "../../src/util/runtime.ts";
 import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fullError, lockedError } from "./errors.ts";
@@ -422,16 +423,6 @@ const DRIVERS = [
   ["bun:sqlite", "Database"],
   ["node:sqlite", "DatabaseSync"],
 ] as const;
-
-/** Loads a built-in module of the runtime, if it exists. */
-function builtinModule(name: string): unknown {
-  try {
-    return Reflect.get(globalThis, "process")?.getBuiltinModule?.(name);
-  } catch {
-    // Some runtimes throw if the module does not exist.
-    return undefined;
-  }
-}
 
 /**
  * Runs `action` and converts the errors of all drivers to the same
