@@ -194,7 +194,11 @@ export class MemoryStorage implements Storage {
 
   /** Creates an empty storage without opening it. */
   constructor(options: MemoryStorageOptions = {}) {
-    this.#options = parseOptions("Cannot make a storage", OPTIONS, options);
+    this.#options = parseOptions(
+      "Invalid MemoryStorage options",
+      OPTIONS,
+      options,
+    );
     this.#disk = {
       durable: new Image(),
       deployment: undefined,

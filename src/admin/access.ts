@@ -67,13 +67,13 @@ export function checkAccess(
     throw new HttpError(
       403,
       "forbidden",
-      "Cannot accept the request: it has the token of a client, expected the administrator's token",
+      "Cannot accept the request: it needs the administrator's token, but has a client's token",
     );
   }
   throw new HttpError(
     401,
     "unauthorized",
-    `Cannot accept the request: expected the header Authorization with ${
+    `Cannot accept the request: it needs an Authorization header with ${
       need === "admin" && admin !== undefined
         ? "the administrator's token"
         : "a token"

@@ -10,9 +10,11 @@ import { logOf } from "../util/log.ts";
 import { describeFailure } from "./http_error.ts";
 
 /**
- * Logs an action and its outcome. Error messages stay out: they can quote values.
+ * Logs an action and its outcome. Error messages are not logged, because they
+ * can quote user data.
  *
- * @param event Each has its own rate limit, so reads cannot hide a write.
+ * @param event Each event has its own rate limit, so many reads cannot suppress
+ * the log line of a write.
  */
 export async function audit<T>(
   context: Context,
@@ -21,7 +23,8 @@ export async function audit<T>(
   run: () => Promise<T>,
   event: "operatorWrite" | "operatorRead" = "operatorWrite",
 ): Promise<T> {
-  // A restore outlasts its request, whose headers are then gone on Deno.
+  // Read the token now. A restore outlasts its request, and Deno discards the
+  // headers when a request ends.
   const operator = identify(context);
   let outcome = "done";
   try {
@@ -38,7 +41,10 @@ export async function audit<T>(
   }
 }
 
-/** The hash tells tokens apart, but is too short to confirm a guess. */
+/**
+ * Names the operator by a hash of the token. The hash is long enough to tell
+ * tokens apart, but too short to confirm a guessed token.
+ */
 export function identify({ req }: Context): string {
   const token = req.header("authorization")?.split(" ").at(-1);
   if (token === undefined) return "an operator without a token";

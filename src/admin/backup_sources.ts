@@ -1,10 +1,10 @@
 /**
  * Divides the groups of a host among scheduled backups.
  *
- * Groups with the same hosts share a file, which the leader of the lowest one
- * writes. Each of those hosts derives the same division from the groups'
- * configurations, so they need not coordinate. A catalog's named groups always
- * go with the catalog.
+ * Groups that run on the same hosts share a backup file, which the leader of
+ * the lowest-numbered group writes. Each host derives the same division from
+ * the groups' configurations, so the hosts need not coordinate. Named groups
+ * are always backed up with their catalog.
  *
  * @module
  */
@@ -22,7 +22,10 @@ export interface BackupSource extends BackupGroups {
   readonly scope: "group" | "host";
 }
 
-/** Returns the current sources. Each group is in one, unless no group runs. */
+/**
+ * Returns the current sources. Every group belongs to at least one source,
+ * unless no group is running.
+ */
 export function findSources(owner: AnyGroup | GroupHost): BackupSource[] {
   // Back up the whole host, because a catalog stores only the groups' names.
   const host = widenCatalog(owner);
@@ -83,14 +86,15 @@ function createSource(
 }
 
 /**
- * Returns the groups that may get no backup although no attempt fails: their
- * source has no leader, or its leader's host may not know of them.
+ * Returns the groups that may be missing from the backups although no attempt
+ * fails. Either the source has no leader, or the host that takes its backups
+ * may not know these groups.
  */
-export function findStranded(source: BackupSource): ListedGroup[] {
+export function findUncovered(source: BackupSource): ListedGroup[] {
   const { leader, members, role } = source.member.status();
   if (role === "leader") return [];
   if (leader === null) return source.list();
-  const taker = members.find(({ id }) => id === leader)?.address;
+  const leaderAddress = members.find(({ id }) => id === leader)?.address;
   return source.list().filter(({ member, name }) => {
     // The catalog tells every host of the named groups.
     if (name !== undefined) return false;
@@ -98,7 +102,7 @@ export function findStranded(source: BackupSource): ListedGroup[] {
     if (status === undefined || status.leader === null) return true;
     return status.role === "leader" &&
       status.members.some(({ address, state }) =>
-        address === taker && state !== "replicate"
+        address === leaderAddress && state !== "replicate"
       );
   });
 }

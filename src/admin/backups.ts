@@ -69,7 +69,7 @@ export class Backups {
 
   /** Aborts all running backups. */
   close(): void {
-    for (const end of this.#running) end("the member stops");
+    for (const end of this.#running) end("the member is stopping");
   }
 
   #stream(

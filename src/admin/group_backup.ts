@@ -35,9 +35,10 @@ export interface OmittedGroup extends ListedGroup {
 }
 
 /**
- * Captures the first group, and exactly the groups listed at that moment. They
- * must match, because the first group may store that list. So if a group is
- * deleted before its capture, the first group is captured again.
+ * Captures the first group, and exactly the groups that are listed at that
+ * moment. The first group may store that list, which must match the groups in
+ * the backup. So if a group is deleted before its capture, the first group is
+ * captured again.
  *
  * @param mayOmit Leaves out a group that fails, unless it is the first.
  * @throws {RaftError} If a group that still exists cannot be captured.
@@ -54,7 +55,8 @@ export async function backUpGroups(
   try {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const before = listNumbers();
-      // One read barrier is enough, and the list could change during each.
+      // Only the first attempt needs a read barrier. Waiting for one in every
+      // attempt would give the list time to change again.
       const first = await view.get().backup(
         attempt === 0 ? options : { ...options, consistency: "stale" },
       );
@@ -121,7 +123,7 @@ async function capture(
       throw failure ??
         new RaftError(
           "notMember",
-          "Its member does not run on this host, and `balsa explain` says why. Ask another member",
+          "Its member does not run on this host. Ask another member, or run `balsa explain` for the reason",
         );
     }
   } catch (cause) {

@@ -1,7 +1,7 @@
 /**
- * Lists the groups with their problems on all hosts. A follower knows nothing of
- * the other followers, so each host is asked, with one request for all groups.
- * No group is woken.
+ * Lists the groups with their problems on all hosts. A follower knows nothing
+ * about the other followers, so every host is asked, with one request for all
+ * of its groups. Quiesced groups stay quiesced.
  *
  * @module
  */
@@ -21,9 +21,9 @@ const RESPONSE_MS = 2_000;
 const SLICE_COUNT = 500;
 
 /**
- * Each problem with the numbers of its groups, which fits into one message even
- * if 10,000 groups have several. The texts need only read access, so they quote
- * neither paths nor data.
+ * Pairs of a problem and the numbers of the groups that have it. This form fits
+ * into one message even if 10,000 groups have several problems each. Anyone
+ * with read access sees the texts, so they must not quote paths or data.
  */
 const findingsSchema = z.array(z.tuple([z.string(), z.array(z.int())]));
 type Findings = z.infer<typeof findingsSchema>;
@@ -39,7 +39,7 @@ export class GroupSurvey {
   readonly #view: HostView;
   readonly #guard: Guard;
   readonly #ask: PeerOperation<null, Findings>;
-  /** Concurrent callers share one round, so that they cannot flood the peers. */
+  /** Concurrent callers share one survey, so that they cannot flood the peers. */
   #asking: Promise<Responses> | undefined;
 
   constructor(view: HostView, guard: Guard) {
@@ -55,7 +55,8 @@ export class GroupSurvey {
   async list(): Promise<GroupBody[]> {
     this.#asking ??= this.#askAll().finally(() => this.#asking = undefined);
     const { findings, silent } = await this.#asking;
-    // All callers of a round would otherwise continue in the same turn.
+    // Otherwise, all callers that share a survey would continue in the same
+    // turn.
     await this.#guard.waitForBudget();
     const found = new Map<number, string[]>();
     for (const [text, groups] of findings) {
@@ -89,7 +90,8 @@ export class GroupSurvey {
   async #askAll(): Promise<Responses> {
     const { first: group } = this.#view;
     const { id: self, members = [] } = this.#view.find()?.status() ?? {};
-    // A witness has no list of groups, so their leaders report on it.
+    // A witness has no list of groups. The leader of each group reports the
+    // witness's problems instead.
     const others = members.filter(({ id, role }) =>
       id !== self && role !== "witness"
     );
@@ -148,7 +150,7 @@ function* inspect(
   }
   if (leader === null) yield `member ${id} has no leader`;
   else if (!isHealthy(member, status)) yield `member ${id} is not ready`;
-  // A problem of the whole host appears only once, at its first group.
+  // Report host-wide problems only once, with the host's first group.
   const isFirst = member.group === first?.group;
   for (const { code } of isFirst ? member.problems() : ownProblems(member)) {
     yield `${code} on member ${id}`;

@@ -84,7 +84,7 @@ export function otherMethod(
 ): Response {
   const headers = { allow, "cache-control": NOT_CACHED };
   if (method === "OPTIONS") return new Response(null, { status: 204, headers });
-  const message = `Cannot ${method} ${path}: expected ${allow}`;
+  const message = `Cannot ${method} ${path}: this route accepts only ${allow}`;
   throw new HttpError(405, "wrongMethod", message, { headers });
 }
 
@@ -102,7 +102,8 @@ export async function requireQuorum(
 ): Promise<void> {
   await member.barrier({ timeoutMs }).catch((cause) => {
     if (!isRaftError(cause)) throw cause;
-    // A fenced group refuses the read only after its quorum has responded.
+    // `groupFenced` also confirms the quorum, because a fenced group rejects a
+    // read only after its quorum has responded.
     if (cause.code === "groupFenced") return;
     const message = cause.message.replace("read", action);
     throw new RaftError(cause.code, message, { outcome: "notAppended", cause });

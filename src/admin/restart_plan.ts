@@ -111,7 +111,7 @@ export function restartPlanner(
   };
 }
 
-/** Returns each machine version with the groups in which this host votes on it. */
+/** Returns the groups in which this host is a ready voter, by machine version. */
 function listVersions(view: HostView): [number, number[]][] {
   const groups = new Map<number, number[]>();
   for (const { group, member } of view.list()) {

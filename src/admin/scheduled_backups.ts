@@ -42,7 +42,7 @@ import { sleep } from "../util/timers.ts";
 import {
   type BackupSource,
   findSources,
-  findStranded,
+  findUncovered,
 } from "./backup_sources.ts";
 import { backUpGroups, type OmittedGroup } from "./group_backup.ts";
 import type { ListedGroup } from "./host_view.ts";
@@ -106,7 +106,7 @@ const RETRY_MS = 30_000;
 const MIN_TIMEOUT_MS = 3_600_000;
 /** Time limit for the capture of each group. */
 const CAPTURE = { timeoutMs: 30_000 };
-/** Follows the schedule in the name of a backup that lacks a group. */
+/** Appended to the schedule in the file name of a backup that lacks a group. */
 const PARTIAL = "_partial";
 
 const ACTION = "Cannot schedule backups";
@@ -141,10 +141,11 @@ type Settings = z.output<typeof OPTIONS>;
  * until it succeeds.
  *
  * For a host, all groups that run on the same hosts share one file, which the
- * leader of the lowest one writes. Passing a catalog or its member is the same as
- * passing its host. If some groups fail, the rest go into a file with `_partial`
- * in its name, `backupOverdue` names the failed ones, and only backups that lack
- * the same groups are deleted.
+ * leader of the lowest-numbered group writes. Passing a catalog or its member
+ * is the same as passing its host. If some groups cannot be captured, the
+ * others go into a file with `_partial` in its name, and `backupOverdue` names
+ * the missing groups. A partial backup replaces only backups that lack the same
+ * groups.
  *
  * Old backups are deleted only after a new one was stored. A schedule deletes only
  * backups that were taken with its `everyMs` and `keep`, and since the group was
@@ -176,13 +177,13 @@ export function scheduleBackups(
   const settings = parseOptions(ACTION, OPTIONS, options);
   if (typeof settings.to === "function" && settings.keep !== undefined) {
     throw new RangeError(
-      `${ACTION}: \`keep\` is set, but \`to\` is a function, expected a directory or an object with the methods write, list and delete`,
+      `${ACTION}: \`keep\` cannot delete old backups if \`to\` is a function. Pass a directory, or an object with the methods write, list and delete`,
     );
   }
   // As a path, `s3://bucket` would silently keep the backups on this server.
   if (typeof settings.to === "string" && /^\w[\w+]+:\/\//.test(settings.to)) {
     throw new RangeError(
-      `${ACTION}: \`to\` is a URL, expected a directory. For remote storage, pass an object with the methods write, list and delete`,
+      `${ACTION}: \`to\` is a URL, but a string must be the path of a directory. For remote storage, pass an object with the methods write, list and delete`,
     );
   }
   const target = isCatalog(owner) ? owner.member : owner;
@@ -207,8 +208,8 @@ class Schedule {
   readonly #owner: AnyGroup | GroupHost;
   readonly #settings: Settings;
   readonly #series = new Map<number, Series>();
-  #strandedAt = new Map<number, number>();
-  #withdrawStranded: (() => void) | undefined;
+  #uncoveredAt = new Map<number, number>();
+  #withdrawUncovered: (() => void) | undefined;
 
   constructor(owner: AnyGroup | GroupHost, settings: Settings) {
     this.#owner = owner;
@@ -218,16 +219,16 @@ class Schedule {
   async run(signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
     while (!signal.aborted) {
-      // A quiesced group stays asleep, because this only reads its status.
+      // This loop only reads statuses, so quiesced groups stay quiesced.
       await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
       if (signal.aborted) break;
       const sources = findSources(this.#owner);
       for (const source of sources) {
         this.#seriesOf(source.first).startIfDue(source, signal);
       }
-      this.#reportStranded(sources);
+      this.#reportUncovered(sources);
     }
-    this.#withdrawStranded?.();
+    this.#withdrawUncovered?.();
     await Promise.all([...this.#series.values()].map((one) => one.close()));
   }
 
@@ -238,29 +239,29 @@ class Schedule {
     return getOrAdd(this.#series, group, create);
   }
 
-  #reportStranded(sources: readonly BackupSource[]): void {
+  #reportUncovered(sources: readonly BackupSource[]): void {
     const { clock, everyMs } = this.#settings;
-    const strandedAt = new Map<number, number>();
+    const uncoveredAt = new Map<number, number>();
     const overdue = new Map<number, NamedGroup>();
-    for (const one of sources.flatMap(findStranded)) {
-      const since = this.#strandedAt.get(one.group) ?? clock.now();
-      strandedAt.set(one.group, since);
+    for (const one of sources.flatMap(findUncovered)) {
+      const since = this.#uncoveredAt.get(one.group) ?? clock.now();
+      uncoveredAt.set(one.group, since);
       if (clock.now() - since >= everyMs) overdue.set(one.group, one);
     }
-    this.#strandedAt = strandedAt;
+    this.#uncoveredAt = uncoveredAt;
     const problems = sources[0] && overdue.size > 0
       ? findProblemList(sources[0].member)
       : undefined;
     const withdraw = problems?.add(
-      () => [describeStranded([...overdue.values()])],
+      () => [describeUncovered([...overdue.values()])],
     );
-    this.#withdrawStranded?.();
-    this.#withdrawStranded = withdraw;
+    this.#withdrawUncovered?.();
+    this.#withdrawUncovered = withdraw;
     problems?.review();
   }
 }
 
-/** The backups that begin with one group. */
+/** The successive backups of one source, which its first group identifies. */
 class Series {
   readonly #find: () => BackupSource | undefined;
   readonly #settings: Settings;
@@ -331,7 +332,7 @@ class Series {
   ): Promise<Problem | undefined> {
     const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
     const { historyId } = source.member.status();
-    // A new leader learns the id with its first commit.
+    // A new leader learns the history id with its first commit.
     if (historyId === null) return;
     const { release, signal } = withTimeLimit(stopped, this.#settings);
     try {
@@ -345,7 +346,7 @@ class Series {
       const nowMs = clock.wallNow();
       const period = this.#periodAt(nowMs);
       const groups = source.list();
-      if (this.#recall(listStored(schedule), groups, nowMs)) {
+      if (this.#recordStored(listStored(schedule), groups, nowMs)) {
         this.#donePeriod = period;
         return;
       }
@@ -355,7 +356,7 @@ class Series {
       const kind = schedule + formatOmitted(omitted);
       const lacking = new Set(omitted.map(({ group }) => group));
       const included = groups.filter(({ group }) => !lacking.has(group));
-      const isStored = this.#recall(listStored(kind), included, nowMs);
+      const isStored = this.#recordStored(listStored(kind), included, nowMs);
       if (isPartial && (isStored || period === this.#partialPeriod)) {
         backup.release();
         return describeOmitted(omitted);
@@ -381,10 +382,11 @@ class Series {
         backup.atMs < nowMs && backup.index <= index
       );
       const expired = older.slice(keep - 1);
-      // A backup of any other kind may be the last one of an omitted group.
-      const strays = (isPartial ? [] : findStrays(names, source, schedule))
+      // Keep all other backups after a partial one: they may hold the last copy
+      // of an omitted group.
+      const extras = (isPartial ? [] : findExtras(names, source, schedule))
         .filter(({ atMs }) => atMs <= (expired[0]?.atMs ?? -Infinity));
-      const undeleted = await deleteAll(store, [...expired, ...strays], signal);
+      const undeleted = await deleteAll(store, [...expired, ...extras], signal);
       this.#listFindings(source, [
         ...lost === undefined ? [] : [describeLostHistory(lost)],
         ...undeleted,
@@ -396,10 +398,11 @@ class Series {
   }
 
   /**
-   * Records the time of the latest stored backup, which only the destination knows
-   * after a restart or failover. Returns true if the current period has one.
+   * Records the time of the latest stored backup, because only the destination
+   * knows that time after a restart or failover. Returns true if the current
+   * period already has a backup.
    */
-  #recall(
+  #recordStored(
     stored: readonly { readonly atMs: number }[],
     groups: readonly ListedGroup[],
     nowMs: number,
@@ -410,8 +413,9 @@ class Series {
   }
 
   /**
-   * Lists what a backup has found in the destination, until the next one. That
-   * may be another member's, so the findings also expire.
+   * Reports the problems that a backup has found in the destination, until this
+   * member takes its next backup. Another member may take that backup instead,
+   * so the problems also expire after two periods.
    */
   #listFindings({ member }: BackupSource, found: readonly Problem[]): void {
     const { clock, everyMs } = this.#settings;
@@ -456,7 +460,7 @@ function withTimeLimit(stopped: AbortSignal, { clock, everyMs }: Settings) {
   };
 }
 
-/** Tries every backup, and reports the first that it cannot delete. */
+/** Tries to delete every backup, and returns a problem for the first failure. */
 async function deleteAll(
   store: BackupStore,
   backups: readonly { readonly name: string }[],
@@ -473,10 +477,11 @@ async function deleteAll(
 }
 
 /**
- * Returns the backups that do not count toward `keep`, but expire with those that
- * do: partial ones, and those from a time when a group ran on other hosts.
+ * Returns the partial backups, and the backups from a time when a group ran on
+ * other hosts. They do not count toward `keep`, but are deleted together with
+ * the regular backups of the same age.
  */
-function findStrays(
+function findExtras(
   names: readonly string[],
   source: BackupSource,
   schedule: string,
@@ -502,7 +507,7 @@ function recordBackup(groups: readonly ListedGroup[], atMs: number): void {
 }
 
 function describeFailed(source: BackupSource, error: unknown): Problem {
-  // A `RaftError` comes from a group.
+  // A `RaftError` comes from a group, and any other error from the destination.
   const advice = isRaftError(error) ? "" : ", so check its destination";
   return describeOverdue(source, messageOf(error), advice);
 }
@@ -529,11 +534,11 @@ function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
     code: "backupOverdue",
     subject,
     message:
-      `the backups lack ${subject}, so the last complete ones are kept: ${reason}`,
+      `the backups lack ${subject}, so the last complete backups are kept: ${reason}`,
   };
 }
 
-function describeStranded(groups: readonly NamedGroup[]): Problem {
+function describeUncovered(groups: readonly NamedGroup[]): Problem {
   const subject = describeGroups(groups);
   return {
     code: "backupOverdue",

@@ -127,7 +127,7 @@ export type SnapshotBody = z.infer<typeof snapshotSchema>;
 /** Response of `POST /purge`: the members that have confirmed. */
 export const purgedSchema = z.object({ members: z.array(z.int()) });
 
-/** The largest part of an upload, and the most that nginx accepts by default. */
+/** Maximum size of one part of an upload. It matches nginx's default limit. */
 export const MAX_PART_BYTES = 1 << 20;
 
 /** Response of `POST /groups/{name}/restore` and `PUT /uploads/{upload}`. */
@@ -161,7 +161,9 @@ export const groupsSchema = z.object({
     voters: z.array(id),
     /** The size of the state, or `null` if the group does not run on this host. */
     bytes: z.number().nullable(),
-    /** The rate over about ten seconds. Calls in one log entry count once. */
+    /**
+     * Averaged over about ten seconds. Calls that share a log entry count once.
+     */
     writesPerSecond: z.number().nullable(),
     /** What is wrong with the group on any host. */
     problems: z.array(z.string()),
@@ -182,7 +184,10 @@ export const restartPlanSchema = z.object({
     leader: z.boolean(),
     /** True if the member has caught up in all of its groups. */
     ready: z.boolean(),
-    /** The selector of a group other than the first, in which it is not ready. */
+    /**
+     * Names a group in which the member is not ready, unless it is the first
+     * group.
+     */
     unreadyGroup: z.string().optional(),
     /** Why the readiness of the member is unknown. It is then not `ready`. */
     problem: z.string().optional(),

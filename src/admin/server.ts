@@ -55,12 +55,14 @@ export function prepareServer(
   const { anonymous, hostNames, insecure, readToken, token } = settings;
   const isConfigured = insecure ||
     (token ?? readToken ?? anonymous) !== undefined;
-  // Logs travel, so a logged token must not work from other hosts.
+  // Logs are often sent elsewhere, so a logged token must work only on this
+  // host.
   const linkToken = !isConfigured && LOOPBACK.test(name)
     ? crypto.randomUUID()
     : undefined;
   return async (host) => {
-    // Other hosts use names that this one cannot know, such as a service's.
+    // Clients may reach an exposed server by any name, such as that of a
+    // service.
     const names = hostNames ?? (await isExposed(listen, lookup) ? ["*"] : []);
     const app = createApp(host, {
       ...settings,

@@ -1,10 +1,10 @@
 /**
  * Joins the parts of an uploaded backup into the stream of a restore.
  *
- * One request cannot carry a large backup through a server that the application
- * has configured: `Bun.serve` refuses more than 128 MiB and has no backpressure,
- * `node:http` allows five minutes, and proxies have limits too. Many clients also
- * lose a refusal that arrives while they are sending.
+ * A large backup is uploaded in parts, because the application's server limits
+ * each request: `Bun.serve` refuses more than 128 MiB and has no backpressure,
+ * `node:http` allows five minutes, and proxies have limits too. Many clients
+ * also miss an error response that arrives while they are still sending.
  *
  * @module
  */
@@ -51,7 +51,7 @@ export class Uploads {
     throw new HttpError(
       404,
       "noSuchUpload",
-      "Cannot continue the restore: its upload has stalled, the member has restarted, or a load balancer has chosen another member",
+      "Cannot continue the restore: this member does not know the upload. The upload has stalled, the member has restarted, or a load balancer has chosen another member",
       { details: { outcome: "unknown" } },
     );
   }
@@ -83,11 +83,12 @@ class Upload {
       this.isRunning = false;
       this.#idle.resolve();
     });
-    this.#renew();
+    this.#resetStallTimer();
   }
 
   /**
-   * Ignores a part that is not the next one, so a request can be repeated.
+   * Passes a part to the restore. A part at any other than the next offset is
+   * ignored, so a request can be retried.
    *
    * @throws The error of the restore.
    */
@@ -100,7 +101,7 @@ class Upload {
         `Cannot accept the part: it ends at byte ${end}, expected at most ${this.#bytes}`,
       );
     }
-    this.#renew();
+    this.#resetStallTimer();
     await within(this.#idle.promise, RESPONSE_MS).catch(noop);
     const group = this.isRunning ? undefined : await this.#restored;
     if (this.isRunning && this.#deliver && at === this.#offset) {
@@ -120,7 +121,7 @@ class Upload {
     this.#onEnd(this.id);
   }
 
-  #renew(): void {
+  #resetStallTimer(): void {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => this.end("timeout"), STALL_MS);
   }

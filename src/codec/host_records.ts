@@ -40,7 +40,7 @@ export interface RecoveryRecord {
   readonly isFinished: boolean;
 }
 
-/** A new cluster was forced from this storage, which retires it. */
+/** Marks a storage as retired, because a new cluster was forced from its data. */
 export interface SuccessorRecord {
   /** Name of the new deployment. */
   readonly successor: string;

@@ -106,7 +106,9 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
     if (!TAG.test(key)) value[checkKey(key)] = content;
     else if (key.startsWith("$$")) value[key.slice(1)] = content;
     else if (entries.length === 1) return parseTag(key, content, limits);
-    else throw new TypeError(`Found ${key} beside other keys`);
+    else {throw new TypeError(
+        `The tag ${key} must be the only key of its object`,
+      );}
   }
   return value;
 }
@@ -153,5 +155,5 @@ function parseDate(text: string): Date {
 
 function checkKey(key: string): string {
   if (key !== "__proto__") return key;
-  throw new TypeError(`Found the key "__proto__", expected plain data`);
+  throw new TypeError(`The key "__proto__" is not allowed`);
 }

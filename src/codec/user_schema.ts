@@ -49,8 +49,9 @@ function isAsynchronous(schema: unknown): boolean {
     const members = Object.getOwnPropertyDescriptors(
       findZodDefinition(part) ?? part,
     );
-    // Getters may refer to a schema that does not exist yet, so none is called.
-    // That of an object's shape has the properties as `raw`.
+    // Do not call getters, because they may refer to a schema that does not
+    // exist yet. The getter of a zod object's shape exposes the properties as
+    // `raw`.
     for (const { get, value } of Object.values(members)) {
       parts.add(value ?? (isObject(get) ? get.raw : undefined));
     }

@@ -125,7 +125,8 @@ export class SizeMeter {
       this.bytes += value.byteLength;
     }
     const bytes = this.bytes - start;
-    // A limit on the values ends the walk early enough, and needs them counted.
+    // Do not cache sizes if the number of values is limited. Every value must
+    // then be counted, and the limit already bounds the walk.
     if (bytes >= MIN_REMEMBERED_BYTES && this.#maxValues === Infinity) {
       (this.#sizes ??= new Map()).set(value, bytes);
     }

@@ -260,7 +260,9 @@ export function decodeFrame(frame: Uint8Array): Envelope[] {
     throw malformed("it is shorter than its header");
   }
   if (declared !== frame.length - 4) {
-    throw malformed(`it declares ${declared} bytes, found ${frame.length - 4}`);
+    throw malformed(
+      `it declares ${declared} bytes, but has ${frame.length - 4}`,
+    );
   }
   if (frame[4] !== FRAME_KIND.messages) {
     throw malformed(`its kind is ${frame[4]}, expected messages`);

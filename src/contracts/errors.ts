@@ -148,8 +148,8 @@ export type RaftErrorCode =
    */
   | "groupDeleted"
   /**
-   * A final backup has fenced the group, usually because it is moving to another
-   * cluster. Repeat the call there, with the same idempotency key.
+   * A final backup has fenced the group, usually because it is moving to
+   * another cluster. Retry the call there, with the same idempotency key.
    */
   | "groupFenced"
   // Lifecycle of members and hosts.

@@ -54,14 +54,17 @@ export interface MeasuredHost {
   readonly problems: Pick<ProblemList, "review">;
 }
 
-/** Returns `undefined` unless the member runs in this thread. */
+/**
+ * Returns a member's host, or `undefined` if the member runs in another thread.
+ */
 export function findHost(member: object): MeasuredHost | undefined {
   return (member as { [MEASURED_HOST]?: MeasuredHost })[MEASURED_HOST];
 }
 
 /**
- * Returns a member's problems without those of {@linkcode findHost}. Reviewing a
- * host can visit all its groups, so doing that for each group is quadratic.
+ * Returns a member's problems without the host-wide ones. Finding the host-wide
+ * problems can visit every group, so doing it for each group takes quadratic
+ * time.
  */
 export function ownProblems(
   member: Pick<MeasuredGroup, "problems">,

@@ -12,7 +12,9 @@ type ProblemSource = () => readonly Problem[];
 /** Messages can quote user data, and travel in every dashboard report. */
 const MAX_MESSAGE_LENGTH = 2_000;
 
-/** More memory raises only the default quota. */
+/**
+ * Adding memory helps only with the default quota, which depends on the memory.
+ */
 export const QUOTA_ADVICE =
   "Delete data, or raise limits.maxStateBytes if it is set, and otherwise add memory";
 

@@ -87,8 +87,9 @@ export interface GroupStatus {
    */
   readonly stateBytes: number | null;
   /**
-   * This member's quota for `stateBytes`, or `null` if that is `null`. It is the
-   * group's own quota, or what other groups leave of the host's if that is less.
+   * This member's quota for `stateBytes`, in bytes: the smaller of the group's
+   * own quota and the part of the host's quota that other groups do not use. It
+   * is `null` if `stateBytes` is `null`.
    */
   readonly maxStateBytes: number | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */

@@ -109,7 +109,7 @@ export function createDurableClient<C, R, Q, A>(
   const { command, query, ...methods } = new DurableCalls(context);
   return {
     ...methods,
-    // The type omits it, so this is for callers without types.
+    // `live` is not in the type. It gives JavaScript callers a helpful error.
     ...{ live: bindMethods(names?.queries, refuseLive) },
     commands: bindMethods(names?.commands, command),
     queries: bindMethods(names?.queries, query),
@@ -168,7 +168,7 @@ class DurableCalls {
     // header, and a retry of that request would be applied twice.
     if ("client" in options || "sequence" in options) {
       throw new TypeError(
-        "Cannot propose: client or sequence is missing, expected both or neither",
+        "Cannot propose: client and sequence must be given together",
       );
     }
     return await this.#writeOnce(wait, (client, afterIndex) => (

@@ -171,7 +171,7 @@ export function groupSettings(
   const server = members.find((member) => SOCKET_URL.test(member));
   if (server !== undefined && url === undefined) {
     throw new TypeError(
-      `${action}: url is missing, expected the URL at which ${server} reaches this Worker`,
+      `${action}: url is missing. Set it to the URL at which ${server} reaches this Worker`,
     );
   }
   const namespace = findNamespace(env, binding, action);
@@ -227,7 +227,7 @@ export function witnessSettings(
     );
   if (own === undefined || others.length > 0) {
     throw new RangeError(
-      `${action}: expected this Worker in members as { address, role: "witness" }, and in the option address if there are several witnesses`,
+      `${action}: members must list this Worker as { address, role: "witness" }. If there are several witnesses, also set the option address`,
     );
   }
   // A restored cluster has a new deployment name, and needs an empty witness.

@@ -9,8 +9,11 @@ import type { GroupStatus } from "../contracts/status.ts";
 import { sizeOf } from "../contracts/host_metrics.ts";
 
 const MAX_GROUPS = 100;
-/** Places per ranking. Each has its own, so that one fault cannot hide another. */
-const PLACES = 8;
+/**
+ * Number of groups that each ranking selects. The rankings are independent, so
+ * that a widespread fault cannot hide another fault.
+ */
+const TOP_COUNT = 8;
 /** The number of entries that even a healthy follower may lack under load. */
 const NORMAL_LAG = 1_000;
 
@@ -23,7 +26,7 @@ export interface Candidate {
   readonly termRate: number;
 }
 
-/** Returns a score. A group is ranked only if it is positive or true. */
+/** Scores a group. Only groups with a positive or true score are ranked. */
 type Ranking = (group: Candidate) => number | boolean;
 
 /** Each alert on a metric with a `group` label needs a ranking here. */
@@ -31,8 +34,8 @@ const RANKINGS: readonly Ranking[] = [
   ({ status }) => status.leader === null,
   ({ status }) => !status.ready && !status.fenced,
   ({ status }) => status.members.some(({ lostLog }) => lostLog),
-  // A follower that is behind may report that it has no leader, which only the
-  // leader's series can refute.
+  // A lagging follower may report that it has no leader. Only the time series
+  // from the leader's host show that the group has one.
   ({ status }) =>
     status.members.some(({ id, lagging, state }) =>
       id !== status.id && (lagging || state !== null && state !== "replicate")
@@ -66,9 +69,9 @@ function findTop<T extends Candidate>(
   const top: { group: T; score: number }[] = [];
   for (const group of groups) {
     const score = Number(rank(group));
-    if (score > (top[PLACES - 1]?.score ?? 0)) {
+    if (score > (top[TOP_COUNT - 1]?.score ?? 0)) {
       top.push({ group, score });
-      top.sort((a, b) => b.score - a.score).splice(PLACES);
+      top.sort((a, b) => b.score - a.score).splice(TOP_COUNT);
     }
   }
   return top.map(({ group }) => group);

@@ -63,8 +63,9 @@ const OPTIONS = z.strictObject(
 );
 
 /**
- * The window of the rates that rank the groups. A busy or unstable group must keep
- * its series for the range of an alert.
+ * The window of the rates by which groups are ranked. It is long enough for a
+ * busy or unstable group to keep its time series for the whole range of an
+ * alert.
  */
 const RANKING_MS = 600_000;
 /** One in this many writes is sampled, to keep the overhead low. */
@@ -146,7 +147,8 @@ const GAUGES: readonly Gauge[] = [
   [
     "ready",
     "1 if the member has caught up and knows a leader.",
-    // A fenced group is never ready, and has the problem `groupFenced` instead.
+    // A fenced group is never ready. Count it as ready here, because the
+    // problem `groupFenced` already reports it.
     ({ fenced, leader, ready }) => ready || fenced && leader !== null ? 1 : 0,
   ],
   [
@@ -369,7 +371,11 @@ export class RaftMetrics implements HostMetrics {
     return text.toString();
   }
 
-  /** A draft would repeat a label, and has no leader until it is loaded. */
+  /**
+   * Leaves out groups that are being restored or deleted. Such a group can have
+   * the same label as another group, and has no leader while it is being
+   * loaded.
+   */
   #listVisible(): TrackedGroup[] {
     return [...this.#groups.values()]
       .filter(({ group }) => !findHost(group)?.log.isHidden?.(group.group));
@@ -518,7 +524,8 @@ export class RaftMetrics implements HostMetrics {
 
   #writeMemory(text: MetricsText): void {
     const memory = this.#host?.memory;
-    // Finding the quota can need a permission, so leave an unused one alone.
+    // Reading the default quota can need a permission, so do it only if a state
+    // counts against the quota.
     if (!memory?.usedBytes) return;
     text.begin(
       "balsa_raft_host_state_bytes",

@@ -154,7 +154,7 @@ class Handle implements Transaction {
     const action = "Cannot run the batch";
     checkOptions(action, options, RUN);
     if (!Array.isArray(statements) || !statements.every(Array.isArray)) {
-      throw new TypeError(`${action}: expected an array of [sql, values]`);
+      throw new TypeError(`${action}: it must be an array of [sql, values]`);
     }
     const checked = statements.map(([sql, values]) =>
       parseStatement(sql, values)

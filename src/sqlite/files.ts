@@ -29,7 +29,7 @@ const FLUSH_BYTES = 8 << 20;
 
 export const PREFETCH_BLOCKS: number = 16 * RUN_BLOCKS;
 
-/** Ends the error for a cache file that another program has taken away. */
+/** The advice in the error for a cache file that was removed or replaced. */
 export const CACHE_ADVICE =
   "No data is lost. If this recurs, restart the member, which rebuilds the file";
 
@@ -99,7 +99,10 @@ export class CacheDirectory {
 /** A reference-counted file, deleted when its last user releases it. */
 export class CacheFile {
   readonly path: string;
-  /** SQLite opens the file by its path, whereas we use a descriptor. */
+  /**
+   * Checks that `path`, which SQLite opens, still leads to the file behind this
+   * object's descriptor.
+   */
   readonly confirm: FileCheck;
   readonly #directory: CacheDirectory;
   readonly #descriptor: number;

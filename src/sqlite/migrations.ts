@@ -102,7 +102,8 @@ function applyNext(
     for (;; at++) {
       keys.switchTo(areKeysOn);
       runScript(connection, keys, scripts[at] as string);
-      // The next script may rely on keys that this one has left off.
+      // If this script has turned foreign keys off, the next script may rely on
+      // that.
       areKeysOn = foreignKeys && keys.areExpected;
       keys.switchTo(true);
       connection.run(history.record(at));

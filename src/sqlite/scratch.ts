@@ -52,7 +52,7 @@ export class Scratch {
   #isolated: "failed" | "succeeded" | undefined;
   #created: CacheFile | undefined;
   #connection: Connection | undefined;
-  /** Checks that we read the same files as the connection writes. */
+  /** Checks that the files that are read here are the ones that SQLite writes. */
   #checkFiles: FileCheck | undefined;
   /** Blocks below this number match the state, except those in `#stale`. */
   #copiedCount = 0;
@@ -176,7 +176,7 @@ export class Scratch {
    */
   collect(oldCount: number): { blockCount: number; blocks: Uint32Array } {
     const touched = this.#blocksInWal(this.connection.checkpoint());
-    // Otherwise, a round could succeed without its changes.
+    // If a file was replaced, the round would succeed but lose its changes.
     this.#checkFiles?.();
     let blockCount = oldCount;
     if (touched.size > 0 || this.isImport) {

@@ -46,7 +46,8 @@ export function isSameBytes(
 ): boolean {
   if (left === undefined || right === undefined) return left === right;
   if (left.length !== right.length) return false;
-  // Comparing words pays for the two views only if there are enough of them.
+  // Comparing four bytes at a time needs two views, which pay off only for long
+  // arrays.
   if (left.length < 256) return compareBytes(left, right) === 0;
   const [one, other] = [viewOf(left), viewOf(right)];
   const last = left.length - 4;

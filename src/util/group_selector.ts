@@ -1,9 +1,9 @@
 /**
  * How operators refer to a group in URLs, flags and metric labels.
  *
- * Tenants may have names such as "1" or "1000001", so wherever there is a
- * catalog, plain text is a name, whether or not a group has that name. Numbers
- * are written as "number:7", which the catalog refuses as a name.
+ * A group may have a name such as "1" or "1000001". So on a host with a
+ * catalog, plain text always means a name, even if no group has that name. A
+ * number is written as "number:7", which the catalog does not allow as a name.
  *
  * @module
  */
@@ -23,7 +23,8 @@ export function parseSelector(
 ): number | string {
   const hasPrefix = text.startsWith(NUMBER_PREFIX);
   const digits = hasPrefix ? text.slice(NUMBER_PREFIX.length) : text;
-  // The host's own records have the highest number, which `NUMBER` excludes.
+  // The host stores its own records under the highest safe integer, which has
+  // too many digits for `NUMBER`.
   const isNumber = (hasPrefix || !hasCatalog) &&
     (NUMBER.test(digits) || digits === `${Number.MAX_SAFE_INTEGER}`);
   return isNumber ? Number(digits) : text;

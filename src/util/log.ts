@@ -96,9 +96,14 @@ export class Log {
   readonly subject: string;
   /** Names to show in place of group numbers. */
   readonly groupNames: Map<number, string> = new Map();
-  /** Returns true for a draft, and for a group that has lost its name. */
+  /**
+   * Returns true if a group's name does not refer to that group now, because
+   * the group is still being restored, or was replaced or deleted.
+   */
   isHidden: ((group: number) => boolean) | undefined;
-  /** True if plain digits are a name on this host, rather than a number. */
+  /**
+   * True if the host has a catalog. Operators then write numbers as "number:7".
+   */
   hasCatalog = false;
   readonly #sink: LogSink | undefined;
   #fields: LogFields = {};
@@ -114,7 +119,7 @@ export class Log {
     return this.#sink !== undefined;
   }
 
-  /** Returns what operators call a group of this host, as `--group` takes it. */
+  /** Returns the name of a group in the form that `--group` accepts. */
   nameOf(group: number): string {
     return formatSelector(this.groupNames.get(group) ?? group, this.hasCatalog);
   }

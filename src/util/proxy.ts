@@ -32,8 +32,9 @@ export function bypassProxy(address: string | URL): object | undefined {
   if ("Bun" in globalThis) return { proxy: false };
   const deno = Reflect.get(globalThis, "Deno");
   if (deno === undefined) refuseProxy(url);
-  // Deno cannot turn the proxy off, so the server takes its place. This would also
-  // turn off TLS, and `ws` would not find the path of a WebSocket.
+  // Deno cannot turn the proxy off, so name the target server as the proxy.
+  // That works only for plain HTTP: it would also turn off TLS, and `ws` would
+  // not find the path of a WebSocket.
   const { hostname, port } = url;
   const proxy = {
     transport: "tcp",

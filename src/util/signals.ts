@@ -29,7 +29,7 @@ export function ownProcess(): Process {
   const process = Reflect.get(globalThis, "process");
   if (typeof process?.on === "function") return process;
   throw new TypeError(
-    "Cannot handle signals: the runtime has no global `process`, expected Deno, Bun or Node",
+    "Cannot handle signals: the runtime has no global `process`. Use Deno, Bun or Node",
   );
 }
 

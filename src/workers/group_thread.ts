@@ -161,7 +161,10 @@ export class GroupThread {
     this.#purged = undefined;
   }
 
-  /** The worker tells the other hosts, so that they hand it no leaderships. */
+  /**
+   * Makes the worker announce the shutdown, so that other hosts do not transfer
+   * leadership to its members.
+   */
   drain(): void {
     this.isDraining = true;
     // A worker that has ended sends no messages anyway.

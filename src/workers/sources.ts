@@ -39,7 +39,10 @@ export class Sources {
   ): Promise<object | null> {
     const open = this.#open.get(number);
     if (open === undefined) {
-      throw new RaftError("stopped", "Cannot read data after its release");
+      throw new RaftError(
+        "stopped",
+        "Cannot read the data: it was already released",
+      );
     }
     open.iterator ??= open.source.chunks(fromOffset)[Symbol.asyncIterator]();
     const { done, value } = await open.iterator.next();

@@ -30,7 +30,7 @@ export function checkStorages(
     if (first === worker) continue;
     throw new RaftError(
       "identityMismatch",
-      `Cannot start a host: workers ${first} and ${worker} have copies of the same storage, expected a storage of its own for each worker`,
+      `Cannot start a host: workers ${first} and ${worker} have copies of the same storage. Each worker needs its own storage`,
     );
   }
   for (const { all } of found) {

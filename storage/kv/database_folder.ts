@@ -54,10 +54,12 @@ export async function createDatabaseFile(
     const directory = dirname(resolve(file));
     if (isFolder(directory) === false) {
       throw new Error(
-        `"${directory}" is a file, expected the database's folder`,
+        `"${directory}" is a file, but must be the folder that contains the database`,
       );
     }
-    if (isFolder(file)) throw new Error("It is a folder, expected a file");
+    if (isFolder(file)) {
+      throw new Error("The path is a folder, but must be a file");
+    }
     // The lock of SQLite is a folder, and that of Deno KV a file.
     if (isFolder(`${file}.lock`) === (kind !== "sqlite")) {
       const other = kind === "sqlite" ? "deno-kv" : "sqlite";
@@ -67,7 +69,8 @@ export async function createDatabaseFile(
       );
     }
     requireNoOrphanedJournal(resolveLinks(file));
-    // Our lock would make the file look like a storage of this kind.
+    // Check the kind before the lock is created. Afterwards, the lock would
+    // make any file look like a storage of this kind.
     if (!existsSync(`${file}.lock`)) requireKind(file, kind);
     const made = fileSystem.makeDirectory(directory);
     // SQLite would let every user read the file. Its journals inherit this mode.
@@ -78,7 +81,10 @@ export async function createDatabaseFile(
   }
 }
 
-/** SQLite would delete the journal, which may hold every write. */
+/**
+ * Rejects a journal whose database is missing or empty. SQLite would delete
+ * that journal, although it may hold every write.
+ */
 function requireNoOrphanedJournal(file: string): void {
   const journal = `${file}-wal`;
   if (fileBytes(file) > 0 || fileBytes(journal) === 0) return;
@@ -110,7 +116,7 @@ export function requireKind(file: string, kind: DatabaseKind): void {
   if (found !== undefined) throw wrongKind(file, `it is a ${found} storage`);
   throw new RaftError(
     "corrupt",
-    `Cannot read "${file}": it has content, but not the table of a storage`,
+    `Cannot read "${file}": the database is not empty, but is not a Balsa storage`,
     { file, offset: 0 },
   );
 }
@@ -126,20 +132,23 @@ function wrongKind(file: string, why: string): RaftError {
 /**
  * Returns a check that an open database and its journal are still in place.
  *
- * When it fails, the engine must close the database at once, because a journal
- * that was removed exists only as long as its descriptor. Closing copies it into
- * the database. If the database itself is gone, SQLite touches neither file.
+ * If the check fails, the engine must close the database at once. A removed
+ * journal exists only while its descriptor is open, and closing the database
+ * copies the journal into it. If the database itself is gone, SQLite touches
+ * neither file.
  */
 export function guardDatabase(path: string): FileCheck {
   const given = resolve(path);
   const file = resolveLinks(given);
   const advice =
     "Put it back beside its -wal file and restart, or replace the member if it is gone";
-  // A link in the file's place would make a restart look for another journal.
+  // If a symbolic link replaced the file, a restart would look for the journal
+  // beside the link's target.
   const checks = [pinFile(file, { advice, followsLinks: false })];
   if (given !== file) checks.push(pinFile(given, { advice }));
-  // Without the shared index, another program would checkpoint from a stale one.
-  // A custom driver may keep both files elsewhere.
+  // The `-shm` file matters too: if it is removed, another program builds its
+  // own index of the journal, and checkpoints from stale data. A custom driver
+  // may keep both files elsewhere.
   for (const path of [`${file}-wal`, `${file}-shm`].filter(existsSync)) {
     checks.push(pinFile(path, {
       followsLinks: false,

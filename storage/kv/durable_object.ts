@@ -93,7 +93,8 @@ class DurableObjectKv implements OrderedKv {
         storage.sql.exec(sql, ...values).toArray();
       return { all, run: all, get: (...values) => all(...values)[0] };
     };
-    // An ordinary table has a separate index, whose rows the platform bills too.
+    // A table with rowids needs a separate index, whose rows Cloudflare also
+    // bills.
     prepare(`${CREATE_TABLE} WITHOUT ROWID`).run();
     this.#table = new SqlTable(TABLE, prepare);
   }

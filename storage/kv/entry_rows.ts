@@ -17,7 +17,10 @@ import type { KvRow, RowSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
 
 const HEAD_BYTES = 17;
-/** Shared by all entries, because a new buffer costs more than filling it. */
+/**
+ * Reused for every entry, because allocating a buffer costs more than filling
+ * it.
+ */
 const HEAD = new Uint8Array(HEAD_BYTES);
 
 /** How a storage splits entries into rows. */

@@ -24,7 +24,10 @@ export class Flusher {
   readonly #yielder = new EventLoopYielder();
   /** Number of rows that were written since the last sweep began. */
   #writtenRows = 0;
-  /** True if the engine may have space to return, also from an earlier run. */
+  /**
+   * True if the engine may have free space to release. It starts as true,
+   * because an earlier run may have left some.
+   */
   #mayShrink = true;
   #isClosing = false;
 

@@ -91,8 +91,9 @@ const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
 /** How long a commit waits while another program writes to the database. */
 const BUSY_MS = 5_000;
 
-// The locking mode stays NORMAL. EXCLUSIVE would keep the journal's index private,
-// so once this process has lost its lock, another program would corrupt the data.
+// The locking mode stays NORMAL. EXCLUSIVE would keep the journal's index
+// private to this process. If the process then lost SQLite's file lock, another
+// program could open the database and corrupt it.
 const SET_UP = [
   "PRAGMA busy_timeout = 0",
   // A small commit writes three whole pages, so larger pages slow it down.
@@ -105,7 +106,8 @@ const HARDEN = [
   // settings flush it, and have no effect elsewhere.
   "PRAGMA fullfsync = ON",
   "PRAGMA checkpoint_fullfsync = ON",
-  // The journal normally has 4 MiB. It is cut back after a larger commit.
+  // The journal is normally about 4 MiB. Truncate it after a much larger
+  // commit.
   "PRAGMA journal_size_limit = 16777216",
 ] as const;
 
@@ -175,7 +177,10 @@ function setUp(database: SqliteDatabase, path: string): void {
   }
 }
 
-/** Checkpoints the whole journal. False if another connection prevents that. */
+/**
+ * Checkpoints and truncates the journal. Returns false if another connection
+ * prevents that.
+ */
 function emptyJournal(database: SqliteDatabase): boolean {
   return readOne(database, "PRAGMA wal_checkpoint(TRUNCATE)", "busy") === 0;
 }
@@ -191,12 +196,13 @@ function isEmpty(database: SqliteDatabase, path: string): boolean {
   if (readOne(database, own, "name") !== undefined) return false;
   // A new database already has one page.
   if (readCount(database, "page_count") <= 1) return true;
-  throw damaged(path, "it has content, but not the table of a storage");
+  throw damaged(path, "the database is not empty, but is not a Balsa storage");
 }
 
 /**
- * True if more pages are free than a steady load fills again before the next
- * compaction: a new snapshot, and a log that may be as large as that.
+ * True if more pages are free than a steady load would reuse before the next
+ * compaction. Such a load needs room for a new snapshot, and for a log of up to
+ * the same size.
  */
 function isMostlyFree(database: SqliteDatabase): boolean {
   const free = readCount(database, "freelist_count");
@@ -235,7 +241,10 @@ class SqliteKv implements OrderedKv {
   #isShrinking = false;
   readonly #table: SqlTable;
   readonly #checkFiles: FileCheck | undefined;
-  /** Set once the database is closed, which happens early if it loses a file. */
+  /**
+   * The error for all calls once the database is closed. The database is also
+   * closed if one of its files is removed or replaced.
+   */
   #refusal: RaftError | undefined;
   #isClosed = false;
 
@@ -294,10 +303,12 @@ class SqliteKv implements OrderedKv {
     const database = this.#database;
     return guarded(this.name, () => {
       if (!this.#isShrinking && !isMostlyFree(database)) return false;
-      // The journal may be all that is left of a database that was replaced.
+      // Check before the checkpoint. If the database file was replaced, the
+      // journal may hold the only copy of recent writes.
       this.#confirmFiles();
-      // The checkpoint cuts off the pages of the previous step. It also lets this
-      // step reuse the journal from its start, which works on a full disk.
+      // The checkpoint removes the pages that the previous step freed from the
+      // file. It also lets this step overwrite the journal from its start, so
+      // the step works on a full disk.
       database.exec("PRAGMA wal_checkpoint(RESTART)");
       const free = readCount(database, "freelist_count");
       // The statement yields a row per page, and Deno's `exec` stops at the first.
@@ -337,7 +348,8 @@ class SqliteKv implements OrderedKv {
           `Cannot purge "${this.name}": on Deno, VACUUM needs unrestricted permissions (-A)`;
         throw new RaftError("unsupported", message, { cause });
       }
-      // The journal may be all that is left of a database that was replaced.
+      // Check before the checkpoint. If the database file was replaced, the
+      // journal may hold the only copy of recent writes.
       this.#confirmFiles();
       if (!emptyJournal(this.#database)) throw inUse();
     });
@@ -372,7 +384,10 @@ class SqliteKv implements OrderedKv {
     });
   }
 
-  /** Only a commit waits for other programs, because waiting blocks the event loop. */
+  /**
+   * Begins the transaction of a commit, and waits if another program is
+   * writing. No other operation waits, because waiting blocks the event loop.
+   */
   #begin(): void {
     try {
       this.#database.exec("BEGIN IMMEDIATE");

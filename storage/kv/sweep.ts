@@ -57,8 +57,9 @@ export async function findGarbage(
 }
 
 /**
- * Returns the ranges that usually have the most rows first. Writes wait for each
- * step of a sweep, and every empty range costs it a call of the engine.
+ * Returns the key ranges that may hold obsolete rows. The ranges that usually
+ * have the most rows come first, because writes wait for each step of a sweep,
+ * and every empty range costs a call to the engine.
  */
 function garbageRanges(
   kv: OrderedKv,

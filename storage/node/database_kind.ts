@@ -2,8 +2,9 @@
  * Recognizes the files of the built-in key-value engines, so that no storage
  * starts empty beside the data of another.
  *
- * Only SQLite may open a database file. Closing any other descriptor of it
- * releases this process's locks, and another program then deletes the journal.
+ * Only SQLite may open a database file. Closing any other descriptor of the
+ * file releases this process's POSIX locks on it, which lets another program
+ * delete the journal.
  *
  * @module
  */
@@ -28,7 +29,10 @@ interface SchemaReader {
   close(): void;
 }
 
-/** Returns `undefined` for any other file, and for a path that cannot be read. */
+/**
+ * Returns the engine that a file belongs to, or `undefined` if it belongs to
+ * none or cannot be read.
+ */
 export function findDatabaseKind(path: string): DatabaseKind | undefined {
   return findKindByLock(path) ?? findKindByTables(listTables(path));
 }
@@ -53,8 +57,9 @@ export function listDatabases(
 }
 
 /**
- * The lock of SQLite is a folder, and that of Deno KV an empty file. The sizes
- * rule out other programs' files, such as `Gemfile` and `Gemfile.lock`.
+ * Recognizes an engine by its lock, which is a folder for SQLite and an empty
+ * file for Deno KV. Checking the sizes rules out the files of other programs,
+ * such as `Gemfile` and `Gemfile.lock`.
  */
 function findKindByLock(path: string): DatabaseKind | undefined {
   try {
@@ -68,7 +73,7 @@ function findKindByLock(path: string): DatabaseKind | undefined {
   }
 }
 
-/** Returns `undefined` unless the tables are those of an engine. */
+/** Returns the engine that creates one of these tables, if any. */
 export function findKindByTables(
   names: readonly string[],
 ): DatabaseKind | undefined {
@@ -76,15 +81,16 @@ export function findKindByTables(
 }
 
 /**
- * Asks the runtime's SQLite, without changing the file or its journal. The list is
- * empty if the runtime has none, or if the file cannot be read.
+ * Lists the tables of a database without changing the file or its journal. The
+ * list is empty if the runtime has no SQLite, or if the file cannot be read.
  */
 export function listTables(path: string): string[] {
   try {
-    // SQLite deletes the journal of an empty database.
+    // Do not open an empty file, because SQLite would delete its journal.
     if (fileBytes(path) === 0) return [];
-    // A writer would apply and delete a journal. Without one, a writer is
-    // tidier, because a reader leaves an empty journal behind.
+    // If there is a journal, open the file read-only, because a writable
+    // connection would apply and delete the journal. Otherwise, open it for
+    // writing, because a read-only connection leaves an empty journal behind.
     const hasJournal = ["-wal", "-journal"].some((suffix) =>
       fs.existsSync(fs.realpathSync(path) + suffix)
     );

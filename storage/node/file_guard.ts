@@ -10,7 +10,7 @@ import fs from "node:fs";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode } from "../common/errors.ts";
 
-/** Throws `storageFailed` unless some files are in place. */
+/** Throws `storageFailed` if a guarded file was removed, moved or replaced. */
 export type FileCheck = () => void;
 
 /** Options of {@linkcode pinFile}. */
@@ -23,7 +23,10 @@ export interface PinOptions {
 
 /** How long a check stays valid while its folders do not change. */
 const RECHECK_MS = 50;
-/** Upper bounds for the resolution of timestamps, with and without fractions. */
+/**
+ * Upper bounds for the resolution of file timestamps, on file systems with and
+ * without fractions of a second.
+ */
 const RESOLUTION_MS = { fine: 20, coarse: 2_000 } as const;
 
 /**
@@ -45,7 +48,7 @@ export function pinFile(path: string, options: PinOptions = {}): FileCheck {
     );
   const identify = () => {
     try {
-      // A number cannot hold every inode.
+      // Use bigints, because an inode number can exceed the safe integers.
       const stat = followsLinks ? fs.statSync : fs.lstatSync;
       const { dev, ino } = stat(path, { bigint: true });
       return `${dev}:${ino}`;
@@ -61,8 +64,9 @@ export function pinFile(path: string, options: PinOptions = {}): FileCheck {
 }
 
 /**
- * Makes `check` cheap enough for every commit, by skipping it while the names in
- * `folders` cannot have changed. It still runs every 50 ms, for files elsewhere.
+ * Makes `check` cheap enough for every commit, by skipping it while the entries
+ * of `folders` cannot have changed. The check still runs every 50 ms, to cover
+ * files in other folders.
  *
  * Checking a file directly can slow its next flush by half: since Linux 6.13,
  * reading a file's timestamps makes the next write update its inode.
@@ -73,7 +77,10 @@ export function watchFolders(
 ): FileCheck {
   const paths = [...new Set(folders)];
   const known = paths.map(() => UNREADABLE);
-  /** Until then, another change could leave the timestamps as they are. */
+  /**
+   * Before this time, a further change to a folder could get the same timestamp
+   * as the last change, and go unnoticed.
+   */
   let settledAtMs = 0;
   let checkedAtMs = -Infinity;
   return () => {

@@ -320,7 +320,7 @@ function getOwnLocks(): Set<string> {
 
 function heldError(folder: string, { path, pid }: LockFile): RaftError {
   const advice = getOwnLocks().has(basename(path))
-    ? "That is this process, so reuse its member or stop that first. If a dev server reloads your module, use `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
+    ? "That is this process, so reuse the running member or stop it first. If a dev server reloads your module, use `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
     : "It may run in another container or on another server. Stop it, or use another directory";
   return new RaftError(
     "locked",

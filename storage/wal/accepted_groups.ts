@@ -132,8 +132,9 @@ export class AcceptedGroups {
   }
 
   /**
-   * Yields for each group the path of the snapshot that a restart would begin
-   * with, or `undefined`, so that one step never scans thousands of groups.
+   * Yields for each group the path of the snapshot that a restart would load. A
+   * group without a snapshot yields `undefined`, so that a single step of the
+   * iterator never scans thousands of groups.
    */
   *currentSnapshotFiles(): Generator<string | undefined> {
     for (const [group, { contents }] of this.#incarnations) {
@@ -298,7 +299,7 @@ export class AcceptedGroups {
     if (cause === undefined) return;
     throw new RaftError(
       "storageFailed",
-      `Cannot create group ${group}: files of a destroyed group with this id are left, so destroy the group again: ${
+      `Cannot create group ${group}: the files of a destroyed group with this id could not be deleted. Destroy the group again. The cause was: ${
         describeIoError(cause)
       }`,
       { cause },

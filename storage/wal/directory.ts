@@ -70,7 +70,7 @@ export async function openDirectory(
   await isLeftOver(options);
   const lock = await fileSystem.lock(directory);
   try {
-    // A tool may have held the lock since the first check.
+    // Check again, because a recovery tool may have run since the first check.
     requireNoSwap(fileSystem, directory);
     if (await isLeftOver(options)) {
       // Delete the clean-shutdown marker first and the identity file last. If
@@ -99,7 +99,9 @@ export function holdsLog(
     .some((name) => name === "identity" || name.endsWith(".wal"));
 }
 
-/** Starts the name of a subdirectory that keeps the data from before a recovery. */
+/**
+ * The name prefix of a subdirectory that keeps the data from before a recovery.
+ */
 export const KEPT_PREFIX = "before-";
 
 /**

@@ -279,7 +279,7 @@ export function isKnownRecord(type: number): boolean {
 function requireCheckpoint(record: RecordView): void {
   if (record.type === RECORD.checkpoint) return;
   throw new Error(
-    `Cannot read a checkpoint: it contains a record of type ${record.type}, expected only checkpoint records`,
+    `Cannot read a checkpoint: it contains a record of type ${record.type}, which is not a checkpoint record`,
   );
 }
 

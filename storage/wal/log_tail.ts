@@ -156,7 +156,7 @@ export class LogTail {
   }
 
   async #removeShutdownMarker(): Promise<void> {
-    // The directory may belong to another log by now.
+    // If the directory was replaced, the marker in it belongs to another log.
     this.#active.confirm?.();
     await removeShutdownMarker(this.#options.place);
     this.#hasShutdownMarker = false;
@@ -217,7 +217,8 @@ export class LogTail {
       // the next segment could vanish in a power failure.
       this.#options.assertReliable();
       await this.#putMark(FRAME.sealed);
-      // A copy in its place lacks the seal, so a restart would end there.
+      // If the segment was replaced by a copy, the copy lacks the seal, so a
+      // restart would not continue with the next segment.
       this.#active.confirm?.();
     } catch (error) {
       // Return the unused segment, so that its file is closed with the log.

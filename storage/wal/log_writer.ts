@@ -20,7 +20,7 @@ import type { RecoveredLog } from "./recovery.ts";
 /** Unsynced batches are written as soon as they exceed this size. */
 const LAZY_BYTES = 1 << 20;
 
-/** Limits the pause of a check on a host with thousands of groups. */
+/** Limits how long one check blocks the event loop on a host with many groups. */
 const FILES_PER_CHECK = 32;
 
 /** Options of {@linkcode LogWriter}. */
@@ -85,7 +85,8 @@ export class LogWriter {
       for (let count = 0; files && count < FILES_PER_CHECK; count++) {
         const { done, value } = files.next();
         if (done) files = undefined;
-        // These files never change, so a copy will do. They only have to exist.
+        // These files are immutable, so it is harmless if a copy replaces one.
+        // Check only that they exist.
         else if (value !== undefined) fileSystem.pin?.(value);
       }
     });
@@ -206,7 +207,8 @@ export class LogWriter {
   /**
    * Call this before files are created or removed outside the log.
    *
-   * @throws {RaftError} If writing has failed, or the log has lost a file.
+   * @throws {RaftError} If writing has failed, or a file of the log was removed
+   * or replaced.
    */
   requireIntact(): void {
     try {
@@ -267,7 +269,8 @@ export class LogWriter {
     const { builder, groups } = this.#writing;
     if (builder.isEmpty) {
       groups.clear();
-      // Snapshots rely on a flush too.
+      // Check the files even without records to write, because storing a
+      // snapshot also relies on this flush.
       return this.#checkFiles?.();
     }
     this.#lock.confirm();

@@ -125,7 +125,7 @@ const OPTIONS = z.strictObject(
  */
 export function readOptions(options: WalStorageOptions): WalSettings {
   const { tuning, ...parsed } = parseOptions(
-    "Cannot make a write-ahead log",
+    "Invalid WalStorage options",
     OPTIONS,
     options,
   );

@@ -98,7 +98,10 @@ export class SegmentSupply {
     if (spare !== undefined) this.#options.place.fileSystem.close(spare.file);
   }
 
-  /** Closes a spare that is lost. It has no data yet, so another will do. */
+  /**
+   * Returns false, and closes the spare segment, if its file was removed or
+   * replaced. A spare has no data yet, so a new one can take its place.
+   */
   #isInPlace(spare: Segment): boolean {
     try {
       spare.confirm?.();
@@ -119,7 +122,8 @@ export class SegmentSupply {
       CHECKPOINT_FACTOR * base,
     );
     try {
-      // The directory may belong to another log by now.
+      // If the directory was replaced, the spare would be created in another
+      // log.
       active.confirm?.();
       const spare = await createSegment(place, sequence + 1, {
         capacity: nextCapacity(capacity, segmentBytes, wantedBytes),

@@ -42,7 +42,10 @@ export function createApp(options: RouteOptions): Hono<RouteEnv> {
   });
   app.all(
     path,
-    () => problem(405, "Cannot connect: expected POST", { allow: "POST" }),
+    () =>
+      problem(405, "Cannot connect: this route accepts only POST", {
+        allow: "POST",
+      }),
   );
   app.notFound(() => problem(404, "Cannot find the route"));
   return app;

@@ -230,7 +230,7 @@ export function checkPeerAddress(address: string): void {
   const host = URL.canParse(url) ? new URL(url).hostname : "";
   if (port > 0 && isUtf8Text(address) && !WILDCARDS.includes(host)) return;
   throw new RangeError(
-    `Cannot reach a host at "${address}", expected a "host:port" that other hosts can reach`,
+    `Cannot use the address "${address}": it must be a "host:port" that other hosts can reach`,
   );
 }
 

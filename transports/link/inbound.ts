@@ -143,7 +143,7 @@ export class Inbound {
       return this.refused(
         channel.remote,
         "tooManyConnections",
-        `Cannot accept a connection: ${this.#open.size} are open`,
+        `Cannot accept a connection: ${this.#open.size} connections are already open, which is the limit`,
       );
     }
     const maxBytes = MAX_HANDSHAKE_BYTES;

@@ -209,8 +209,8 @@ export class LinkTransport implements Transport {
     transfer: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void> {
-    // The receiver gets no entries meanwhile, so only a probe would show that its
-    // heartbeat responses count for nothing.
+    // The receiver gets no entries during the transfer. Only a probe can then
+    // detect a link that carries heartbeats but no large messages.
     const probe = () => this.#links.get(address)?.probe();
     const { clock } = this.#config;
     const ticker = new Ticker({ clock, tickMs: PROBE_MS, onTick: probe })

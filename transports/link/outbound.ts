@@ -504,8 +504,9 @@ export class OutboundConnection {
       ? this.#queue.takeUrgent()
       : this.#queue.takeShares();
     for (const envelopes of taken) {
-      // Only entries keep a leader from committing. A proposal that is too large
-      // must fail alone, instead of taking the link down.
+      // Track only frames with entries, because only their loss keeps a leader
+      // from committing. A proposal that is too large must fail alone, instead
+      // of taking the link down.
       const isReplication = envelopes.some(hasEntries);
       for (const frame of encodeFrames(envelopes, config.maxFrameBytes) ?? []) {
         frames.push(frame);

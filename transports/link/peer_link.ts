@@ -144,7 +144,8 @@ export class PeerLink {
           : this.#controlFailures + 1;
         this.#data?.holdData(false);
       },
-      // A group that wakes must not find its heartbeats behind data in transit.
+      // Stay open while data is in transit, so that the heartbeats of a group
+      // that wakes are not queued behind that data.
       isNeeded: () => this.#data?.isConnected === true && !this.#data.isDrained,
       onEnd: () => {
         this.#control = undefined;

@@ -80,9 +80,11 @@ export class Probes {
    */
   lost(address: string, bytes: number, hasTimedOut: boolean): void {
     const earlier = this.#losses.get(address) ?? { count: 0, bytes: 0 };
-    // A leader halves its appends after a loss, which may be all that it takes.
+    // A leader halves its appends after a loss, which may already solve the
+    // problem. So the loss of a smaller frame is not counted.
     const isSmaller = bytes < 0.75 * earlier.bytes;
-    // A single reset is common, and costs no probe. A timeout has cost seconds.
+    // A single reset is common, so it triggers no probe. A timeout counts
+    // twice, because it has already cost seconds.
     const weight = hasTimedOut ? 2 : 1;
     const count = Math.max(earlier.count + (isSmaller ? 0 : weight), weight);
     const losses = { count, bytes, lastMs: this.#now(), isProbed: false };

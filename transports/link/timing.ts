@@ -69,7 +69,7 @@ export async function withDeadline<T>(
     return await task(controller.signal);
   } catch (error) {
     const { aborted, reason } = controller.signal;
-    // A task that wraps the reason knows more about it.
+    // Keep an error that wraps the abort reason, because it has more detail.
     const isWrapped = isInstance(error, Error) && error.cause === reason;
     throw aborted && !isWrapped ? reason : error;
   } finally {

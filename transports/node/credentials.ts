@@ -163,7 +163,7 @@ export function normalize({ ca, cert, key }: TlsCredentials): TlsCredentials {
     // The message must not contain the text, which can be a key.
     const found = text === undefined ? "is missing" : "is not a PEM text";
     throw new TlsCredentialsError(
-      `\`${name}\` ${found}, expected the content of a PEM file as a string`,
+      `\`${name}\` ${found}. Pass the content of a PEM file as a string`,
     );
   }
   try {
@@ -291,7 +291,7 @@ async function shakeHands(
   const sockets: Duplex[] = [near, far];
   let timer: ReturnType<typeof setTimeout> | undefined;
   const failure = await new Promise<unknown>((resolve) => {
-    timer = setTimeout(() => resolve("it does not end"), HANDSHAKE_MS);
+    timer = setTimeout(() => resolve("it has timed out"), HANDSHAKE_MS);
     let sides = settings === undefined ? 1 : 2;
     const verifyPeer = (socket: TLSSocket) => {
       if (!socket.authorized) resolve(socket.authorizationError ?? "refused");

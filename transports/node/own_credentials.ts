@@ -171,7 +171,7 @@ function refuseOtherOptions(tls: TlsCredentials): void {
   );
   if (other === undefined) return;
   throw new TlsCredentialsError(
-    `\`${other}\` would be ignored, expected only \`cert\`, \`key\` and \`ca\`. The transport's options belong next to \`tls\``,
+    `\`${other}\` would be ignored, because \`tls\` accepts only \`cert\`, \`key\` and \`ca\`. The transport's options belong next to \`tls\``,
   );
 }
 

@@ -88,7 +88,8 @@ export class PeerTrust {
     if (isUnprovable(peer.raw, authorities)) {
       return refuse("it is the certificate of an authority");
     }
-    // No runtime reveals which of these it has relied on, so all of them count.
+    // No runtime reveals which certificates it has relied on, so all must be
+    // valid.
     const all = [...readChain(peer), ...authorities];
     const expired = all.find((one) => !isCurrent(one));
     if (expired !== undefined) return refuse(describePeriod(expired));

@@ -216,7 +216,10 @@ export class WebSocketChannel implements ByteChannel {
     this.#peerNeedsQuickAck = header >= QUICK_ACK;
     const isUseless = data.length === 0 && grant < MESSAGE_COST;
     if (isUseless || this.#credit + grant > FULL_WINDOW) {
-      return this.#refuse("malformedFrame", `it grants a credit of ${grant}`);
+      return this.#refuse(
+        "malformedFrame",
+        `it grants an invalid credit of ${grant}`,
+      );
     }
     if (data.length > 0) {
       const most = Math.min(MAX_DATA_BYTES, this.#peerCredit - MESSAGE_COST);

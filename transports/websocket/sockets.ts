@@ -54,9 +54,9 @@ export class WebSockets implements SocketFactory {
   checkAddress(address: string): void {
     if (isWebSocketUrl(address) && isUtf8Text(address)) return;
     throw new RangeError(
-      `Cannot reach a host at "${
+      `Cannot use the address "${
         redactUrls(address)
-      }", expected a ws:// or wss:// URL that other hosts can reach, without a user name or a password`,
+      }": it must be a ws:// or wss:// URL that other hosts can reach, without a user name or a password`,
     );
   }
 

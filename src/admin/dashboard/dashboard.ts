@@ -152,7 +152,12 @@ export class Dashboard {
       controller.enqueue(new TextEncoder().encode(content));
       page.missed = 0;
     } else if (++page.missed > MAX_MISSED) {
-      this.#end(page, new Error("Cannot update a page: it does not read"));
+      this.#end(
+        page,
+        new Error(
+          "Cannot update a dashboard page: it has stopped reading its updates",
+        ),
+      );
     }
   }
 

@@ -225,7 +225,7 @@ function chooseColumns({ actions, columns, rows }) {
   for (const name of rows.flatMap(({ value }) => propertiesOf(value))) {
     counts.set(name, (counts.get(name) ?? 0) + 1);
   }
-  // One odd row must not take all columns.
+  // Prefer common properties, so that one unusual row cannot take all columns.
   const common = [...counts.keys()].sort((a, b) =>
     counts.get(b) - counts.get(a)
   )

@@ -1,6 +1,6 @@
 // The table of groups. This file is appended to page.js, and shares its scope.
 
-/** Sorting and searching cover all groups, but only this many are rendered. */
+/** Maximum number of rendered rows. Sorting and searching cover all groups. */
 const MAX_GROUP_ROWS = 100;
 const GROUPS_MS = 2_000;
 
@@ -40,7 +40,10 @@ let groups = [];
 let order = { column: GROUP_COLUMNS.length - 1, direction: -1 };
 let groupsDueAt = 0;
 
-/** Called with each state of the cluster. A longer list is loaded less often. */
+/**
+ * Reloads the list of groups if that is due. The interval grows with the number
+ * of groups.
+ */
 // deno-lint-ignore no-unused-vars -- page.js calls it.
 async function refreshGroups() {
   if (document.hidden || performance.now() < groupsDueAt) return;
@@ -70,7 +73,8 @@ function showGroupTable() {
   const found = groups.filter(({ problems, selector }) =>
     [selector, ...problems].some((text) => text.toLowerCase().includes(wanted))
   ).sort((a, b) =>
-    // A short name can be part of more names than the table has rows.
+    // Put an exact match first, because a short name can match more groups than
+    // the table shows.
     isExact(b) - isExact(a) || order.direction * compare(a, b) ||
     b.writesPerSecond - a.writesPerSecond || b.bytes - a.bytes
   );

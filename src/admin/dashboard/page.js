@@ -42,7 +42,7 @@ const ACTIONS = [
   ],
   [
     "Promote to voter",
-    "Writes then need more than half of the voters, with this member.",
+    "Writes need more than half of the voters, which then include this member.",
     ({ kind }) => kind === "learner",
     () => "/members",
     (id) => ({ promote: [id], expect: cluster.version }),
@@ -56,7 +56,7 @@ const ACTIONS = [
   ],
   [
     "Remove",
-    "The member leaves the cluster for ever. Its id cannot be used again.",
+    "The member leaves the cluster permanently. Its id cannot be used again.",
     () => true,
     () => "/members",
     (id) => ({ remove: [id], expect: cluster.version }),

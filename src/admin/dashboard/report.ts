@@ -34,7 +34,7 @@ export const reportSchema = z.object({
   commitIndex: number,
   lastIndex: number,
   snapshotBytes: number,
-  /** The size and the quota cover all groups of the host. */
+  /** `stateBytes` and `maxStateBytes` cover all groups of the host. */
   stateBytes: number.nullable(),
   maxStateBytes: number.nullable(),
   serving: z.boolean(),

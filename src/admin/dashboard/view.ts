@@ -82,7 +82,7 @@ const PROBLEMS: readonly (readonly [StateLabel, string, string])[] = [
   ],
   [
     "Lost data",
-    "without a part of the data",
+    "missing part of the data",
     "Replace $: remove it, and add a new member with an empty disk.",
   ],
 ];

@@ -127,7 +127,8 @@ export function formatCursor(scope: PositionScope, position: Buffer): string {
 }
 
 /**
- * Returns no bytes for the first page.
+ * Returns the position in the cursor `after`, which is empty for the first
+ * page.
  *
  * @throws {HttpError} 400, unless `after` comes from a page of this scope.
  */
@@ -138,7 +139,7 @@ export function readCursor(
   const text = after ? removeChecksum(scope, after) : "";
   if (text !== undefined) return Buffer.from(text, "base64url");
   const message =
-    `Cannot read ${table}: \`after\` is not the \`next\` of one of its pages`;
+    `Cannot read ${table}: \`after\` must be the \`next\` cursor of an earlier page of the same query`;
   throw new HttpError(400, "badRequest", message);
 }
 

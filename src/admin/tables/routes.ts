@@ -64,7 +64,10 @@ const repairSchema = z.discriminatedUnion("action", [
   z.strictObject({ action: z.enum(["retry", "cancel"]), id: z.string() }),
   z.strictObject({
     action: z.literal("accept"),
-    release: z.string().regex(RELEASE_ID, "expected the ID from the refusal"),
+    release: z.string().regex(
+      RELEASE_ID,
+      "expected the release ID from the error message",
+    ),
   }),
 ]);
 
@@ -203,12 +206,15 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   });
 }
 
-/** Catches a mistyped ID, as far as this member can tell. */
+/**
+ * Rejects a release ID that differs from the one in this member's own refusal,
+ * because the ID is probably mistyped.
+ */
 function assertNamed(member: AnyGroup, release: string): void {
   const problem = member.status().versions?.problem;
   if (problem === undefined || problem.includes(`accept ${release}`)) return;
   const message =
-    `Cannot accept ${release}: the refusal of member ${member.id} does not name it (${problem})`;
+    `Cannot accept ${release}: member ${member.id} has not refused a release with this ID (${problem})`;
   throw new HttpError(422, "invalidRepair", message);
 }
 

@@ -27,7 +27,8 @@ export function readSqlTables(db: SqlAccess, timeoutMs: number): TableReader {
   const select: Select = async (sql) =>
     (await db.query(sql, timeoutMs))?.results[0]?.rows as never[] ?? [];
   const listNames = async () => {
-    // As one row, because the number of rows in a result is limited.
+    // Return the names in one row, because the number of rows in a result is
+    // limited.
     const [row] = await select(
       `SELECT json_group_array(name) FROM (${TABLES})`,
     );
@@ -80,7 +81,8 @@ async function describeTable(select: Select, table: string) {
   const name = quoteText(table);
   const columns = (await select(`SELECT name FROM pragma_table_xinfo(${name})`))
     .flat();
-  // Only a table WITHOUT ROWID is an index as well.
+  // This finds the primary key of a table WITHOUT ROWID, and nothing for other
+  // tables.
   const key = await select<KeyPart>(
     `SELECT format('"%w" COLLATE "%w"', name, coll), desc
       FROM pragma_index_xinfo(${name}) WHERE key`,
@@ -107,7 +109,9 @@ function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
   const parts = readCursor([query.table, key], query).toString().split(",");
   const isValid = parts.every((part) => LITERAL.test(part));
   if (isValid && parts.length === key.length) return parts;
-  throw refuse("`after` is not the `next` of one of its pages");
+  throw refuse(
+    "`after` must be the `next` cursor of an earlier page of the same query",
+  );
 }
 
 /** Seeks once per key part, because `(a, b) > (1, 2)` cannot mix ASC and DESC. */

@@ -136,7 +136,9 @@ export class TemporaryFile {
     try {
       this.#confirm?.();
     } catch (cause) {
-      // Unlike a `RaftError`, this fails only the snapshot.
+      // The writer reports a plain `Error` as `snapshotFailed`, which fails
+      // only this snapshot. It would pass on the check's `storageFailed`
+      // unchanged.
       throw new Error("The snapshot's temporary file was removed or replaced", {
         cause,
       });

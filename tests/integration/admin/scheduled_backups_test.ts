@@ -290,7 +290,7 @@ describe("scheduleBackups()", () => {
       const { leader } = await world.ledGroup();
       const to = () => Promise.resolve();
       const wrong = () => scheduleBackups(leader, { to, keep: 3 });
-      assertThrows(wrong, RangeError, "`keep` is set");
+      assertThrows(wrong, RangeError, "`keep` cannot delete old backups");
       const missing = () => scheduleBackups(leader, Object({}));
       assertThrows(missing, TypeError, "to is missing");
       const url = () => scheduleBackups(leader, { to: "s3://bucket/shop" });

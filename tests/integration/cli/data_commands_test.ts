@@ -263,8 +263,11 @@ describe("balsa release accept", () => {
       const run = (...args: string[]) => balsa(...args, "--endpoint", address);
       const { out } = await run("explain");
       const [, id = ""] = /balsa release accept (\w+)/.exec(out) ?? [];
-      assertMatch((await run("release", "accept", "x")).err, /ID from/);
-      assertMatch((await run("release", "accept", "deadbeef")).err, /not name/);
+      assertMatch((await run("release", "accept", "x")).err, /release ID from/);
+      assertMatch(
+        (await run("release", "accept", "deadbeef")).err,
+        /not refused a release with this ID/,
+      );
       assertMatch(
         (await run("release", "accept", id, "--group=number:1")).out,
         /^committed/,

@@ -312,7 +312,10 @@ export class FrameSocket {
       this.#work += type === FRAME.headers ? HEADERS_WORK : 1;
       // Stop if the peer does not read the responses that its frames cause.
       if (this.#unsentBytes > MAX_UNREAD_BYTES) {
-        throw new Http2Error(ERROR.calm, "The peer does not read");
+        throw new Http2Error(
+          ERROR.calm,
+          "The peer does not read its responses",
+        );
       }
       const id = view.getUint32(at + 5) & 0x7fff_ffff;
       const content = bytes.subarray(at + FRAME_HEAD_BYTES, end);

@@ -268,7 +268,7 @@ function expand(bytes: Uint8Array): number[] {
       length += 1;
       const first = firsts[length];
       if (first === undefined) {
-        throw new Error("The headers have an unknown code");
+        throw new Error("The headers contain an invalid Huffman code");
       }
       if (code - first.code >= first.count) continue;
       found.push(symbols[first.at + code - first.code] ?? 0);
@@ -279,5 +279,5 @@ function expand(bytes: Uint8Array): number[] {
   // The padding is the start of EOS, which consists of ones.
   const isPadded = length < 8 && code === 2 ** length - 1;
   if (isPadded && !found.includes(EOS)) return found;
-  throw new Error("The headers have a wrong end of string");
+  throw new Error("The headers contain invalid Huffman padding");
 }

@@ -95,7 +95,10 @@ const RULES: Readonly<Record<number, FrameRule>> = {
       ...ofStream(ERROR.streamClosed, "The peer has ended the stream"),
       fails: (_, { state }) => state === "ended",
     }, {
-      ...ofConnection(ERROR.flowControl, "The peer sends too much"),
+      ...ofConnection(
+        ERROR.flowControl,
+        "The peer has exceeded the flow-control window",
+      ),
       fails: ({ length }, { receiveWindow }) => length > receiveWindow,
     }, WRONG_LENGTH],
   },
@@ -110,7 +113,8 @@ const RULES: Readonly<Record<number, FrameRule>> = {
       ...ofConnection(ERROR.streamClosed, "The peer has ended the stream"),
       fails: (_, { state }) => state === "ended",
     }, {
-      // They are dropped, but must be decoded first, so their number is limited.
+      // Headers on a reset stream are dropped, but must be decoded first.
+      // Counting them as errors limits their number.
       ...ofStream(ERROR.streamClosed, "The stream was reset"),
       fails: (_, { isRequest, state }) => isRequest && state === "reset",
     }, {
@@ -167,7 +171,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
     states: ["connection", "open", "ended", "reset"],
     hasLength: (length) => length === 4,
     checks: [{
-      ...ofStream(ERROR.protocol, "A window grows by 0"),
+      ...ofStream(ERROR.protocol, "A window update has an increment of 0"),
       states: ["connection", "open", "ended"],
       fails: ({ content }) => readUint31(content) === 0,
     }, {

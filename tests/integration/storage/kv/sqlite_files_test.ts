@@ -54,7 +54,7 @@ for (const [kind, open] of Object.entries(ENGINES)) {
       database.exec("CREATE TABLE users (name TEXT)");
       database.close();
       const before = readFiles(folder);
-      await assertRejects(() => open(path), RaftError, "not the table");
+      await assertRejects(() => open(path), RaftError, "not a Balsa storage");
       assertEquals(readFiles(folder), before);
     });
 

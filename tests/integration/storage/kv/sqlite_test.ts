@@ -202,7 +202,7 @@ describe("openSqliteKv", () => {
     const error = await assertRejects(
       () => openSqliteKv({ path }),
       RaftError,
-      "not the table",
+      "not a Balsa storage",
     );
     assertEquals(error.code, "corrupt");
     assertEquals(readFileSync(path), before);

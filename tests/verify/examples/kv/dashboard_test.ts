@@ -299,7 +299,7 @@ describe("the dashboard of an app with tokens", () => {
       await page.getByText("Change member 1").click();
       await page.getByRole("button", { name: "Take snapshot" }).click();
       await dialog.getByRole("button", { name: "Continue" }).click();
-      await dialog.getByText("expected the administrator's token").waitFor();
+      await dialog.getByText("needs the administrator's token").waitFor();
       await enter(token);
       await dialog.waitFor({ state: "hidden" });
       await card(page, 1).getByText(/^\d+ B$/).waitFor();

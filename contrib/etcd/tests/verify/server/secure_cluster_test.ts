@@ -196,7 +196,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
       );
     const refused = await backup("token-file");
     assertEquals(refused.code, 1);
-    assertStringIncludes(refused.err, "expected the administrator's token");
+    assertStringIncludes(refused.err, "needs the administrator's token");
     const { code, err } = await backup("admin-token-file");
     assertEquals(code, 0, err);
   });

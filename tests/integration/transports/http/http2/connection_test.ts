@@ -98,7 +98,10 @@ describe("An HTTP/2 connection", () => {
     const dataFrame = frame(0, new Uint8Array(16_384));
     for (let count = 0; count < 4; count++) wires[0].write(dataFrame);
     const error = await serverFailed;
-    assertEquals([error.code, error.message], [3, "The peer sends too much"]);
+    assertEquals([error.code, error.message], [
+      3,
+      "The peer has exceeded the flow-control window",
+    ]);
     assertEquals((await clientFailed).code, 3);
   });
 
@@ -229,6 +232,9 @@ describe("An HTTP/2 connection", () => {
     const ping = frame(6, new Uint8Array(8), { id: 0 });
     const pings = Array.from({ length: 300_000 }, () => ping);
     client.write(joinBytes([START, ...pings]));
-    assertEquals((await failed).message, "The peer does not read");
+    assertEquals(
+      (await failed).message,
+      "The peer does not read its responses",
+    );
   });
 });
