@@ -419,6 +419,7 @@ export const MOVES: Sample = {
         const { group } = await open(clone);
         const moved = await catalog.create(clone, {
           backup: await original.backup({ final: true }),
+          from: name,
           replace: true,
           idempotencyKey: clone,
         });

@@ -37,7 +37,7 @@ export class NamedGroups {
       const created = await this.#create(from);
       await this.#copy({ from, to, source: older, target: ++this.#count });
       const replace = { from, to, source: older, target: created };
-      await this.#copy(replace, { restore: ["--replace"] });
+      await this.#copy(replace, { restore: ["--replace", `--from=${older}`] });
       await this.#write(from, older);
       const move = { from, to, source: older, target: ++this.#count };
       await this.#copy(move, { backup: ["--final"] });
