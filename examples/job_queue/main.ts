@@ -25,7 +25,7 @@ const script = await import("../../dist/queue_page.js", {
 });
 
 const { data: env, error } = z.object({
-  // Only these two differ between the servers.
+  // Only these two settings differ between the servers.
   RAFT_ADDRESS: z.string(),
   HTTP_URL: z.url({ protocol: /^http$/ }),
   // A list of Raft addresses, or a DNS name with the expected number of servers.

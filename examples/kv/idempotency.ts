@@ -11,7 +11,7 @@ import * as z from "zod";
 type Store = GroupOf<() => KvMachine>;
 
 const RETENTION_MS = 10 * 60_000;
-/** A checkpoint uses up a revision, so a quiet group goes without new ones. */
+/** Minimum entries between checkpoints, because each uses up a revision. */
 const CHECKPOINT_ENTRIES = 10_000;
 /** A reserved key, which clients can neither see nor change. */
 const CHECKPOINT = "\udc00app/idempotency";
@@ -27,8 +27,9 @@ export async function proposeOnce(
 ): ReturnType<Store["propose"]> {
   const [, client, number] = /^([!-.0-~]{1,128})\/(0|[1-9]\d{0,14})$/
     .exec(key) ?? [];
-  // Any other key is a client with a single command. The group forgets old
-  // clients, but refuses unknown ones if it has forgotten one since `afterIndex`.
+  // A key that is not CLIENT/SEQUENCE counts as a client with a single command.
+  // The group forgets old clients. So that no retry runs twice, it refuses an
+  // unknown client if it has forgotten any that was active after `afterIndex`.
   const name = client ?? createHash("sha256").update(key).digest("base64");
   const afterIndex = client ? undefined : await findOldIndex(store);
   const sequence = Number(number ?? 0);

@@ -22,7 +22,10 @@ import { BACKUP } from "./backups.ts";
 type GroupReader = Pick<BackupReader, "chunks" | "manifest">;
 
 const ACTION = "Cannot check the release";
-/** A bad release tends to fail all groups alike, so the others are only named. */
+/**
+ * The number of failed groups whose message the error includes. A bad release tends
+ * to fail all groups for the same reason, so further groups get only their code.
+ */
 const MAX_EXPLAINED = 10;
 
 const ARGUMENTS = z.object({
@@ -87,7 +90,7 @@ export async function checkRelease(
         const { manifest, manifest: { group } } = reader;
         const { chunks, section } = await liftFence(reader.chunks());
         if (group === CATALOG_GROUP && !section.hasEffects) {
-          // This fails if group 1 has a machine of the program's own.
+          // Reading the names fails if group 1 is not a catalog.
           const listed = await readGroupNumbers({ chunks, manifest }).catch(
             noop,
           );
@@ -128,7 +131,7 @@ async function readToEnd(
   const source = reader.chunks();
   let next: ReturnType<typeof source.next> | undefined;
   async function* chunks() {
-    await next; // It may have rejected for an earlier consumer.
+    await next; // Rethrows a read error that an earlier consumer caught.
     for (;;) {
       const { done, value } = await (next = source.next());
       if (done) return;
@@ -148,7 +151,9 @@ async function checkGroup(
     machine as ExtendedMachine<unknown, unknown, unknown, unknown>,
   );
   if (runner.internals.checkRelease === undefined) {
-    throw new TypeError(`${ACTION}: expected a machine of defineMachine()`);
+    throw new TypeError(
+      `${ACTION}: the machine must come from defineMachine()`,
+    );
   }
   runner.internals.attach?.({
     groupName: () => name,
@@ -165,7 +170,7 @@ async function checkGroup(
   if (error !== undefined) throw error;
 }
 
-/** @param failures By the quoted name or the number of the group. */
+/** @param failures The errors, keyed by each group's quoted name or its number. */
 function throwFailures(failures: ReadonlyMap<string, RaftError>): void {
   const [cause] = failures.values();
   if (cause === undefined) return;

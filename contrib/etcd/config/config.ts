@@ -78,7 +78,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     throw usage(
       `Cannot use --http ${
         formatHostPort(http)
-      } without --advertise: operators and etcd clients need an address of this member, expected ${REACHABLE}`,
+      } without --advertise: operators and etcd clients need an address of this member. Set --advertise to ${REACHABLE}`,
     );
   }
   return { ...settings, ...topology, data, http, timeout };
@@ -105,7 +105,7 @@ function checkTransport(settings: Given): void {
     const address = typeof member === "string" ? member : member.address;
     if (needsUrls && needsTls && /^ws:/i.test(address)) {
       throw usage(
-        `Cannot use the address "${address}" with --ca or --http-tls-cert: it is not encrypted, expected wss://`,
+        `Cannot use the address "${address}" with --ca or --http-tls-cert: ws:// is not encrypted. Use wss://`,
       );
     }
     if (isWebSocketUrl(address) === needsUrls) continue;

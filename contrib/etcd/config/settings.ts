@@ -182,5 +182,5 @@ export const NOT_WITH_WEBSOCKET: {
     "use --secret-file, and wss:// URLs with --http-tls-cert or a proxy",
   "client-ca":
     "members connect to the admin port, and have no client certificates",
-  "expect": "a DNS name does not tell the URLs of the members",
+  "expect": "a DNS name resolves to IP addresses, but members need URLs",
 };

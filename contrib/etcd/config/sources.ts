@@ -35,7 +35,7 @@ export function toFlags({ shape }: Settings): (FlagSpec & Form)[] {
     const form = FORMS.get(def.innerType);
     if (form === undefined || description === undefined) {
       throw new TypeError(
-        `Cannot declare --${name}: expected a schema of forms.ts with a description`,
+        `Cannot declare --${name}: its schema must come from forms.ts and have a description`,
       );
     }
     const isShown = def.type !== "optional" && form.value !== undefined;
@@ -112,6 +112,6 @@ function readConfigFile(path: string): ReadonlyMap<string, unknown> {
     throw usage(`Cannot read the configuration file ${path}: ${reason}`);
   }
   throw usage(
-    `Cannot read the configuration file ${path}: expected one JSON object`,
+    `Cannot read the configuration file ${path}: it must contain one JSON object`,
   );
 }

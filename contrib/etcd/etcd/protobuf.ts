@@ -129,7 +129,7 @@ class Reader {
     const isNumber = fields === undefined && type !== "bytes" &&
       type !== "string";
     if (wire !== (isNumber ? WIRE.varint : WIRE.bytes)) {
-      throw malformed(`the field ${field.jsonName} has another type`);
+      throw malformed(`the field ${field.jsonName} has the wrong wire type`);
     }
     if (isNumber) {
       const low = this.#low();

@@ -92,7 +92,7 @@ export async function listen(
   const { admitsHealthChecks = true, maxWaiting: backlog = 511 } = options;
   if (clientCa !== undefined && tls === undefined) {
     throw new RangeError(
-      "Cannot check client certificates: `tls` is missing, expected the certificate of the server",
+      "Cannot check client certificates: `clientCa` requires a server certificate in `tls`",
     );
   }
   const handshakes = tls && new TlsHandshakes(tls, clientCa);

@@ -67,7 +67,7 @@ export async function startEtcd(
       tls: credentials.http,
       clientCa: credentials.clientCa,
       onRefused: (address, reason) =>
-        refusals.line(`refused a client of etcd at ${address}: ${reason}`),
+        refusals.line(`refused an etcd client at ${address}: ${reason}`),
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),

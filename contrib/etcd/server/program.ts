@@ -33,7 +33,7 @@ function runServe(flags: ReadonlyMap<string, string>): Promise<number> {
   // A misspelled variable would silently leave a port without protection.
   const known = [...Object.keys(SETTINGS.shape), ...BALSA_SETTINGS];
   for (const variable of unknownVariables(known, env)) {
-    log.warn(`the server ignores ${variable}, which is none of its settings`);
+    log.warn(`the server ignores ${variable}, which is not a known setting`);
   }
   return serve(config, processIo);
 }

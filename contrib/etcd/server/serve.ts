@@ -326,7 +326,7 @@ async function startMember(
     waiting.abort(
       new ExitError(
         EXIT.ok,
-        `Stopped before the member has joined the cluster: ${reason}`,
+        `Stopped before the member joined the cluster: ${reason}`,
       ),
     )
   );

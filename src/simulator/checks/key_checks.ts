@@ -77,7 +77,7 @@ export class KeyChecks {
     if (outcome.refused !== undefined || outcome.error?.isBug) return;
     this.#stored.set(id, { call, outcome, storedAt: this.#time });
     if (this.#stored.size * KEY_BYTES > (this.#limits?.maxBytes ?? Infinity)) {
-      refute(call, outcome, "there is no room for its key");
+      refute(call, outcome, "its key exceeds the quota for idempotency keys");
     }
   }
 

@@ -226,9 +226,9 @@ export class QuorumContactChecks {
 }
 
 /**
- * A quiesced leader looks current to its live queries, so it must have heard from
- * a quorum since it last quiesced. Its check-quorum timer restarts at each wake,
- * and would never expire if it quiesced early without such proof.
+ * Checks that a leader hears from a quorum before it quiesces again, because live
+ * queries treat a quiesced leader as current. Check-quorum does not ensure this:
+ * its timer restarts at each wake, and never expires if the leader quiesces early.
  */
 class QuiescenceChecks {
   readonly #leaders = new LeaderStates(() => (

@@ -92,7 +92,7 @@ export class SessionChecks {
   #firstNumbered: LogIndex = Infinity;
   readonly #purgeIndexes: LogIndex[] = [];
 
-  /** True if a host may drop results to make room for those of other groups. */
+  /** True if a host may evict this group's results to cache those of other groups. */
   readonly #sharesResults: boolean;
 
   constructor(limits: SessionLimits, marks: MarkCounter, sharedBytes = 0) {

@@ -81,14 +81,14 @@ export function drawOptions(seed: number): InternalSimOptions {
     tail: random.pick(TAIL_SHAPES),
   };
   const leased = withLeases(random, options);
-  const crowds = stream("crowds");
-  return crowds.chance(0.04)
-    ? withCrowdedHosts(crowds, leased)
+  const manyGroups = stream("crowds");
+  return manyGroups.chance(0.04)
+    ? withManyGroups(manyGroups, leased)
     : withIdleLinks(stream("idle"), leased);
 }
 
 /** Runs so many groups that they quiesce early. */
-function withCrowdedHosts(
+function withManyGroups(
   random: SimRandom,
   options: InternalSimOptions,
 ): InternalSimOptions {

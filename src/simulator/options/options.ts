@@ -145,7 +145,7 @@ export interface HostOptions {
   readonly hasSmallQuotas: boolean;
   /**
    * Replaces the limits that the groups of a host share for their logs, feeds and
-   * sessions, in bytes. 0 keeps the real ones, and applies unless overridden.
+   * sessions, in bytes. The default, 0, keeps the real limits.
    */
   readonly sharedBytes: number;
 }

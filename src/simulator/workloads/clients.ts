@@ -350,7 +350,7 @@ export class SimClients {
     if (
       reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
       !handlers?.mayBeRefused &&
-      !(handlers?.hasLackedRoom && reply.error.message.includes("quota"))
+      !(handlers?.hasExceededQuota && reply.error.message.includes("quota"))
     ) {
       const action = `answer the query ${describeData(tracked.query)}`;
       time.fail(machineError(member.id, action, reply.error.cause));

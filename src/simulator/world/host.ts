@@ -32,8 +32,8 @@ export type SimMemberOptions = GroupOptions<
   unknown
 >;
 
-/** See the option `sharedBytes`. */
-const SHARED = [
+/** The limits of a host that the option `sharedBytes` replaces. */
+const SHARED_LIMITS = [
   "feeds",
   "loads",
   "logs",
@@ -431,7 +431,7 @@ export class SimHost {
         const { sharedBytes } = options.host;
         if (sharedBytes === 0) return;
         engine.minSessionMs = 0;
-        for (const name of SHARED) engine.limits[name].fix(sharedBytes);
+        for (const name of SHARED_LIMITS) engine.limits[name].fix(sharedBytes);
       },
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);

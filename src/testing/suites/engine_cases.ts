@@ -95,7 +95,10 @@ export const ENGINE_CASES: Readonly<
     await first.commit([set(2, 1)], guard);
     await first.get(guard.key);
     const second = await fixture.open().catch((error) => {
-      check(isRaftError(error, "locked"), `expected locked, found ${error}`);
+      check(
+        isRaftError(error, "locked"),
+        `a second opening rejected with ${error}, expected locked`,
+      );
     });
     if (second === undefined) {
       await first.commit([set(1, 2)], guard);

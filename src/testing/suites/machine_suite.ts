@@ -74,8 +74,8 @@ export function machineCases<Command, Result, Query, Answer>(
   const { commands, queries } = options;
   if (commands.length < 4 || queries.length === 0) {
     throw new RangeError(
-      `Cannot test the machine: expected at least 4 commands and 1 query, ` +
-        `found ${commands.length} and ${queries.length}`,
+      `Cannot test the machine: the suite needs at least 4 commands and 1 query, ` +
+        `but got ${commands.length} and ${queries.length}`,
     );
   }
   return Object.entries(CASES).map(([name, test]) => ({

@@ -109,11 +109,14 @@ export const ACCESS_CASES: StorageCases = {
     checkSame(
       await read(7, 7, 0),
       log.slice(6, 7),
-      "expected one entry in spite of maxBytes",
+      "read must return one entry even if it exceeds maxBytes",
     );
     for (const from of [1, 99, 150, 180, 280]) {
       const some = await read(from, 300, 10 * size);
-      check(some.length > 1, "read returned only one entry, expected more");
+      check(
+        some.length > 1,
+        "read returned only one entry, although more fit in maxBytes",
+      );
       check(some.length <= 10, "read returned more than maxBytes");
       const wanted = log.slice(from - 1, from - 1 + some.length);
       checkSame(some, wanted, "wrong entries of the range");

@@ -324,7 +324,7 @@ export const DURABILITY_CASES: StorageCases = {
     }, "an opening of damaged data");
     check(
       isRaftError(error, "corrupt"),
-      `expected the error code corrupt, found ${error}`,
+      `an opening of damaged data rejected with ${error}, expected corrupt`,
     );
     check((error.file ?? "") !== "", "the error does not name a file");
     check(error.offset !== undefined, "the error does not name an offset");

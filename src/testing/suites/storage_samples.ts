@@ -173,7 +173,7 @@ export async function rejection(
   } catch (error) {
     return error;
   }
-  throw new Error(`Expected an error, but the call resolved: ${message}`);
+  throw new Error(`${message}: the call resolved, but must reject`);
 }
 
 /** Fails the case unless a call rejects with the given code. */

@@ -301,7 +301,7 @@ export class TransportFixture {
     const dialler = diallerOf(transport);
     if (dialler === undefined) {
       throw new TypeError(
-        "Cannot send an invalid frame: `create` returned a transport with an unknown handshake, expected the result of `createTransport` or the option `actRaw`",
+        "Cannot send an invalid frame: the suite does not know this transport's handshake. Return the result of `createTransport` from `create`, or set the option `actRaw`",
       );
     }
     const { channel, reader } = await openChannel(dialler, target, {

@@ -99,7 +99,7 @@ const MESSAGE_CASES: TransportCases = {
     check(taken > 0, "no frame was accepted");
     check(
       taken < BURST_FRAMES,
-      `${taken} frames were accepted at once, expected a limit`,
+      `send accepted ${taken} frames at once, but the peer's queue must be bounded`,
     );
     const before = b.received.length;
     await eventually(
@@ -115,12 +115,15 @@ const MESSAGE_CASES: TransportCases = {
     const nobody = await fixture.options.freeAddress();
     const { detectsRefusal = true } = fixture.options;
     // On a busy host, the first attempts to connect can time out.
-    await eventually(`an unused address has refused: ${detectsRefusal}`, () => {
-      a.transport.send(nobody, HELLO);
-      return a.states(nobody).some((state) =>
-        state.type === "unreachable" && state.refused === detectsRefusal
-      );
-    });
+    await eventually(
+      `an unused address is reported as unreachable (detectsRefusal: ${detectsRefusal})`,
+      () => {
+        a.transport.send(nobody, HELLO);
+        return a.states(nobody).some((state) =>
+          state.type === "unreachable" && state.refused === detectsRefusal
+        );
+      },
+    );
   },
 
   async "receive gets the address and the storage id from the sender's handshake"(

@@ -20,7 +20,7 @@ import { addressOf } from "./hosts.ts";
 
 export const KINDS = ["startMember", "a named group"] as const;
 export const SERVERS = [1, 2, 3];
-/** Looks like the number of another group. */
+/** A name that could be mistaken for the number of another group. */
 export const TENANT = "1000001";
 
 /** Returns a release of the service's machine with this schema for its rows. */

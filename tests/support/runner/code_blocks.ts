@@ -64,7 +64,7 @@ function readBlocksOf(file: string): CodeBlock[] {
   const blocks = [...text.matchAll(BLOCK)];
   if (blocks.length !== [...text.matchAll(OPENING_FENCE)].length) {
     throw new Error(
-      `Cannot test ${file}: expected each code block to be closed, and marked ts or js`,
+      `Cannot test ${file}: each code block must be closed, and marked ts or js`,
     );
   }
   return blocks.map(({ groups = {}, index }) => {

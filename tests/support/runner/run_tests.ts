@@ -18,7 +18,9 @@ const paths = args.filter((arg) => !arg.startsWith("-"));
 
 for (const path of paths) {
   if (!existsSync(path)) {
-    refuse(`Cannot find "${path}": expected a path or --flag=value`);
+    refuse(
+      `Cannot find "${path}". If it is a flag's value, write --flag=value`,
+    );
   }
   if (findTests(runtime, [path]).length === 0) {
     refuse(`Cannot test ${path}: it has no tests that run on ${runtime}`);

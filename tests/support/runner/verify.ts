@@ -39,7 +39,9 @@ function listSteps(steps: readonly Step[]): void {
 function runProgram(steps: readonly Step[], args: readonly string[]): void {
   const [program, ...others] = new Set(steps.map(({ program }) => program));
   if (program === undefined || others.length > 0) {
-    refuse("Cannot pass arguments: expected one step that runs a program");
+    refuse(
+      "Arguments after -- need exactly one step, which must run a program",
+    );
   }
   const [deno = "", ...command] = denoRun(program, ...args);
   const child = spawn(deno, command, { stdio: "inherit" });

@@ -15,7 +15,7 @@ export const STEPS = [
   "loaded",
   "replicating",
   "accepted",
-  // Any old group is fenced, but the draft has not taken its name.
+  // The old group, if any, is fenced, but the draft has not taken its name yet.
   "switching",
   "promoted",
   "undeleted",

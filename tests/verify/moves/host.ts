@@ -162,14 +162,17 @@ setInterval(() => {
   }
 }, 50);
 
-// Tells a busy computer from a host that blocks its thread.
+// Logs long pauses, to distinguish a busy computer from a blocked thread.
 const takeTurns = measureTurns(100);
 setInterval(() => {
   const turns = takeTurns();
   if (turns.gapMs > 500) console.error(`paused: ${JSON.stringify(turns)}`);
 }, 1_000);
 
-/** At the breakpoint, holds back the rest, which would fit in the sockets' buffers. */
+/**
+ * Streams a backup, and stops at the breakpoint. Otherwise the remaining chunks would
+ * fit in the sockets' buffers, and arrive despite the fault.
+ */
 async function* send(chunks: AsyncIterable<Uint8Array>) {
   let bytes = 0;
   for await (const chunk of chunks) {

@@ -64,7 +64,7 @@ export class Ledger implements StateMachine<Command, number, Depth, Summary> {
     return { blocks, counts, checksum: checksumOf(this.#read(blocks), depth) };
   }
 
-  /** The blocks, which never change, and then the state, which is shorter than one. */
+  /** Yields the immutable blocks, and then the state, which is shorter than a block. */
   snapshot(): SnapshotSource {
     const blocks = this.#read(this.state.blocks);
     const state = new TextEncoder().encode(JSON.stringify(this.state));
@@ -107,7 +107,7 @@ export class Ledger implements StateMachine<Command, number, Depth, Summary> {
   }
 }
 
-/** Survives `kill -9`, which needs no flush. */
+/** A ledger on disk. It never flushes, because it only has to survive `kill -9`. */
 export class DiskLedger extends Ledger implements DiskMachine {
   readonly #directory: string;
   readonly #statePath: string;

@@ -34,7 +34,7 @@ interface Kind {
   connect(member: unknown): Tenant;
 }
 
-/** Writers soon try another host. */
+/** The timeout is short, so that writers soon try another host. */
 const WRITE = { timeoutMs: 1_000 };
 const STALE = { consistency: "stale" } as const;
 

@@ -17,7 +17,7 @@ import { type Case, listCases } from "./cases.ts";
 import { buildCommands, Site, SITE_SIZE } from "./site.ts";
 import { Trial } from "./trial.ts";
 
-/** The cases with faults mostly wait for timeouts. */
+/** Cases with faults mostly wait for timeouts, so several can run at once. */
 const CONCURRENT_SITES = 3;
 
 const { values: { help, log, only, seed } } = parseArgs({

@@ -20,7 +20,7 @@ export interface Move {
   /** The hosts' URLs, in the order of preference. */
   readonly sources: readonly string[];
   readonly receivers: readonly string[];
-  /** Of each request. It grows with each retry. */
+  /** The timeout of each request. It grows with each retry. */
   readonly timeoutMs: number;
 }
 

@@ -115,7 +115,7 @@ export class Server {
   }
 }
 
-/** Shared, because the network replaces the losses of all sites at once. */
+/** Shared by all sites, because `network.lose` replaces all earlier rules. */
 const isolated = new Map<Site, Server>();
 
 export class Site {
@@ -169,7 +169,7 @@ export class Site {
     this.lines.emit(line);
   }
 
-  /** Drops all packets from and to one server of this site, or none. */
+  /** Drops all packets from and to a server. `undefined` heals this site. */
   isolate(server: Server | undefined): void {
     if (server) isolated.set(this, server);
     else isolated.delete(this);

@@ -16,9 +16,12 @@ import { NEIGHBOR, type Server, type Site } from "./site.ts";
 import { type Ack, type Route, Writer } from "./writer.ts";
 
 const LIMIT_MS = 120_000;
-/** The mover's patience with a small tenant. */
+/** The timeout of the mover's requests for a small tenant. */
 const ATTEMPT_MS = 6_000;
-/** Beyond the state itself. Half the large group, so a copy of it cannot hide. */
+/**
+ * The memory that a host may need beyond the state itself. This is half the size of
+ * the large group, so buffering a whole copy exceeds it.
+ */
 const MAX_EXTRA_BYTES = 250e6;
 /** The default timeout of a call. */
 const MAX_NEIGHBOR_PAUSE_MS = 10_000;
@@ -34,7 +37,7 @@ export class Trial {
   readonly #case: Case;
   readonly #draw: Draw;
   readonly #name: string;
-  /** The mover begins with the first host of each. */
+  /** The mover begins with the first source and the first receiver. */
   readonly #sources: readonly Server[];
   readonly #receivers: readonly Server[];
   readonly #allWriters: Writer[] = [];
@@ -162,7 +165,7 @@ export class Trial {
     site.record(server.label, action);
     rmSync(site.breakpoints.pathOf(step));
 
-    // Either the move has to finish without the host, or the host returns into it.
+    // The host returns either after the move has finished, or in the middle of it.
     const isLasting = victim !== "mover" && this.#draw(2) === 0;
     if (isLasting) await moving;
     await sleep(this.#draw(action === "cut" && !isLasting ? 4_000 : 500));
@@ -261,10 +264,10 @@ export class Trial {
     ok(longest(neighbors) < MAX_NEIGHBOR_PAUSE_MS, "a neighbor was not served");
   }
 
-  /** Returns the check of how much memory the hosts have needed since. */
+  /** Starts measuring the hosts' memory, and returns a function that checks the peaks. */
   async #measureMemory(): Promise<() => void> {
     const { blocks, machine } = this.#case;
-    // A source that lags would still grow.
+    // Let all sources catch up first, or their growing state would be measured.
     for (const host of this.#sources) {
       await until(() =>
         host.call("write", this.#name, ["early", 1]).catch(() => false)

@@ -35,7 +35,7 @@ export interface Load {
   readonly problem?: string;
   /** Replaces the default `limits` of the members. */
   readonly limits?: object;
-  /** True if it counts retries, which the other loads of a mixture would cause. */
+  /** True if the load counts retries, which concurrent loads would also cause. */
   readonly runsAlone?: true;
 }
 
@@ -516,7 +516,7 @@ export const LOADS: Readonly<Record<string, Load>> = {
         const isDone = ({ end, results }: Consumer<number>) =>
           end !== undefined || (results.at(-1) ?? -1) >= total;
         await until(() => views.every(isDone), { everyMs: 20 });
-        // In a mixture, other loads may hold all the room for readers.
+        // Concurrent loads may have used up the host's limit on readers.
         const lost = views.find(({ end }) => end && end !== "overloaded");
         requireOk(`${lost?.end ?? "ok"}`, "follow a query");
       };

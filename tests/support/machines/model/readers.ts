@@ -1,4 +1,4 @@
-/** The office's live queries and feed: what is reported as current is so. */
+/** Checks that the office's live queries and feed are current when they claim to be. */
 import { isRaftError } from "@balsa/raft";
 import type { Deployment } from "./deployment.ts";
 import { eventually } from "./event_loop.ts";

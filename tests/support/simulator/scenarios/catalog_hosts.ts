@@ -59,7 +59,7 @@ export class CatalogHosts {
   /** The ids that the operator has given to the servers, or that they have got. */
   readonly #ids = new Map<Server, MemberId>();
   readonly #catalogs = new Map<LocalHost | undefined, Catalog<KvGroup>>();
-  /** The lists of all processes, also of those that have ended. */
+  /** The catalog entries that each process has seen, including ended processes. */
   readonly #lists = [new Entries(new KvMachine(), "")];
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();

@@ -67,7 +67,8 @@ export class MovesScenario implements Scenario {
     const { deployment } = this;
     const [east, west] = this.#clusters;
     const tenants = [...this.#tenants.values()];
-    // Drafts, reservations, fenced groups and unlisted data are all differences.
+    // A cluster has not converged while a draft, a reservation, a fenced group or
+    // unlisted data remains.
     const converge = () =>
       deployment.runUntil(
         "convergence",

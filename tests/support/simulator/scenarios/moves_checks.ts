@@ -1,5 +1,5 @@
 /**
- * What the users of a name may rely on while it is restored and moved.
+ * Checks the guarantees for a named group while it is restored and moved.
  *
  * @module
  */
@@ -7,7 +7,7 @@ import type { GroupId } from "../../../../src/core/types.ts";
 import type { KvItem } from "../../../../src/machines/kv/types.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 
-/** One of the groups that have had a name. */
+/** One of the groups that have served a tenant. Each restore creates another. */
 export interface Copy {
   readonly label: string;
   /** The writes of its backup, which even a stale read must find. */
@@ -19,14 +19,14 @@ export interface Copy {
   hasEnded: boolean;
 }
 
-/** The groups that have had one name, in any cluster. */
+/** All groups that have served one tenant, in any cluster. */
 export class Copies {
   /** The acknowledged writes in the backup that is being restored. */
   incoming = new Set<string>();
   /** Oldest first. */
   readonly #all = new Map<string, Copy>();
 
-  /** A group that is seen for the first time succeeds all others. */
+  /** Returns a group's record. A new group is the successor of all earlier ones. */
   see(cluster: string, group: GroupId): Copy {
     const label = `Group ${group} in ${cluster}`;
     const known = this.#all.get(label);
@@ -61,7 +61,7 @@ export class Copies {
   }
 }
 
-/** Each write has its own key, so a second version means that it was doubled. */
+/** Each write has its own key, so a second version means that it was applied twice. */
 export function checkItems(
   { label }: Copy,
   items: readonly KvItem[],

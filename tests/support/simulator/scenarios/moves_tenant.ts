@@ -1,6 +1,6 @@
 /**
- * One name of the scenario `moves`: its mover, its client, and the faults that are
- * aimed at the mover's steps.
+ * One tenant of the scenario `moves`: the program that moves it (the mover), its
+ * client, and the faults that are injected at the mover's steps.
  *
  * @module
  */
@@ -94,7 +94,7 @@ export class Tenant {
     this.#homes.set(cluster, this.#homes.get(cluster) ?? Symbol());
   }
 
-  /** The mover remembers only its keys, so it starts over after any failure. */
+  /** The mover keeps only its idempotency keys, so it starts over after a failure. */
   async move(from: CatalogHosts, to: CatalogHosts): Promise<void> {
     const [restore, remove] = [this.#newRestore(to), this.#newDeletion(from)];
     await this.#retry(async () => {
@@ -123,9 +123,9 @@ export class Tenant {
     );
     this.#deployment.spawn(() => restoring);
     await this.#pause(this.#random.pick([300, 1_000, 3_000]));
-    const doomed = listed();
+    const toDelete = listed();
     await this.#retry(remove);
-    if (listed().some((group) => doomed.includes(group))) {
+    if (listed().some((group) => toDelete.includes(group))) {
       fail("catalog", `A group of "${this.#name}" has survived a deletion`);
     }
     await restoring;
@@ -148,7 +148,7 @@ export class Tenant {
       const copy = this.#copies.see(cluster.name, member.group);
       const before = [...copy.keys];
       this.#called.set(cluster, server);
-      if (final) this.#strike("fencing", cluster);
+      if (final) this.#injectFault("fencing", cluster);
       const { signal } = this.#mover;
       const backup = await member.backup({ ...WAIT, final, signal });
       copy.hasEnded ||= final;
@@ -156,12 +156,12 @@ export class Tenant {
       for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
       if (!final) return { chunks, keys: () => new Set(before) };
       if (this.#random.chance(0.5)) await member.snapshot();
-      this.#strike("fenced", cluster);
+      this.#injectFault("fenced", cluster);
       return { chunks, keys: () => copy.keys };
     });
   }
 
-  /** Returns a call that can be repeated. */
+  /** Returns a call that keeps its idempotency key across retries. */
   #newRestore(cluster: CatalogHosts): (backup: Backup) => Promise<void> {
     const options = {
       idempotencyKey: this.#newKey(),
@@ -178,7 +178,7 @@ export class Tenant {
       });
   }
 
-  /** Returns a call that can be repeated. */
+  /** Returns a call that keeps its idempotency key across retries. */
   #newDeletion(cluster: CatalogHosts): () => Promise<boolean> {
     const options = { ...WAIT, idempotencyKey: this.#newKey() };
     return () =>
@@ -195,12 +195,12 @@ export class Tenant {
     cluster: CatalogHosts,
     { process }: Server,
   ): AsyncGenerator<Uint8Array> {
-    const struck = this.#random.pick(chunks);
+    const faultyChunk = this.#random.pick(chunks);
     for (const chunk of chunks) {
       await process.outside(this.#pause(30));
       yield chunk.slice();
-      if (chunk !== struck) continue;
-      this.#strike("loading", cluster);
+      if (chunk !== faultyChunk) continue;
+      this.#injectFault("loading", cluster);
       // A source that crashes cuts the stream short.
       if (this.#drawFault()) return;
     }
@@ -331,7 +331,9 @@ export class Tenant {
     if (
       !holders.has(server) && server.host?.member(group)?.status().lastIndex
     ) {
-      if (holders.add(server).size === 2) this.#strike("replicating", cluster);
+      if (holders.add(server).size === 2) {
+        this.#injectFault("replicating", cluster);
+      }
     }
     const isNew = this.#reach(stage, cluster, group);
     if (stage === "restoring") return;
@@ -347,7 +349,10 @@ export class Tenant {
     }
   }
 
-  /** The client would rarely hit the moment in which hosts disagree on the group. */
+  /**
+   * Writes through every host right after a switch, while they may disagree on the
+   * tenant's group. The client would rarely hit that moment.
+   */
   #writeEverywhere(): void {
     for (const cluster of this.#clusters) {
       for (const server of cluster.servers) {
@@ -367,12 +372,12 @@ export class Tenant {
     const key = `${cluster.name} ${group} ${stage}`;
     if (this.#reached.has(key)) return false;
     this.#reached.add(key);
-    this.#strike(stage, cluster);
+    this.#injectFault(stage, cluster);
     return true;
   }
 
-  /** May hit the mover, a host that it has called, another host, or a cluster. */
-  #strike(stage: MoveStage, cluster: CatalogHosts): void {
+  /** May crash the mover, a host or a whole cluster, or isolate a host. */
+  #injectFault(stage: MoveStage, cluster: CatalogHosts): void {
     if (!this.#drawFault()) return;
     const { marks, network } = this.#deployment;
     const random = this.#random;

@@ -33,7 +33,7 @@ export class RemoteTraffic {
   readonly #marks: MarkCounter<RemoteMark>;
   /** The attempts of each write by its nonce, oldest first. */
   readonly #attempts = new Map<string, Attempt[]>();
-  /** The nonce and position of each command that a served copy has left out. */
+  /** The nonce and position of each command that a member omitted from its batch. */
   readonly #omitted = new Set<string>();
   /** Set if the client has its latest index from a query. */
   #queriedIndex: LogIndex | undefined;

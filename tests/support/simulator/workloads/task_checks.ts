@@ -42,8 +42,8 @@ export class TaskChecks {
   readonly #tasks = new Map<string, Task>();
   /** By the id of the task's timer, or of its report's. */
   readonly #pending = new Map<string, Task>();
-  /** The end of all keys, which must never change. */
-  #origin: string | undefined;
+  /** The suffix that all task keys share. It must never change. */
+  #keySuffix: string | undefined;
 
   constructor(marks: MarkCounter<BankMark>) {
     this.#marks = marks;
@@ -97,8 +97,8 @@ export class TaskChecks {
   ): Task {
     const task = this.#tasks.get(`${name} ${order}`) ??
       refute({ name, order }, `runs on member ${id}, but is not committed`);
-    this.#origin ??= key.slice(task.id.length + 1);
-    if (key !== `${task.id}@${this.#origin}`) {
+    this.#keySuffix ??= key.slice(task.id.length + 1);
+    if (key !== `${task.id}@${this.#keySuffix}`) {
       refute(task, `has the id ${task.id}, but runs with the key ${key}`);
     }
     const term = core?.term ?? 0;

@@ -145,7 +145,7 @@ export async function checkSmallWrites(open: EngineOpener): Promise<void> {
       costs.push(bytesRead() - before);
     }
     await storage.close();
-    // The median leaves out checkpoints.
+    // The median ignores the few writes that trigger a checkpoint.
     const median = costs.sort((a, b) => a - b)[20] ?? NaN;
     assert(median < 64 << 10, `a write read ${median} bytes after ${large}`);
   }

@@ -407,7 +407,7 @@ describe("the configuration file", () => {
 
   const wrong: readonly [string, unknown, string][] = [
     ["is not JSON", "{", "Cannot read the configuration file"],
-    ["is not an object", [1], "expected one JSON object"],
+    ["is not an object", [1], "it must contain one JSON object"],
     ["has an unknown setting", { idd: 1 }, `unknown setting "idd"`],
     [
       "names another configuration file",
@@ -484,9 +484,9 @@ describe("--transport websocket", () => {
 
   it("refuses ws:// if other settings ask for TLS", () => {
     const plain = { raft: "ws://a/raft", members: "ws://a/raft" };
-    assertUsage(() => read({ ...plain, ca: "f" }), "expected wss://");
+    assertUsage(() => read({ ...plain, ca: "f" }), "Use wss://");
     const https = { "http-tls-cert": "f", "http-tls-key": "f" };
-    assertUsage(() => read({ ...plain, ...https }), "expected wss://");
+    assertUsage(() => read({ ...plain, ...https }), "Use wss://");
   });
 
   it("refuses incompatible settings", () => {

@@ -119,7 +119,7 @@ describe("a cluster with a client CA", () => {
     const url = `https://127.0.0.1:${etcd[0]}/version`;
     await assertRejects(() => fetchWithCa(url, { ca: CA }));
     await members[0]?.line(
-      /client of etcd at 127.0.0.1: .* no certificate/,
+      /an etcd client at 127.0.0.1: .* no certificate/,
       "err",
     );
   });
