@@ -329,7 +329,7 @@ export class VoteRegister {
 /** The log of a leader at its election. */
 export interface LeaderLog {
   readonly id: MemberId;
-  readonly life: number;
+  readonly generation: number;
   /** Terms of the entries that earlier leaders appended, from index 1 on. */
   readonly inherited: readonly Term[];
   /** Last index of the leader's log so far. */

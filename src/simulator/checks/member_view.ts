@@ -20,7 +20,7 @@ export interface DiskView {
 export interface MemberView {
   readonly id: MemberId;
   /** Incremented whenever the member's process starts or ends. */
-  readonly life: number;
+  readonly generation: number;
   readonly disk: DiskView;
   /** `undefined` while the member's process is down. */
   readonly core: RawNode | undefined;

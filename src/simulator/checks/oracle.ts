@@ -278,7 +278,7 @@ export class Oracle {
     if (before !== undefined) {
       fail(
         "electionSafety",
-        `Member ${member.id} (life ${member.life}) leads term ${term}, but member ${before.id} (life ${before.life}) already led it`,
+        `Member ${member.id} (generation ${member.generation}) leads term ${term}, but member ${before.id} (generation ${before.generation}) already led it`,
       );
     }
     this.votes(term, member.id, member.id);
@@ -292,7 +292,7 @@ export class Oracle {
     const inherited = this.#termsBelow(term, core);
     this.leaderLogs.set(term, {
       id: member.id,
-      life: member.life,
+      generation: member.generation,
       inherited,
       lastIndex: core.lastIndex,
     });

@@ -23,7 +23,7 @@ export class EmptyHosts {
   readonly #world: World;
   readonly #random: SimRandom;
   readonly #processes = new Map<MemberId, SimProcess>();
-  #life = 0;
+  #generation = 0;
 
   constructor(world: World, random: SimRandom) {
     this.#world = world;
@@ -100,8 +100,8 @@ export class EmptyHosts {
     const { options, time } = this.#world;
     const process = new SimProcess({
       host: id,
-      // Negative, so that it never collides with the real host's `life`.
-      life: --this.#life,
+      // Negative, so that it never collides with the real host's `generation`.
+      generation: --this.#generation,
       time,
       clock: new SimClock(1),
       random: this.#random.fork("process"),

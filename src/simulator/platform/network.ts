@@ -29,8 +29,8 @@ export interface Packet {
   /** Packets are numbered in the order in which the network accepts them. */
   readonly sequence: number;
   readonly sentAt: number;
-  /** The `life` of the sending process. */
-  readonly life: number;
+  /** The `generation` of the sending process. */
+  readonly generation: number;
   /** Whether this packet is a duplicate. */
   readonly copy: boolean;
 }
@@ -109,11 +109,11 @@ export class SimNetwork {
     { group, message, link = message }:
       & Pick<Packet, "group" | "message">
       & Partial<Pick<Packet, "link">>,
-    life: number,
+    generation: number,
     now: number,
   ): void {
     const sequence = this.#sequence++;
-    const sent = { sequence, sentAt: now, life, copy: false };
+    const sent = { sequence, sentAt: now, generation, copy: false };
     const packet = { group, message, link, ...sent };
     const { duplicateRate } = this.#options;
     const random = this.#parts.random;

@@ -10,9 +10,9 @@ import type { VirtualTime } from "../base/virtual_time.ts";
 export interface ProcessParts {
   readonly host: number;
   /**
-   * Generation counter, incremented whenever a host's process starts or ends.
+   * Incremented whenever a host's process starts or ends.
    */
-  readonly life: number;
+  readonly generation: number;
   readonly time: VirtualTime;
   /** Outlives the process. */
   readonly clock: SimClock;
@@ -58,8 +58,8 @@ export class SimProcess implements Clock {
     this.#parts = parts;
   }
 
-  get life(): number {
-    return this.#parts.life;
+  get generation(): number {
+    return this.#parts.generation;
   }
 
   /** Whether the process is paused, as after SIGSTOP. */

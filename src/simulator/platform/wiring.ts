@@ -249,7 +249,7 @@ export class Wiring implements HostNetwork {
       wakes: this.links.isHibernating(link.to),
       hasArrived: false,
     });
-    network.send({ group, message, link }, from.process.life, time.now);
+    network.send({ group, message, link }, from.process.generation, time.now);
   }
 
   /** Opens a link that was idle, and reports the result. */

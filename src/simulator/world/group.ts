@@ -486,7 +486,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   prepareStart(member: SimMember): SimMemberOptions {
     const { options } = this.world;
     const own = options.flags[member.id - 1] ?? [];
-    const flags = own[(member.life >> 1) % Math.max(1, own.length)];
+    const flags = own[(member.generation >> 1) % Math.max(1, own.length)];
     const { leaseReads, snapshots } = options.protocol;
     const host = this.world.ensureHost(member.id);
     // When a host has moved, operators start its members with the current
@@ -536,7 +536,7 @@ export class SimGroup implements GroupContext, MemberProgram {
         ...tuning,
         // Every third start disables leases, while a grant may still run (H95).
         leaseReads: leaseReads && flags?.checkQuorum !== false &&
-          (member.life >> 1) % 3 !== 1,
+          (member.generation >> 1) % 3 !== 1,
         stateCheckMs: STATE_CHECK_MS,
       },
       recovery: { recheck: member.recheck },

@@ -104,7 +104,7 @@ export class SimHost {
   /**
    * Incremented whenever a process starts or ends, so it is odd while one runs.
    */
-  life = 0;
+  generation = 0;
   /** The current process, or the last one if the host is down. */
   process: SimProcess;
   /** Address at which other hosts reach this one. */
@@ -181,7 +181,7 @@ export class SimHost {
   start(): void {
     if (this.isUp || this.isPermanentlyDown) return;
     this.#world.hostStarts(this);
-    this.life++;
+    this.generation++;
     const process = this.#newProcess();
     this.process = process;
     this.#ranSince = this.#world.time.now;
@@ -361,7 +361,7 @@ export class SimHost {
 
   /** Ends the process. Returns true if entries were lost. */
   #end(): boolean {
-    this.life++;
+    this.generation++;
     this.process.kill();
     this.#raft = undefined;
     this.#started.clear();
@@ -386,7 +386,7 @@ export class SimHost {
     const { options, time } = this.#world;
     return new SimProcess({
       host: this.id,
-      life: this.life,
+      generation: this.generation,
       time,
       clock: this.clock,
       random: this.#random.fork("process"),

@@ -29,7 +29,7 @@ import type { WatchedMachine } from "./machine.ts";
 export interface MemberHost extends Callee {
   readonly clock: SimClock;
   readonly disk: SimDisk;
-  readonly life: number;
+  readonly generation: number;
   readonly isRunning: boolean;
 }
 
@@ -99,8 +99,8 @@ export class SimMember implements CheckedMember {
     host.disk.show(team.group, this.disk);
   }
 
-  get life(): number {
-    return this.host.life;
+  get generation(): number {
+    return this.host.generation;
   }
 
   get isRunning(): boolean {

@@ -93,7 +93,7 @@ export class Member {
   readonly reported: Disk;
   machine: Machine;
   /** Number of restarts of the core. */
-  life = 0;
+  generation = 0;
 
   /** The configuration before the first entry. */
   readonly #bootstrapConf: ConfState;
@@ -132,7 +132,7 @@ export class Member {
 
   /** Restarts the core from the storage and the state machine. */
   restart(): void {
-    this.life++;
+    this.generation++;
     const { snapshot } = this.disk;
     if (snapshot !== undefined && snapshot.index > this.machine.last.index) {
       this.install(snapshot);

@@ -236,11 +236,11 @@ export class StorageWork {
     message: KitMessage,
     take: () => void,
   ): Envelope {
-    const { life } = member;
+    const { generation } = member;
     return {
       message,
       deliver: () => {
-        if (member.life === life) take();
+        if (member.generation === generation) take();
         return undefined;
       },
     };

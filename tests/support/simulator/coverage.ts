@@ -93,11 +93,13 @@ class MessageCoverage implements GroupListener {
     }
   }
 
-  arrives({ copy, life, message }: Packet): void {
+  arrives({ copy, generation, message }: Packet): void {
     const core = this.#group.memberOf(message.to)?.core;
     if (core === undefined || message.type === "host") return;
     const sender = this.#group.memberOf(message.from);
-    if (life < (sender?.life ?? 0)) this.#marks.hit("oldLifeMessage");
+    if (generation < (sender?.generation ?? 0)) {
+      this.#marks.hit("oldGenerationMessage");
+    }
     if (message.term > 0 && message.term < core.term) {
       this.#marks.hit("oldTermMessage");
     } else if (message.type === "appendEntriesResponse") {

@@ -48,7 +48,7 @@ export function newProcess(
 ): SimProcess {
   return new SimProcess({
     host: 1,
-    life: 1,
+    generation: 1,
     time,
     clock: new SimClock(1),
     random: new SimRandom(1),

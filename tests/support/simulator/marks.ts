@@ -26,7 +26,7 @@ export const MARKS = [
   "staleRejection",
   "staleAck",
   "oldTermMessage",
-  "oldLifeMessage",
+  "oldGenerationMessage",
   "emptyAppend",
   "shortAppendAfterLonger",
   "appendWindowFull",

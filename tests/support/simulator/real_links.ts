@@ -165,7 +165,7 @@ class RealLinks implements HostNetwork {
     const watch: Watch = {
       parts: this.#parts,
       process,
-      lifeOf: (other) => this.#transports.get(other)?.life ?? 0,
+      generationOf: (other) => this.#transports.get(other)?.generation ?? 0,
       arrived: (envelope) =>
         this.#transports.get(envelope.message.from)?.queues.remove(envelope),
       abandoned: (messages) => this.#abandon(host, messages),
@@ -382,8 +382,8 @@ function keyOf({ group, message }: Carried): string {
 interface Watch {
   readonly parts: WiringParts;
   readonly process: SimProcess;
-  /** The `life` of a host's running process; 0 if none is running. */
-  readonly lifeOf: (host: MemberId) => number;
+  /** The `generation` of a host's running process; 0 if none is running. */
+  readonly generationOf: (host: MemberId) => number;
   /** Called when this process receives a message that can change a log. */
   readonly arrived: (envelope: Envelope) => void;
   /** Called with the undelivered messages of a lost connection. */
@@ -410,8 +410,8 @@ class WatchedTransport implements Transport {
    * Number of the process that uses the transport. Later processes on the same
    * host have higher numbers.
    */
-  get life(): number {
-    return this.#watch.process.life;
+  get generation(): number {
+    return this.#watch.process.generation;
   }
 
   get maxCommandBytes(): number {
@@ -496,7 +496,7 @@ class WatchedTransport implements Transport {
   }
 
   #arrives({ group, message }: Envelope): void {
-    const { arrived, lifeOf, parts } = this.#watch;
+    const { arrived, generationOf, parts } = this.#watch;
     if (mayChangeLog(message)) arrived({ group, message });
     parts.onArrival({
       group,
@@ -504,7 +504,7 @@ class WatchedTransport implements Transport {
       link: message,
       sequence: 0,
       sentAt: 0,
-      life: lifeOf(message.from),
+      generation: generationOf(message.from),
       copy: false,
     });
   }

@@ -61,7 +61,12 @@ class Group {
       disk.persist({ group: 1, entries });
       const core = new Core(disk);
       this.cores.push(core);
-      const member = { id, life: 1, disk, core: core as unknown as RawNode };
+      const member = {
+        id,
+        generation: 1,
+        disk,
+        core: core as unknown as RawNode,
+      };
       this.members.push(member);
       this.oracle.started(member, member.core);
     }

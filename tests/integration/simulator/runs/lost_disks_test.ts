@@ -78,7 +78,7 @@ describe("Members with a lost disk (H80)", () => {
     const members = [1, 2, 3].map((id) => {
       const disk = newView();
       const loss = new DiskLoss({ disk }, marks);
-      return { id, disk, loss, life: 1, core: undefined };
+      return { id, disk, loss, generation: 1, core: undefined };
     });
     const [first, , third] = members;
     assertExists(first);

@@ -20,7 +20,7 @@ import {
 /** A member with the configuration `conf` and an empty log. */
 function memberBy(id: MemberId, conf: ConfState): MemberView {
   const core = new RawNode(newCoreOptions(id, conf));
-  return { id, life: 1, disk: newView(), core };
+  return { id, generation: 1, disk: newView(), core };
 }
 
 describe("ConfChecks", () => {

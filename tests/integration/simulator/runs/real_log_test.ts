@@ -98,10 +98,11 @@ function create(): StorageUnderTest {
     attach: () => {
       const storage = setup.content.open();
       const close = storage.close.bind(storage);
-      const life = crashCount;
+      const generation = crashCount;
       // Do not close a storage that was opened before a crash: its `close`
       // would never settle.
-      storage.close = () => life < crashCount ? Promise.resolve() : close();
+      storage.close = () =>
+        generation < crashCount ? Promise.resolve() : close();
       return storage;
     },
     crash: () => {

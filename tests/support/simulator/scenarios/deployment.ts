@@ -211,7 +211,7 @@ export class Server {
   cluster = "simulation";
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
-  #life = 0;
+  #generation = 0;
   #handler: TransportHandler | undefined;
 
   constructor(number: number, deployment: Deployment) {
@@ -241,7 +241,7 @@ export class Server {
 
   start(): void {
     if (this.isUp || this.isRetired) return;
-    this.#life++;
+    this.#generation++;
     const process = this.process = this.#newProcess();
     this.#run(process).catch((error) => {
       if (process.isOver || isRaftError(error, "stopped")) return;
@@ -253,7 +253,7 @@ export class Server {
   /** Kills the process. The disk loses what was not flushed. */
   crash(): void {
     if (!this.isUp) return;
-    this.#life++;
+    this.#generation++;
     this.process.kill();
     this.host = undefined;
     this.disk.crash();
@@ -365,7 +365,7 @@ export class Server {
     const { options: { clock, host }, time } = this.#deployment;
     return new SimProcess({
       host: this.number,
-      life: this.#life,
+      generation: this.#generation,
       time,
       clock: this.clock,
       random: this.#random.fork("process"),

@@ -91,7 +91,7 @@ export function startRemoteClient(
   });
   const clock = new SimProcess({
     host: 0,
-    life: 0,
+    generation: 0,
     time,
     clock: new SimClock(1),
     random: random.fork("clock"),
