@@ -143,7 +143,10 @@ export class BodyReader {
     const at = Math.max(this.#nextChunkAt, now - BURST_MS);
     // Otherwise, abandoned requests would leave a debt that others must wait for.
     if (at - now > MAX_WAIT_MS) {
-      throw refusal("overloaded", "too many bodies arrive in tiny chunks");
+      throw refusal(
+        "overloaded",
+        "too many request bodies are arriving in tiny chunks",
+      );
     }
     this.#nextChunkAt = at + CHUNK_INTERVAL_MS;
     if (at > now) await sleep(at - now, { clock: this.#clock, signal });
@@ -158,7 +161,12 @@ export class BodyReader {
     for (const oldest of this.#sizes.keys()) {
       if (this.#totalBytes <= this.#maxTotalBytes) return;
       this.#release(oldest);
-      oldest.abort(refusal("overloaded", "too many bodies are incomplete"));
+      oldest.abort(
+        refusal(
+          "overloaded",
+          "too many request bodies are being uploaded at once",
+        ),
+      );
     }
   }
 

@@ -120,11 +120,11 @@ export function connect<NewMachine extends () => unknown>(
     const address = url ? resolveUrl(url) : "";
     if (/^https?:[^?#]+$/.test(address)) return address.replace(/\/$/, "");
     throw new TypeError(
-      `Cannot connect to "${url}": expected an HTTP or HTTPS URL without a query`,
+      `Cannot connect to "${url}": the URL must use HTTP or HTTPS, and have no query`,
     );
   });
   if (addresses.length === 0) {
-    throw new TypeError("Cannot connect: expected at least one URL");
+    throw new TypeError("Cannot connect: the list of URLs is empty");
   }
   const { fetch, headers } = options;
   // A Worker cancels the I/O of an incoming request when that ends, so only its

@@ -95,7 +95,7 @@ export class RemoteFeeds {
     let after = request.headers.get("last-event-id") ??
       new URL(request.url).searchParams.get("after");
     if (after !== null && parseCursor(after) === undefined) {
-      throw invalid("after is not the cursor of an event or a query");
+      throw invalid("`after` is not the cursor of an event or a query");
     }
     return this.open(member, request, caller, {
       weight: 1,

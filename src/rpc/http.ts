@@ -170,7 +170,7 @@ export async function* readParts(
       const { positions } = body;
       const { results } = checkBody(body, positions?.length);
       if (!results || !positions.every((at) => at >>> 0 === at && at < count)) {
-        throw new TypeError("Found a malformed part of a response");
+        throw new TypeError("A part of the response is malformed");
       }
       const placed: (Result | null)[] = [];
       results.forEach((result, at) => placed[positions[at] as number] = result);
@@ -223,7 +223,7 @@ function readResult(result: Result | null): Result | null {
   const isValid = error === undefined
     ? cbor !== undefined || "value" in result
     : typeof error.message === "string";
-  if (!isValid) throw new TypeError("Found a malformed result");
+  if (!isValid) throw new TypeError("A result in the response is malformed");
   return cbor === undefined ? result : { value: decodeResponse(cbor) };
 }
 

@@ -86,7 +86,7 @@ export class LiveClient {
     if (length > MAX_SHARED_LENGTH) {
       throw new RaftError(
         "tooLarge",
-        `Cannot call ${call.name}: a live query may have ${MAX_SHARED_LENGTH} characters of JSON`,
+        `Cannot call ${call.name}: a live query may have at most ${MAX_SHARED_LENGTH} characters of JSON`,
       );
     }
     const query: FollowedQuery = { call, length, missCount: 0, wake: noop };

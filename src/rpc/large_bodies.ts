@@ -166,5 +166,8 @@ export class LargeBodies {
 }
 
 function overloaded(): RaftError {
-  return new RaftError("overloaded", "Cannot hold another large body");
+  return new RaftError(
+    "overloaded",
+    "Cannot serve the call: the host already holds too many large requests or responses",
+  );
 }

@@ -87,7 +87,7 @@ export class NamedTargets {
     if (access === undefined || !this.#canServe(access)) {
       throw new RaftError(
         "unknownCommand",
-        "Cannot call the group: it runs another machine than rpcApp serves",
+        "Cannot call the group: its machine differs from the one that rpcApp serves",
       );
     }
     served = toServed(member, access, { isReplaceable: true });

@@ -159,7 +159,7 @@ export class CommandCodec<C> {
     const refusal = this.#findEncodedRefusal(data);
     if (refusal !== undefined) {
       throw invalidCommand(
-        `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it`,
+        `the schema refuses its own output (${refusal}). It must accept that output, because members validate the log with the same schema. Transform the input before you propose it`,
       );
     }
     return session === undefined ? data : this.withSession(data, session);
@@ -323,7 +323,7 @@ export function inheritHeader(
 function parseEntry(array: unknown): DecodedEntry {
   if (!Array.isArray(array) || array.length === 0) {
     throw new Error(
-      "Cannot decode a command: it is not a CBOR array with items",
+      "Cannot decode a command: it is not a non-empty CBOR array",
     );
   }
   if (array.length === 1) {

@@ -224,7 +224,7 @@ export function toStep(
       );
     case "unanchored":
       return sessionExpired(
-        `the group does not know all commands since index ${afterIndex}, at which client ${client} began this one`,
+        `the group does not know all commands since index ${afterIndex}, at which client ${client} began this command`,
       );
     case "cleared":
       return sessionExpired(`client ${client} was cleared. Use a new name`);

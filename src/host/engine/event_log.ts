@@ -209,6 +209,6 @@ function describeRepair({ bytes, file, type }: StorageRepair): string {
     case "damagedSnapshot":
       return `moved the damaged snapshot ${file} aside; no data is lost`;
     case "damagedIndex":
-      return `replaces the damaged index ${file}; no data is lost`;
+      return `the index ${file} is damaged and will be replaced; no data is lost`;
   }
 }

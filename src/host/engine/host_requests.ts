@@ -188,7 +188,7 @@ function encode(value: unknown): Uint8Array {
   if (bytes.length <= MAX_HOST_MESSAGE_BYTES) return bytes;
   throw new RaftError(
     "tooLarge",
-    `Cannot send another host ${
+    `Cannot send a message to another host: it has ${
       formatExcess(bytes.length, MAX_HOST_MESSAGE_BYTES)
     }`,
   );

@@ -64,7 +64,7 @@ export function describeDivergence(
     .map(({ member }) => member).sort((a, b) => a - b);
   const cause = `because of an entry from ${from} to ${index}.`;
   const recheck =
-    `When the cause is removed, start the member with \`recovery.recheck\` set to ${index}`;
+    `Once you have fixed the cause, start the member with \`recovery.recheck\` set to ${index}`;
   // After a restart, a member applies old entries again.
   if (others.includes(id)) {
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;

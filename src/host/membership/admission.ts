@@ -78,7 +78,7 @@ export function admittedId(
   if (found === undefined || found.role === "staging") return found?.id;
   throw new RaftError(
     "addressInUse",
-    `Cannot add a member at "${address}": this is the address of member ${found.id}. If it has lost its data, start it without an id, and it replaces itself`,
+    `Cannot add a member at "${address}": this is the address of member ${found.id}. If that member has lost its data, start its host without an id, and the host joins as its replacement`,
     { outcome: "notAppended" },
   );
 }

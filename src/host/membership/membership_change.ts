@@ -250,8 +250,8 @@ export function hasSteps(
 
 /** Descriptions of why a change does not fit a configuration. */
 const MISFITS: Readonly<Record<ConfMisfit, string>> = {
-  joint: "a joint configuration is in force",
-  notJoint: "no joint configuration is in force",
+  joint: "the group is in a joint configuration",
+  notJoint: "the group is not in a joint configuration",
   zeroVoters: "the group has no voters yet",
   noVoters: "no voter would be left",
   manyVoters: "more than one voter would change at the same time",
@@ -299,7 +299,7 @@ const REFUSALS: Readonly<
     "changePending",
     "another change is in progress, or this leader has not committed an entry yet",
   ],
-  conflict: ["conflict", "the configuration in force is not the expected one"],
+  conflict: ["conflict", "the current configuration is not the expected one"],
   invalidChange: ["invalidChange", "the new configuration would be invalid"],
   quorumAtRisk: [
     "quorumAtRisk",
@@ -326,7 +326,7 @@ const REFUSALS: Readonly<
   timeout: ["timeout", "the deadline passed before the change took effect"],
   unconfirmed: [
     "timeout",
-    "the change is in force, but too few voters know it yet; keep the removed members running, and retry only their removal",
+    "the change has taken effect, but too few voters know it yet; keep the removed members running, and retry only their removal",
   ],
 };
 

@@ -96,6 +96,6 @@ export function describeConflict(
       : `${member} was started with different \`members\`: all initial members need the same list`;
   }
   return hasData
-    ? `${member} belongs to another group with the number ${group}. To unite them, keep the group that has your data. Back up the other one, start its members again with \`join: true\` and an empty storage, and add them with admit() or changeMembership()`
+    ? `${member} belongs to another group with the number ${group}. To merge them, keep the group that has your data. Back up the other one, start its members again with \`join: true\` and an empty storage, and add them with admit() or changeMembership()`
     : `${member} already has the data of a group with other initial members. If this member belongs to that group, add it there with changeMembership()`;
 }

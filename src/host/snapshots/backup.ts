@@ -145,7 +145,7 @@ export function combineBackups(given: readonly GroupBackup[]): GroupBackup {
     first === undefined || groups.size < backups.length || deployments.size > 1
   ) {
     throw new RangeError(
-      `Cannot combine ${backups.length} backups: they are from ${groups.size} groups of ${deployments.size} deployments, expected distinct groups of one deployment`,
+      `Cannot combine ${backups.length} backups: they are from ${groups.size} groups of ${deployments.size} deployments, but must be from distinct groups of one deployment`,
     );
   }
   if (backups.length === 1) return first;

@@ -310,7 +310,7 @@ export class SnapshotSender {
     reader?.release?.();
     transfer.problem = new RaftError(
       "corrupt",
-      `Cannot send the snapshot at index ${snapshot.index} to member ${to}: expected a stored snapshot of at least this index, found ${
+      `Cannot send the snapshot at index ${snapshot.index} to member ${to}: the storage has no snapshot at or after this index. Its newest one: ${
         reader?.meta.index ?? "none"
       }`,
     );

@@ -360,7 +360,7 @@ async function restoreStored(
     if (reader?.meta.index !== index) {
       throw new RaftError(
         "corrupt",
-        `Cannot restore the snapshot at index ${index} of group ${group}: expected a stored snapshot of this index, found ${
+        `Cannot restore the snapshot at index ${index} of group ${group}: the storage has no snapshot at this index. Its newest one: ${
           reader?.meta.index ?? "none"
         }`,
       );

@@ -92,7 +92,7 @@ export function identify(
   if (found !== undefined) return found;
   throw new RangeError(
     members === undefined
-      ? "Cannot start a group: it has no data yet, and the option `members` is missing, expected the addresses of its hosts"
+      ? "Cannot start a group: it has no data yet, and the option `members` is missing. List the addresses of the group's hosts"
       : `Cannot start a group: \`id\` is missing, and no id in \`members\` has the address "${address}"`,
   );
 }
@@ -147,7 +147,7 @@ export function hostAddress(
   }
   throw new RangeError(
     moved
-      ? "Cannot start a host with the option `recovery.moved`: the option `address` is missing, expected the new address of this host"
+      ? "Cannot start a host with the option `recovery.moved`: the option `address` is missing. Set it to the new address of this host"
       : "Cannot start a host: the option `address` is missing, and the storage contains no address yet. Set it to the address at which other hosts reach this host",
   );
 }
@@ -212,7 +212,7 @@ export function checkMove({ seeds }: StartSettings, stored: StoredGroup): void {
   if (others.some(({ address }) => lists(seeds, address))) return;
   const before = addresses.map(({ address, id }) => `${id} at "${address}"`);
   throw new RangeError(
-    `Cannot start group ${stored.group} with \`recovery.moved\`: \`members\` has new addresses without ids, expected \`{ id, address }\` for each member. The members were ${
+    `Cannot start group ${stored.group} with \`recovery.moved\`: \`members\` has new addresses without ids. List each member as \`{ id, address }\`. The members were ${
       before.join(", ")
     }`,
   );

@@ -209,7 +209,7 @@ export class Tombstones {
     if (behind <= 1) return;
     throw new RaftError(
       "unsupportedFormat",
-      `Cannot start a host: its data was last used ${behind} minor releases of Balsa ago, expected at most 1. Upgrade all members by one minor release at a time`,
+      `Cannot start a host: its data was last used ${behind} minor releases of Balsa ago, and an upgrade cannot skip one. Upgrade all members by one minor release at a time`,
     );
   }
 

@@ -89,6 +89,6 @@ export function limitError(
 export function hostLimitError(option: string): RaftError {
   return notAppended(
     "overloaded",
-    `too many commands are waiting in the groups of this host together (${option})`,
+    `too many commands are waiting across all groups of this host (${option})`,
   );
 }

@@ -233,6 +233,6 @@ export class Discovery {
 function secondClusterError(group: GroupId, address: string): RaftError {
   return new RaftError(
     "identityMismatch",
-    `Cannot run group ${group} on recovered data: "${address}" has a second cluster with the same deployment name, which is split brain. Choose one of the two, although both may have accepted writes. On the servers of the other, move the data aside and join`,
+    `Cannot run group ${group} on recovered data: "${address}" has a second cluster with the same deployment name (split brain). Both clusters may have accepted writes. Choose one to keep. On the servers of the other cluster, move the data aside and join`,
   );
 }

@@ -260,7 +260,10 @@ describe("a machine that forks", () => {
       const plain = await world.restart(follower.id, new Journal());
       const { code, message } = await world.value(plain.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "came from defineMachine()");
+      assertStringIncludes(
+        message,
+        "written by a machine from defineMachine()",
+      );
     }));
 
   it("refuses a snapshot written by a machine without fork()", () =>
@@ -271,7 +274,7 @@ describe("a machine that forks", () => {
       await assertRejects(
         () => world.restart(1, new NumberedJournal()),
         RaftError,
-        "came from a class",
+        "written by a machine from a class",
       );
     }));
 
@@ -282,6 +285,6 @@ describe("a machine that forks", () => {
       const forking = await world.restart(1, new NumberedJournal());
       const { code, message } = await world.value(forking.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "came from a class");
+      assertStringIncludes(message, "written by a machine from a class");
     }));
 });
