@@ -88,14 +88,14 @@ export function accessOf(group: object): MemberAccess | undefined {
   };
 }
 
-/** What it takes to serve the named groups of a host. */
+/** What `rpcApp` needs to serve the named groups of a host. */
 export interface CatalogAccess {
   readonly host: HostAccess;
   /** Returns `undefined` until the host has started its catalog. */
   findCatalog(): GroupLookup | undefined;
 }
 
-/** A part of `Catalog`, which belongs to a higher layer. */
+/** The methods of `Catalog` that are needed here. This layer cannot import it. */
 interface GroupLookup {
   readonly member: object;
   get(name: string): AnyGroup | undefined;

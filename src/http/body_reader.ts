@@ -16,20 +16,35 @@ import { formatBytes } from "../util/format_bytes.ts";
 import { sleep, within } from "../util/timers.ts";
 
 const ACTION = "Cannot read the request";
-/** A connection can hold as much in its headers. */
+/**
+ * Bodies up to this size are not counted, because a request's headers can use
+ * as much memory.
+ */
 const UNCOUNTED_BYTES = 16 << 10;
-/** Limits silence. A body that keeps up the minimum rate may take longer. */
+/**
+ * The longest wait for a chunk. A whole body may take longer if it keeps up the
+ * minimum rate.
+ */
 const SILENCE_MS = 10_000;
-/** Low, because many uploads of one client may share a slow link. */
+/**
+ * The minimum upload rate. It is low because many uploads of one client may
+ * share a slow link.
+ */
 export const MIN_BYTES_PER_MS = 0.25;
-/** Less than the smallest TCP segment that networks use. */
+/** A chunk below this size counts as tiny. Networks use larger TCP segments. */
 const BYTES_PER_CHUNK = 512;
 const FREE_CHUNKS = 16;
-/** All bodies together get one further chunk per interval, after a burst. */
+/**
+ * After an initial burst, all bodies together may read one tiny chunk per
+ * interval.
+ */
 const CHUNK_INTERVAL_MS = 5;
 const BURST_MS = 2_500;
 const MAX_WAIT_MS = 1_000;
-/** The throttle would take more than 10 s for this many. */
+/**
+ * The most tiny chunks that may be buffered. The throttle would need more than
+ * 10 s to read them.
+ */
 const MAX_WAITING_CHUNKS = 2_500;
 /** `Bun.serve` has no backpressure, so a body counts in full from its start. */
 const BUFFERS_UNREAD = "Bun" in globalThis;
@@ -101,7 +116,8 @@ export class BodyReader {
     take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     if (body === null) return;
-    // Cancelling it would close the connection before the client has its error.
+    // The reader is never cancelled, because that would close the connection
+    // before the client has received its error.
     const reader = body.getReader();
     const upload = new AbortController();
     const wait = { clock: this.#clock, signal: upload.signal };
@@ -141,7 +157,8 @@ export class BodyReader {
   async #throttle(signal: AbortSignal): Promise<void> {
     const now = this.#clock.now();
     const at = Math.max(this.#nextChunkAt, now - BURST_MS);
-    // Otherwise, abandoned requests would leave a debt that others must wait for.
+    // Limit the backlog, or abandoned requests would reserve time that later
+    // requests must wait for.
     if (at - now > MAX_WAIT_MS) {
       throw refusal(
         "overloaded",
@@ -152,7 +169,10 @@ export class BodyReader {
     if (at > now) await sleep(at - now, { clock: this.#clock, signal });
   }
 
-  /** Drops the oldest bodies, because refusing new ones would be a lockout. */
+  /**
+   * Counts a body's bytes. Over the limit, it aborts the oldest uploads,
+   * because refusing new ones would let stalled uploads lock everyone out.
+   */
   #hold(upload: AbortController, size: number): void {
     const held = this.#sizes.get(upload) ?? 0;
     if (size <= held) return;
@@ -237,7 +257,10 @@ export function parseJson<T>(
   }
 }
 
-/** Works on the text, because even `JSON.parse` would take too long. */
+/**
+ * Counts the values in the text itself, because even `JSON.parse` would take
+ * too long for too many.
+ */
 export function checkValueCount(json: string): void {
   if (json.length <= MAX_INPUT_VALUES) return;
   let count = 0;
@@ -267,7 +290,10 @@ function checkComplete(bytes: number, declared: number): void {
   if (bytes < declared) throw refusal("timeout", "it is cut short");
 }
 
-/** Without a length, nothing tells such a reset from the real end. */
+/**
+ * Refuses an HTTP/2 body without a length on Deno, where a stream reset could
+ * not be told from the end of the body.
+ */
 function checkEndIsKnown(headers: Headers, bytes: number): void {
   if (!("Deno" in globalThis) || headers.has("transfer-encoding")) return;
   // This is HTTP/1.1 without a body.

@@ -1,6 +1,6 @@
 /**
- * Collects the calls of a turn into shared requests, because most of a remote
- * call's cost is per request.
+ * Batches the calls that are made together into shared requests, because most
+ * of a remote call's cost is per request.
  *
  * @module
  */
@@ -14,18 +14,25 @@ import {
 /** With this many requests in flight, new calls wait for one of them to end. */
 const BUSY_COUNT = 2;
 const MAX_WAIT_MS = 5;
-/** A request has one deadline, but its calls may have waited for their headers. */
+/**
+ * How far apart the deadlines of one request's calls may be. A request has only
+ * one deadline, but its calls may have waited for their headers for different
+ * times.
+ */
 const MAX_GAP_MS = 50;
 const GROWTH = 1.1;
 
-/** The commands or the queries of a client. */
+/** Queues either the commands or the queries of a client. */
 export class CallQueue {
   readonly #context: RequestContext;
   /** The calls that may share a request, by their `shareKey`. */
   #waiting = new Map<string, RemoteCall[]>();
   #inFlightCount = 0;
   #timer: number | undefined;
-  /** Shrinks when a member leaves calls out, which costs them a round trip. */
+  /**
+   * The maximum number of calls per request. It shrinks when a member omits
+   * calls from a response, because each omitted call costs another round trip.
+   */
   #maxCalls = MAX_SHARED_CALLS;
 
   constructor(context: Omit<RequestContext, "onResponse">) {
@@ -44,7 +51,7 @@ export class CallQueue {
   #responded(servedCount: number, returned: readonly RemoteCall[]): void {
     if (returned.length > 0) {
       this.#sendAll(returned, Math.max(1, servedCount));
-      // One large answer says little about the calls to come.
+      // At most halve the limit, because the next results may be small again.
       this.#maxCalls = Math.max(servedCount, Math.ceil(this.#maxCalls / 2));
     } else if (servedCount >= this.#maxCalls) {
       const grown = Math.ceil(servedCount * GROWTH);
@@ -93,7 +100,8 @@ export class CallQueue {
       const { clock } = this.#context.http;
       clock.clearTimer(this.#timer);
       this.#timer = undefined;
-      // The callers who were just answered can join the same request.
+      // Flush in a later task, so that the callers who have just received their
+      // results can add their next calls to the same request.
       clock.schedule(this.#flush);
     });
   }

@@ -127,8 +127,8 @@ export function connect<NewMachine extends () => unknown>(
     throw new TypeError("Cannot connect: the list of URLs is empty");
   }
   const { fetch, headers } = options;
-  // A Worker cancels the I/O of an incoming request when that ends, so only its
-  // own calls may share.
+  // A Worker cancels the I/O of an incoming request when that request ends. So
+  // only calls from the same incoming request may share an outgoing one.
   const scope = "WebSocketPair" in globalThis ? "microtask" : "task";
   // The members check the calls at run time.
   return createHttpClient({

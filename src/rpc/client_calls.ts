@@ -1,5 +1,6 @@
 /**
- * What the clients for HTTP and for Durable Objects do before they send a call.
+ * Prepares calls for sending. The clients for HTTP and Durable Objects share
+ * this code.
  *
  * @module
  */
@@ -43,7 +44,8 @@ export function toCommand(
   if (typeof idempotencyKey === "string" && idempotencyKey !== "") {
     return { ...call, idempotencyKey };
   }
-  // The key usually comes from a request, so it is that client's fault.
+  // Not a `TypeError`: the key usually comes from an incoming request, whose
+  // sender is at fault.
   throw new RaftError(
     "invalidCommand",
     `${action}: idempotencyKey is ${
@@ -53,7 +55,9 @@ export function toCommand(
   );
 }
 
-/** Takes the copy that keeps retries identical, even if the input is mutated. */
+/**
+ * Copies an input, so that retries are identical even if the caller mutates it.
+ */
 export function copyInput<T>(copy: () => T, outcome?: ProposalOutcome): T {
   try {
     return copy();
@@ -71,7 +75,10 @@ export class SessionSource {
   /** The log that `recentIndex` belongs to, if the member has named it. */
   historyId: string | undefined;
   readonly #clock: Clock;
-  /** Drawn at the first call, because a Worker has no entropy while it loads. */
+  /**
+   * Generated at the first call, because a Worker has no entropy while it
+   * loads.
+   */
   #prefix: string | undefined;
   #count = 0;
   #index: LogIndex = 0;
@@ -102,7 +109,9 @@ export class SessionSource {
     this.#expiresAtWall = this.#clock.wallNow() + validMs;
   }
 
-  /** After `sessionExpired`, the index may be from before a restore. */
+  /**
+   * Discards the index after `sessionExpired`, since it may predate a restore.
+   */
   forget(): void {
     this.#expiresAt = -Infinity;
   }

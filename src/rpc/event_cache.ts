@@ -1,5 +1,5 @@
 /**
- * The server-sent events that all remote readers of a host share.
+ * Caches encoded server-sent events for all remote readers of a host.
  *
  * @module
  */
@@ -40,12 +40,13 @@ export function formatEvent(head: string, data: unknown): string {
 }
 
 /**
- * Decodes and encodes each event once. Readers do not pin what they are sending:
- * the least recently used entry is freed even if one has stalled within it.
+ * Decodes and encodes each event only once. The least recently used entry is
+ * evicted even if a reader has stalled in the middle of it, so readers cannot
+ * pin memory.
  */
 export class EventCache {
   readonly #byFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
-  /** The least recently used one first. */
+  /** All cached entries, the least recently used first. */
   readonly #entries = new Set<CachedEntry>();
   #bytes = 0;
 
@@ -75,7 +76,8 @@ export class EventCache {
     for (let at = from - from % PART_EVENTS; at < to; at += PART_EVENTS) {
       this.#touch(entry);
       const part = entry.parts[at / PART_EVENTS] ??= this.#encode(entry, at);
-      // An eviction empties the part, which must not pass for its end.
+      // Read the length first: an eviction empties the array, and the loop
+      // would then end as if all chunks had been sent.
       const { length } = part;
       for (let next = 0; next < length; next++) {
         if (next > 0) this.#touch(entry);
@@ -100,7 +102,8 @@ export class EventCache {
     const bytes = utf8.encode(texts.join(""));
     events.fill(undefined, start, end);
     this.#grow(entry, bytes.length);
-    // Copies, because a view in a socket's queue would pin the whole buffer.
+    // Copy the chunks, because a view in a socket's queue would pin the whole
+    // buffer.
     return Array.from(
       { length: Math.ceil(bytes.length / CHUNK_BYTES) },
       (_, at) => bytes.slice(at * CHUNK_BYTES, (at + 1) * CHUNK_BYTES),
@@ -114,7 +117,10 @@ export class EventCache {
     this.#entries.add(entry);
   }
 
-  /** Evicts other entries to make room, so that even a huge one can be sent. */
+  /**
+   * Counts more bytes for an entry. Only other entries are evicted, so even an
+   * entry that is larger than the cache can be sent.
+   */
   #grow(entry: CachedEntry, bytes: number): void {
     entry.bytes += bytes;
     this.#bytes += bytes;

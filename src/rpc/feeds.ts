@@ -28,7 +28,7 @@ export interface FeedPipe {
   readonly writable: { getWriter(): FeedWriter };
 }
 
-/** A member, as its callers and as its host see it. */
+/** The public API of a member, together with its internals. */
 export interface FeedMember extends MemberAccess {
   readonly group: RpcGroup;
 }
@@ -38,13 +38,15 @@ export type WriteEvents = (
   chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
 ) => Promise<void>;
 
-/** What a stream carries between its pings. */
+/** The events of a stream, apart from its pings. */
 export interface StreamContent {
-  /** How many of the `MAX_READERS` it counts as. */
+  /** How many readers the stream counts as, toward `MAX_READERS`. */
   readonly weight: number;
-  /** True if a ping needs no further proof that the member reaches a quorum. */
+  /**
+   * True if the member is known to be current, so a ping needs no read barrier.
+   */
   isCurrent(): boolean;
-  /** Returns the head of a first event, which precedes all pings. */
+  /** Returns the `event` and `id` lines of an event that opens the stream. */
   start?(): string;
   /** Runs until the signal aborts. A `RaftError` is passed on to the reader. */
   send(write: WriteEvents, signal: AbortSignal): Promise<void>;
@@ -54,8 +56,9 @@ export interface StreamContent {
 const FEED_MS = 60_000;
 export const MAX_READERS = 4_096;
 /**
- * The host spaces its writes to caught-up readers by this interval, because a
- * write to a socket costs as much as hundreds of events in it.
+ * The minimum interval between a host's writes to caught-up readers. Pausing
+ * batches their events, and each write to a socket has a fixed cost that equals
+ * hundreds of events.
  */
 const WRITE_MS = 0.1;
 /** A shorter pause is not worth a timer. */
@@ -118,7 +121,8 @@ export class RemoteFeeds {
     pipe?: FeedPipe,
   ): Response {
     const { weight } = content;
-    // A caller may hold no more than is still free, so it cannot starve the others.
+    // A caller may hold at most as many readers as are still free, so that it
+    // cannot starve other callers.
     const held = this.#readersByCaller.get(caller) ?? 0;
     if (held + weight > MAX_READERS - this.#readerCount) {
       throw new RaftError("overloaded", "Cannot stream: too many readers");
@@ -158,7 +162,8 @@ export class RemoteFeeds {
     const ending = new AbortController();
     const { signal } = ending;
     const end = () => ending.abort();
-    // A chunk may end within an event, which nothing must interrupt.
+    // A chunk may end in the middle of an event, so no ping or error may be
+    // written until the whole page has been.
     let isInPage = false;
     const notify = async (head: string, data: unknown) => {
       if (!isInPage) await writer.write(utf8.encode(formatEvent(head, data)));
@@ -171,7 +176,8 @@ export class RemoteFeeds {
       }
       isInPage = false;
     };
-    // A partitioned member would otherwise look like an idle group.
+    // Check that the member reaches a quorum. To the reader, a partitioned
+    // member would otherwise look like an idle group.
     const confirm = () =>
       content.isCurrent() || group.barrier({ signal, timeoutMs: PING_MS });
     const ping = async () => {
@@ -219,7 +225,10 @@ export class RemoteFeeds {
     }
   }
 
-  /** Lets events accumulate for a reader's next write while many are busy. */
+  /**
+   * Delays a reader while many readers are active, so that its next write has
+   * more events.
+   */
   #pause(signal: AbortSignal): Promise<void> | undefined {
     const { clock } = this.#host;
     const now = clock.now();
@@ -229,7 +238,7 @@ export class RemoteFeeds {
   }
 }
 
-/** Joins small chunks. A full one stays shared with the other readers. */
+/** Joins small chunks. Full chunks are not copied, so all readers share them. */
 function* coalesce(
   page: readonly Iterable<Uint8Array>[],
 ): Generator<Uint8Array, undefined> {

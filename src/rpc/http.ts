@@ -72,9 +72,15 @@ export interface HttpContext {
   readonly sharing: "task" | "microtask" | "none";
 }
 
-/** Even a slow link delivers this much before it counts as silent. */
+/**
+ * A body up to this size is read without progress reports, because even a slow
+ * link delivers it before the attempt counts as silent.
+ */
 const SMALL_BYTES = 16 << 10;
-/** These describe one transfer, so they are wrong if copied from another request. */
+/**
+ * Headers that describe a single transfer, and are wrong if copied from another
+ * request.
+ */
 const TRANSFER_HEADER =
   /^(?:(?:content|proxy)-.*|(?:accept|transfer)-encoding|connection|expect|host|http2-settings|keep-alive|last-event-id|te|trailer|upgrade)$/;
 const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
@@ -123,13 +129,17 @@ export function request(
   try {
     return Promise.resolve(fetch(url, init));
   } catch (cause) {
-    // A network error is a rejection, so nothing was sent.
+    // `fetch` reports network errors by rejecting. If it throws, nothing was
+    // sent.
     const message = `Cannot send the call: ${messageOf(cause)}`;
     throw new LocalError(message, { cause });
   }
 }
 
-/** Returns `{}` for anything but a refusal, or a result for each of `count` calls. */
+/**
+ * Reads a body that has either an error, or a result for each of `count` calls.
+ * Returns `{}` for any other body.
+ */
 export async function readBody(
   response: Response,
   attempt: Attempt,
@@ -268,7 +278,8 @@ export function parseBody(text: string): ResponseBody {
 /**
  * Returns the member's error, or else derives one from the HTTP status.
  *
- * @param isFromMember True if even an unknown code cannot be a middleware's.
+ * @param isFromMember True if the error certainly comes from a member and not
+ * from a middleware, so that even an unknown code is passed on.
  */
 export function toFailure(
   { clock }: HttpContext,
@@ -280,7 +291,8 @@ export function toFailure(
   const code = error?.code as RaftErrorCode;
   const { issues, message, outcome } = error ?? {};
   const sent = new RaftError(code, `${message}`, { issues, outcome });
-  // A later release marks a new code for a whole request with this outcome.
+  // If a later release refuses a whole request with a new code, it sets this
+  // outcome.
   isFromMember ||= outcome === "notAppended";
   if (typeof sent.httpStatus === "number" || isFromMember && error) {
     return { error: sent };

@@ -1,5 +1,5 @@
 /**
- * Follows the feed over HTTP, from one connection to the next.
+ * Follows the change feed over HTTP, and reconnects when a connection ends.
  *
  * @module
  */
@@ -47,7 +47,8 @@ export async function* follow<E>(
           yield { event: fromOwnJson(JSON.parse(data)) as E, cursor: id };
         }
         after = id ?? after;
-        // A member also sends `start` if it turns out to lack the next event.
+        // `start` is no sign of progress: a member sends it before it finds out
+        // whether it still has the next event.
         if (event !== "start") failures = refusals = 0;
       }
       if (turn.signal.aborted) continue;

@@ -1,10 +1,11 @@
 /**
  * Follows live queries over HTTP.
  *
- * A request names all queries of its connection, so a change of the set replaces
- * the connection. It also names the digest of each query's last result, which the
- * member then does not send again. A new connection begins with a linearizable
- * read after the old one has been closed, so results never go back in time.
+ * A request lists all queries of its connection, so adding or removing a query
+ * replaces the connection. The request includes the digest of each query's last
+ * result, so that the member does not send that result again. A new connection
+ * begins with a linearizable read after the old one has been closed, so results
+ * never go back in time.
  *
  * @module
  */
@@ -43,31 +44,38 @@ import {
   untilVisible,
 } from "./stream_turns.ts";
 
-/** One iteration. It holds only the newest result, however slow its consumer is. */
+/**
+ * One iteration over a live query. It holds only the newest result, however
+ * slow its consumer is.
+ */
 interface FollowedQuery {
   readonly call: SentCall;
-  /** Its share of `MAX_SHARED_LENGTH`. */
+  /** The characters that the query uses of `MAX_SHARED_LENGTH`. */
   readonly length: number;
   digest?: string | undefined;
   result?: Result;
-  /** Connections that have ended since a member last answered it. */
+  /** Number of connections that have ended since the query's last response. */
   missCount: number;
   wake: () => void;
 }
 
-/** Why a query has lost its connection, and how it goes on. */
-interface Ending {
+/** Why a query has lost its connection, and whether it retries. */
+interface Disconnect {
   readonly error?: unknown;
   /**
-   * `alone` is for an error that may be due to one query, such as a name that only
-   * some members know. A connection of its own can fail over without the others.
+   * `alone` retries on a separate connection. It is for errors that a single
+   * query may cause, such as a name that only some members know. That query can
+   * then fail over without affecting the other queries.
    */
   readonly retry: "shared" | "alone" | "never";
 }
 
 /** The length of a call's `seen` in the request. */
 const SEEN_LENGTH = 50;
-/** How long after a request further queries wait for its answers, to share the next. */
+/**
+ * How long new queries wait for the first results of the current request, so
+ * that they can share the next request.
+ */
 const MAX_WAIT_MS = 500;
 
 /** The live queries of a client. */
@@ -105,12 +113,16 @@ export class LiveClient {
     }
   }
 
-  /** Each query reads its own headers, in its caller's asynchronous context. */
+  /**
+   * Keeps a query connected. Each query reads its own headers, in its caller's
+   * asynchronous context.
+   */
   async #keepServed(query: FollowedQuery, signal: AbortSignal): Promise<void> {
     const http = this.#http;
-    // A Worker has no entropy while it loads.
+    // Created here, because a Worker has no entropy while it loads.
     const failover = this.#failover ??= createStreamFailover(http);
-    // A custom `fetch` may act for several users, but not in a page.
+    // On a server, a custom `fetch` may act for several users. A browser page
+    // has only one user, so its queries can always share a connection.
     const mayShare = http.sharing === "task" || isBrowserPage();
     for (let retry = "shared"; !signal.aborted;) {
       if (query.digest !== undefined) await untilVisible(signal);
@@ -128,10 +140,10 @@ export class LiveClient {
           created.run().then(() => this.#shared.delete(created));
         void (key ? runDetached(run) : run());
       }
-      const ending = await connection.serve(query, signal);
-      retry = ending.retry;
+      const disconnect = await connection.serve(query, signal);
+      retry = disconnect.retry;
       if (retry === "never" || query.missCount++ > failover.addresses.length) {
-        throw ending.error ?? new RaftError(
+        throw disconnect.error ?? new RaftError(
           "unreachable",
           `Cannot call ${query.call.name}: each connection ended before its result`,
         );
@@ -145,12 +157,18 @@ class SharedStream {
   readonly #http: HttpContext;
   readonly #failover: Failover;
   readonly #headers: HeaderRecord;
-  readonly #queries = new Map<FollowedQuery, (ending: Ending) => void>();
+  readonly #queries = new Map<
+    FollowedQuery,
+    (disconnect: Disconnect) => void
+  >();
   /** Aborts when the last query has left. */
   readonly #closing = new AbortController();
   /** The queries of the current request. */
   #sent: readonly FollowedQuery[] = [];
-  /** True while the current request is late with an answer. */
+  /**
+   * True while a query of the current request has no result after
+   * `MAX_WAIT_MS`.
+   */
   #isLate = false;
   #onChange = noop;
 
@@ -167,8 +185,10 @@ class SharedStream {
   }
 
   /** Rejects if the signal aborts. */
-  async serve(query: FollowedQuery, signal: AbortSignal): Promise<Ending> {
-    const ended = new Promise<Ending>((end) => this.#queries.set(query, end));
+  async serve(query: FollowedQuery, signal: AbortSignal): Promise<Disconnect> {
+    const ended = new Promise<Disconnect>((end) =>
+      this.#queries.set(query, end)
+    );
     this.#onChange();
     try {
       return await unlessAborted(ended, signal);
@@ -199,12 +219,13 @@ class SharedStream {
     const isOutage = isRaftError(error) && error.retryable &&
       !needsOtherRelease(error.code);
     for (const query of this.#queries.keys()) {
-      const isOwn = this.#sent.length === 1 && this.#sent[0] === query;
-      // Before the first message, the failover has already tried all members.
-      const mayPass = isConnected && isRaftError(error) && error.retryable;
-      const retry = error === undefined || isOutage && mayPass
+      const wasAlone = this.#sent.length === 1 && this.#sent[0] === query;
+      // An error before the first message is not worth a retry, because the
+      // failover has already tried all members.
+      const isTransient = isConnected && isRaftError(error) && error.retryable;
+      const retry = error === undefined || isOutage && isTransient
         ? "shared"
-        : !isOutage && (mayPass || !isOwn)
+        : !isOutage && (isTransient || !wasAlone)
         ? "alone"
         : "never";
       this.#remove(query, { error, retry });
@@ -218,7 +239,8 @@ class SharedStream {
     const unanswered = new Set(sent);
     const outdated = new AbortController();
     const { release, signal } = joinSignals(turn.signal, outdated.signal);
-    // A series of changes must not keep the earlier queries from their results.
+    // Replace the request only when all its queries have a result. Otherwise, a
+    // series of new queries could starve the earlier ones.
     this.#onChange = () => unanswered.size === 0 && outdated.abort();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
     const messages = openStream(this.#http, this.#failover, {
@@ -228,7 +250,7 @@ class SharedStream {
       signal,
       turn,
     });
-    // Nor must a slow `authorize` keep the later ones from theirs.
+    // A slow `authorize` must not delay queued live queries.
     const timer = clock.setTimer(() => {
       this.#isLate = unanswered.size > 0;
       if (this.#isLate) this.#releaseUnsent();
@@ -244,7 +266,8 @@ class SharedStream {
         }
         turn.isBusy = unanswered.size > 0;
         this.#isLate &&= unanswered.size > 0;
-        // So a query that has ended is served until the next ping at most.
+        // Pings are messages too, so a query that has ended is noticed by the
+        // next ping at the latest.
         const isCurrent = sent.length === this.#queries.size &&
           sent.every((query) => this.#queries.has(query));
         if (!isCurrent) this.#onChange();
@@ -253,7 +276,9 @@ class SharedStream {
       clock.clearTimer(timer);
       release();
     }
-    // Only a new query shows that the headers are still current.
+    // Reuse the headers only if a new query has joined, because that query has
+    // just read the same headers. Otherwise, the queries must read theirs
+    // again.
     return outdated.signal.aborted && !turn.signal.aborted &&
       [...this.#queries.keys()].some((query) => !sent.includes(query));
   }
@@ -262,7 +287,7 @@ class SharedStream {
   #releaseUnsent(): void {
     for (const query of this.#queries.keys()) {
       if (this.#sent.includes(query)) continue;
-      // It has lost no connection.
+      // This query has not lost a connection, so the retry must not count.
       query.missCount--;
       this.#remove(query, { retry: "shared" });
     }
@@ -285,8 +310,8 @@ class SharedStream {
     query.wake();
   }
 
-  #remove(query: FollowedQuery, ending: Ending): void {
-    this.#queries.get(query)?.(ending);
+  #remove(query: FollowedQuery, disconnect: Disconnect): void {
+    this.#queries.get(query)?.(disconnect);
     this.#queries.delete(query);
     if (this.#queries.size === 0) this.#closing.abort();
   }

@@ -48,7 +48,10 @@ export function createStreamFailover(
   return new Failover(rotated, clock);
 }
 
-/** Yields the messages of the first member that sends one, and throws its failure. */
+/**
+ * Yields the messages of the first member that responds. Throws if that
+ * member's stream fails.
+ */
 export async function* openStream(
   context: HttpContext,
   failover: Failover,
@@ -82,16 +85,17 @@ export async function* openStream(
 /** Ends with a failure if the member falls silent. */
 async function* listen(
   context: HttpContext,
-  { address, signal: overtaken }: Attempt,
+  { address, signal: superseded }: Attempt,
   { body, headers, search = "", signal: ended, turn }: StreamRequest,
 ): StreamConnection {
   const closing = new AbortController();
-  const { release, signal } = joinSignals(closing.signal, overtaken, ended);
+  const { release, signal } = joinSignals(closing.signal, superseded, ended);
   const withTimeout = <T>(work: Promise<T>) =>
     within(work, 2.5 * PING_MS, { clock: context.clock, signal });
   let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   const cancel = () => reader?.cancel().catch(noop);
-  // An attempt that loses the race is never resumed.
+  // Clean up on abort: the generator of an attempt that has lost the race is
+  // never resumed, so its `finally` does not run.
   signal.addEventListener("abort", () => {
     cancel();
     release();

@@ -15,13 +15,22 @@ import { noop } from "../util/tasks.ts";
 import { encodeBody, respond } from "./bodies.ts";
 import { CBOR_TYPE, LENGTH_HEADER, type ResponseBody } from "./protocol.ts";
 
-/** A socket buffers as much anyway. Also the size of one write. */
+/**
+ * Bodies up to this size are not counted, because a socket buffers as much
+ * anyway. It is also the size of one write.
+ */
 const SMALL_BYTES = 64 << 10;
-/** Applies to requests and to responses. The last one may exceed it. */
+/**
+ * The limit for all large requests, and separately for all large responses. The
+ * last body that is admitted may exceed it.
+ */
 export const MAX_HELD_BYTES: number = 32 << 20;
-/** After this long without progress, a download must make room for another. */
+/** After this long without progress, a download may be aborted to make room. */
 export const STALLED_MS = 1_000;
-/** A writer who found a collision could hide an update from other users. */
+/**
+ * The digest of a live result must resist collisions. A writer who found one
+ * could hide an update from other users.
+ */
 const DIGEST_BYTES = 24;
 
 interface Download {
@@ -33,7 +42,10 @@ interface Download {
 
 const utf8 = new TextEncoder();
 
-/** Small bodies are neither counted nor refused. */
+/**
+ * Limits the memory of large bodies. Small ones are neither counted nor
+ * refused.
+ */
 export class LargeBodies {
   readonly #host: HostAccess;
   readonly #downloads = new Set<Download>();
@@ -97,7 +109,10 @@ export class LargeBodies {
     return bytes.length <= SMALL_BYTES ? [bytes] : this.#stream(bytes, caller);
   }
 
-  /** Hashing takes longer than encoding, so it pauses, and counts as a download. */
+  /**
+   * Hashes a result in slices, because hashing is slower than encoding.
+   * Meanwhile, the bytes count as a download.
+   */
   async digest(bytes: Uint8Array, caller: string): Promise<string> {
     const held = this.hold(bytes, caller);
     const hash = sha256.create();
@@ -109,7 +124,10 @@ export class LargeBodies {
     return toBase64(hash.digest().subarray(0, DIGEST_BYTES));
   }
 
-  /** Spares downloads that progress, or under load none would ever finish. */
+  /**
+   * Aborts stalled downloads until the caller has room. Downloads that make
+   * progress are kept, because under load none would ever finish otherwise.
+   */
   #makeRoom(caller: string): boolean {
     if (this.#hasRoom(caller)) return true;
     for (const { abort, readAt } of this.#downloads) {
@@ -120,7 +138,10 @@ export class LargeBodies {
     return false;
   }
 
-  /** No caller may hold more than remains free, or slow reads would be a lockout. */
+  /**
+   * A caller may hold at most as many bytes as are still free, so that one slow
+   * reader cannot lock out other callers.
+   */
   #hasRoom(caller: string): boolean {
     let heldBytes = 0;
     for (const download of this.#downloads) {

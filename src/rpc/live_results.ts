@@ -17,7 +17,10 @@ import type { LargeBodies } from "./large_bodies.ts";
 import type { DecidedCalls, PendingDecisions } from "./pending_decisions.ts";
 import type { RequestBody, Result } from "./protocol.ts";
 
-/** A stream counts as one more reader for so many queries, or characters of input. */
+/**
+ * A stream counts as one reader per `READER_QUERIES` queries, or per
+ * `READER_LENGTH` characters of its request, whichever gives more.
+ */
 export const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
@@ -28,7 +31,7 @@ interface LiveRequest extends RequestBody {
   readonly pending: PendingDecisions;
   /** The identity whose share of the limits the stream uses. */
   readonly caller: string;
-  /** Of the body. */
+  /** The length of the request body, in characters. */
   readonly length: number;
 }
 
@@ -36,7 +39,7 @@ type AddQuery = (at: number, call: NamedCall) => void;
 
 const utf8 = new TextEncoder();
 
-/** Holds one result at a time, and of the earlier ones only their digests. */
+/** Streams results one at a time, and keeps only the digests of earlier ones. */
 export function streamResults(
   member: RpcGroup,
   large: LargeBodies,
@@ -52,12 +55,13 @@ export function streamResults(
       hints?.isExact ? "exactJson" : "json",
     );
     const digest = await large.digest(json, caller);
-    // Until a whole event arrives, the client keeps trying other members, whose
-    // downloads would compete on a slow link.
+    // Send a ping before the first result. Until a whole event arrives, the
+    // client keeps trying other members, whose downloads would compete on a
+    // slow link.
     const ping = answered.size === 0 ? PING : "";
     const isFirst = !answered.has(at);
     answered.add(at);
-    // The client needs to know that its result still holds.
+    // An unchanged first result is confirmed without being sent again.
     if (digest === seen[at]) {
       return isFirst ? [utf8.encode(formatResult(at))] : [];
     }
@@ -67,7 +71,8 @@ export function streamResults(
     return large.hold(joinBytes(parts), caller);
   };
   const format = (outcome: Reply | RaftError, at: number, end: () => void) => {
-    // Only for a query's own error, such as a result that finds no room.
+    // Ends one query and keeps the stream open. This is only for errors of that
+    // query, such as a result that is too large to hold now.
     const fail = (error: unknown) => {
       if (!isRaftError(error) || calls.length === 1) throw error;
       end();
@@ -121,15 +126,16 @@ async function admitRest(
   write: WriteEvents,
 ): Promise<void> {
   for (;;) {
-    const group = await pending.take();
-    await admit(group, add, write);
-    if (group.isLast) return;
+    const batch = await pending.take();
+    await admit(batch, add, write);
+    if (batch.isLast) return;
   }
 }
 
 /**
- * Sends refusals and heartbeats until a query is admitted. Only then is there a
- * caller, whose share of the limits the stream from `open` can use.
+ * Sends refusals and pings until a query is admitted, and then continues with
+ * the stream from `open`. That stream counts toward a caller's limits, so it
+ * cannot open before there is a caller.
  */
 export async function* streamOnceAdmitted(
   first: DecidedCalls,
@@ -137,12 +143,12 @@ export async function* streamOnceAdmitted(
   open: (first: DecidedCalls, caller: string) => Promise<Response>,
 ): AsyncGenerator<Uint8Array, void> {
   try {
-    for await (const group of pending.groups(first)) {
-      const caller = group.admissions.find(isAdmitted)?.caller;
+    for await (const batch of pending.batches(first)) {
+      const caller = batch.admissions.find(isAdmitted)?.caller;
       if (caller !== undefined) {
-        return yield* (await open(group, caller)).body ?? [];
+        return yield* (await open(batch, caller)).body ?? [];
       }
-      yield utf8.encode(formatRefusals(group.admissions) || PING);
+      yield utf8.encode(formatRefusals(batch.admissions) || PING);
     }
   } catch (error) {
     if (!isRaftError(error)) throw error;

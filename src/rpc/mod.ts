@@ -184,7 +184,7 @@ export function rpcApp(source: object, options: object): HonoApp {
     );
 }
 
-/** As for an unknown name, a client asks each member once, and then gives up. */
+/** A client treats this error like an unknown name: it asks each member once. */
 function refuseVersion(): Response {
   const message =
     `Cannot serve this version of the protocol: the member supports only ${ROUTE}. Reload or update the client, or upgrade the members`;

@@ -1,6 +1,6 @@
 /**
- * Bounds what one connection of `node:http` can have in progress. Unlike the
- * servers of Deno and Bun, it starts all pipelined requests at once.
+ * Limits the requests in progress on one `node:http` connection. Unlike the
+ * servers of Deno and Bun, `node:http` starts all pipelined requests at once.
  *
  * @module
  */
@@ -21,7 +21,10 @@ export class NodeConnections {
   readonly #pause = new ReadPause(sleep);
   readonly #activeCounts = new Map<NodeRequest["socket"], number>();
 
-  /** Closes the connection instead if it has too many requests in progress. */
+  /**
+   * Serves a request, or closes its connection if too many are in progress
+   * there.
+   */
   async serve(
     request: NodeRequest & { destroy(): unknown },
     respond: () => Promise<Response>,
@@ -44,7 +47,10 @@ export class NodeConnections {
     }
   }
 
-  /** A pause must also reach the connections that have yet to send a request. */
+  /**
+   * Tracks all new connections, so that a read pause also covers those that
+   * have not sent a request yet.
+   */
   #track(server: SocketServer | undefined): void {
     if (!server || this.#servers.has(server)) return;
     this.#servers.add(server);

@@ -10,7 +10,7 @@ import { MAX_SHARED_CALLS, ROUTE } from "./protocol.ts";
 import type { Exposed } from "./server.ts";
 
 const STRING = { type: "string" };
-/** The forms of `codec/json.ts`, by the type of a Zod schema. */
+/** The JSON Schemas of the tagged values of `codec/json.ts`, by Zod type. */
 const TAGGED: Readonly<Record<string, object>> = {
   date: object({ $date: { ...STRING, format: "date-time" } }),
   bigint: object({ $bigint: STRING }),
@@ -59,7 +59,7 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
       (character) => `-${character.charCodeAt(0)}-`,
     );
     const $ref = `#/components/schemas/${id}`;
-    // The references of a recursive schema start at its own root.
+    // A recursive schema refers to its own root, so rebase its references.
     schemas[id] = schema && JSON.parse(
       JSON.stringify(toJsonSchema(schema)).replaceAll(
         `"$ref":"#`,

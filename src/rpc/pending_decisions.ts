@@ -1,7 +1,8 @@
 /**
- * Waits for `authorize` without discarding a decision, which would have to be made
- * again just when `authorize` is busy. Instead, the calls of a request are served
- * in groups, as they are decided.
+ * Waits for `authorize` to decide on the calls of a request. The calls are
+ * served in batches as their decisions arrive. Failing the whole request
+ * because of one slow call would discard decisions, which `authorize` would
+ * have to repeat just when it is busy.
  *
  * @module
  */
@@ -13,7 +14,10 @@ import { type Result, type SentCall, TIMEOUT_MS } from "./protocol.ts";
 /** The calls of a request that are served together. */
 export interface DecidedCalls {
   readonly positions: readonly number[];
-  /** Has `null` at all other positions. */
+  /**
+   * The decisions by position, with `null` for calls that are not in
+   * `positions`.
+   */
   readonly admissions: readonly CallDecision[];
   readonly isLast: boolean;
 }
@@ -32,7 +36,10 @@ interface DecisionOptions {
 const MAX_LAG_MS = 50;
 /** How often a client hears that its calls are advancing in a queue. */
 const HEARTBEAT_MS = 500;
-/** A queue may seem to stand still this long, while it serves other members. */
+/**
+ * How long a queue in `authorize` may seem stalled before it counts as hung. It
+ * may be serving other members meanwhile.
+ */
 const MAX_STALL_MS = 3_000;
 /** Requests that arrive within this time count as simultaneous. */
 const SLOT_MS = 100;
@@ -89,7 +96,10 @@ export class PendingDecisions {
   readonly #options: DecisionOptions;
   readonly #arrivedAt: number;
   readonly #undecided = new Set<number>();
-  /** Not yet taken. A promise only waits for the group and the host's budget. */
+  /**
+   * The decisions that `take` has not returned yet. A promise no longer waits
+   * for `authorize`, only for the Raft group and the host's budget.
+   */
   #decided = new Map<number, CallDecision | Promise<CallDecision>>();
   #firstDecidedAt = 0;
   #wake = noop;
@@ -113,8 +123,9 @@ export class PendingDecisions {
   }
 
   /**
-   * Authorizes as few calls as it takes to admit one. That is enough for `prepare`,
-   * which runs none of them, and is followed by a request that authorizes all.
+   * Authorizes calls only until one is admitted. That is enough for a `prepare`
+   * request, because it runs no call, and the next request authorizes all of
+   * them.
    */
   probe(authorize: (at: number) => Promise<CallDecision>): void {
     const { clock, progress } = this.#options;
@@ -124,14 +135,16 @@ export class PendingDecisions {
       if (at === undefined) return clock.clearTimer(timer);
       authorize(at).then((admission) => {
         if (isAdmitted(admission)) this.#decideRest(admission);
-        // Each refusal starts two more calls, so that a hundred do not run in sequence.
+        // Each refusal starts two more checks, so that a hundred refusals do
+        // not run one after the other.
         tryNext();
         tryNext();
       });
     };
     const onLag = () => {
       timer = clock.setTimer(onLag, MAX_LAG_MS);
-      // In a queue that advances, a further call would only wait behind the others.
+      // If `authorize` is working through a queue, another check would only
+      // wait in that queue too.
       const advancedAt = progress.advancedAt(this.#arrivedAt);
       const isQueued = advancedAt > this.#arrivedAt &&
         clock.now() - advancedAt < HEARTBEAT_MS;
@@ -141,9 +154,9 @@ export class PendingDecisions {
     tryNext();
   }
 
-  /** Resolves with the next group, which is empty if it is only a heartbeat. */
+  /** Resolves with the next batch. An empty batch serves as a heartbeat. */
   async take(): Promise<DecidedCalls> {
-    if (this.#undecided.size > 0) await this.#waitForGroup();
+    if (this.#undecided.size > 0) await this.#waitForBatch();
     const decided = this.#decided;
     const isLast = this.#undecided.size === 0;
     this.#decided = new Map();
@@ -154,27 +167,28 @@ export class PendingDecisions {
   }
 
   /**
-   * Yields `first` and the later groups, each when it is asked for. A caller that
-   * reads slowly loses its admissions, which may have been revoked meanwhile.
+   * Yields `first`, and then each later batch on demand. If the caller reads
+   * too slowly, its admissions expire, because its access may have been revoked
+   * meanwhile.
    */
-  async *groups(first: DecidedCalls): AsyncGenerator<DecidedCalls, void> {
+  async *batches(first: DecidedCalls): AsyncGenerator<DecidedCalls, void> {
     const { clock, timeoutMs } = this.#options;
-    for (let group = first;; group = await this.take()) {
+    for (let batch = first;; batch = await this.take()) {
       const isExpired =
         clock.now() > this.#arrivedAt + timeoutMs + MAX_STALL_MS;
       yield isExpired
         ? {
-          ...group,
-          admissions: group.admissions.map((call) =>
+          ...batch,
+          admissions: batch.admissions.map((call) =>
             isAdmitted(call) ? EXPIRED : call
           ),
         }
-        : group;
-      if (group.isLast) return;
+        : batch;
+      if (batch.isLast) return;
     }
   }
 
-  async #waitForGroup(): Promise<void> {
+  async #waitForBatch(): Promise<void> {
     const { clock, isStreamable, progress, timeoutMs } = this.#options;
     const deadline = this.#arrivedAt + timeoutMs;
     const since = clock.now();

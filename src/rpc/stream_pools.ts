@@ -14,7 +14,9 @@ import { getOrAdd } from "../util/maps.ts";
 const HTTP2_STREAMS = 80;
 const BUN_LIMIT = "BUN_CONFIG_MAX_HTTP_REQUESTS";
 const BUN_DEFAULT_REQUESTS = 256;
-/** The rest of Bun's requests is left for calls. */
+/**
+ * Streams may use this part of Bun's request limit. The rest is left for calls.
+ */
 const BUN_STREAM_SHARE = 7 / 8;
 
 interface PoolOptions {
@@ -75,7 +77,9 @@ export class StreamPool {
   }
 }
 
-/** The pools that calls use too: by origin on Deno, and a single one on Bun. */
+/**
+ * The pools that streams share with calls: one per origin on Deno, one on Bun.
+ */
 const sharedPools = new Map<string, StreamPool>();
 /** Deno's pools for streams alone. Each closes its idle connections. */
 const ownPools: StreamPool[] = [];
@@ -103,7 +107,8 @@ export function findPools(
     .map((address) => new URL(address).origin);
   if (deno === undefined || origins.length === 0) return [];
   const http2 = { size: HTTP2_STREAMS, isHttp2: true };
-  // Another `client` would lack the certificates that a custom `fetch` may add.
+  // A separate `HttpClient` would lack the certificates that a custom `fetch`
+  // may add, so the streams must share its pool with calls.
   if (hasCustomFetch) {
     const remedy = "use the default `fetch`, or HTTP/1.1";
     return [...new Set(origins)].sort()

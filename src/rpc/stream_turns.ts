@@ -21,7 +21,7 @@ export interface Turn {
   readonly signal: AbortSignal;
   /** True while ending the turn would waste a connection or a download. */
   isBusy: boolean;
-  /** Waits for room for a request that lasts until `attempt` aborts. */
+  /** Waits for a pool slot, and holds it until `attempt` aborts. */
   admit?: (attempt: AbortSignal) => Promise<unknown>;
   /** Replaces the client's `fetch` for the requests of this turn. */
   fetch?: HttpContext["fetch"];
@@ -43,10 +43,13 @@ interface BrowserPage {
   readonly navigator: { readonly locks: Locks };
 }
 
-/** Leaves two connections for calls. */
+/** A browser opens six connections to a server, so this leaves two for calls. */
 const MAX_STREAMS = 4;
 const TURN_MS = 1_000;
-/** Even a busy turn ends. It lasts long enough for a connection attempt to fail. */
+/**
+ * After this many times `TURN_MS`, even a busy turn ends. That is long enough
+ * for a connection attempt to fail.
+ */
 const MAX_BUSY_TURNS = 15;
 
 const page = globalThis as unknown as BrowserPage;
@@ -117,8 +120,8 @@ async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
     });
   // A pool for streams alone has no waiters, and no calls to protect.
   if (init !== undefined) return;
-  // While a member is silent, the failover asks others too. Each such request
-  // borrows another slot, until it inherits that of the turn.
+  // While a member is silent, the failover sends requests to other members too.
+  // Each extra request borrows another slot until the turn's own slot is free.
   const own = new StreamPool({ size: 1 });
   turn.admit = (attempt) => {
     const mustBorrow = own.isFull && !signal.aborted;
@@ -150,7 +153,7 @@ function endWhenDue(
   watch().catch(turn.end);
 }
 
-/** The turn ends when the page is hidden or shown. */
+/** Starts a turn that also ends when the page is hidden or shown. */
 function startTurn(ended: AbortSignal): Turn {
   const ending = new AbortController();
   const end = () => ending.abort();
@@ -164,8 +167,8 @@ function startTurn(ended: AbortSignal): Turn {
 }
 
 /**
- * Holds the first free one of `MAX_STREAMS` locks until the signal aborts. The
- * result tells whether another stream is waiting for it.
+ * Acquires one of `MAX_STREAMS` locks, and holds it until the signal aborts.
+ * Returns a function that tells whether another stream is waiting for a lock.
  */
 async function holdLock(name: string, held: AbortSignal) {
   const { locks } = page.navigator;
@@ -186,8 +189,9 @@ async function holdLock(name: string, held: AbortSignal) {
 }
 
 /**
- * Without locks, the streams announce themselves. If there are too many, each one
- * keeps reconnecting, which lets the browser's own queue advance.
+ * The fallback without Web Locks: streams count each other over a
+ * `BroadcastChannel`. If there are too many, each one keeps reconnecting, which
+ * lets the browser's own request queue advance.
  */
 function announce(name: string, held: AbortSignal): () => boolean {
   if (typeof BroadcastChannel === "undefined") return () => false;

@@ -39,7 +39,10 @@ export function toServed(
   return { ...access, calls, group: member as RpcGroup };
 }
 
-/** Keeps nothing by name, so unknown and deleted groups cost no memory. */
+/**
+ * Looks up the groups of a catalog. It caches nothing by name, so unknown and
+ * deleted groups cost no memory.
+ */
 export class NamedTargets {
   readonly #access: CatalogAccess;
   readonly #canServe: (member: MemberAccess) => boolean;
@@ -69,8 +72,8 @@ export class NamedTargets {
     if (!catalog || !accessOf(catalog.member)?.lifecycle.isReady) {
       throw new RaftError("noLeader", "The catalog has not caught up yet");
     }
-    // A final error needs a quorum: this host may have missed the creation of the
-    // group, or the replacement of a fenced one.
+    // Ask a quorum before failing for good: this host may have missed the
+    // creation of the group, or the replacement of a fenced group.
     const member = await catalog.open(name, { timeoutMs }).catch((error) => {
       if (isRaftError(error)) throw asRetryable(error);
       if (isInstance(error, RangeError)) return undefined; // an invalid name

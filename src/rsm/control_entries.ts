@@ -46,7 +46,10 @@ export type SessionControlEntry =
     readonly client: string;
   }
   | {
-    /** A host is short of memory, see `Sessions.forget`. */
+    /**
+     * Drops idle sessions because a host is short of memory. See
+     * `Sessions.forget`.
+     */
     readonly type: "forget";
     readonly through: LogIndex;
   };
@@ -89,7 +92,8 @@ export function fenceError(
   action: string,
   outcome?: ProposalOutcome,
 ): RaftError {
-  // `stopped` is retryable, because the name may soon lead to a successor.
+  // `stopped` is retryable, because a new group may soon replace this one under
+  // the same name.
   const [code, reason] = fence === "final"
     ? ["groupFenced", "a final backup has fenced the group"] as const
     : ["stopped", "the group is being deleted or replaced"] as const;

@@ -84,9 +84,9 @@ export async function restoreGroup(
 }
 
 /**
- * Removes the fence from a snapshot that starts another group. `section` still
- * has it. A log entry could not do this, because the group would look fenced
- * during each replay.
+ * Removes the fence from a snapshot that a new group starts from. The returned
+ * `section` keeps the fence. Lifting it with a log entry would not work,
+ * because the group would look fenced during each replay.
  */
 export async function liftFence(
   snapshot: AsyncIterable<Uint8Array>,

@@ -90,7 +90,7 @@ interface ActiveRecord extends ClientRecord {
 const SEPARATOR = "\n";
 const BATCH_SUFFIX = SEPARATOR + BATCH_NONCE;
 const CALLER_SUFFIX = SEPARATOR + 0;
-/** The approximate memory of a client and of a command. */
+/** Approximate memory use per client and per command, in bytes. */
 const CLIENT_BYTES = 200;
 const COMMAND_BYTES = 350;
 const NO_COMMANDS: readonly AppliedCommand[] = [];

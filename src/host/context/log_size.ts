@@ -45,7 +45,7 @@ export class LogSize {
   /** Total size of all entries up to `#lastIndex`. */
   #lastBytes = 0;
 
-  /** The size of the entries up to this index may be far off. */
+  /** The sizes of the entries up to this index are only a rough guess. */
   #assumedIndex: LogIndex = 0;
 
   constructor({ firstIndex, known, lastIndex }: LogSizeOptions) {

@@ -76,8 +76,9 @@ export class LiveQueries {
    * queries run one at a time and only on demand, so a slow consumer holds one
    * result and causes no work. A query ends with its first error.
    *
-   * @param onStart Gets a function that adds a query. The read barrier covers it if
-   * it was asked for before this call.
+   * @param onStart Receives a function that adds a query later. The initial
+   * read barrier covers such a query only if the client requested it before
+   * `follow` was called.
    * @throws {RaftError} If the member stops, or cannot reach a quorum in time.
    */
   async *follow<T>(

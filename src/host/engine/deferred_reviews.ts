@@ -1,6 +1,7 @@
 /**
- * Reviews the problems of a crowded host's members together. Its groups quiesce
- * after every write, and a review each time would add a tenth to the write's cost.
+ * Batches the problem reviews of a host with many awake members. Such a host's
+ * groups quiesce after every write, and a review each time would make writes a
+ * tenth more expensive.
  *
  * @module
  */

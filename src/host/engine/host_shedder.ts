@@ -1,7 +1,8 @@
 /**
- * Admission control for calls that are scattered over many groups. They can
- * overload a host although no group has a queue. Further calls to a busy group
- * share its batches and cost little, so the host's queue consists of groups.
+ * Admission control for calls that are scattered over many groups. Such calls
+ * can overload a host although no single group has a queue. More calls to a
+ * group that is already busy share its batches and cost little, so the host's
+ * queue counts groups instead of calls.
  *
  * @module
  */
@@ -11,12 +12,16 @@ import type { RawNode } from "../../core/raw_node.ts";
 import { LoadShedder } from "./load_shedder.ts";
 
 /**
- * The host sheds calls only while this many groups wait. A few slow groups say
- * nothing about their host, and must not affect others.
+ * The host sheds calls only while at least this many groups are waiting. A few
+ * slow groups do not mean that the host is overloaded, and must not affect
+ * other groups.
  */
 const MIN_WAITING_GROUPS = 16;
 
-/** The groups of a host that have waiting writes, or those with waiting reads. */
+/**
+ * The queue of groups with waiting calls. A host has one for writes and one for
+ * reads.
+ */
 export class HostShedder extends LoadShedder {
   readonly tickets: Map<MemberShedder, number>;
 
@@ -34,7 +39,10 @@ export class HostShedder extends LoadShedder {
   }
 }
 
-/** Holds a place in the host's queue from a call's arrival until one call ends. */
+/**
+ * The load shedder of one member. It joins the host's queue when a call
+ * arrives, and leaves it as soon as any call has been served.
+ */
 export class MemberShedder extends LoadShedder {
   readonly #host: HostShedder;
   readonly #clock: Pick<Clock, "now">;

@@ -3,7 +3,7 @@
  *
  * Pings are also late if the hosts are short of CPU time. Waking all groups at once
  * would then delay the next pings too, and the hosts would never recover. So groups
- * wake in batches, which grow only while this host's ticks are punctual.
+ * wake in batches, which grow only while this host's ticks are on time.
  *
  * @module
  */
@@ -17,31 +17,33 @@ interface Wakeable {
 }
 
 export class LatePeers {
-  /** By address, the members that have not been told yet. */
-  readonly #untold = new Map<string, Iterator<Wakeable>>();
+  /** For each late address, the members that have not been notified yet. */
+  readonly #unnotified = new Map<string, Iterator<Wakeable>>();
   #batch = FIRST_BATCH;
 
   get isEmpty(): boolean {
-    return this.#untold.size === 0;
+    return this.#unnotified.size === 0;
   }
 
   /** Wakes the first batch at once. */
   add(address: string, members: Iterator<Wakeable>): void {
-    if (this.#untold.has(address)) return;
+    if (this.#unnotified.has(address)) return;
     if (this.isEmpty) this.#batch = FIRST_BATCH;
-    this.#untold.set(address, members);
+    this.#unnotified.set(address, members);
     this.#wake(address, members);
   }
 
   /** Called when the host responds again. */
   delete(address: string): void {
-    this.#untold.delete(address);
+    this.#unnotified.delete(address);
   }
 
-  tick(isPunctual: boolean): void {
+  tick(isOnTime: boolean): void {
     if (this.isEmpty) return;
-    this.#batch = isPunctual ? 2 * this.#batch : MIN_BATCH;
-    for (const [address, members] of this.#untold) this.#wake(address, members);
+    this.#batch = isOnTime ? 2 * this.#batch : MIN_BATCH;
+    for (const [address, members] of this.#unnotified) {
+      this.#wake(address, members);
+    }
   }
 
   #wake(address: string, members: Iterator<Wakeable>): void {

@@ -1,21 +1,26 @@
 /**
- * Limits what the groups of a host hold together, besides their states. The limit
- * of each group alone would let memory and disk use grow with their number.
+ * Limits the memory and disk space that all groups of a host use together,
+ * apart from their states. With only per-group limits, that use would grow with
+ * the number of groups.
  *
- * While the sum is within the host's limit, any group may use all of it. Beyond
- * that, the groups that hold the most give way (max-min fairness): a cache has to
- * shrink, and a queue admits no more. Only growth triggers this, so it needs no
- * ticks and includes quiesced groups.
+ * While the total is within the host's limit, any group may use all of it.
+ * Beyond the limit, the largest users are cut back first (max-min fairness): a
+ * cache must shrink, and a queue stops admitting. Only growth triggers this, so
+ * it needs no ticks and also covers quiesced groups.
  *
  * @module
  */
 
 const MIB = 1 << 20;
-/** Caches shrink to this part of the limit, which amortizes the pass over all. */
+/**
+ * Caches shrink to this fraction of the limit, so that a pass over all of them
+ * is rarely needed.
+ */
 const TARGET_RATIO = 3 / 4;
 /**
- * The growth between two passes, as a part of the limit. Some caches shrink only
- * later, for example after a snapshot.
+ * The minimum growth between two passes, as a fraction of the limit. Some
+ * caches shrink with a delay, for example after a snapshot, so the total may
+ * stay over the limit for a while.
  */
 const STEP_RATIO = 1 / 8;
 
@@ -55,15 +60,16 @@ export class Share {
     this.#limit?.changed(change);
   }
 
-  /** What the member may hold however much the others do. */
+  /** The amount that this member may use, however much other members use. */
   get guaranteed(): number {
     return this.#limit?.evenShare ?? Infinity;
   }
 
   /**
-   * Returns true if a queue may grow by `more`. A busy group cannot lock out the
-   * others, so their even shares come on top of the limit. Among many groups,
-   * those are too small for a large command, so an empty queue may use a reserve.
+   * Returns true if a queue may grow by `more`. Even when the limit is reached,
+   * each group may use its even share, so that a busy group cannot lock out the
+   * others. With many groups, an even share is too small for a large command,
+   * so an empty queue may also use the reserve.
    */
   admits(more: number): boolean {
     this.update();
@@ -78,7 +84,10 @@ export class Share {
   }
 }
 
-/** The limit of one resource. A host's only group has just its own limits. */
+/**
+ * The host's limit for one resource. It does not apply while the host has only
+ * one group.
+ */
 export class SharedLimit {
   total = 0;
   readonly #shares = new Set<Share>();
@@ -98,7 +107,7 @@ export class SharedLimit {
     return this.total > this.#limit && (this.#shares.size > 1 || this.#isFixed);
   }
 
-  /** What is left of twice the limit. */
+  /** The room that is left before the total reaches twice the limit. */
   get reserve(): number {
     return 2 * this.#limit - this.total;
   }
@@ -167,13 +176,18 @@ function findCap(amounts: Float64Array, total: number): number {
   return Infinity;
 }
 
-/** The lowest limits, in bytes except for `reads`. See `Holder.ownLimit`. */
+/**
+ * The minimum of each limit, in bytes except for `reads`. A group's
+ * `Holder.ownLimit` can raise it.
+ */
 const LIMITS = {
   /** Committed entries that are still in memory. */
   tails: 0,
   /** The histories of the change feeds. */
   feeds: 32 * MIB,
-  /** The histories of key-value stores, beyond which idle ones adjust theirs. */
+  /**
+   * The histories of key-value stores. Over the limit, idle stores trim theirs.
+   */
   histories: 16 * MIB,
   /** Results that are kept for retries. */
   results: 0,

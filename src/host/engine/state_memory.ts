@@ -72,7 +72,7 @@ export class StateMemory {
   usedBytes = 0;
   /** Number of members that share the host's quota. */
   sharerCount = 0;
-  /** Groups that only their own quota limits, provided that they have one. */
+  /** Groups that are exempt from the host's quota if they have their own. */
   readonly exempt = new Set<GroupId>();
   /** The runners that are still reading their stored snapshot or log. */
   readonly loading = new Set<object>();
@@ -131,8 +131,8 @@ export class StateMemory {
     const others = this.usedBytes - usage.bytes;
     const taken = others + this.#heldBack(usage, scale);
     const left = Math.floor(this.maxBytes * scale) - taken;
-    // Nothing was held back for a group that was created on a full host, so its
-    // minimum has to fit into the reserve.
+    // A group that was created on a full host had no room set aside for it, so
+    // its guaranteed minimum must fit into the reserve.
     const room = Math.floor(this.maxBytes * (1 + RESERVE)) - others;
     return Math.max(0, left, Math.min(room, this.#minimum(usage, scale)));
   }
@@ -251,8 +251,8 @@ export class StateQuota {
   }
 
   /**
-   * Whose quota leaves less room. If both are used up, it is the group's, because
-   * room on the host would not help.
+   * Whether the host's or the group's quota is the tighter one. If both are
+   * used up, the owner is the group, because room on the host would not help.
    */
   get owner(): QuotaOwner {
     const { ownBytes } = this.#usage;

@@ -14,7 +14,7 @@ import type { Clock } from "../../util/clock.ts";
 
 /** After this much work, no item begins until the event loop has turned. */
 export const TURN_MS = 10;
-/** Upper limit of the window that makes up for a long cooldown. */
+/** Limits `#creditMs`, in ticks. */
 const MAX_CREDIT_TICKS = 5;
 /** A cooldown lasts a multiple of this, during which the sockets are served. */
 const COOLDOWN_STEP_MS = 5;
@@ -37,7 +37,10 @@ export class TurnBudget {
   /** The ticks that must run before the cooldown may end. */
   #cooldownTicks = 0;
   #cooldownBeganAt = 0;
-  /** How much longer the last cooldown took than punctual heartbeats need. */
+  /**
+   * How much longer the last cooldown took than it would have with ticks on
+   * time. The next window lasts at least this long, to make up for it.
+   */
   #creditMs = 0;
   #cooldownTimer: number | undefined;
   /** Lanes that were refused since the turn began. */

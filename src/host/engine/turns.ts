@@ -191,8 +191,8 @@ export class HostEngine implements TransportHandler {
     this.#requestTurn();
   });
   /**
-   * The minimum time for which an idle session is kept, because a new call may rely
-   * on it. The simulator lowers this.
+   * The minimum time for which an idle session is kept. Clients may use an old
+   * index as `afterIndex` for this long. The simulator lowers it.
    */
   minSessionMs: number = MAX_INDEX_MS;
   metrics: HostMetrics | undefined;
@@ -593,8 +593,9 @@ export class HostEngine implements TransportHandler {
     this.#deliver(now);
     this.#tick(now);
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
-    // Each group has a lane for its new commands, but all share one for applying.
-    // That lane goes first if it has missed a turn, or few commands would finish.
+    // Each group has its own budget lane for new commands, but all groups share
+    // one lane for applying. If that lane has missed a turn, it goes first.
+    // Otherwise, new commands would use up the budget and few would finish.
     const appliesFirst = this.#isApplyOverdue && this.isCrowded;
     if (appliesFirst) {
       this.budget.prefer(this);
@@ -610,7 +611,10 @@ export class HostEngine implements TransportHandler {
     this.budget.endTurn();
   }
 
-  /** Runs first, so that the feeds' readers have seen the last turn's events. */
+  /**
+   * Shrinks caches that exceed the host's limits. It runs at the start of a
+   * turn, when feed readers have already seen the previous turn's events.
+   */
   #reclaim(): void {
     this.#isOverLimit = false;
     for (const limit of Object.values(this.limits)) limit.reclaim();

@@ -54,10 +54,11 @@ export function findProblems(
       "groupFenced",
       "a final backup has fenced the group, so it refuses all calls. Delete it once it has moved, or restore that backup in its place",
     );
-    // Its timers and tasks are meant to wait.
+    // The timers and tasks of a fenced group never run, which is not a problem.
     return problems;
   }
-  // The application cannot attach a worker to a draft, or act on its state.
+  // The application cannot reach a draft, or a group that has lost its name, so
+  // it could not fix any of the remaining problems.
   if (engine.log.isHidden?.(group)) return problems;
   // A replay of the log passes through states whose problems ended long ago.
   const isCurrent = ({ code }: Problem) =>

@@ -37,8 +37,9 @@ interface OwnCalls {
 /** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;
 /**
- * The routine checks that a host's leaders begin per `stateCheckMs`. Each costs
- * several entries, which would multiply the cost of scattered writes.
+ * How many routine checks all leaders of a host may begin per `stateCheckMs`.
+ * Each check costs several entries, which would multiply the cost of writes
+ * that are scattered over many groups.
  */
 const CHECKS_PER_PERIOD = 20;
 

@@ -14,7 +14,7 @@ export class LogMemory {
   readonly #context: MemberContext;
   readonly #unwritten: Share;
   readonly #loads: Share;
-  /** The most that the running reads may return. */
+  /** Upper bound of the bytes that the storage reads in progress will return. */
   #loadingBytes = 0;
   /** The last entry that was passed to the applier. */
   #applyingIndex: LogIndex = 0;

@@ -40,7 +40,7 @@ export class SessionMemory {
     });
   }
 
-  /** Notes the time of newly applied entries. */
+  /** Records when the newest entries were applied. */
   advance(now: number): void {
     const { runner: { appliedIndex: index }, settings } = this.#context;
     const last = this.#periods.at(-1);

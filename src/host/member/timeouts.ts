@@ -74,7 +74,8 @@ export class Timeouts {
     if (quota === undefined || historyBytes === undefined) return;
     context.share("histories", {
       measure: historyBytes,
-      // An idle group has sized its history when the host had fewer groups.
+      // An idle group may have sized its history when the host had fewer
+      // groups.
       shrink: () => {
         if (historyBytes() > quota.evenShare) {
           context.inTurn(() => this.check());

@@ -22,7 +22,8 @@ export const RETURN_MS = 600_000;
 /**
  * A host that returns again within `RETURN_MS` must stay connected this long,
  * so that a flapping link does not keep interrupting groups. Each further flap
- * adds as much again, because a link that only idle groups use looks healthy.
+ * adds the same time again, because a bad link looks healthy while only idle
+ * groups use it.
  */
 const HOLD_DOWN_MS = 60_000;
 const MAX_HOLD_DOWN_MS = RETURN_MS / 2;
@@ -92,7 +93,10 @@ export class LeaderBalance implements HostObserver {
     this.#timer ??= this.#startTimer();
   }
 
-  /** Each group reports a new host, and the handovers begin after the last one. */
+  /**
+   * Every group reports the same new host, and each report postpones the
+   * handovers, so that they begin after the last one.
+   */
   voterAdded(address: string): void {
     const { clock, groups } = this.#options;
     const host = this.#recipients.get(address);
@@ -118,10 +122,10 @@ export class LeaderBalance implements HostObserver {
     if (this.#options.groups().length <= 1) this.#recipients.clear();
     const now = this.#options.clock.now();
     const moving = new Set<BalancedGroup>();
-    const neediestFirst = [...this.#recipients].sort(([, a], [, b]) =>
+    const fewestLedFirst = [...this.#recipients].sort(([, a], [, b]) =>
       a.led.size - b.led.size
     );
-    for (const [address, host] of neediestFirst) {
+    for (const [address, host] of fewestLedFirst) {
       if (now >= host.until) this.#recipients.delete(address);
       // Just after a crash, the host is still believed to lead its groups.
       else if (now >= host.until - RETURN_MS + STEP_MS) {
@@ -199,7 +203,10 @@ export class LeaderBalance implements HostObserver {
   }
 }
 
-/** Returns how many of the groups that a host can lead fall to each of their voters. */
+/**
+ * Returns how many groups each voter would lead if the groups that `address`
+ * can lead were divided evenly.
+ */
 function fairShare(groups: readonly BalancedGroup[], address: string): number {
   const sizes = groups.flatMap(({ eligible }) =>
     eligible.includes(address) ? [eligible.length] : []

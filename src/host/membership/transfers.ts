@@ -136,10 +136,10 @@ export class Transfers {
       this.#mayLead(id)
     );
     // A member that failed while the group was quiesced still counts as alive.
-    const punctual = alive.filter(({ id }) =>
+    const responsive = alive.filter(({ id }) =>
       !engine.connections.isLost(peers.addressOf(id))
     );
-    const live = punctual.length > 0 ? punctual : alive;
+    const live = responsive.length > 0 ? responsive : alive;
     const rank = Math.min(...live.map(({ id }) => upgrades.rankOf(id)));
     const able = live.filter(({ id }) => upgrades.rankOf(id) === rank);
     const longest = Math.max(...able.map(({ matchIndex }) => matchIndex));

@@ -464,7 +464,10 @@ export class Reads<Q, A> {
     return runnable;
   }
 
-  /** Live queries wake in crowds, which must not overtake other reads. */
+  /**
+   * True for a live query. One write can rerun many live queries, so they wait
+   * for the next turn instead of overtaking other reads.
+   */
   #waitsForTurn(query: Q): boolean {
     return this.#context.runner.internals.names !== undefined &&
       isObject(query) && query.subscriber !== undefined;

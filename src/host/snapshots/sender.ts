@@ -310,7 +310,7 @@ export class SnapshotSender {
     reader?.release?.();
     transfer.problem = new RaftError(
       "corrupt",
-      `Cannot send the snapshot at index ${snapshot.index} to member ${to}: the storage has no snapshot at or after this index. Its newest one: ${
+      `Cannot send the snapshot at index ${snapshot.index} to member ${to}: the storage has no snapshot at or after this index. Newest stored snapshot: ${
         reader?.meta.index ?? "none"
       }`,
     );

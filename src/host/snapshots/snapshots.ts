@@ -47,7 +47,7 @@ export class Snapshots {
   readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
-  /** The host has no room for trailing entries up to this index. */
+  /** Trailing entries up to this index are dropped to meet the host's limit. */
   #released: LogIndex = 0;
   /** The log was compacted up to this index. */
   #compacted: LogIndex = 0;
@@ -74,7 +74,8 @@ export class Snapshots {
       (meta, bytes) => this.#taken(meta, bytes),
     );
     context.share("logs", {
-      // The entries before the snapshot, and those after it.
+      // The limit applies both to the entries before the snapshot and to those
+      // after it.
       ownLimit: 2 * context.settings.snapshots.bytes,
       measure: () => this.#measureLog(),
       shrink: (bytes, isForced) => {
@@ -224,16 +225,17 @@ export class Snapshots {
   }
 
   /**
-   * Returns by how much the committed log exceeds the snapshot. Replacing less
-   * would write more than it frees.
+   * Returns by how many bytes the committed log exceeds the snapshot. Only this
+   * excess counts, because a new snapshot for a smaller log would write more
+   * than it frees.
    */
   #measureLog(): number {
     const { core, logSize, settings } = this.#context;
     const { index } = this;
     let bytes = logSize.bytes - logSize.bytesAfter(core.commitIndex);
     if (logSize.assumedIndex > 0) {
-      // After a start, only the replayed entries have a known size, so assume the
-      // worst of those before the snapshot.
+      // After a start, only the replayed entries have a known size. Assume that
+      // the entries before the snapshot are as large as the limits allow.
       const hasTrailing = index > 0 && core.termAt(index - 1) !== undefined;
       const trailing = hasTrailing ? this.bytes + settings.snapshots.bytes : 0;
       bytes = Math.max(bytes, trailing + this.taker.uncoveredBytes);
@@ -360,7 +362,7 @@ async function restoreStored(
     if (reader?.meta.index !== index) {
       throw new RaftError(
         "corrupt",
-        `Cannot restore the snapshot at index ${index} of group ${group}: the storage has no snapshot at this index. Its newest one: ${
+        `Cannot restore the snapshot at index ${index} of group ${group}: the storage has no snapshot at this index. Newest stored snapshot: ${
           reader?.meta.index ?? "none"
         }`,
       );

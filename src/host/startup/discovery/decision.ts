@@ -123,9 +123,10 @@ export function whyStranded(
 }
 
 /**
- * Returns true if a host cannot be in the cluster of a lone voter. Two clusters that
- * were forced from the same one share its id, so only their leaders tell them apart.
- * A follower's configuration may be outdated.
+ * Returns true if a host belongs to a different cluster than `own`, which is
+ * the only voter of its group. Two clusters that were forced from the same data
+ * have the same cluster id, and differ only in their members. Only a leader's
+ * list of members counts, because a follower's may be outdated.
  */
 export function isOtherCluster(
   { address, clusterId, isLeader, members }: FoundMember,

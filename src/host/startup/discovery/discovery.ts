@@ -32,7 +32,7 @@ export interface DiscoveryOptions
 export class Discovery {
   readonly #options: DiscoveryOptions;
   readonly #searches = new Map<GroupId, Search>();
-  /** The responses for the groups that are in `requireOnlyCluster`. */
+  /** The probe responses of groups that are waiting in `requireOnlyCluster`. */
   readonly #recovered = new Map<GroupId, Probed>();
   readonly #closing = new AbortController();
 
@@ -86,11 +86,12 @@ export class Discovery {
   }
 
   /**
-   * Asks the other hosts in `members` once, before a recovered member starts as
-   * the only voter, which needs nobody's consent to accept writes.
+   * Checks once that no other host in `members` runs a second cluster, before a
+   * recovered member starts as the only voter. Such a member accepts writes
+   * without asking any other.
    *
-   * @param hasRun False at its first start, before which no host can have joined.
-   * @throws {RaftError} `identityMismatch` if one belongs to a second cluster.
+   * @param hasRun False at the first start, when no host can have joined yet.
+   * @throws {RaftError} `identityMismatch` if a host belongs to a second cluster.
    */
   async requireOnlyCluster(
     settings: StartSettings,
