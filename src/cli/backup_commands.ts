@@ -267,7 +267,7 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
     skipRevisions: call.number("skip-revisions"),
   };
   if (!flags.has("as-group") && !flags.has("other")) await refuseTenant(file);
-  const giveToOwner = rememberOwner(path);
+  const restoreOwner = rememberOwner(path);
   let hasBegun = false;
   const outcome = await withBar(
     io,
@@ -277,13 +277,13 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
         ...options,
         progress(bytes) {
           // After an interruption, the next attempt must find the right owner.
-          if (!hasBegun) giveToOwner();
+          if (!hasBegun) restoreOwner();
           hasBegun = true;
           showProgress?.(bytes);
         },
       }),
   );
-  giveToOwner();
+  restoreOwner();
   if (outcome.isRepeated) {
     throw new ToolError(
       `Cannot restore: "${path}" was already restored from this backup, and may have accepted writes since then. Start its member. To restore with other options, move the data aside and choose a deployment name that has never been used`,

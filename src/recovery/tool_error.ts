@@ -1,13 +1,13 @@
 /**
- * The error of a tool that refuses to run.
+ * The error that a recovery tool throws when it refuses to run.
  *
  * @module
  */
 import { brandClass } from "../util/brand.ts";
 
 /**
- * Thrown if a tool refuses to run, for example because a process uses the
- * directory. Nothing was changed.
+ * Thrown if a recovery operation, such as a restore, refuses to run, for
+ * example because a process uses the directory. Nothing was changed.
  */
 export class ToolError extends Error {
   static {

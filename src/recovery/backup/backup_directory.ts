@@ -86,7 +86,7 @@ export class BackupDirectory {
   async #removeAbandoned(): Promise<void> {
     for (const name of await this.list()) {
       if (!TEMPORARY.test(name)) continue;
-      // Its writer may have renamed the file meanwhile.
+      // The process that wrote the file may have renamed it meanwhile.
       const info = await fs.promises.stat(join(this.#path, name))
         .catch(() => undefined);
       if (info !== undefined && Date.now() - info.mtimeMs > ABANDONED_MS) {

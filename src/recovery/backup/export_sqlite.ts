@@ -34,7 +34,7 @@ interface Exported {
 }
 
 /**
- * If the promise rejects, there is no new file.
+ * Writes the backup's database to `file`. On failure, no file is left.
  *
  * @throws {ToolError} If the file exists, or the backup is of another machine.
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.

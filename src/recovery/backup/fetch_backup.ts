@@ -49,7 +49,10 @@ export interface FetchBackupOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A server that loses power never closes the connection of a download. */
+/**
+ * Timeout of a silent download. A server that loses power never closes the
+ * connection.
+ */
 const IDLE_TIMEOUT_MS = 60_000;
 
 const ERROR_BODY = z.object({ error: z.object({ message: z.string() }) });
@@ -83,7 +86,10 @@ export function fetchBackup(
   return downloadBackup("GET", options);
 }
 
-/** Sends the request only once the file is open, because a POST fences a group. */
+/**
+ * Like {@linkcode fetchBackup}, but with a choice of method. A POST fences the
+ * group, so the request is sent only after the file has been opened.
+ */
 export async function downloadBackup(
   method: "GET" | "POST",
   options: FetchBackupOptions,
@@ -105,7 +111,7 @@ async function requestBackup(
   }
   const shown = redactUrls(`${url}`);
   if (!URL.canParse(url)) {
-    throw new TypeError(`Cannot fetch a backup from ${shown}: expected a URL`);
+    throw new TypeError(`Cannot fetch a backup from ${shown}: it is not a URL`);
   }
   const hint = proxyHint(url);
   let response: Response;
@@ -122,7 +128,8 @@ async function requestBackup(
   } catch (cause) {
     signal?.throwIfAborted();
     if (isLocalError(cause)) throw cause;
-    // Runtimes quote the URL in their errors and in the causes of those.
+    // The URL may contain credentials, and runtimes quote it in their errors
+    // and in the errors' causes.
     const inner = unwrapFetchError(cause);
     const safe = shown === `${url}` ? inner : redactUrls(messageOf(inner));
     throw unreachable(`Cannot reach ${shown}`, safe, hint);
@@ -170,7 +177,9 @@ async function* readChunks(
   let done = 0;
   try {
     for (;;) {
-      const next = await within(reader.read(), IDLE_TIMEOUT_MS).catch(broke);
+      const next = await within(reader.read(), IDLE_TIMEOUT_MS).catch(
+        connectionLost,
+      );
       signal?.throwIfAborted();
       if (next.done) return;
       done += next.value.length;
@@ -188,6 +197,6 @@ function unreachable(problem: string, cause: unknown, hint = ""): RaftError {
   return new RaftError("unreachable", `${problem}: ${reason}`, { cause });
 }
 
-function broke(cause: unknown): never {
+function connectionLost(cause: unknown): never {
   throw unreachable("Cannot continue the backup: the connection broke", cause);
 }

@@ -16,8 +16,8 @@ import { bypassProxy } from "../../util/proxy.ts";
 export interface FetchWithCaOptions {
   /**
    * Certificates of the authorities that the client trusts, in PEM. They
-   * replace those of the system. On Deno, they are added to those, unless the
-   * process starts with an empty `DENO_TLS_CA_STORE`.
+   * replace the system's certificates. Deno trusts both, unless the process
+   * starts with an empty `DENO_TLS_CA_STORE`.
    *
    * @default {those of the system}
    */
@@ -62,14 +62,14 @@ export async function fetchWithCa(
   if ((cert === undefined) !== (key === undefined)) {
     const missing = key === undefined ? "key" : "cert";
     throw new RangeError(
-      `Cannot present a certificate: \`${missing}\` is missing, expected both \`cert\` and \`key\``,
+      `Cannot present a certificate: \`${missing}\` is missing. Set both \`cert\` and \`key\``,
     );
   }
   for (const [name, pem] of Object.entries({ ca, cert, key })) {
     if (pem === undefined) continue;
     if (typeof pem === "string" && pem.includes("-----BEGIN ")) continue;
     throw new RangeError(
-      `Cannot use \`${name}\`: expected the content of a PEM file as a string, not its path or its bytes`,
+      `Cannot use \`${name}\`: it must be the content of a PEM file as a string, not the file's path or bytes`,
     );
   }
   const target = new URL(url);
@@ -84,7 +84,7 @@ export async function fetchWithCa(
   if ((ca ?? cert) === undefined) return await fetch(target, init);
   if (target.protocol !== "https:") {
     throw new RangeError(
-      `Cannot use \`ca\` or \`cert\` with ${target.origin}: it is not encrypted, expected an https: URL`,
+      `Cannot use \`ca\` or \`cert\` with ${target.origin}: the connection is not encrypted. Use an https: URL`,
     );
   }
   if ("Deno" in globalThis) {

@@ -1,5 +1,5 @@
 /**
- * Creates a file atomically, and never overwrites one.
+ * Creates a file atomically, and never overwrites an existing file.
  *
  * @module
  */

@@ -85,8 +85,8 @@ export async function readOwner(
 }
 
 /**
- * Finds the owner in a segment header, for a lost identity file. Returns
- * `undefined` if no segment has a valid one.
+ * Reads the identity from a segment header, in case the identity file is lost.
+ * Returns `undefined` if no segment has a valid header.
  *
  * @throws {RaftError} `storageFailed` if a segment cannot be read.
  */
@@ -118,15 +118,15 @@ export function requireDataDirectory(
     if (holdsLog(fileSystem, directory)) return;
   } catch (cause) {
     throw new RangeError(
-      `Cannot use "${directory}": it cannot be listed, expected a data directory`,
+      `Cannot use "${directory}" as a data directory: its files cannot be listed`,
       { cause },
     );
   }
   const isMissing = listIfExists(fileSystem, directory) === undefined;
   throw new RangeError(
-    `Cannot use "${directory}": it ${
+    `Cannot use "${directory}" as a data directory: it ${
       isMissing ? "does not exist" : "has neither an identity file nor segments"
-    }, expected a data directory`,
+    }`,
   );
 }
 
@@ -172,13 +172,13 @@ function refuseDatabase(path: string): void {
   const fileSystem = nodeFileSystem();
   if (findDatabaseKind(path)) {
     throw new RangeError(
-      `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. balsa dump reads and checks its entries. If it is damaged, replace the member or restore a backup`,
+      `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. To check its entries, use balsa dump. If it is damaged, replace the member or restore a backup`,
     );
   }
   const [database] = listDatabases(fileSystem, path);
   if (database === undefined || holdsLog(fileSystem, path)) return;
   throw new RangeError(
-    `Cannot use "${path}": its data is in the key-value storage "${database.path}", expected the path of that file`,
+    `Cannot use "${path}": its data is in the key-value storage "${database.path}". Pass the path of that file instead`,
   );
 }
 

@@ -23,8 +23,8 @@ import {
 import type { Storage } from "../../contracts/storage.ts";
 import { createFile } from "./create_file.ts";
 import { openReadOnly } from "./data_directory.ts";
-import { type NewStorage, writeStorage } from "../groups/fill_storage.ts";
-import { giveToOwner } from "./file_owner.ts";
+import { type NewStorage, writeStorage } from "../groups/write_storage.ts";
+import { copyOwnership } from "./file_owner.ts";
 import { keptName, type Replacement } from "./replace_directory.ts";
 import { openSource, type Source } from "../groups/source.ts";
 import { ToolError } from "../tool_error.ts";
@@ -59,7 +59,7 @@ export async function openPath(given: string): Promise<Source> {
   const file = resolveLinks(path);
   const kv = await ENGINES[kind].open(file);
   try {
-    giveToOwner(`${file}.lock`, file);
+    copyOwnership(`${file}.lock`, file);
     const deployment = await readDeployment(kv);
     if (deployment === undefined) {
       throw new RangeError(`Cannot use "${path}": no member has used it`);
@@ -76,7 +76,7 @@ export async function openPath(given: string): Promise<Source> {
  * Creates a database beside the old one, and swaps the two in one step. The old
  * file is kept under another name.
  *
- * @param prepare Gets the old data, which is locked.
+ * @param prepare Called with the old database, while it is locked.
  */
 export async function replaceDatabase(
   kind: DatabaseKind,
@@ -105,7 +105,7 @@ export async function replaceDatabase(
       throw new ToolError(`Cannot replace "${path}": it is in use`);
     }
     const kept = `${path}.${keptName("force")}`;
-    giveToOwner(part, path);
+    copyOwnership(part, path);
     await duplicate(path, kept);
     await nodeFileSystem().syncDirectory(dirname(path));
     await renamePath(part, path);
@@ -117,7 +117,10 @@ export async function replaceDatabase(
   }
 }
 
-/** Gives a closed database a second name, so that its first is never missing. */
+/**
+ * Links or copies a closed database to `kept`. It is not renamed, because a
+ * crash could then leave no file at `path`.
+ */
 async function duplicate(path: string, kept: string): Promise<void> {
   try {
     fs.linkSync(path, kept);
@@ -128,7 +131,7 @@ async function duplicate(path: string, kept: string): Promise<void> {
       const file = await fs.promises.open(part, "r+");
       await file.sync().finally(() => file.close());
     });
-    giveToOwner(kept, path);
+    copyOwnership(kept, path);
   }
 }
 

@@ -1,5 +1,6 @@
 /**
- * Gives the files that a tool has created as root to the member's user.
+ * Changes the owner of the files that a tool has created as root, so that the
+ * member's user can open them.
  *
  * @module
  */
@@ -9,29 +10,32 @@ import process from "node:process";
 import { resolveLinks } from "../../../storage/node/file_system.ts";
 
 /**
- * Gives `made` and everything in it to the owner of `model`. Follows no links,
- * because that user may have planted them.
+ * Recursively changes the owner of `created` to the owner of `reference`. Does
+ * not follow links, because that user could point them at files of other users.
  */
-export function giveToOwner(made: string, model: string): void {
+export function copyOwnership(created: string, reference: string): void {
   if (process.getuid?.() !== 0) return;
-  const stats = fs.lstatSync(made, { throwIfNoEntry: false });
+  const stats = fs.lstatSync(created, { throwIfNoEntry: false });
   if (stats === undefined || stats.isFile() && stats.nlink > 1) return;
-  const names = stats.isDirectory() ? fs.readdirSync(made) : [];
-  for (const name of names) giveToOwner(join(made, name), model);
-  const { gid, uid } = fs.statSync(model);
-  fs.lchownSync(made, uid, gid);
+  const names = stats.isDirectory() ? fs.readdirSync(created) : [];
+  for (const name of names) copyOwnership(join(created, name), reference);
+  const { gid, uid } = fs.statSync(reference);
+  fs.lchownSync(created, uid, gid);
 }
 
 /**
- * Call this before a storage is created at `path`. Returns a function that gives it
- * to the owner of that path or, if it is missing, of the nearest folder.
+ * Call this before a storage is created at `path`. The returned function
+ * changes the storage's owner to the owner of `path` or, if `path` did not
+ * exist, of its nearest existing parent.
  */
 export function rememberOwner(path: string): () => void {
   const target = resolveLinks(path);
-  let made = target;
-  while (!fs.existsSync(dirname(made))) made = dirname(made);
-  const model = fs.existsSync(made) ? made : dirname(made);
+  let created = target;
+  while (!fs.existsSync(dirname(created))) created = dirname(created);
+  const reference = fs.existsSync(created) ? created : dirname(created);
   return () => {
-    for (const one of [made, `${target}.lock`]) giveToOwner(one, model);
+    for (const file of [created, `${target}.lock`]) {
+      copyOwnership(file, reference);
+    }
   };
 }

@@ -94,7 +94,7 @@ export class FrozenFileSystem implements WalFileSystem {
   }
 
   makeDirectory(path: string): readonly string[] {
-    // The tools only open a log, which creates no folder in an existing one.
+    // The tools open only existing logs, which never need a new folder.
     if (fs.existsSync(path)) return [];
     throw systemError("EROFS", path);
   }

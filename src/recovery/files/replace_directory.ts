@@ -29,18 +29,21 @@ import {
 } from "../../../storage/wal/directory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { requireDataDirectory } from "./data_directory.ts";
-import { giveToOwner } from "./file_owner.ts";
-import { type NewStorage, writeStorage } from "../groups/fill_storage.ts";
+import { copyOwnership } from "./file_owner.ts";
+import { type NewStorage, writeStorage } from "../groups/write_storage.ts";
 import { ToolError } from "../tool_error.ts";
 
-/** The files and folders of a log. All others stay where they are. */
+/** Matches the files and folders of a log. Other files are not moved. */
 const LOG_NAME = /^(identity|closed|snapshots|\d{16}\.(wal|idx))(\.tmp)?$/;
 const PART_NAME = /^part-\w+-\d{8}T\d{9}$/;
 
 /** The command that replaces a storage. It is part of the kept copy's name. */
 export type ReplaceReason = "force" | "repair";
 
-/** The contents of a new log, and the hooks around its move. */
+/**
+ * The contents of a new log, and the hooks that run before it is moved into
+ * place.
+ */
 export interface NewLog extends NewStorage {
   /** Called when the new log is complete, but before it is moved into place. */
   readonly announce?: ((replacement: Replacement) => Promise<void>) | undefined;
@@ -85,14 +88,15 @@ export async function replaceDirectory(
   try {
     const kept = join(path, keptName(reason));
     const part = renamed(kept, "part-");
-    // A log cannot be created directly inside the directory of another.
-    const made = join(part, "log");
+    // Use a subfolder, because a log cannot be created directly inside the
+    // directory of another log.
+    const newLog = join(part, "log");
     const next = await prepare();
     // The source has open files, which would block their rename on Windows.
-    const storageId = await writeLog(path, made, next).finally(next.end);
+    const storageId = await writeLog(path, newLog, next).finally(next.end);
     await next.announce?.({ storageId, kept });
-    giveToOwner(made, path);
-    await renameDurably(made, renamed(kept, "next-"));
+    copyOwnership(newLog, path);
+    await renameDurably(newLog, renamed(kept, "next-"));
     await swap(renamed(kept, "next-"));
     return { storageId, kept };
   } finally {
@@ -122,7 +126,10 @@ export async function finishReplacement(
   }
 }
 
-/** A mount point cannot be renamed, so the swap could never finish. */
+/**
+ * Refuses a `snapshots` folder that is a mount point. It cannot be renamed, so
+ * the swap could never finish.
+ */
 function requireMovable(directory: string): void {
   const path = join(directory, "snapshots");
   const stats = fs.lstatSync(path, { throwIfNoEntry: false });
@@ -132,15 +139,15 @@ function requireMovable(directory: string): void {
   );
 }
 
-/** Writes a new log into `made`, and returns its storage id. */
+/** Writes a new log into `newLog`, and returns its storage id. */
 async function writeLog(
   directory: string,
-  made: string,
+  newLog: string,
   next: NewStorage,
 ): Promise<string> {
   // Interrupted attempts could otherwise fill the disk.
   await removeParts(directory);
-  return await writeStorage(new WalStorage({ directory: made }), next);
+  return await writeStorage(new WalStorage({ directory: newLog }), next);
 }
 
 /** Puts the log in `folder` in place, and returns the path of the old one. */
@@ -150,8 +157,9 @@ async function swap(folder: string): Promise<string> {
   const incoming = renamed(folder, "incoming-");
   if (folder !== incoming) {
     fs.mkdirSync(kept, { recursive: true, mode: 0o700 });
-    giveToOwner(kept, directory);
-    // Otherwise, a power failure could keep the renames, but not their target (H51).
+    copyOwnership(kept, directory);
+    // Make `kept` durable first. Otherwise, a power failure could persist the
+    // renames, but lose the folder that the files were moved into (H51).
     await nodeFileSystem().syncDirectory(directory);
     await moveLog(directory, kept);
     await renameDurably(folder, incoming);

@@ -8,13 +8,13 @@ import { type OptionShape, parseOptions, text } from "../../codec/options.ts";
 import { STORAGE } from "../../codec/storage_option.ts";
 import { appendHostRecord } from "../groups/copy_group.ts";
 import {
-  type Fill,
   isRecoveredFrom,
   recoverOnce,
   withTarget,
-} from "../groups/fill_storage.ts";
+  type WriteGroups,
+} from "../groups/write_storage.ts";
 import {
-  createFill,
+  createGroupWriter,
   type ForceFromOptions,
   PLAN_OPTIONS,
   planFor,
@@ -41,10 +41,11 @@ const OPTIONS = z.strictObject(
  * `balsa force-new-cluster`, for any storage. This **can lose acknowledged
  * writes**, so read `docs/runbooks/lost-quorum.md` first, which has an example.
  *
- * Call it before you start the member or host, and give that a new `Storage`
- * object, because this call opens and closes both storages. Once it has succeeded,
- * it does nothing, so it can run at every start. If it is interrupted, a host
- * refuses the new storage until the same call has succeeded.
+ * Call this function before you start the member or host. It opens and closes
+ * both storages, so start the member with a new `Storage` object. After one
+ * success, further calls do nothing, so the call can run at every start. If it
+ * is interrupted, a host refuses the new storage until the same call has
+ * succeeded.
  *
  * The old storage keeps its groups, but is retired: no host starts on it again, and
  * another cluster can be forced from it only under another name.
@@ -81,8 +82,8 @@ export async function forceNewClusterFrom(
       const guarded = { ...planned, storageId: from.storageId };
       return await withOthers(old, planned.others, async (others) => {
         const plan = await planFor(old, others, guarded, storageId);
-        const copy = createFill([old, ...others], plan);
-        const fill: Fill = async () => {
+        const copy = createGroupWriter([old, ...others], plan);
+        const writeGroups: WriteGroups = async () => {
           await copy(target);
           // The old storage must be retired before the new one becomes usable.
           await appendHostRecord(old.storage, {
@@ -90,7 +91,7 @@ export async function forceNewClusterFrom(
             storageId,
           });
         };
-        await recoverOnce(target, { source, fill });
+        await recoverOnce(target, { source, writeGroups });
         return [...describeForce(plan)];
       });
     } finally {

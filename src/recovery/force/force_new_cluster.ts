@@ -49,12 +49,12 @@ import {
 import { openFrozen } from "../files/data_directory.ts";
 import { openPath, replaceDatabase } from "../files/database_file.ts";
 import {
-  type Fill,
   type NewStorage,
   readRecovery,
   readSuccessors,
   recoverOnce,
-} from "../groups/fill_storage.ts";
+  type WriteGroups,
+} from "../groups/write_storage.ts";
 import { FrozenFileSystem } from "../files/frozen_file_system.ts";
 import { GroupNames } from "../groups/group_names.ts";
 import {
@@ -75,7 +75,7 @@ import { ToolError } from "../tool_error.ts";
 export interface ForceFromOptions {
   /** The survivor's data. */
   readonly from: {
-    /** Its storage, of any kind. */
+    /** The survivor's storage, of any kind. */
     readonly storage: Storage;
     /** Name of the old deployment. */
     readonly deployment: string;
@@ -86,11 +86,15 @@ export interface ForceFromOptions {
      */
     readonly storageId: string;
   };
-  /** Another storage, of any kind and without data. */
+  /**
+   * The storage of the new cluster. It can be of any kind, and must be empty.
+   */
   readonly storage: Storage;
   /** Name of the new deployment. It must never have been used. */
   readonly deployment: string;
-  /** New id of the member in all groups. None of them may have used it. */
+  /**
+   * New id of the member in all groups. No group may have used this id before.
+   */
   readonly id: MemberId;
   /** Address of the member. @default {the address of the survivor} */
   readonly address?: string | undefined;
@@ -111,7 +115,7 @@ export interface ForceFromOptions {
   readonly skipRevisions?: number | undefined;
 }
 
-/** What the command and `forceNewClusterFrom` both need to plan a new cluster. */
+/** The options that the CLI command and `forceNewClusterFrom` share. */
 type PlanOptions = Omit<ForceFromOptions, "from" | "storage">;
 
 export const PLAN_OPTIONS: OptionShape<PlanOptions, PlanOptions> = {
@@ -189,7 +193,10 @@ export interface ForcePlan {
   readonly formerDeployment: string;
   /** Name of the new deployment. */
   readonly deployment: string;
-  /** Deployments that were forced from a survivor before. They may still run. */
+  /**
+   * Deployments that were already forced from a survivor's data, and may still
+   * be running.
+   */
   readonly successors: readonly string[];
   /** The groups of the new cluster. */
   readonly groups: readonly ForcedGroupPlan[];
@@ -201,8 +208,8 @@ export interface ForcePlan {
    */
   readonly skipRevisions: number;
   /**
-   * Groups that are dropped: those of which no survivor has received any
-   * data and, with `asGroup`, all other groups.
+   * Groups that the new cluster does not get, because no survivor has any of
+   * their data, or because `only` selects another group.
    */
   readonly leftOut: readonly NamedGroup[];
 }
@@ -256,7 +263,11 @@ export async function forceNewCluster(
         plan = await planFor(log, others, options);
         await recoverOnce(target, {
           source: storageSource(plan.formerStorageId),
-          fill: createFill([log, ...others], plan, options.progress),
+          writeGroups: createGroupWriter(
+            [log, ...others],
+            plan,
+            options.progress,
+          ),
         });
       }),
   });
@@ -276,18 +287,18 @@ export function storageSource(storageId: string): string {
 }
 
 /** Returns a function that writes the planned groups into a new storage. */
-export function createFill(
+export function createGroupWriter(
   logs: readonly Source[],
   plan: ForcePlan,
   progress?: ProgressListener,
-): Fill {
+): WriteGroups {
   return async ({ opened: { storageId }, storage }) => {
     for (const { group, ...forced } of plan.groups) {
       const log = logs.find(({ directory }) => directory === forced.from);
       const stored = log?.opened.groups.find((entry) => entry.group === group);
       if (log === undefined || stored === undefined) continue;
-      const closing = { ...forced, storageId, skip: plan.skipRevisions };
-      const more = closingEntries(closing, stored);
+      const takeover = { ...forced, storageId, skip: plan.skipRevisions };
+      const more = takeoverEntries(takeover, stored);
       const { index: commit = 0, term = 0 } = more.at(-1) ?? {};
       await copyGroup({ storage: log.storage, stored }, {
         storage,
@@ -359,15 +370,17 @@ export async function planFor(
     const named = names.identify(one.best.group);
     groups.push(await planGroup(one, named, { id: options.id, address }));
   }
-  // A survivor that has missed a deletion may hold the last copy of that group.
+  // Ignore inactive groups in the quorum check. A survivor that has missed a
+  // deletion may hold the last copy of that group, which never has a quorum.
   const needed = groups.filter(({ group }) => !names.isInactive(group));
-  // With `only`, the program cannot start normally, because another group is lost.
+  // `only` is allowed despite a quorum, because it is meant for a program that
+  // cannot start after the loss of another group.
   if (only === undefined && needed.every(({ hasQuorum }) => hasQuorum)) {
     const rest = needed.length > 1 ? ", as in all other groups" : "";
     throw new ToolError(
       `Cannot force a new cluster: ${
         kept[0]?.quorum
-      }${rest}, start them without this command`,
+      }${rest}. Start them without this command`,
     );
   }
   const leftOut = all.filter((one) => !kept.includes(one))
@@ -387,7 +400,10 @@ export async function planFor(
   };
 }
 
-/** Returns why the plan is not for this storage, or must not run again. */
+/**
+ * Returns the reason to refuse the operation, for example because this is the
+ * wrong storage or the operation has already run.
+ */
 async function findRefusal(
   log: Source,
   others: readonly Source[],
@@ -403,7 +419,7 @@ async function findRefusal(
       : `"${directory}" was already recovered as "${deployment}", from ${recovery.source}. Start its member, or choose a new name to recover it again`;
   }
   if (owner.storageId !== (storageId ?? owner.storageId)) {
-    return `it is meant for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Check the path. If this server is not the chosen survivor, leave out this step or call, and let it join`;
+    return `the operation is meant for storage ${storageId}, but "${directory}" is storage ${owner.storageId}. Check the path. If this server is not the chosen survivor, skip this step on it, and let it join the new cluster`;
   }
   for (const survivor of [log, ...others]) {
     const isNameUsed = (await readSuccessors(survivor)).some((record) =>
@@ -415,7 +431,10 @@ async function findRefusal(
   }
 }
 
-/** Returns the ids that a member's log has seen, and its own latest address. */
+/**
+ * Scans a survivor's log for all member ids ever used, and for the survivor's
+ * latest address.
+ */
 async function scanMembers({ conf, isWitness, log, stored }: Survivor) {
   const seen = new Set([...usedMemberIds(conf), stored.id]);
   let address = conf.addresses.find(({ id }) => id === stored.id)?.address;
@@ -432,7 +451,11 @@ async function scanMembers({ conf, isWitness, log, stored }: Survivor) {
   return { address, isWitness, seen };
 }
 
-/** A host has one address, which a catalog's own group is the first to record. */
+/**
+ * Returns the survivor's address from the first group that records it. A host
+ * has one address for all its groups. With a catalog, the first group is the
+ * catalog's own, whose membership the named groups follow.
+ */
 async function findOwnAddress(all: readonly SurvivingGroup[]): Promise<string> {
   for (const { own } of all) {
     const address = own && (await scanMembers(own)).address;
@@ -459,7 +482,7 @@ async function planGroup(
   const removed = [...seen].sort((a, b) => a - b);
   if (seen.has(id)) {
     throw new RangeError(
-      `Cannot force a new cluster: id ${id} is not new in ${group}, expected an id other than ${
+      `Cannot force a new cluster: id ${id} was already used in ${group}. Choose an id other than ${
         removed.join(", ")
       }`,
     );
@@ -484,7 +507,7 @@ async function planGroup(
  * current joint configuration, enter one with the new member, leave it, and
  * skip revisions.
  */
-function closingEntries(
+function takeoverEntries(
   { id, address, removed, storageId, skip }:
     & Pick<ForcedGroupPlan, "id" | "address" | "removed">
     & { readonly storageId: string; readonly skip: number },

@@ -1,6 +1,7 @@
 /**
- * Explains a forced new cluster to its operator. Groups with the same fate share
- * their lines, so that those which need attention stand out among hundreds.
+ * Explains a forced new cluster to its operator. Groups with the same outcome
+ * share their lines, so that the groups that need attention stand out among
+ * hundreds.
  *
  * @module
  */
@@ -8,7 +9,7 @@ import { describeGroups } from "../../util/describe_groups.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
 import { isIssued } from "../groups/group_names.ts";
 
-/** @param program The name of the command line, for advice. */
+/** @param program The name of the CLI program, for the suggested commands. */
 export function* describeForce(
   plan: ForcePlan,
   program = "balsa",
@@ -18,13 +19,13 @@ export function* describeForce(
   for (const name of plan.successors) {
     yield `warning: "${name}" was already forced from this data. Stop it for good, and note that its writes are not in the new cluster`;
   }
-  const describeFate = ({ address, formerId, from, id }: ForcedGroupPlan) =>
+  const describeChange = ({ address, formerId, from, id }: ForcedGroupPlan) =>
     `member ${formerId}${
       from === directory ? "" : ` in ${from}, which has the best copy,`
     } becomes member ${id} at ${address}, the only member`;
-  for (const fate of new Set(groups.map(describeFate))) {
-    const alike = groups.filter((group) => describeFate(group) === fate);
-    yield `${describeGroups(alike)}: ${fate}`;
+  for (const change of new Set(groups.map(describeChange))) {
+    const affected = groups.filter((group) => describeChange(group) === change);
+    yield `${describeGroups(affected)}: ${change}`;
   }
   if (asGroup !== null) yield `  it becomes group ${asGroup}`;
   yield* describeLogs(groups);
@@ -38,18 +39,20 @@ export function* describeForce(
 
 function* describeLogs(groups: readonly ForcedGroupPlan[]): Generator<string> {
   const [only] = groups;
-  const unsure = groups.filter(({ commit, lastIndex }) => lastIndex > commit);
+  const uncommitted = groups.filter(({ commit, lastIndex }) =>
+    lastIndex > commit
+  );
   if (only !== undefined && groups.length === 1) {
     const { commit, lastIndex, lastTerm } = only;
     yield `  its log up to entry ${lastIndex} of term ${lastTerm} becomes committed`;
-    if (unsure.length === 0) return;
+    if (uncommitted.length === 0) return;
     const first = commit + 1;
     yield `  entries ${first} to ${lastIndex} of it may never have been acknowledged`;
     return;
   }
   yield `  the logs of all ${groups.length} groups become committed`;
-  if (unsure.length === 0) return;
-  const which = describeGroups(unsure);
+  if (uncommitted.length === 0) return;
+  const which = describeGroups(uncommitted);
   yield `  the last entries of ${which} may never have been acknowledged`;
 }
 
@@ -59,7 +62,7 @@ function* describeExceptions(
 ): Generator<string> {
   if (asGroup !== null) {
     if (leftOut.length === 0) return;
-    yield `only the old data keeps ${describeGroups(leftOut)}`;
+    yield `left out, and kept only in the old data: ${describeGroups(leftOut)}`;
     return;
   }
   const warnings = [[

@@ -31,18 +31,18 @@ export interface Survivor
 /** The surviving copies of one group. */
 export interface SurvivingGroup {
   /**
-   * The most up-to-date copy. A tie goes to one that has not diverged, and then to
-   * the chosen survivor.
+   * The most up-to-date copy. Among equally new copies, a copy that has not
+   * diverged is preferred, and then the chosen survivor's copy.
    */
   readonly best: Survivor;
   /** The chosen survivor's copy. */
   readonly own: Survivor | undefined;
-  /** Describes the members, if together they can elect a leader. */
+  /** A description of the surviving members, if they can elect a leader. */
   readonly quorum: string | undefined;
 }
 
 /**
- * Opens the data of the other survivors until `use` ends.
+ * Opens the other survivors' data, and closes it when `use` has finished.
  *
  * @throws {ToolError} If a directory is in use.
  * @throws {RangeError} If a directory belongs to another deployment.
@@ -68,8 +68,9 @@ export async function withOthers<T>(
 }
 
 /**
- * Finds the newest data of each group of the chosen survivor. Every host runs all
- * groups of a catalog, so those count even if only another survivor has them.
+ * Finds the newest data of each group of the chosen survivor. Every host runs
+ * all groups of a catalog, so these groups are included even if only another
+ * survivor has them.
  *
  * @throws {ToolError} If two directories are from different clusters.
  */
@@ -86,7 +87,8 @@ export async function compareSurvivors(
   return [...byGroup].sort(([a], [b]) => a - b).flatMap(([group, copies]) => {
     const own = copies.find((copy) => copy.log === log);
     if (!own && !(hasCatalog && belongsToCatalog(group))) return [];
-    // Another survivor's witness must not displace even an empty copy.
+    // A witness has no data, so never choose another survivor's witness, even
+    // if the chosen survivor's copy is empty.
     const candidates = copies.filter((copy) => copy === own || !copy.isWitness);
     if (candidates.length === 0) return [];
     requireSameCluster(copies);
@@ -120,7 +122,7 @@ async function listSurvivors(log: Source): Promise<Survivor[]> {
 export function requireIdle({ directory, heldBy }: Source): void {
   if (heldBy === null) return;
   throw new ToolError(
-    `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,
+    `Cannot force a new cluster: process ${heldBy} is using "${directory}". Stop that process first`,
   );
 }
 
@@ -142,7 +144,10 @@ function requireSameCluster(copies: readonly Survivor[]): void {
   );
 }
 
-/** A newer log wins even if its state has diverged, or writes would be lost. */
+/**
+ * Prefers the newer log, even if its state has diverged, because choosing an
+ * older log would lose writes.
+ */
 function isBetter(a: Survivor, b: Survivor): boolean {
   return isAhead(a, b) || !isAhead(b, a) && b.isDiverged && !a.isDiverged;
 }

@@ -25,17 +25,17 @@ import { type Source, streamEntries } from "./source.ts";
 /** The largest backup that is loaded only to find out whether it has a catalog. */
 const MAX_PROBED_BYTES = 16 * 1024 * 1024;
 
-/** Returns true for a number from the range of named groups. */
+/** Returns true if a group number is in the range that a catalog issues. */
 export function isIssued(group: GroupId): boolean {
   return group > ISSUED_ABOVE && group !== TOMBSTONE_GROUP;
 }
 
-/** Returns true for a catalog's own group and for its named ones. */
+/** Returns true for a catalog's own group and for its named groups. */
 export function belongsToCatalog(group: GroupId): boolean {
   return group === CATALOG_GROUP || isIssued(group);
 }
 
-/** The groups in a storage or a backup, and what its catalog calls them. */
+/** The groups in a storage or a backup, and their names in its catalog. */
 export class GroupNames {
   readonly #groups: readonly GroupId[];
   readonly #names = new Map<GroupId, string>();
@@ -57,7 +57,8 @@ export class GroupNames {
   }
 
   /**
-   * Applies the catalog's whole log, because the stored commit index may lag.
+   * Reads the names by applying the catalog's whole log, including entries
+   * after the stored commit index, because that index may lag.
    *
    * @param groups All known groups, including those without a log.
    */
@@ -67,7 +68,8 @@ export class GroupNames {
   ): Promise<GroupNames> {
     const catalog = new KvMachine();
     const log = logs.find(({ stored }) => stored.group === CATALOG_GROUP);
-    // Without named groups, group 1 may be any machine, and very large.
+    // Without named groups, group 1 may not be a catalog, and may be too large
+    // to load.
     if (log && groups.some(isIssued)) await replay(log, catalog).catch(noop);
     return new GroupNames(groups, catalog);
   }
@@ -75,7 +77,8 @@ export class GroupNames {
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
     const catalog = new KvMachine();
     const groups = backup.groups.map(({ group }) => group);
-    // A partial backup may lack every named group.
+    // A partial backup may lack every named group, so also look for a catalog
+    // in small backups that have none.
     const mayRead = groups.some(isIssued) || backup.bytes <= MAX_PROBED_BYTES;
     if (groups[0] === CATALOG_GROUP && mayRead) {
       await readFirstGroup(
@@ -102,7 +105,7 @@ export class GroupNames {
     return describeGroups([this.identify(group)]);
   }
 
-  /** Returns the groups that the catalog lists, except for these. */
+  /** Returns the groups that the catalog lists, but that `present` lacks. */
   listedExcept(present: readonly NamedGroup[]): NamedGroup[] {
     const excluded = new Set(present.map(({ group }) => group));
     return [...this.#names].map(([group, name]) => ({ group, name }))
@@ -110,7 +113,7 @@ export class GroupNames {
   }
 
   /**
-   * Returns the number of the group that an operator means.
+   * Resolves a group's name or number, as an operator gave it, to its number.
    *
    * @throws {RangeError} If the data at `path` lacks that group.
    */
@@ -126,7 +129,9 @@ export class GroupNames {
     if (found !== undefined) return found.group;
     const shown = all.filter(({ group }) => group !== TOMBSTONE_GROUP);
     const contents = shown.length > 0 ? `, only ${describeGroups(shown)}` : "";
-    const hint = hasCatalog ? `. Write a number as ${NUMBER_PREFIX}1` : "";
+    const hint = hasCatalog
+      ? `. To select a group by its number, use the form ${NUMBER_PREFIX}1`
+      : "";
     throw new RangeError(
       `Cannot use "${path}": it has no group ${
         JSON.stringify(wanted)
@@ -135,7 +140,7 @@ export class GroupNames {
   }
 }
 
-/** @throws {RangeError} If the backup lacks the group that an operator means. */
+/** @throws {RangeError} If the backup lacks the selected group. */
 export async function findInBackup(
   file: string,
   selector: string,

@@ -13,9 +13,9 @@ import type { Entry, LogIndex } from "../../core/types.ts";
 /** Approximate number of bytes per read or write of entries. */
 export const BATCH_BYTES: number = 4 << 20;
 
-/** An open storage and its owner. The reader closes it. */
+/** An open storage and its identity. The caller must close the storage. */
 export interface Source {
-  /** Its path, or else a name for error messages. */
+  /** The storage's path or, if it has none, a name for error messages. */
   readonly directory: string;
   readonly owner: { readonly deployment: string; readonly storageId: string };
   /**

@@ -118,7 +118,7 @@ export async function checkSegment(
     if (!isOwn) {
       return unusableSegment(place, "it belongs to another log or position");
     }
-    const walk = new Walk(place, {
+    const scan = new SegmentScan(place, {
       fileSystem,
       path,
       file,
@@ -127,13 +127,13 @@ export async function checkSegment(
       seed: header.seed,
       headerBytes: header.bytes,
     });
-    if (header !== found) walk.add(0, "its header is damaged", "damage");
+    if (header !== found) scan.add(0, "its header is damaged", "damage");
     if (fileSystem.size(file) < header.capacity) {
       const what =
         `the file ends here, but its capacity is ${header.capacity} bytes`;
-      walk.add(fileSystem.size(file), what, "damage");
+      scan.add(fileSystem.size(file), what, "damage");
     }
-    return await walk.run();
+    return await scan.run();
   } finally {
     fileSystem.close(file);
   }
@@ -149,7 +149,7 @@ function unusableSegment(
 }
 
 /** The state of one pass over a segment. */
-class Walk {
+class SegmentScan {
   readonly #place: SegmentPlace;
   readonly #target: ScanTarget;
   readonly #problems: FileProblem[] = [];
@@ -193,7 +193,7 @@ class Walk {
     if (frameAt !== undefined) {
       const what = `no valid frame starts here, but one follows at ${frameAt}`;
       this.add(offset, what, "damage");
-      await this.#rescueBody(offset + FRAME_HEADER_BYTES, frameAt);
+      await this.#salvageBody(offset + FRAME_HEADER_BYTES, frameAt);
       this.#previous = undefined;
       return frameAt;
     }
@@ -215,7 +215,7 @@ class Walk {
       this.add(offset, `the body of frame ${head.sequence} is damaged`, type);
       if (frameAt === undefined || body === undefined) return undefined;
       this.#checkChain(head, offset);
-      this.#rescue(body, offset + FRAME_HEADER_BYTES, head.sequence);
+      this.#salvage(body, offset + FRAME_HEADER_BYTES, head.sequence);
       this.#previous = head;
       return next;
     }
@@ -270,18 +270,18 @@ class Walk {
   }
 
   /** Salvages the intact records of a frame whose header is damaged. */
-  async #rescueBody(from: number, to: number): Promise<void> {
+  async #salvageBody(from: number, to: number): Promise<void> {
     const { replay } = this.#place;
     if (replay === undefined || from >= to) return;
     const body = await this.#read(from, to - from);
     // Assume a gap: without its header, the frame cannot be linked to the
     // previous one.
     replay.gap();
-    if (body) this.#rescue(body, from, (this.#previous?.sequence ?? 0) + 1);
+    if (body) this.#salvage(body, from, (this.#previous?.sequence ?? 0) + 1);
   }
 
   /** Salvages the intact records of a damaged frame. */
-  #rescue(body: Uint8Array, at: number, frame: number): void {
+  #salvage(body: Uint8Array, at: number, frame: number): void {
     const { recordSeed, replay } = this.#place;
     if (replay === undefined) return;
     const { after, before } = intactRecords(body, recordSeed);
@@ -290,7 +290,10 @@ class Walk {
     for (const record of after) this.#take(record, at, frame);
   }
 
-  /** Passes on an intact record of the body that begins at offset `at`. */
+  /**
+   * Adds an intact record to the replay and to its group's trace. `at` is the
+   * offset of the frame's body.
+   */
   #take(record: RecordView, at: number, frame: number): void {
     const { replay, sequence, traces } = this.#place;
     replay?.add(record, {

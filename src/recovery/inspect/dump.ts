@@ -25,7 +25,7 @@ import { streamEntries } from "../groups/source.ts";
 
 /** Selects the entries to read. */
 export interface DumpOptions {
-  /** The group's number, or the text by which an operator selects it. */
+  /** The group's number, or a selector such as its name or `number:2`. */
   readonly group: GroupId | string;
   /** Index of the first entry. @default {the first entry of the log} */
   readonly from?: LogIndex | undefined;
@@ -92,8 +92,8 @@ export async function* dump(
       }
       return;
     } catch (error) {
-      // The member has deleted a segment. If the next entry still exists, it is
-      // now in a newer segment.
+      // A running member may have deleted a segment. If the next entry still
+      // exists, it is now in a newer segment.
       const isGone = isRaftError(error) && errorCode(error.cause) === "ENOENT";
       if (!isGone || attempt === MAX_ATTEMPTS) throw error;
     } finally {

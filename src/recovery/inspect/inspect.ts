@@ -22,7 +22,7 @@ import type {
 import type { NamedGroup } from "../../util/describe_groups.ts";
 import { fileSize } from "../files/data_directory.ts";
 import { openPath } from "../files/database_file.ts";
-import { readRecovery } from "../groups/fill_storage.ts";
+import { readRecovery } from "../groups/write_storage.ts";
 import { GroupNames } from "../groups/group_names.ts";
 
 /** The state of one group. */

@@ -54,7 +54,7 @@ interface TermRange {
 
 /** Entries that the log contains, whether or not their data is intact. */
 interface Span extends TermRange {
-  /** False if lost records may have replaced the entries before these. */
+  /** False if lost records may have replaced the entries before this span. */
   readonly isLinked: boolean;
 }
 
@@ -220,7 +220,7 @@ class GroupReplay {
   *#spansAfter(snapshot: SnapshotMeta, id: MemberId): Generator<Span> {
     if (snapshot.index < this.#firstIndex - 1) return;
     // Entries can be overwritten only if there is another member.
-    const isAlone = this.#members.size === 1 && this.#members.has(id);
+    const isOnlyMember = this.#members.size === 1 && this.#members.has(id);
     let { index, term } = snapshot;
     let isKnown = index === 0 || this.#termAt(index) === term;
     for (const span of this.#spans) {
@@ -230,7 +230,7 @@ class GroupReplay {
       // committed.
       const isCommitted = index === snapshot.index &&
         index < this.#hardState.commit;
-      const follows = span.term === term || isAlone || isCommitted ||
+      const follows = span.term === term || isOnlyMember || isCommitted ||
         isKnown && span.isLinked;
       if (!follows) return;
       yield span;
@@ -259,7 +259,10 @@ class GroupReplay {
     else this.#spans.push({ ...run, isLinked });
   }
 
-  /** Later entries stay only if the log holds the snapshot's last entry. */
+  /**
+   * Installs a snapshot. Later entries are kept only if the log contains the
+   * snapshot's last entry.
+   */
   #install(snapshot: SnapshotMeta): void {
     const { index, term } = snapshot;
     this.#noteSnapshot(snapshot);

@@ -50,7 +50,7 @@ import {
   readOwner,
   rebuildOwner,
 } from "../files/data_directory.ts";
-import { readRecovery } from "../groups/fill_storage.ts";
+import { readRecovery } from "../groups/write_storage.ts";
 import type {
   FrozenFileSystem,
   UnreadableBlock,
@@ -430,7 +430,8 @@ async function tryOpen(
   try {
     const log = await openFrozen(directory, fileSystem, { asHost: true });
     const { storage, opened } = log;
-    // The caller reports damage to the host's records with that of the groups.
+    // Ignore damage to the host's records here, because the caller reports it
+    // like damage to any other group.
     const recovery = await readRecovery(log).catch(() => undefined);
     const names = await GroupNames.ofStorage(log);
     await storage.close();

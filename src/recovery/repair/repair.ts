@@ -1,8 +1,8 @@
 /**
  * Repairs a damaged data directory. Each group keeps its newest intact snapshot
- * and the intact entries that continue it, so damage in one group costs the
- * others nothing.
- * It writes a new log and a report, and keeps the old log.
+ * and the intact entries that continue it, so damage in one group does not
+ * affect other groups. The repair writes a new log and a report, and keeps the
+ * old log.
  *
  * @module
  */
@@ -31,7 +31,7 @@ import {
   type ProgressListener,
 } from "../groups/copy_group.ts";
 import { findLockHolder } from "../files/data_directory.ts";
-import { recordRelease } from "../groups/fill_storage.ts";
+import { recordRelease } from "../groups/write_storage.ts";
 import { GroupNames } from "../groups/group_names.ts";
 import {
   replaceDirectory,
@@ -54,7 +54,7 @@ export interface SavedGroup {
   readonly id: MemberId;
   /** Index of the last entry that is kept. */
   readonly lastIndex: LogIndex;
-  /** Ids of the other members. They may have the dropped entries. */
+  /** Ids of the other members, which may still have the dropped entries. */
   readonly others: readonly MemberId[];
   /**
    * True if the member cannot start from the repaired directory, because other
@@ -113,24 +113,24 @@ export interface RepairOutcome extends RepairPlan, Replacement {
  */
 export async function planRepair(directory: string): Promise<RepairPlan> {
   const path = resolve(directory);
-  await refuseHeld(path);
+  await requireUnlocked(path);
   const { plan, log } = await examine(path);
   await log.close();
   return plan;
 }
 
-async function refuseHeld(path: string): Promise<void> {
+async function requireUnlocked(path: string): Promise<void> {
   const heldBy = await findLockHolder(path);
   if (heldBy === null) return;
   throw new ToolError(
-    `Cannot repair "${path}": process ${heldBy} is using it, stop it first`,
+    `Cannot repair "${path}": process ${heldBy} is using it. Stop that process first`,
   );
 }
 
-/** A group that the repair keeps, and its newest known configuration. */
+/** A group that the repair keeps, and the source to copy it from. */
 interface KeptGroup {
   readonly source: GroupSource;
-  /** This configuration may come from a lost entry. */
+  /** The newest known configuration, even if the entry that held it is lost. */
   readonly newest: AppliedConf;
   readonly saved: SavedGroup;
 }
@@ -229,7 +229,7 @@ export async function repair(
   progress?: ProgressListener,
 ): Promise<RepairOutcome> {
   const path = resolve(directory);
-  await refuseHeld(path);
+  await requireUnlocked(path);
   let outcome!: RepairOutcome; // `announce` runs, or the replacement fails.
   await replaceDirectory(path, "repair", async () => {
     const examination = await examine(path);
@@ -270,16 +270,16 @@ async function copyAll(
     const hardState = { ...source.stored.hardState, term };
     // If no peer can hold the dropped entries, they are lost for good, and
     // their revisions must not be reused.
-    const isAlone = saved.others.length === 0 &&
+    const isOnlyMember = saved.others.length === 0 &&
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
-    const more = isAlone ? [skipEntry(last, DEFAULT_SKIP)] : [];
+    const more = isOnlyMember ? [skipEntry(last, DEFAULT_SKIP)] : [];
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
     // The member may have forgotten votes and entries, so it must not vote.
-    // Binding it to the old storage id makes hosts refuse to start it from the
-    // repaired directory.
+    // Registering it with the old storage id makes hosts refuse to start it
+    // from the repaired directory.
     const registered = { id: memberId, storageId: log.owner.storageId };
     const storageIds = newest.conf.storageIds
       .filter(({ id }) => id !== memberId).concat(registered)

@@ -95,7 +95,8 @@ export async function salvage(directory: string): Promise<Salvage> {
     stored.group !== TOMBSTONE_GROUP
   );
   const { entries, recovery } = await hostRecords(log, replay);
-  // If a member has run, the recovery did finish, and damage took its last record.
+  // If a member has run since the recovery, then the recovery did finish, and
+  // the damage has destroyed the record that says so.
   if (recovery?.isFinished === false && !await hasAnyRun(members)) {
     await readable.close();
     throw new ToolError(
@@ -123,9 +124,10 @@ function toReadSource(
 }
 
 /**
- * Returns the intact entries of the host's own log, renumbered, because they are
- * independent. Omits the start of a recovery, which on its own would let a restore
- * overwrite the data. `recovery` is the last intact record of either kind.
+ * Returns the intact entries of the host's own log. They do not depend on each
+ * other, so they are renumbered to close any gaps. The record that starts a
+ * recovery is omitted, because without its end record it would let a restore
+ * overwrite the data. `recovery` is the last intact start or end record.
  */
 async function hostRecords(
   log: ReadSource,

@@ -50,11 +50,11 @@ import { readSessions } from "../../rsm/session_snapshot.ts";
 import { type ProgressListener, usedMemberIds } from "../groups/copy_group.ts";
 import { refuseUnfinished } from "../files/data_directory.ts";
 import {
-  type Fill,
   recoverOnce,
   type Recovery,
   withTarget,
-} from "../groups/fill_storage.ts";
+  type WriteGroups,
+} from "../groups/write_storage.ts";
 import { ToolError } from "../tool_error.ts";
 
 /** Options of {@linkcode restore}. */
@@ -190,8 +190,9 @@ export async function verifyBackup(
  * that, restoring the same backup into the same storage does nothing.
  *
  * @throws {ToolError} If the storage has other data, or if the backup is from a
- * deployment with the same name and `sameDeployment` is not set. Also if it is
- * a scheduled backup beside one of an earlier, longer history of its deployment.
+ *   deployment with the same name and `sameDeployment` is not set. Also if
+ *   `file` is a scheduled backup, and its directory has another backup from an
+ *   earlier, longer history of the deployment.
  * @throws {RangeError} If an option is wrong.
  * @throws {RaftError} `corrupt` if the backup is damaged, `unsupportedFormat`
  * if its format version is unknown, or another code if writing fails.
@@ -209,7 +210,7 @@ export async function restore(
     : new WalStorage({ directory });
   if (storage === undefined || given !== undefined && storage !== given) {
     throw new RangeError(
-      "Cannot restore: expected either the option `directory` or `storage`",
+      "Cannot restore: exactly one of the options `directory` and `storage` must be set",
     );
   }
   if (directory !== undefined) requireLogOrEmpty(directory);
@@ -244,7 +245,7 @@ export async function prepareRestore(
   const { digest, groups, manifest } = checked;
   if (manifest.index === 0 && groups.length === 1) {
     throw new ToolError(
-      `Cannot restore "${file}": the backup is empty, create a new cluster without it`,
+      `Cannot restore "${file}": the backup is empty. Create a new cluster without it`,
     );
   }
   const lost = findLostHistory(
@@ -264,7 +265,7 @@ export async function prepareRestore(
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
   const steps = Math.ceil(skipRevisions / SKIP_STEP);
-  const fill: Fill = async ({ storage }) => {
+  const writeGroups: WriteGroups = async ({ storage }) => {
     let done = 0;
     const pending = new Set(chosen.keys());
     for (const { digest, file } of backups) {
@@ -276,7 +277,8 @@ export async function prepareRestore(
         const conf = confFor(reader.manifest, digest, options);
         const { group = reader.manifest.group } = options;
         const target = { storage, group, id, conf, steps };
-        // A tenant that had moved away stays fenced, unless it becomes another group.
+        // A group that was fenced for a move to another cluster stays fenced,
+        // unless it is restored under another group number.
         const source = group === reader.manifest.group
           ? reader
           : { manifest: reader.manifest, ...await liftFence(reader.chunks()) };
@@ -284,11 +286,13 @@ export async function prepareRestore(
         done += reader.bytes;
       });
       if (read.digest === digest) continue;
-      throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+      throw new ToolError(
+        `Cannot restore "${file}": the file changed while it was being read`,
+      );
     }
   };
   const digests = backups.map(({ digest }) => digest).join(" and ");
-  const recovery = { source: `backup ${digests}`, fill };
+  const recovery = { source: `backup ${digests}`, writeGroups };
   return { checked, conf: confFor(manifest, digest, options), recovery };
 }
 
@@ -319,7 +323,8 @@ function readHistoryId(file: string): Promise<string | null> {
 }
 
 /**
- * Other files may be the old data of a state machine or of another storage.
+ * Refuses a directory with unknown files, because they may be the old data of a
+ * state machine or of another storage.
  *
  * @throws {ToolError} Unless the directory is missing, empty or a log.
  */
@@ -362,7 +367,7 @@ function confFor(
   const isSame = deployment === manifest.deployment;
   if (isSame && options.sameDeployment !== true) {
     throw new ToolError(
-      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment or the option \`sameDeployment\``,
+      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", so the new deployment needs another name. If every old member is destroyed, you can keep the name with --same-deployment or the option \`sameDeployment\``,
     );
   }
   const removed = isSame ? usedMemberIds(manifest.conf) : [];
@@ -371,7 +376,7 @@ function confFor(
     throw new RangeError(
       `Cannot restore "${options.file}": ids ${
         used.join(", ")
-      } belonged to members of the old deployment "${deployment}", expected new ids`,
+      } belonged to members of the old deployment "${deployment}". Choose new ids`,
     );
   }
   const addresses = [...members].sort((a, b) => a.id - b.id)
@@ -404,7 +409,10 @@ export async function* readFile(
   }
 }
 
-/** Skips the library's section of a group's snapshot. */
+/**
+ * Returns the state machine's part of a group's snapshot, without the library's
+ * section that precedes it.
+ */
 export async function readMachineBytes(
   reader: BackupReader,
 ): Promise<AsyncIterable<Uint8Array>> {

@@ -20,7 +20,7 @@ import {
   readRecovery,
   recoverOnce,
   type RecoveryTarget,
-} from "../groups/fill_storage.ts";
+} from "../groups/write_storage.ts";
 import {
   prepareRestore,
   requireLogOrEmpty,
@@ -85,8 +85,9 @@ async function restoreOnce(
 ): Promise<OpenedStorage> {
   const { file, group } = options;
   const { opened, storage } = target;
-  // The path counts too, because the file may be deleted afterwards, or overwritten
-  // with a backup of the new cluster.
+  // A finished restore is recognized by the backup's path as well as its
+  // digest, because the file may since have been deleted, or overwritten with a
+  // backup of the new cluster.
   const suffix = ` in "${file}"`;
   const last = await readRecovery(target);
   const done = last?.isFinished ? last.source : "";

@@ -135,7 +135,7 @@ describe("balsa", () => {
       for (const name of ["inspect", "verify", "repair"]) {
         const { code, err } = await balsa(name, site.path("none"));
         assertEquals(code, 2);
-        assertMatch(err, /expected a data directory/);
+        assertMatch(err, /Cannot use ".*" as a data directory: /);
         assert(!existsSync(site.path("none")));
       }
     }));

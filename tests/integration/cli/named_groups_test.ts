@@ -137,7 +137,7 @@ describe("the offline commands with a catalog", () => {
       ...["force-new-cluster", path("quorum-2"), "--id=9", "--deployment=new"],
       ...["--other", path("quorum-1")],
     );
-    assertMentions(out + err, "start them without this command");
+    assertMentions(out + err, "Start them without this command");
   });
 
   it("repair singles out the damaged tenant", async () => {

@@ -179,7 +179,7 @@ describe("verify", () => {
       await assertRejects(
         () => verify(site.path("none")),
         RangeError,
-        "it does not exist, expected a data directory",
+        "as a data directory: it does not exist",
       );
       mkdirSync(site.path("empty"));
       await assertRejects(

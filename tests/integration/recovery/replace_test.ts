@@ -21,7 +21,7 @@ import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { restore, ToolError } from "@balsa/raft/recovery";
-import { giveToOwner } from "../../../src/recovery/files/file_owner.ts";
+import { copyOwnership } from "../../../src/recovery/files/file_owner.ts";
 import {
   forceNewCluster,
   type ForceOptions,
@@ -333,7 +333,7 @@ describe("Replacing a directory", () => {
         mkdirSync(site.path("other"));
         writeFileSync(site.path("other/secret"), "");
         symlinkSync(site.path("other"), join(directory, "link"));
-        giveToOwner(directory, directory);
+        copyOwnership(directory, directory);
         assertEquals(statSync(site.path("other/secret")).uid, 0);
       }),
   );

@@ -294,7 +294,10 @@ describe("force-new-cluster", () => {
       const options = optionsFor(site, "3", { others: [site.path("2")] });
       const message = await refusal(site, options);
       await running.close();
-      assertMatch(message, /process \d+ is using ".*2", stop it first/);
+      assertMatch(
+        message,
+        /process \d+ is using ".*2"\. Stop that process first/,
+      );
     }));
 
   it("omits groups that the survivor was still joining", () =>

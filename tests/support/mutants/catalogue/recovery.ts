@@ -69,7 +69,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "an interrupted recovery is never finished",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/groups/fill_storage.ts",
+      file: "src/recovery/groups/write_storage.ts",
       find:
         `if ((await readRecovery(target))?.isFinished === false) return false;`,
       replace: ``,
@@ -81,7 +81,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a recovery overwrites data that has accepted writes",
     tests: ["tests/integration/recovery/start_test.ts"],
     patches: [{
-      file: "src/recovery/groups/fill_storage.ts",
+      file: "src/recovery/groups/write_storage.ts",
       find: `return isUsed ||`,
       replace: `return isUsed &&`,
     }],
@@ -194,8 +194,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/repair_test.ts"],
     patches: [{
       file: "src/recovery/repair/repair.ts",
-      find: `isAlone ? [skipEntry(last, DEFAULT_SKIP)] : []`,
-      replace: `isAlone ? [skipEntry(last, 1)] : []`,
+      find: `isOnlyMember ? [skipEntry(last, DEFAULT_SKIP)] : []`,
+      replace: `isOnlyMember ? [skipEntry(last, 1)] : []`,
     }],
   },
   {

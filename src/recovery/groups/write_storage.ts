@@ -1,5 +1,6 @@
 /**
- * Writes recovered data into an empty storage, through its contract alone.
+ * Writes recovered data into an empty storage, using only the `Storage`
+ * interface.
  *
  * A storage cannot be renamed into place. Instead, a host record marks it as
  * incomplete from the first write to the last. A host refuses such a storage, and
@@ -24,11 +25,11 @@ import { ToolError } from "../tool_error.ts";
 export type RecoveryTarget = Pick<Source, "opened" | "storage">;
 
 /** Writes the groups of a new cluster. */
-export type Fill = (target: RecoveryTarget) => Promise<void>;
+export type WriteGroups = (target: RecoveryTarget) => Promise<void>;
 
 /** A restore or a forced cluster that is ready to be written. */
 export interface Recovery extends Pick<RecoveryRecord, "source"> {
-  readonly fill: Fill;
+  readonly writeGroups: WriteGroups;
 }
 
 /** The contents of a storage that replaces another. */
@@ -70,7 +71,7 @@ export async function isRecoveredFrom(
  */
 export async function recoverOnce(
   target: RecoveryTarget,
-  { fill, source }: Recovery,
+  { source, writeGroups }: Recovery,
 ): Promise<boolean> {
   if (await isRecoveredFrom(target, source)) return false;
   if (await hasData(target)) {
@@ -81,7 +82,7 @@ export async function recoverOnce(
   for (const group of [...groups.map(({ group }) => group), ...remaining]) {
     if (group !== TOMBSTONE_GROUP) await storage.destroyGroup(group);
   }
-  await fill(target);
+  await writeGroups(target);
   await recordRelease(storage);
   await appendHostRecord(storage, { source, isFinished: true });
   return true;
@@ -104,7 +105,7 @@ export async function openTarget(
 ): Promise<RecoveryTarget> {
   const opened = await storage.open({ deployment }).catch((error) => {
     throw isRaftError(error, "identityMismatch")
-      ? overwriteError(`the path is taken (${error.message})`)
+      ? overwriteError(`the path already holds other data (${error.message})`)
       : error;
   });
   return { storage, opened };
@@ -137,7 +138,8 @@ export function writeStorage(
 
 /**
  * Returns true if a member has used the storage, or a recovery has finished. A
- * member that has never heard from another one has nothing to lose.
+ * member that is still in term 0 and has no entries does not count, because it
+ * has no data to lose.
  */
 async function hasData(target: RecoveryTarget): Promise<boolean> {
   if ((await readRecovery(target))?.isFinished === false) return false;
