@@ -32,8 +32,8 @@ import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { progressBar, showProgress, withBar } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
 
-/** The statuses with which a member refuses a restore for certain. */
-const REFUSALS = [400, 409, 422, 507];
+/** HTTP statuses that mean that a restore has certainly not taken effect. */
+const REFUSAL_STATUSES = [400, 409, 422, 507];
 
 /** `backup FILE` */
 export function runBackup(call: Invocation): Promise<CliExitCode> {
@@ -60,7 +60,7 @@ async function backUp(
   }
   if (file === "-") {
     throw usage(
-      "Cannot back up to standard output: expected a file, because the backup must be verified before use",
+      "Cannot back up to standard output: the backup must be verified before use. Pass the path of a file",
     );
   }
   // Check the token with a small request first, because the errors of
@@ -126,7 +126,8 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
   );
   servers.pin();
   const send = async (signal: AbortSignal) => {
-    // A repeated part does no harm, so the connection can be reused.
+    // The connection can be reused here, because it is harmless if the runtime
+    // silently sends a part twice.
     const init = { method: "PUT", headers: { connection: "keep-alive" } };
     while (group === undefined) {
       const body = readPart(file, offset, bytes);
@@ -144,7 +145,7 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
       : "checking the data and copying it to the other members";
   await showProgress(io, describe, untilInterrupted(send)).catch((error) => {
     const isRefused = error instanceof ResponseError &&
-      REFUSALS.includes(error.status);
+      REFUSAL_STATUSES.includes(error.status);
     if (isRefused || offset + MAX_PART_BYTES < bytes) throw error;
     throw new ExitError(
       EXIT.failed,
@@ -157,7 +158,10 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
   return EXIT.ok;
 }
 
-/** At the end of the file, the part is empty, and only asks for the result. */
+/**
+ * Reads the next part of an upload. At the end of the file, the part is empty,
+ * and sending it polls for the result of the restore.
+ */
 function readPart(
   file: string,
   offset: number,
@@ -169,7 +173,9 @@ function readPart(
     if (fs.readSync(handle, part, 0, part.length, offset) === part.length) {
       return part;
     }
-    throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
+    throw new ToolError(
+      `Cannot restore "${file}": the file changed while it was being read`,
+    );
   } finally {
     fs.closeSync(handle);
   }
@@ -190,7 +196,7 @@ export async function runVerifyBackup(call: Invocation): Promise<CliExitCode> {
 
 interface NamedBackup extends CheckedBackup {
   readonly groups: readonly (CheckedBackup["manifest"] & NamedGroup)[];
-  /** The groups that its catalog lists, but that it lacks. */
+  /** The groups that the backup's catalog lists, but that the backup lacks. */
   readonly missing: readonly NamedGroup[];
 }
 
@@ -224,7 +230,7 @@ export async function runExportSqlite(call: Invocation): Promise<CliExitCode> {
   const { args: [backup = "", file = ""], io } = call;
   if (file === "-") {
     throw usage(
-      "Cannot export to standard output: expected a file, because the backup must be verified before use",
+      "Cannot export to standard output: the backup must be verified before use. Pass the path of a file",
     );
   }
   const selector = call.flags.get("group");
@@ -266,7 +272,9 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
     sameDeployment: flags.has("same-deployment"),
     skipRevisions: call.number("skip-revisions"),
   };
-  if (!flags.has("as-group") && !flags.has("other")) await refuseTenant(file);
+  if (!flags.has("as-group") && !flags.has("other")) {
+    await refuseSingleNamedGroup(file);
+  }
   const restoreOwner = rememberOwner(path);
   let hasBegun = false;
   const outcome = await withBar(
@@ -276,7 +284,8 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
       restore({
         ...options,
         progress(bytes) {
-          // After an interruption, the next attempt must find the right owner.
+          // Change the owner early. After an interruption, the next attempt
+          // takes the owner from the files that this attempt has created.
           if (!hasBegun) restoreOwner();
           hasBegun = true;
           showProgress?.(bytes);
@@ -300,14 +309,17 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
   return EXIT.ok;
 }
 
-/** No catalog would list the group, so the host would refuse to start. */
-async function refuseTenant(file: string): Promise<void> {
-  // The restore reports an unreadable file.
-  const isTenant = await readFirstGroup(
+/**
+ * Refuses the backup of a single named group. The new storage would have no
+ * catalog that lists the group, so the host would refuse to start.
+ */
+async function refuseSingleNamedGroup(file: string): Promise<void> {
+  // Ignore an unreadable file here, because the restore reports it.
+  const isNamedGroup = await readFirstGroup(
     readFile(file),
     ({ manifest }) => Promise.resolve(isIssued(manifest.group)),
   ).catch(() => false);
-  if (!isTenant || (await verifyBackup(file)).groups.length > 1) return;
+  if (!isNamedGroup || (await verifyBackup(file)).groups.length > 1) return;
   throw new ToolError(
     `Cannot restore "${file}": it contains one named group without its catalog. Restore it into a running cluster with \`balsa groups restore\`, or give it a number with --as-group`,
   );
@@ -326,7 +338,7 @@ function newMembers(call: Invocation): MemberAddress[] {
   });
   if (new Set(members.map(({ address }) => address)).size < members.length) {
     throw usage(
-      `Cannot use --members: it is "${list}", expected each address once`,
+      `Cannot use --members: "${list}" lists an address more than once`,
     );
   }
   return members;

@@ -36,9 +36,14 @@ import { jsonPost, ResponseError } from "./servers.ts";
 const POLL_MS = 250;
 /** Timeout of one readiness request. */
 const RESPONSE_MS = 2_000;
-/** Timeout of the purge of one group. It is longer than that of the server. */
+/**
+ * Timeout of the purge of one group. It is longer than the server's timeout.
+ */
 const PURGE_MS = 290_000;
-/** Groups that are purged at the same time share the work of their storage. */
+/**
+ * Number of groups to purge at a time. Concurrent purges are faster, because
+ * they share the work in the hosts' storage.
+ */
 const PARALLEL_PURGES = 32;
 /** Number of groups in each line of the summary of `groups`. */
 const TOP_GROUPS = 3;
@@ -86,11 +91,13 @@ export async function addMembers(call: Invocation): Promise<CliExitCode> {
     throw usage(
       `Cannot add ${
         args.join(" ")
-      }: expected an ID for all addresses or for none`,
+      }: either all addresses or none must have an ID`,
     );
   }
   for (const flag of ["role", "expect"].filter((flag) => flags.has(flag))) {
-    throw usage(`Cannot use --${flag} without an ID: expected ID=HOST:PORT`);
+    throw usage(
+      `Cannot use --${flag} without an ID: write each address as ID=HOST:PORT`,
+    );
   }
   for (const admit of args) {
     const admitted = formatter(
@@ -146,7 +153,7 @@ export async function resolveIds(
     throw new ResponseError(
       404,
       "unknownMember",
-      `Cannot find one member at ${name}: the members are ${
+      `Cannot find exactly one member at ${name}: the members are ${
         members.map(({ address, id }) => `${id}=${address}`).join(", ")
       }`,
     );
@@ -240,7 +247,10 @@ export const formatGroups: Describe = formatter(
   ],
 );
 
-/** Names the groups that stand out, because the table may have thousands. */
+/**
+ * Lists the largest and busiest groups and those with problems, because the
+ * table may have thousands of rows.
+ */
 function summarizeGroups(groups: readonly GroupBody[]): string[] {
   const top = (
     measure: (group: GroupBody) => number,
@@ -250,14 +260,14 @@ function summarizeGroups(groups: readonly GroupBody[]): string[] {
       .sort((a, b) => measure(b) - measure(a)).slice(0, TOP_GROUPS)
       .map((group) => `${group.selector} (${format(measure(group))})`)
       .join(", ") || "none";
-  const troubled = groups.filter(({ problems }) => problems.length > 0)
+  const withProblems = groups.filter(({ problems }) => problems.length > 0)
     .map(({ selector }) => selector);
-  const { length: more } = troubled.splice(TOP_GROUPS);
-  if (more > 0) troubled.push(`and ${more} more`);
+  const { length: more } = withProblems.splice(TOP_GROUPS);
+  if (more > 0) withProblems.push(`and ${more} more`);
   return formatTable([
     ["largest", top(({ bytes }) => bytes ?? 0, formatBytes)],
     ["busiest", top((one) => one.writesPerSecond ?? 0, (rate) => `${rate}/s`)],
-    ["with problems", troubled.join(", ") || "none"],
+    ["with problems", withProblems.join(", ") || "none"],
   ]);
 }
 
@@ -333,7 +343,8 @@ export async function untilReady(call: Invocation): Promise<CliExitCode> {
       try {
         const path = "/readyz?groups=all";
         const response = await servers.call(path, {}, RESPONSE_MS);
-        const isDone = response.ok && saysReady(await response.clone().text());
+        const isDone = response.ok &&
+          isReadyResponse(await response.clone().text());
         if (isDone || isLast) return response;
         reason =
           servers.toError(response.status, await response.text()).message;
@@ -345,11 +356,11 @@ export async function untilReady(call: Invocation): Promise<CliExitCode> {
     }
   };
   const response = await showProgress(io, () => reason, wait());
-  return await call.show(response, () => "ready", saysReady);
+  return await call.show(response, () => "ready", isReadyResponse);
 }
 
 /** Returns false for the response of another program, such as a proxy. */
-function saysReady(text: string): boolean {
+function isReadyResponse(text: string): boolean {
   return readySchema.safeParse(parseOrNull(text)).success;
 }
 
@@ -423,7 +434,8 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     return await servers.read(`${path}/purge`, purgedSchema, init);
   };
   const purgeAll = async () => {
-    // The first group may store the list of groups, which is current afterwards.
+    // Purge the first group before listing the groups. It may be a catalog, and
+    // its purge brings the member's list up to date.
     const first = await purgeGroup("");
     const { groups } = await servers.read("/groups", groupsSchema);
     await inParallel(groups, PARALLEL_PURGES, async ({ group, selector }) => {

@@ -115,9 +115,9 @@ const YES: FlagSpec = {
 
 /** The flags of all commands that send requests. */
 const CONNECTION = [ENDPOINT, TOKEN_FILE, ...TLS_FILES];
-const OF_HOST = [JSON_FORM, ...CONNECTION];
-const OF_GROUP = [GROUP, ...OF_HOST];
-const CHANGE_FLAGS = [EXPECT, ...OF_GROUP];
+const HOST_FLAGS = [JSON_FORM, ...CONNECTION];
+const GROUP_FLAGS = [GROUP, ...HOST_FLAGS];
+const CHANGE_FLAGS = [EXPECT, ...GROUP_FLAGS];
 
 const MEMBER_NOTE = "MEMBER is a member's ID or Raft address.";
 
@@ -133,19 +133,19 @@ const STATE_COMMANDS: Commands = {
   status: {
     takes: "",
     help: "print the state of one member",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", "--endpoint 127.0.0.1:8002"],
     run: (call) => call.send("/status", formatStatus),
   },
   explain: {
     takes: "",
     help: "explain whether a member can serve requests",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", "--endpoint 127.0.0.1:8002"],
     run(call) {
       if (call.servers.endpoints.length > 1) {
         call.io.err(
-          "Only the first member that responds explains itself. The others may have other problems: ask each with --endpoint",
+          "This explanation covers only the first member that responds. Other members may have other problems: ask each with --endpoint",
         );
       }
       return call.send("/explain", formatExplanation);
@@ -184,7 +184,7 @@ const MEMBER_COMMANDS: Commands = {
   members: {
     takes: "",
     help: "print the members and the configuration version",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", "--json"],
     notes:
       `ENTRIES is the last index that a member has acknowledged to this leader,
@@ -247,7 +247,7 @@ const RESTART_COMMANDS: Commands = {
   transfer: {
     takes: "[MEMBER]",
     help: "transfer leadership, optionally to a given member",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", "2"],
     notes: MEMBER_NOTE,
     run: transferLeadership,
@@ -255,7 +255,7 @@ const RESTART_COMMANDS: Commands = {
   "restart-plan": {
     takes: "[MEMBER]",
     help: "show which members can be stopped safely",
-    flags: [WAIT, ...OF_HOST],
+    flags: [WAIT, ...HOST_FLAGS],
     examples: [
       "",
       "host-2:9000 --wait 5m && ssh host-2 systemctl restart orders",
@@ -273,14 +273,14 @@ const GROUP_COMMANDS: Commands = {
     takes: "",
     help:
       "print the groups with their leaders, sizes, write rates and problems",
-    flags: OF_HOST,
+    flags: HOST_FLAGS,
     examples: [""],
     run: (call) => call.send("/groups", formatGroups),
   },
   "groups create": {
     takes: "NAME",
     help: "create a group in the application's catalog",
-    flags: OF_HOST,
+    flags: HOST_FLAGS,
     examples: ["acme"],
     run: createGroup,
   },
@@ -291,7 +291,7 @@ const GROUP_COMMANDS: Commands = {
       name: "force",
       help:
         "delete a group that has lost its quorum; shut down all removed servers first",
-    }, ...OF_HOST],
+    }, ...HOST_FLAGS],
     examples: ["acme", "acme --force"],
     run: deleteGroup,
   },
@@ -305,7 +305,7 @@ const GROUP_COMMANDS: Commands = {
           "first fence the group for good, so that it can move to another cluster",
       },
       CONSISTENCY,
-      ...OF_HOST,
+      ...HOST_FLAGS,
     ],
     examples: ["acme acme.backup", "acme acme.backup --final"],
     notes:
@@ -334,7 +334,7 @@ repeat with a new FILE. To undo it, restore the latest final backup with --repla
       value: "KEY",
       help:
         "do nothing if a restore with this key has succeeded in the last 24 hours (a random key)",
-    }, ...OF_HOST],
+    }, ...HOST_FLAGS],
     examples: [
       "acme monday.backup --replace --timers keep",
       "acme-copy monday.backup --from acme --timers drop",
@@ -407,14 +407,14 @@ const DATA_COMMANDS: Commands = {
   snapshot: {
     takes: "",
     help: "take a snapshot on one member and compact its log",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", "--endpoint 127.0.0.1:8002"],
     run: takeSnapshot,
   },
   purge: {
     takes: "",
     help: "remove deleted data from the files of all members",
-    flags: OF_HOST,
+    flags: HOST_FLAGS,
     examples: [""],
     notes:
       "Fails unless every member of every group confirms. It is safe to repeat. Earlier backups keep the data.",
@@ -423,7 +423,7 @@ const DATA_COMMANDS: Commands = {
   backup: {
     takes: "FILE",
     help: "back up all groups and verify the backup",
-    flags: [CONSISTENCY, ...OF_HOST],
+    flags: [CONSISTENCY, ...HOST_FLAGS],
     examples: ["monday.backup", "monday.backup --consistency stale"],
     run: tool("backup"),
   },
@@ -438,7 +438,7 @@ const DATA_COMMANDS: Commands = {
   "clear-client": {
     takes: "CLIENT",
     help: "reject all further writes from one client",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["till-4"],
     notes: "CLIENT is the name of the client's session.",
     run: clearClient,
@@ -536,7 +536,7 @@ const ROW_FLAGS = [{
   name: "expect",
   value: "ETAG",
   help: "the row's etag, which data --key prints; required",
-}, ...OF_GROUP];
+}, ...GROUP_FLAGS];
 const BROWSE_FLAGS = [
   {
     name: "limit",
@@ -589,7 +589,7 @@ const TABLE_COMMANDS: Commands = {
       value: "USER",
       help:
         "act for the user with this ID, which the handler sees as ctx.caller",
-    }, ...OF_GROUP],
+    }, ...GROUP_FLAGS],
     examples: ["stats", `hold '{"seat":"A1"}' --caller alice`],
     run: runCall,
   },
@@ -617,24 +617,24 @@ const TABLE_COMMANDS: Commands = {
   "timers retry": {
     takes: "TIMER",
     help: "run a failed timer or task now",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
   },
   "timers cancel": {
     takes: "TIMER",
     help: "delete a timer or task, and abort a running attempt",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
   },
   "release accept": {
     takes: "RELEASE",
     help: "let a refused release serve, although it rejects stored data",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["5d41402a"],
     notes:
-      "The refusal names RELEASE. Send it to a refused member, which checks the name. A new version cannot be accepted.",
+      "Copy RELEASE from the refusal. Send the command to a refused member, which checks that RELEASE matches. A release with a new version cannot be accepted.",
     run: acceptRelease,
   },
 };
@@ -643,7 +643,7 @@ const SQLITE_COMMANDS: Commands = {
   sql: {
     takes: "[SQL]",
     help: "run SQL from the argument, standard input or a prompt",
-    flags: OF_GROUP,
+    flags: GROUP_FLAGS,
     examples: ["", `"SELECT * FROM users"`, "< dump.sql"],
     notes:
       `A script, such as a .dump of the sqlite3 shell, runs atomically. At the prompt,

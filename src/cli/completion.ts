@@ -38,7 +38,8 @@ export function completions(
     }
   }
   const lines = printedBy(() => root.parse([...words]));
-  // The last line tells the shell not to complete paths.
+  // The last line is a directive that turns off path completion, so keep it
+  // only if there are suggestions.
   if (lines.length > 1) return lines.join("\n");
   return `:${ShellCompDirective.ShellCompDirectiveDefault}`;
 }

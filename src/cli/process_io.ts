@@ -14,7 +14,10 @@ import {
 } from "../util/line_writer.ts";
 import { within } from "../util/timers.ts";
 
-/** The raw output of a program. Commands get a `Terminal`. Tests replace it. */
+/**
+ * The unescaped input and output of a program, which tests can replace.
+ * Commands use it only through a `Terminal`.
+ */
 export interface CommandIo {
   /** Replaces standard input. */
   readonly input?: Readable & { readonly isTTY?: boolean };
@@ -75,7 +78,7 @@ export function openProcessIo(
     },
     async written(limitMs = Infinity) {
       const all = Promise.all([output.written(), errors.written()]);
-      // Only the time limit rejects.
+      // Ignore the timeout, which is the only possible error.
       await within(all, limitMs).catch(() => {});
     },
   };

@@ -270,7 +270,7 @@ function refusal(
   return (error) => {
     if (error.exitCode === 0) throw error;
     const reason = error.code === "commander.help"
-      ? `expected ${namesBelow(program, name).join(", ")}`
+      ? `a subcommand is missing (${namesBelow(program, name).join(", ")})`
       : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did")
         // The value may be a credential, as in `--token=…`.
         .replace(/^(unknown option '[^=]*)=.*'/s, "$1'");

@@ -27,7 +27,7 @@ import { type CliExitCode, EXIT, usage } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";
 import { withBar } from "./output.ts";
 
-const FORGOTTEN_MEMBERS =
+const LOST_RECORDS_WARNING =
   "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data. If this is the directory of a worker, the host may also no longer notice that other workers are missing";
 
 /** `repair DIR` */
@@ -62,8 +62,9 @@ export async function runRepair(call: Invocation): Promise<CliExitCode> {
 }
 
 /**
- * Finishes a replacement that was interrupted while it moved files. Returns true if
- * it was this command's, which then has nothing left to do.
+ * Finishes a replacement that was interrupted while it moved files. Returns
+ * true if the same command had begun that replacement, and so has nothing left
+ * to do.
  */
 async function finishInterrupted(
   call: Invocation,
@@ -85,7 +86,8 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   }
   const describe = (...groups: number[]) =>
     describeGroups(groups.map((group) => ({ group, name: plan.names[group] })));
-  // Named groups share the fate of the catalog's group, which is listed.
+  // Summarize the named groups that lose no known entries. The advice for the
+  // catalog's own group, which is printed below, applies to them too.
   const intact = new Set(
     plan.groups.map(({ group }) => group).filter((group) =>
       group in plan.names && !plan.truncatedGroups.includes(group)
@@ -99,7 +101,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
     const { group, id, lastIndex, others, needsNewCluster } = saved;
     if (group === TOMBSTONE_GROUP) {
       yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
-      yield FORGOTTEN_MEMBERS;
+      yield LOST_RECORDS_WARNING;
       continue;
     }
     yield `would keep ${
@@ -117,7 +119,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   for (const group of plan.lostGroups) {
     if (group === TOMBSTONE_GROUP) {
       yield `would lose all records of destroyed members (group ${group})`;
-      yield FORGOTTEN_MEMBERS;
+      yield LOST_RECORDS_WARNING;
       continue;
     }
     yield `would lose all of ${

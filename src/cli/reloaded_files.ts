@@ -94,7 +94,10 @@ export class ReloadedFiles<T> {
   }
 }
 
-/** Omits the path from errors: it may be the credential, passed by mistake. */
+/**
+ * Reads a file for the first time. Errors omit the path, because it may be the
+ * credential itself, passed by mistake.
+ */
 function readFirst(
   path: string,
   index: number,

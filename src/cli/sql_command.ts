@@ -17,12 +17,16 @@ import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
 import { formatTable, showProgress } from "./output.ts";
 import { ResponseError } from "./servers.ts";
 
-/** Longer than a member allows for the largest script. */
+/**
+ * Timeout of a request. It is longer than a member allows for the largest
+ * script.
+ */
 const RESPONSE_MS = 900_000;
 
 /** `sql [SQL]` */
 export async function runSql(call: Invocation): Promise<CliExitCode> {
-  // Fails before the user types anything, and while the outcome is certain.
+  // Test the connection first, so that the command fails before the user types
+  // anything, and before any SQL can have taken effect.
   await call.servers.read("/sql", sqlOutputSchema, {
     method: "POST",
     body: "SELECT 1",
@@ -35,8 +39,9 @@ export async function runSql(call: Invocation): Promise<CliExitCode> {
 }
 
 /**
- * A transaction is sent when it ends: an open one would hold up the
- * application's writes while the operator thinks.
+ * Runs the interactive prompt. A transaction is sent only when it is complete,
+ * because an open transaction would block the application's writes while the
+ * operator types.
  */
 async function prompt(call: Invocation, input: Readable): Promise<CliExitCode> {
   const { io } = call;
@@ -67,12 +72,14 @@ async function prompt(call: Invocation, input: Readable): Promise<CliExitCode> {
 function classify(text: string) {
   let isOpen = false;
   let state: "empty" | "complete" = "empty";
-  // The marker stands alone unless a statement or a comment is unfinished.
+  // The appended NUL becomes a statement of its own, unless the text ends in an
+  // unfinished statement or comment.
   for (const [, tokens] of splitSql(`${text}\0`)) {
     if (tokens[0] === "\0") return isOpen ? "queued" : state;
     const control = findControl(tokens);
     if (control !== undefined) isOpen = control === "begin";
-    // Whatever follows a malformed or unsupported BEGIN must fail with it.
+    // Also queue the statements after a malformed or unsupported BEGIN, so that
+    // they fail with it instead of running outside a transaction.
     else if (!/\btrigger\b/i.test(tokens.slice(1, 3).join(" "))) {
       isOpen ||= /^start$/i.test(tokens[0] ?? "") ||
         tokens.some((token) => /^(?:begin|savepoint)$/i.test(token));
@@ -117,6 +124,7 @@ function explain(error: unknown): never {
   if (error instanceof ResponseError && error.code !== "foreignResponse") {
     throw error;
   }
-  const advice = "the SQL may still take effect, so look before you retry it";
+  const advice =
+    "the SQL may still take effect, so check the result before you retry it";
   throw new ExitError(EXIT.failed, `${messageOf(error)}; ${advice}`, error);
 }

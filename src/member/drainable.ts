@@ -5,21 +5,25 @@
  * @module
  */
 
-/** Process-wide, like the signals that begin a shutdown. */
+/** This state is process-wide, like the signals that begin a shutdown. */
 let runningDrains = 0;
 let uploadWaits = 0;
 /** The pending responses to requests whose body may still be arriving. */
 const uploads = new Set<unknown>();
 
-/** Affects every {@linkcode drainable} handler until the result is called. */
+/**
+ * Makes every {@linkcode drainable} handler add `Connection: close`, until the
+ * returned function is called.
+ */
 export function beginDrain(): () => void {
   runningDrains++;
   return () => runningDrains--;
 }
 
 /**
- * Waits for the running uploads, and refuses new ones meanwhile. These would
- * either delay the caller forever, or be cut off when it closes the server.
+ * Waits for the running uploads, and refuses new ones meanwhile. New uploads
+ * would either delay the caller forever, or be cut off when it closes the
+ * server.
  *
  * @param limit Ends the wait early, in case an upload stalls.
  */
@@ -30,7 +34,7 @@ export async function finishUploads(
   await limit(Promise.allSettled(uploads)).finally(() => uploadWaits--);
 }
 
-/** The body has the form that `connect()` takes as a cue to try elsewhere. */
+/** Returns an error response that makes `connect()` retry on another member. */
 function refuseUpload(): Response {
   const message = "Cannot accept the request: the server is closing";
   return Response.json(
@@ -83,7 +87,8 @@ export function drainable<
     } finally {
       uploads.delete(pending);
     }
-    // An upgrade needs its own `Connection` header. On Bun, it has no response.
+    // An upgrade needs its own `Connection` header. On Bun, an upgrade has no
+    // response.
     if (runningDrains === 0 || !response || response.status === 101) {
       return response;
     }

@@ -162,7 +162,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
 
 const ACTION = "Cannot start a member";
 
-/** Options that a module checks once it is loaded. They may contain secrets. */
+/**
+ * Accepts any object, for options that a lazily loaded module validates later.
+ * The error omits the value, which may contain secrets.
+ */
 function anObject<T>(): z.ZodMiniType<T, T> {
   return ofType("an object", isRecord, "is not an object");
 }
@@ -312,7 +315,7 @@ async function createStorage(settings: Settings): Promise<Storage> {
   }
   if (directory === undefined) {
     throw new TypeError(
-      `${ACTION}: the option \`directory\` is missing, expected the path of the member's data directory`,
+      `${ACTION}: the option \`directory\` is missing. Set it to the path of the member's data directory`,
     );
   }
   const { WalStorage } = await import("../../storage/wal/mod.ts");
@@ -366,14 +369,14 @@ function checkRestore(settings: Settings): void {
   const refuse = (why: string) => {
     throw new RangeError(`${ACTION} with \`recovery.restore\`: ${why}`);
   };
-  if (join) refuse("`join` is true, but the member starts a cluster");
+  if (join) refuse("`join` is true, but a restore starts a new cluster");
   const isWitness = settings.machine === undefined ||
     witnessesIn(resolveMembers(settings).seeds).some((witness) =>
       witness.address === address
     );
   if (isWitness) {
     refuse(
-      "only a member with a `machine` that is not a witness has data. Start a witness with an empty directory and without this option",
+      "a witness, or a member without a `machine`, has no data to restore. Start a witness with an empty directory and without this option",
     );
   }
   if (witnessesIn(members).length > 0) {

@@ -35,12 +35,15 @@ export function isNodeServer(value: unknown): value is NodeServer {
 }
 
 /**
- * Closing a keep-alive connection unannounced fails any request that is on its
- * way, so the clients are asked to leave first.
+ * Sends `Connection: close` before the server closes. Closing a keep-alive
+ * connection without notice would fail any request that is in flight.
  */
 export class ServerDrain {
   readonly #server: NodeServer;
-  /** The latest response of each connection, since it may outlast the drain. */
+  /**
+   * The latest response of each connection. It may still be pending when the
+   * drain begins, and then needs the header too.
+   */
   readonly #responses = new Map<object, NodeResponse>();
   #hasBegun = false;
 

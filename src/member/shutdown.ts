@@ -281,7 +281,10 @@ class Shutdown {
     else this.#begun.resolve(messageOf(message ?? reason));
   }
 
-  /** Continues during the shutdown, because a failure changes the exit code. */
+  /**
+   * Begins the shutdown when the target stops or fails. Keeps watching during
+   * the shutdown, because a later failure changes the exit code.
+   */
   async #watch(): Promise<void> {
     const target = this.#target;
     for await (const event of target.events({ signal: this.#done.signal })) {
@@ -295,7 +298,10 @@ class Shutdown {
     this.#begun.resolve(null);
   }
 
-  /** Without its catalog, a host would neither start nor delete groups. */
+  /**
+   * Begins the shutdown when the catalog's member fails, because the host could
+   * no longer start or delete groups.
+   */
   async #watchCatalog(): Promise<void> {
     const catalog = await untilCatalog(this.#target);
     const reason = await catalog.member.closed;
@@ -343,7 +349,8 @@ class Shutdown {
       server.close();
       await this.#drain?.closed(this.#done.signal);
     } else if (server !== undefined && "shutdown" in server) {
-      // Unlike the other servers, Deno's would cut them off.
+      // Unlike the other servers, `Deno.serve` cuts off running uploads when it
+      // shuts down, so wait for them first.
       await finishUploads((all) => this.#within(this.#settings.graceMs, all));
       await server.shutdown();
     } else await server?.stop();
@@ -371,8 +378,9 @@ class Shutdown {
   }
 
   /**
-   * A transfer pauses the writes of its group. If all began together, each group
-   * would also wait for the elections and migrations of all others.
+   * Transfers leadership a few groups at a time. A transfer pauses its group's
+   * writes. If all transfers began together, each group would also wait for the
+   * elections and migrations of all other groups.
    */
   async #handOverAll(): Promise<boolean[]> {
     const members = listMembers(this.#target);
@@ -380,7 +388,8 @@ class Shutdown {
     const once = (member: AnyGroup) =>
       getOrAdd(begun, member, () => handOver(member));
     const paced = inParallel(members, MAX_HANDOVERS, async (member) => {
-      // A follower may become the leader before the last pass.
+      // Skip followers, because `once` would cache their result, and they may
+      // become leaders before the final pass below.
       if (member.status().role === "leader") await once(member);
     });
     await this.#within(PACING_MS, paced);
@@ -399,7 +408,7 @@ class Shutdown {
   }
 }
 
-/** A method alone proves nothing: a member has `stop` too. */
+/** Members also have `stop`, so check `pendingRequests` too. */
 function isNativeServer(value: unknown): value is NativeServer {
   return isObject(value) &&
     ("shutdown" in value && "finished" in value ||
@@ -435,7 +444,7 @@ async function handOver(member: AnyGroup): Promise<boolean> {
     log.write("info", "transfer", line);
     return true;
   } catch (error) {
-    // Stop anyway: the others fall back to a slower election.
+    // Stop anyway. The other members then elect a leader, which is slower.
     const line = `${log.subject} could not transfer the leadership`;
     log.write("warn", "transfer", `${line}: ${messageOf(error)}`);
     return false;

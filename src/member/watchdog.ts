@@ -13,7 +13,10 @@ import {
   onceWatchable,
 } from "../util/running_call.ts";
 
-/** Reached through `process`, so that a bundle needs no `node:` module. */
+/**
+ * The built-in modules are loaded through `process`, so that a bundle needs no
+ * `node:` import.
+ */
 interface Builtins {
   getBuiltinModule(id: "node:timers"): {
     setInterval(callback: () => void, ms: number): { unref(): void };

@@ -154,7 +154,7 @@ describe("The commands of balsa", () => {
     const body = { serving: true, reasons: [] };
     assertEquals((await run("explain", body)).err, "");
     const { err } = await run("explain", body, "@/admin,a:1");
-    assertMentions(err, "Only the first member");
+    assertMentions(err, "covers only the first member");
   });
 
   it("skip an endpoint that does not respond", async () => {

@@ -64,7 +64,7 @@ describe("A command that gets an error", () => {
         code: 1,
         out: "",
         err:
-          `${message}; the change may still take effect, so look before you retry it`,
+          `${message}; the change may still take effect, so check the result before you retry it`,
       });
       assertEquals(
         (await balsa("transfer", "--endpoint", at, "--json")).err,

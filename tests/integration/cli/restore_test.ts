@@ -88,7 +88,7 @@ describe("balsa restore", () => {
         ["--members a:1,b:1", "--address is missing"],
         ["--members a:1,b:1 --address c:1", "1=a:1, 2=b:1"],
         ["--members a:1,b:1 --address a:1 --id 2", "2=a:1"],
-        ["--members a:1,a:1 --address a:1", "each address once"],
+        ["--members a:1,a:1 --address a:1", "lists an address more than once"],
         ["--members a:1,2=b:1 --address a:1", "ID=HOST:PORT"],
         ["--members 1=a:1,1=b:1 --address a:1", "distinct"],
       ] as const;

@@ -391,7 +391,7 @@ describe("restore", () => {
         await assertRejects(
           () => restore(options(site, {})),
           ToolError,
-          "it has changed",
+          "the file changed",
         );
       } finally {
         fs.createReadStream = createReadStream;
