@@ -1,6 +1,6 @@
 /**
- * Tracks where a host may differ from the list, so that a reconciliation need not
- * visit the settled groups.
+ * Tracks where a host's groups may differ from the catalog's list, so that a
+ * reconciliation need not visit the groups that already match.
  *
  * @module
  */
@@ -20,12 +20,15 @@ export class Backlog {
   readonly unlisted: Set<GroupId>;
   readonly #listed = new Map<string, GroupId>();
 
-  /** Begins with an empty list. */
+  /** The list begins empty, so every stored named group begins as unlisted. */
   constructor(stored: readonly GroupId[]) {
     this.unlisted = new Set(stored.filter((group) => group > ISSUED_ABOVE));
   }
 
-  /** Returns the group that a name leads to. It also works on a witness. */
+  /**
+   * Returns the group number of a name. Unlike `Entries`, this also works on a
+   * witness.
+   */
   findGroup(name: string): GroupId | undefined {
     return this.#listed.get(name);
   }
@@ -35,7 +38,8 @@ export class Backlog {
     if (entry === undefined) this.entries.delete(name);
     else this.entries.set(name, entry);
     const [before, group] = [this.#listed.get(name), groupOf(entry)];
-    // A draft that has taken its name is still listed.
+    // A promoted draft loses its hidden name, but its group is still listed
+    // under the real name.
     const isPromoted = name !== publicName(name) &&
       this.#listed.get(publicName(name)) === before;
     if (before !== undefined && !isPromoted) this.unlisted.add(before);

@@ -98,7 +98,10 @@ export class CallSteps {
     throw new RaftError("keyReused", message, { outcome: "notAppended" });
   }
 
-  /** The catalog's transactions read nothing, so they have only this result. */
+  /**
+   * Proposes a transaction. The cast is safe, because the catalog's
+   * transactions read nothing, and so have no other kind of result.
+   */
   async transact(command: KvTxn, wait: CatalogWait): Promise<KvTxnResult> {
     return await runStep(wait, this.propose(command, wait)) as KvTxnResult;
   }
@@ -113,16 +116,19 @@ export class CallSteps {
     throw new RaftError("storeFull", message, { outcome: "notAppended" });
   }
 
-  /** @param lacking Returns what the call still waits for, or `null`. */
+  /**
+   * Polls until `findObstacle`, which describes what the call still waits for,
+   * returns `null`.
+   */
   async until(
     { action, deadline, outcome, signal }: CatalogWait,
-    lacking: (isLate: boolean) => string | null,
+    findObstacle: (isLate: boolean) => string | null,
   ): Promise<void> {
     const { clock } = this.#host;
     for (;;) {
       signal?.throwIfAborted();
       const isLate = clock.now() >= deadline;
-      const reason = lacking(isLate);
+      const reason = findObstacle(isLate);
       if (reason === null) return;
       if (this.#groups.ended.aborted) {
         const message = `${action}: the catalog has stopped`;
@@ -150,7 +156,8 @@ export function runStep<T>(wait: CatalogWait, step: Promise<T>): Promise<T> {
   const { action, outcome, signal } = wait;
   return step.catch((cause) => {
     signal?.throwIfAborted();
-    // An inner step may have named the action, and know the outcome better.
+    // Keep an error that already names the action. It comes from an inner step,
+    // whose outcome is more precise.
     if (!isRaftError(cause) || cause.message.startsWith(action)) throw cause;
     const message = `${action}: ${cause.message}`;
     throw new RaftError(cause.code, message, { cause, outcome });

@@ -1,7 +1,7 @@
 /**
- * Admission control for creations and deletions. Requesting one is cheap, so an
- * overload would otherwise pile up in the background until no call finishes in
- * time.
+ * Admission control for creations and deletions. Requesting a change is much
+ * cheaper than carrying it out, so under overload, changes would pile up in the
+ * background until no call finishes in time.
  *
  * @module
  */
@@ -10,11 +10,17 @@ import type { Clock } from "../util/clock.ts";
 import { noop, withResolvers } from "../util/tasks.ts";
 import { within } from "../util/timers.ts";
 
-/** Changes that one host runs at a time. */
+/** Maximum number of changes that one host runs at a time. */
 export const MAX_CHANGES = 32;
-/** Changes that all hosts together run at a time. Each is work for every host. */
+/**
+ * Maximum number of changes that all hosts together run at a time. Every host
+ * has to carry out every change.
+ */
 const MAX_CLUSTER_CHANGES = 3 * MAX_CHANGES;
-/** The time that a busy cluster is allowed for `MAX_CLUSTER_CHANGES`. */
+/**
+ * Estimated time in which a busy cluster finishes `MAX_CLUSTER_CHANGES`
+ * changes.
+ */
 const ROUND_MS = 4_000;
 /** A change that takes longer gives up its slot, so that it cannot block others. */
 const STUCK_MS = 10_000;
@@ -27,7 +33,7 @@ export interface QueuedCall {
   readonly signal: AbortSignal | undefined;
 }
 
-interface Turn {
+interface QueuedChange {
   readonly name: string;
   readonly begin: () => void;
 }
@@ -36,9 +42,9 @@ interface Turn {
 export class ChangeQueue {
   readonly #clock: Clock;
   readonly #countHosts: () => number;
-  readonly #running = new Set<Turn>();
+  readonly #running = new Set<QueuedChange>();
   /** The changes that wait for a slot, oldest first. */
-  readonly #waiting = new Set<Turn>();
+  readonly #waiting = new Set<QueuedChange>();
 
   constructor(clock: Clock, countHosts: () => number) {
     this.#clock = clock;
@@ -54,7 +60,8 @@ export class ChangeQueue {
     { action, deadline, signal }: QueuedCall,
     change: () => Promise<T>,
   ): Promise<T> {
-    // Concurrent calls for one name cause the work only once.
+    // A call for a name that is already being changed adds no work, so it needs
+    // no slot.
     if ([...this.#running].some((one) => one.name === name)) {
       return await change();
     }
@@ -70,17 +77,18 @@ export class ChangeQueue {
     const spareMs = Math.max(0, deadline - clock.now() - ROUND_MS);
     if (waitMs > spareMs) throw overloaded();
     const { promise: begun, resolve: begin } = withResolvers();
-    const turn = { name, begin };
+    const queued = { name, begin };
     const leave = () => {
-      this.#waiting.delete(turn);
-      this.#running.delete(turn);
+      this.#waiting.delete(queued);
+      this.#running.delete(queued);
       this.#advance();
     };
-    this.#waiting.add(turn);
+    this.#waiting.add(queued);
     this.#advance();
     try {
-      // Without a wait, begin at once, or a later call for the name would overtake.
-      if (this.#waiting.has(turn)) {
+      // If a slot is free, begin without an `await`. Otherwise, a later call
+      // for the same name would overtake this call.
+      if (this.#waiting.has(queued)) {
         await within(begun, spareMs, { clock, signal }, overloaded);
       }
       const done = change();
@@ -97,11 +105,11 @@ export class ChangeQueue {
   }
 
   #advance(): void {
-    for (const turn of this.#waiting) {
+    for (const queued of this.#waiting) {
       if (this.#running.size >= this.#slots) return;
-      this.#waiting.delete(turn);
-      this.#running.add(turn);
-      turn.begin();
+      this.#waiting.delete(queued);
+      this.#running.add(queued);
+      queued.begin();
     }
   }
 }

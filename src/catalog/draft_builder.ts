@@ -1,7 +1,7 @@
 /**
- * Builds a draft, the hidden group of a restore. The host that has the call stores
- * the backup as the draft's only voter, checks the state, and then adds the other
- * hosts as it would add new servers.
+ * Builds a draft, the hidden group of a restore. The host that received the
+ * call stores the backup as the draft's only voter, checks the state, and then
+ * adds the other hosts as it would add new servers.
  *
  * @module
  */
@@ -31,7 +31,10 @@ import type { CreateGroupOptions } from "./types.ts";
 
 /** Beyond this many skips, revisions would no longer be safe integers. */
 const MAX_SKIPS = 9_000;
-/** No real group gets this far. An overflow would fail the whole host's storage. */
+/**
+ * Maximum index, term and membership version of a backup. No real group reaches
+ * it, and an overflow would fail the whole host's storage.
+ */
 const MAX_COUNTER = 2 ** 48;
 
 /** One call that restores a group. */
@@ -45,9 +48,9 @@ interface DraftRequest
 }
 
 export class DraftBuilder<C, R, Q, A, E, M> {
-  /** The term in which the draft begins, once it is stored. */
+  /** The term in which the draft begins. Set by `load`. */
   firstTerm: Term = 0;
-  /** Identifies the group that the backup was taken from, once it is stored. */
+  /** Identifies the group that the backup was taken from. Set by `load`. */
   source = "";
   readonly #groups: LocalGroups<C, R, Q, A, E, M>;
   readonly #request: DraftRequest;
@@ -77,7 +80,8 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
     );
     await this.#groups.startMember({ group, name }, machine);
-    // A cluster's backup has only one group if it lacks all named ones.
+    // A cluster's backup that lacks all named groups looks like the backup of a
+    // single group, but that group is the catalog.
     if (machine instanceof KvMachine && holdsCatalog(machine)) {
       throw new RangeError(`${action}: the backup contains only a catalog`);
     }
@@ -118,7 +122,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       voters.some((voter) => voter.id === id)
     );
     // A staging member becomes a voter only when it has all the data, but a
-    // witness votes before any contact. Once all hosts vote, any quorum is a majority.
+    // witness has a vote before it has ever responded. So a silent witness
+    // counts only once all hosts have a vote, when every quorum of the group is
+    // a majority of the hosts.
     const voting = replicas.filter(hasVote);
     const usable = voting.filter(({ matchIndex, role, version }) =>
       (role === "voter" || matchIndex || voting.length === voters.length) &&
@@ -127,8 +133,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     if (usable.length <= voters.length / 2) {
       return "a majority of the hosts must have its data, and a release that can use it";
     }
-    // With two voters of three, the group would depend on both. So the others get
-    // as much time again, but a host that is down or stuck must not fail the call.
+    // With only two of three hosts as voters, the group would depend on both.
+    // So wait for the remaining hosts about as long as the majority took, but
+    // no longer, because a host that is down or stuck must not fail the call.
     const now = this.#host.clock.now();
     this.#proceedAt ??= now + Math.min(
       now - this.#startedAt + SILENT_MS,
@@ -166,7 +173,8 @@ export class DraftBuilder<C, R, Q, A, E, M> {
         clusterId: deriveClusterId([storageId, group, `${clock.random()}`]),
         restoredThrough: manifest.index + 1,
       },
-      // A defined machine has no revisions, so it can be restored any number of times.
+      // Only a defined machine can exceed `MAX_SKIPS`. It has no revisions, so
+      // it can be restored any number of times.
       steps: Math.min(skips, MAX_SKIPS) * DEFAULT_SKIP / SKIP_STEP,
       firstTerm: this.firstTerm,
       dropsTimers: timers === "drop",
@@ -222,7 +230,8 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   #checkQuota(bytes: number): void {
     const { name } = this.#request;
     const freedBytes = this.#statusOf(name)?.stateBytes ?? 0;
-    // Undoing a move must work even on a full host.
+    // Always allow a state that is no larger than the one it replaces, so that
+    // a move can be undone even on a full host.
     if (bytes <= freedBytes) return;
     const { maxStateBytes = Infinity } =
       this.#groups.options.groupOptions?.(name).limits ?? {};

@@ -1,5 +1,6 @@
 /**
- * Ends drafts, so that no restore depends on its caller staying alive.
+ * Promotes or cancels drafts in the background, so that no restore depends on
+ * its caller staying alive.
  *
  * @module
  */
@@ -16,7 +17,7 @@ import {
   promotion,
 } from "./entries.ts";
 
-/** Asks a host whether it still has the call that builds a draft. */
+/** Asks a host whether the call that builds a draft is still running there. */
 export const BUILDING = "balsa.catalog.building";
 /** The leader cancels a draft whose host has not responded for this long. */
 const ABANDONED_MS = 5_000;

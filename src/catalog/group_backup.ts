@@ -23,7 +23,10 @@ export function isBackup(value: unknown): value is Backup {
     (Symbol.asyncIterator in value || typeof value.chunks === "function");
 }
 
-/** Owns the caller's backup, and can abandon it while it hangs. */
+/**
+ * Takes ownership of the caller's backup, and can close it even while a read
+ * hangs.
+ */
 export class BackupStream {
   readonly #source: AsyncIterator<Uint8Array>;
   readonly #first: Promise<IteratorResult<Uint8Array>>;
@@ -40,7 +43,10 @@ export class BackupStream {
     this.#first.catch(noop);
   }
 
-  /** If neither the source nor the storage waits, other groups still get turns. */
+  /**
+   * Yields the backup in paced slices, so that other groups get turns even if
+   * the source and the storage never wait.
+   */
   chunks(clock: Clock): AsyncIterable<Uint8Array> {
     return paced(this.#slices(), { clock, signal: this.#closing.signal });
   }
@@ -57,7 +63,10 @@ export class BackupStream {
     }
   }
 
-  /** Identifies the group that the backup was taken from. Replaces `chunks`. */
+  /**
+   * Identifies the group that the backup was taken from. This may consume the
+   * stream, so do not call `chunks` afterwards.
+   */
   async readSource(): Promise<string> {
     return sourceOf(
       this.#manifest ??
@@ -75,7 +84,10 @@ export class BackupStream {
   }
 }
 
-/** Omits the index, because a retry may take the backup again. */
+/**
+ * Identifies a backup's group. The index is omitted, because a retry may come
+ * with a newer backup of the same group.
+ */
 function sourceOf({ deployment, group }: GroupBackup["manifest"]): string {
   return `${group}@${deployment}`;
 }

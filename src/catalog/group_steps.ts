@@ -1,6 +1,7 @@
 /**
  * Starts and deletes groups in the background. These steps run the
- * application's code, which may hang, so nothing waits for one without a limit.
+ * application's code, which may hang, so every wait for a step has a time
+ * limit.
  *
  * @module
  */
@@ -18,7 +19,7 @@ const SLOT_MS = 1_000;
 export interface GroupStep {
   readonly action: "start" | "delete";
   readonly group: GroupId;
-  /** Unknown if the group was deleted while this host was down. */
+  /** `undefined` if the group was deleted while this host was down. */
   readonly name: string | undefined;
   /** The step is overdue once it has run for this many milliseconds. */
   readonly limitMs: number;
@@ -50,7 +51,7 @@ export class GroupSteps {
     this.#onChange = onChange;
   }
 
-  /** The names with a step that is still worth waiting for. */
+  /** The names of the groups that have a step which is not overdue. */
   get busyNames(): Set<string | undefined> {
     const busy = [...this.all.values()].filter((step) =>
       step.state !== "overdue"

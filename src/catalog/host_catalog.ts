@@ -15,7 +15,10 @@ import type { Catalog } from "./types.ts";
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly groups: GroupManager & {
-    /** Finds a member even before the catalog is ready, for the operator. */
+    /**
+     * Finds a member even before the catalog is ready, so that the admin app
+     * can show it.
+     */
     activeMemberAt(group: GroupId): AnyGroup | undefined;
   };
 }
@@ -38,7 +41,9 @@ export function widenCatalog<T>(target: T | Catalog<unknown>): T | LocalHost {
   return findCatalog(host)?.catalog.member === member ? host : member as T;
 }
 
-/** Never settles if `host` starts no catalog. */
+/**
+ * Waits until `host` has started a catalog. Never settles if it starts none.
+ */
 export async function untilCatalog(host: object): Promise<Catalog<AnyGroup>> {
   for (;;) {
     const found = findCatalog(host);

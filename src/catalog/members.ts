@@ -98,7 +98,9 @@ export class GroupMembers {
     return ready && own?.address === this.#options.address;
   }
 
-  /** Makes the first of the changes that the group accepts. */
+  /**
+   * Tries the changes in order, and stops at the first that the group accepts.
+   */
   async #change(
     group: NamedMember,
     changes: readonly MembershipChange[] = [],
@@ -158,7 +160,9 @@ function planChanges(
     members: listed.filter(({ id }) => !removed.includes(id)),
     removed,
   };
-  // A witness votes at once, so a lone voter would depend on it before any contact.
+  // Add a second voter before any witness. A witness has a vote as soon as it
+  // is added, so a single voter would depend on a witness that has never
+  // responded.
   const needsVoter = members.filter(hasVote).length === 1 &&
     to.members.filter(({ role }) => role === "voter").length > 1;
   const changes: MembershipChange[] = [];
@@ -175,7 +179,7 @@ function planChanges(
       changes.push({ add: [{ id, address, role }] });
     }
   }
-  // One change, because members may have swapped their addresses.
+  // Update all addresses in one change, because members may have swapped them.
   const update = to.members.filter(({ address, id }) =>
     members.some((own) => own.id === id && own.address !== address)
   ).map(({ address, id }) => ({ id, address }));
@@ -197,8 +201,9 @@ function planChanges(
 }
 
 /**
- * Returns true if a group can spare its old voters: a majority of the wanted
- * ones vote in it, and none of the others is catching up.
+ * Returns true if a group can remove or demote its old voters: a majority of
+ * the wanted voters already vote in the group, and no wanted voter is still
+ * catching up.
  */
 function mayShrink(
   members: readonly MemberStatus[],

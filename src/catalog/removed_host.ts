@@ -1,10 +1,10 @@
 /**
  * Keeps a removed host informed until its groups have removed it too.
  *
- * Its member of the catalog stops when it learns of the removal, possibly
- * before it has replayed the list after a restart. A group may still depend on
- * the host, even as its only voter, so the host asks its peers for the groups
- * and members.
+ * The host's member of the catalog stops when it learns of the removal,
+ * possibly before it has replayed the list after a restart. A group may still
+ * depend on the host, even as its only voter, so the host asks its peers for
+ * the groups and members.
  *
  * @module
  */
@@ -16,7 +16,7 @@ import { noop } from "../util/tasks.ts";
 import type { CatalogEntry } from "./entries.ts";
 import type { WantedMembers } from "./members.ts";
 
-/** Name of the request. */
+/** Asks a host for an {@linkcode Overview}. */
 export const OVERVIEW = "balsa.catalog.overview";
 const RESPONSE_MS = 2_000;
 
@@ -67,7 +67,8 @@ export async function askForOverview(
     ),
   );
   return responses.map((response) => SCHEMA.safeParse(response).data)
-    // A member that never joined does not know its cluster.
+    // A member that never joined does not know its cluster id, so it accepts
+    // any.
     .filter((one) =>
       conf.voters.length === 0 || one?.clusterId === conf.clusterId
     )

@@ -12,7 +12,10 @@ import { CATALOG_GROUP, type CatalogEntry } from "./entries.ts";
 
 /** Asks a host whether its latest start of a group has failed or is overdue. */
 export const START_FAILED = "balsa.catalog.startFailed";
-/** Most groups are active before the first question. */
+/**
+ * Interval and timeout of `START_FAILED` requests. Most groups become active
+ * before the first request is due.
+ */
 const ASK_MS = 1_000;
 
 /** What the catalog's leader has learned from the other hosts. */
@@ -43,7 +46,10 @@ export class StartFailures {
     return entry.members.filter((_, at) => answers[at]).map(({ id }) => id);
   }
 
-  /** Nobody would notice a witness without groups until its vote is needed. */
+  /**
+   * Checks that each witness runs the catalog. Otherwise, a witness without the
+   * named groups would go unnoticed until its vote is needed.
+   */
   async checkWitnesses(): Promise<void> {
     for (const { address, id } of this.#activeWitnesses()) {
       if (this.#witnesses.get(id)) continue;
@@ -70,7 +76,10 @@ export class StartFailures {
       .filter(({ role, state }) => role === "witness" && state === "replicate");
   }
 
-  /** Returns true also if the host has no catalog, and `undefined` if it is silent. */
+  /**
+   * Returns true if the host cannot start the group or runs no catalog, and
+   * `undefined` if it does not respond.
+   */
   #ask(address: string, group: number): Promise<boolean | undefined> {
     return this.#host
       .request(address, START_FAILED, group, { timeoutMs: ASK_MS })
