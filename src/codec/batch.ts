@@ -49,7 +49,8 @@ export interface Batch<Call> {
 }
 
 /**
- * The value of a batch's reply has one of these for each call that was not cut.
+ * The outcome of one call in a batch. If the leader cuts the batch short, the reply
+ * has outcomes only for the calls that ran.
  */
 export type CallOutcome =
   | Reply & { readonly refused?: undefined }

@@ -56,7 +56,10 @@ export function firstExpiry(certificates: readonly X509Certificate[]): number {
 
 const MAX_NOTICE_MS = 30 * 86_400_000;
 
-/** A fixed notice would always warn of short-lived certificates. */
+/**
+ * Returns when to start warning that a certificate expires. The notice depends on
+ * its lifetime, or a short-lived certificate would cause a warning from the start.
+ */
 export function findRenewalDeadline(certificate: X509Certificate): number {
   const end = endOf(certificate);
   const lifetimeMs = end - Date.parse(certificate.validFrom);
