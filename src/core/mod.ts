@@ -54,6 +54,26 @@ export type {
   RemovalReason,
   StepResult,
 } from "./message.ts";
+// The reference omits these, but tsc must be able to name a narrowed `Message`.
+export type {
+  AppendEntries,
+  AppendEntriesResponse,
+  Heartbeat,
+  HeartbeatResponse,
+  InstallSnapshot,
+  Propose,
+  ProposeResponse,
+  Quiesce,
+  ReadIndex,
+  ReadIndexResponse,
+  Removed,
+  RequestPreVote,
+  RequestPreVoteResponse,
+  RequestVote,
+  RequestVoteResponse,
+  TimeoutNow,
+  TransferLeadership,
+} from "./message.ts";
 export type { ProgressState } from "./progress.ts";
 export { RawNode } from "./raw_node.ts";
 export type { RawNodeOptions } from "./raft.ts";
