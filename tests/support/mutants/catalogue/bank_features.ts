@@ -14,10 +14,10 @@ const INDEX_TESTS = [
 const LIVE_TESTS = [
   "tests/unit/machines/define/store/subscriptions_test.ts",
   "tests/integration/host/defined/live_queries_test.ts",
-  "tests/integration/rpc/live_test.ts",
+  "tests/integration/rpc/http/live_test.ts",
   BANK_TEST,
 ];
-const PAGE_TESTS = ["tests/integration/machines/define/state/pages_test.ts"];
+const PAGE_TESTS = ["tests/integration/machines/define/values/pages_test.ts"];
 const TASK_TESTS = [
   "tests/unit/machines/define/leader/tasks_test.ts",
   BANK_TEST,

@@ -23,8 +23,8 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a character that spans two chunks of a body is refused",
     tests: [
-      "tests/integration/rpc/fragmentation_test.ts",
-      "tests/integration/admin/fragmentation_test.ts",
+      "tests/integration/rpc/http/fragmentation_test.ts",
+      "tests/integration/admin/listener/fragmentation_test.ts",
     ],
     patches: [{
       file: "src/http/body_reader.ts",
@@ -36,7 +36,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     id: "client-decodes-each-chunk-alone",
     hazard: "–",
     what: "a character that spans two chunks of the feed is replaced",
-    tests: ["tests/integration/rpc/fragmentation_test.ts"],
+    tests: ["tests/integration/rpc/http/fragmentation_test.ts"],
     patches: [{
       file: "src/rpc/http_stream.ts",
       find: `decoder.decode(value, { stream: true })`,

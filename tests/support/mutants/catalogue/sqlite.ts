@@ -22,7 +22,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-ignores-base",
     hazard: "–",
     what: "a round is accepted although it ran on an old version",
-    tests: ["tests/integration/sqlite/traps_test.ts"],
+    tests: ["tests/integration/sqlite/connection/traps_test.ts"],
     scenario: "sqlite",
     patches: [{
       file: "src/sqlite/machine.ts",
@@ -68,7 +68,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-failed-migration-shares-round",
     hazard: "–",
     what: "a failed migration undoes the earlier calls of its round",
-    tests: ["tests/integration/sqlite/existing_test.ts"],
+    tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
       file: "src/sqlite/writer.ts",
       find: `if (call.options.needsOwnRound && this.#outcomes.size > 0) break;`,
@@ -79,7 +79,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-keeps-failed-migration",
     hazard: "–",
     what: "the commits of a failed migration stay in the scratch copy",
-    tests: ["tests/integration/sqlite/existing_test.ts"],
+    tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
       file: "src/sqlite/scratch.ts",
       find: `if (this.#isolated === "failed") return;`,

@@ -51,7 +51,7 @@ export const TABLES: readonly Mutant[] = [
     id: "extra-properties-dropped",
     hazard: "–",
     what: "a stored array loses its extra properties",
-    tests: ["tests/integration/machines/define/round_trip_test.ts"],
+    tests: ["tests/integration/machines/define/values/round_trip_test.ts"],
     patches: [{
       file: "src/codec/value_loss.ts",
       find: `.length > itemCount`,
@@ -62,7 +62,7 @@ export const TABLES: readonly Mutant[] = [
     id: "null-prototype-dropped",
     hazard: "–",
     what: "a stored object gains a prototype",
-    tests: ["tests/integration/machines/define/round_trip_test.ts"],
+    tests: ["tests/integration/machines/define/values/round_trip_test.ts"],
     patches: [{
       file: "src/codec/cbor_writer.ts",
       find: `if (prototype === null) this`,

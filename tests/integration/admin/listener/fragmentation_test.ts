@@ -8,20 +8,20 @@ import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { fetchBackup, verifyBackup } from "@balsa/raft/recovery";
 import { Hono } from "hono";
-import { TOKEN } from "../../support/admin/cluster.ts";
+import { TOKEN } from "../../../support/admin/cluster.ts";
 import {
   drawSize,
   MAX_VALUE_BYTES,
   multibyteText,
-} from "../../support/checked_values.ts";
-import { scaled } from "../../support/effort.ts";
-import { FragmentingRelay } from "../../support/fragmenting_relay.ts";
-import { serveNatively } from "../../support/native_server.ts";
-import { freeAddress } from "../../support/ports.ts";
-import { Random } from "../../support/random.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { newTexts } from "../../support/texts_machine.ts";
-import { framed, FRAMINGS, sendCutShort } from "../../support/uploads.ts";
+} from "../../../support/checked_values.ts";
+import { scaled } from "../../../support/effort.ts";
+import { FragmentingRelay } from "../../../support/fragmenting_relay.ts";
+import { serveNatively } from "../../../support/native_server.ts";
+import { freeAddress } from "../../../support/ports.ts";
+import { Random } from "../../../support/random.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { newTexts } from "../../../support/texts_machine.ts";
+import { framed, FRAMINGS, sendCutShort } from "../../../support/uploads.ts";
 
 const headers = { authorization: `Bearer ${TOKEN}` };
 

@@ -5,17 +5,20 @@ import { createContext, runInContext, runInThisContext } from "node:vm";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import * as z from "zod";
-import { defineMachine, Table } from "../../../../mod.ts";
-import { encodeCbor } from "../../../../src/codec/cbor.ts";
-import { toExactJson } from "../../../../src/codec/json.ts";
-import { digestValue } from "../../../../src/codec/value_hash.ts";
-import { checkSize, TooLargeError } from "../../../../src/codec/value_size.ts";
-import { messageOf } from "../../../../src/contracts/errors.ts";
-import { toParser } from "../../../../src/contracts/state_machine.ts";
-import { describeData } from "../../../../src/util/describe_data.ts";
-import { isSame } from "../../../../src/util/is_same.ts";
-import { deepCopy } from "../../../../src/codec/deep_copy.ts";
-import { Leader } from "../../../support/machines/define/support.ts";
+import { defineMachine, Table } from "../../../../../mod.ts";
+import { encodeCbor } from "../../../../../src/codec/cbor.ts";
+import { toExactJson } from "../../../../../src/codec/json.ts";
+import { digestValue } from "../../../../../src/codec/value_hash.ts";
+import {
+  checkSize,
+  TooLargeError,
+} from "../../../../../src/codec/value_size.ts";
+import { messageOf } from "../../../../../src/contracts/errors.ts";
+import { toParser } from "../../../../../src/contracts/state_machine.ts";
+import { describeData } from "../../../../../src/util/describe_data.ts";
+import { isSame } from "../../../../../src/util/is_same.ts";
+import { deepCopy } from "../../../../../src/codec/deep_copy.ts";
+import { Leader } from "../../../../support/machines/define/support.ts";
 
 const realm = createContext();
 const foreign = (source: string) => runInContext(`(${source})`, realm);

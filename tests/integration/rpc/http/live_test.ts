@@ -1,17 +1,20 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { LocalGroup } from "../../../src/host/local_group.ts";
-import { MAX_READERS } from "../../../src/rpc/feeds.ts";
-import { LargeBodies, MAX_HELD_BYTES } from "../../../src/rpc/large_bodies.ts";
-import { PING_MS } from "../../../src/rpc/protocol.ts";
-import { systemClock } from "../../../src/util/clock.ts";
-import { present } from "../../support/present.ts";
-import { Random } from "../../support/random.ts";
-import { Consumer, newStrictInbox } from "../../support/rpc/inbox.ts";
-import { type LiveWorld, test } from "../../support/rpc/live_world.ts";
-import { URLS } from "../../support/rpc/world.ts";
-import { sleep } from "../../support/waiting.ts";
+import { LocalGroup } from "../../../../src/host/local_group.ts";
+import { MAX_READERS } from "../../../../src/rpc/feeds.ts";
+import {
+  LargeBodies,
+  MAX_HELD_BYTES,
+} from "../../../../src/rpc/large_bodies.ts";
+import { PING_MS } from "../../../../src/rpc/protocol.ts";
+import { systemClock } from "../../../../src/util/clock.ts";
+import { present } from "../../../support/present.ts";
+import { Random } from "../../../support/random.ts";
+import { Consumer, newStrictInbox } from "../../../support/rpc/inbox.ts";
+import { type LiveWorld, test } from "../../../support/rpc/live_world.ts";
+import { URLS } from "../../../support/rpc/world.ts";
+import { sleep } from "../../../support/waiting.ts";
 
 /** Keeps a minute of virtual time cheap. */
 const QUIESCING = { tuning: { quiesceTicks: 20 } };

@@ -8,15 +8,15 @@ import { parse as parseQuery } from "node:querystring";
 import { describe, it } from "node:test";
 import { runInNewContext, runInThisContext } from "node:vm";
 import fc from "fast-check";
-import { defineMachine, HandlerError, Table } from "../../../../mod.ts";
-import type { TableKey } from "../../../../src/machines/define/store/keys.ts";
-import { scaled } from "../../../support/effort.ts";
+import { defineMachine, HandlerError, Table } from "../../../../../mod.ts";
+import type { TableKey } from "../../../../../src/machines/define/store/keys.ts";
+import { scaled } from "../../../../support/effort.ts";
 import {
   accepting,
   Leader,
   withTrio,
-} from "../../../support/machines/define/support.ts";
-import { assertMentions } from "../../../support/messages.ts";
+} from "../../../../support/machines/define/support.ts";
+import { assertMentions } from "../../../../support/messages.ts";
 
 /** Builds a new value each time, so that no copy can be compared with itself. */
 type Build = () => unknown;

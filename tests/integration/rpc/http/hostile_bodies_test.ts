@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { limitBodies } from "../../../src/admin/mod.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { isRaftError } from "../../../src/contracts/errors.ts";
-import { withVirtualTime } from "../../support/host/virtual_time.ts";
-import { startTargets } from "../../support/hostile/targets.ts";
-import { placesIn } from "../../support/hostile/values.ts";
+import { limitBodies } from "../../../../src/admin/mod.ts";
+import { encodeCbor } from "../../../../src/codec/cbor.ts";
+import { isRaftError } from "../../../../src/contracts/errors.ts";
+import { withVirtualTime } from "../../../support/host/virtual_time.ts";
+import { startTargets } from "../../../support/hostile/targets.ts";
+import { placesIn } from "../../../support/hostile/values.ts";
 
 /** Converting one of these to a string or a number throws. */
 const UNCONVERTIBLE = [

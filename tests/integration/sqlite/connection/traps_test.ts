@@ -19,11 +19,11 @@ import {
   SqlError,
   type Transaction,
 } from "@balsa/raft/sqlite";
-import { present } from "../../support/present.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { withVirtualTime } from "../../support/host/virtual_time.ts";
-import { until } from "../../support/waiting.ts";
-import { alone, assertValues, openThree } from "./members.ts";
+import { present } from "../../../support/present.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { withVirtualTime } from "../../../support/host/virtual_time.ts";
+import { until } from "../../../support/waiting.ts";
+import { alone, assertValues, openThree } from "../members.ts";
 
 const TABLE = "CREATE TABLE t (a UNIQUE)";
 const INSERT = "INSERT INTO t VALUES (?)";

@@ -2,16 +2,20 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
-import { type CommandContext, defineMachine, Table } from "../../../../mod.ts";
-import { connect } from "../../../../src/rpc/client.ts";
-import { rpcApp } from "../../../../src/rpc/mod.ts";
-import { startTestCluster } from "../../../../src/testing/mod.ts";
-import { newBlog } from "../../../support/machines/define/blog.ts";
+import {
+  type CommandContext,
+  defineMachine,
+  Table,
+} from "../../../../../mod.ts";
+import { connect } from "../../../../../src/rpc/client.ts";
+import { rpcApp } from "../../../../../src/rpc/mod.ts";
+import { startTestCluster } from "../../../../../src/testing/mod.ts";
+import { newBlog } from "../../../../support/machines/define/blog.ts";
 import {
   assertCode,
   Leader,
   withWallClock,
-} from "../../../support/machines/define/support.ts";
+} from "../../../../support/machines/define/support.ts";
 
 describe("a blog", () => {
   const longTimeout = { timeoutMs: 120_000 };

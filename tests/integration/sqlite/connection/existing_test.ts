@@ -8,8 +8,8 @@ import {
   SqlError,
   type SqlFunctions,
 } from "@balsa/raft/sqlite";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { alone, assertValues, openThree } from "./members.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { alone, assertValues, openThree } from "../members.ts";
 
 const FAMILY = `CREATE TABLE p (id PRIMARY KEY); INSERT INTO p VALUES (1), (2);
   CREATE TABLE t (a REFERENCES p ON DELETE CASCADE); INSERT INTO t VALUES (1), (2)`;

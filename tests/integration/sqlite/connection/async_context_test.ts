@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { openDatabase } from "@balsa/raft/sqlite";
-import { Callers } from "../../support/callers.ts";
-import { alone } from "./members.ts";
+import { Callers } from "../../../support/callers.ts";
+import { alone } from "../members.ts";
 
 describe("The asynchronous context of a database", () => {
   it("is the caller's in a transaction, and otherwise nobody's", async () => {

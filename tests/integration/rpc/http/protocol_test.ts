@@ -1,10 +1,10 @@
 import { describe } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../../mod.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { assertMentions } from "../../support/messages.ts";
-import { test as testLive } from "../../support/rpc/live_world.ts";
-import { failure, test, URLS, type World } from "../../support/rpc/world.ts";
+import { RaftError } from "../../../../mod.ts";
+import { encodeCbor } from "../../../../src/codec/cbor.ts";
+import { assertMentions } from "../../../support/messages.ts";
+import { test as testLive } from "../../../support/rpc/live_world.ts";
+import { failure, test, URLS, type World } from "../../../support/rpc/world.ts";
 
 const CBOR = { headers: { "content-type": "application/cbor" } };
 

@@ -5,10 +5,10 @@ import {
   openDatabase,
   SqlError,
   type Transaction,
-} from "../../../src/sqlite/mod.ts";
-import { MemoryNetwork } from "../../../src/testing/mod.ts";
-import { assertMentions } from "../../support/messages.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+} from "../../../../src/sqlite/mod.ts";
+import { MemoryNetwork } from "../../../../src/testing/mod.ts";
+import { assertMentions } from "../../../support/messages.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 describe("The shared connections of a database", () => {
   let db: Database;

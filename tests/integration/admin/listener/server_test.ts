@@ -11,12 +11,12 @@ import { RaftError } from "@balsa/raft";
 import { type AdminServerOptions, startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { Hono } from "hono";
-import { exchange } from "../../support/raw_client.ts";
-import { Journal } from "../../support/host/machines.ts";
-import { serveNatively } from "../../support/native_server.ts";
-import { freeAddress } from "../../support/ports.ts";
-import { until } from "../../support/waiting.ts";
-import { InMemoryCluster, TOKEN } from "../../support/admin/cluster.ts";
+import { exchange } from "../../../support/raw_client.ts";
+import { Journal } from "../../../support/host/machines.ts";
+import { serveNatively } from "../../../support/native_server.ts";
+import { freeAddress } from "../../../support/ports.ts";
+import { until } from "../../../support/waiting.ts";
+import { InMemoryCluster, TOKEN } from "../../../support/admin/cluster.ts";
 
 function start(admin: AdminServerOptions, others: object = { id: 1 }) {
   return startMember({

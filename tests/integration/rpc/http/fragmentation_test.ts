@@ -2,18 +2,18 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { connect } from "../../../src/rpc/client.ts";
-import { rpcApp } from "../../../src/rpc/mod.ts";
-import { MAX_BODY_BYTES } from "../../../src/rpc/protocol.ts";
-import { startTestCluster } from "../../../src/testing/mod.ts";
-import { drawSize, multibyteText } from "../../support/checked_values.ts";
-import { scaled } from "../../support/effort.ts";
-import { FragmentingRelay } from "../../support/fragmenting_relay.ts";
-import { serveNatively } from "../../support/native_server.ts";
-import { freeAddress } from "../../support/ports.ts";
-import { Random } from "../../support/random.ts";
-import { newTexts } from "../../support/texts_machine.ts";
-import { framed, FRAMINGS, sendCutShort } from "../../support/uploads.ts";
+import { connect } from "../../../../src/rpc/client.ts";
+import { rpcApp } from "../../../../src/rpc/mod.ts";
+import { MAX_BODY_BYTES } from "../../../../src/rpc/protocol.ts";
+import { startTestCluster } from "../../../../src/testing/mod.ts";
+import { drawSize, multibyteText } from "../../../support/checked_values.ts";
+import { scaled } from "../../../support/effort.ts";
+import { FragmentingRelay } from "../../../support/fragmenting_relay.ts";
+import { serveNatively } from "../../../support/native_server.ts";
+import { freeAddress } from "../../../support/ports.ts";
+import { Random } from "../../../support/random.ts";
+import { newTexts } from "../../../support/texts_machine.ts";
+import { framed, FRAMINGS, sendCutShort } from "../../../support/uploads.ts";
 
 const JSON_TYPE = { "content-type": "application/json" };
 
