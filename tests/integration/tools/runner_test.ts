@@ -10,14 +10,7 @@ import { findBun } from "../../../tools/programs.ts";
 import { runSteps } from "../../support/runner/progress.ts";
 import { type Counts, NO_COUNTS } from "../../support/runner/report.ts";
 import type { Step } from "../../support/runner/steps.ts";
-import {
-  dependsOnRuntime,
-  findTests,
-  LEFT_TO_VERIFY,
-  matchesName,
-  RUNTIME_DEPENDENT,
-  usesRealIo,
-} from "../../support/runner/tiers.ts";
+import { findTests, RUNTIME_FOLDERS } from "../../support/runner/tiers.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const MIXED_RESULTS = `
@@ -125,39 +118,12 @@ describe("the lists of test files", () => {
     assertStringIncludes(`${stdout}`, `"failed":1`);
   });
 
-  // A renamed test would otherwise silently stop running on Bun and Node.
-  it("name only runtime-dependent tests that exist", () => {
-    const files = findTests("deno");
-    const stale = RUNTIME_DEPENDENT.filter((name) =>
-      !files.some((file) => matchesName(file, name))
+  // A renamed folder would otherwise silently stop running on Bun and Node.
+  it("name only folders with tests that Bun and Node can run", () => {
+    const empty = RUNTIME_FOLDERS.filter((folder) =>
+      findTests("bun", [folder]).length === 0
     );
-    assertEquals(stale, []);
-  });
-
-  it("leave only single files with real I/O to verify", () => {
-    const files = findTests("bun");
-    const stale = LEFT_TO_VERIFY.map((name) => `${name}_test.ts`)
-      .filter((file) =>
-        !files.includes(file) || !usesRealIo(file) || dependsOnRuntime(file)
-      );
-    assertEquals(stale, []);
-  });
-
-  it("need no entry to run a new test with real I/O on Bun and Node", () => {
-    const folder = join(temporaryDirectory(), "tests/unit");
-    mkdirSync(folder, { recursive: true });
-    writeFileSync(join(folder, "cluster.ts"), `export * from "./ports.ts";`);
-    writeFileSync(join(folder, "ports.ts"), `import "node:net";`);
-    const isRepeated = (source: string) => {
-      writeFileSync(join(folder, "new_test.ts"), source);
-      return dependsOnRuntime(join(folder, "new_test.ts"));
-    };
-    assertEquals(isRepeated(`import "node:fs/promises";`), true);
-    assertEquals(isRepeated(`import { start } from "./cluster.ts";`), true);
-    assertEquals(isRepeated(`start({ listen: "127.0.0.1:0" });`), true);
-    assertEquals(isRepeated(`await startMember(options);`), true);
-    assertEquals(isRepeated(`import "node:sqlite";`), true);
-    assertEquals(isRepeated(`import "node:test";`), false);
+    assertEquals(empty, []);
   });
 });
 
