@@ -38,10 +38,8 @@ async function main(command: string, options: unknown): Promise<void> {
     }
     case "library": {
       const { measureCommands } = await import("./library_cluster.ts");
-      const { SAMPLES } = await import("./sample_machines.ts");
       const setup = z.object({
         directory: z.string(),
-        sample: z.enum(SAMPLES),
         inFlight: count,
         valueBytes: count,
         warmupCalls: count,
@@ -61,11 +59,6 @@ async function main(command: string, options: unknown): Promise<void> {
         .object({ place, keys: z.enum(KEYS), version: z.literal([1, 2]) })
         .parse(options);
       return await serve(() => startLarge(setup.place, setup));
-    }
-    case "rpcMember": {
-      const { startRpcMember } = await import("./rpc_member.ts");
-      const setup = z.object({ place }).parse(options);
-      return await serve(() => startRpcMember(setup.place));
     }
     default:
       throw new Error(`Cannot run a benchmark: unknown command "${command}"`);

@@ -9,8 +9,6 @@ import { join } from "node:path";
 import { startGo } from "./go.ts";
 import type { LoadFigures } from "./load.ts";
 import { startBench } from "./processes.ts";
-import { measureRowSchemas } from "./row_schemas.ts";
-import { type Sample, SAMPLES } from "./sample_machines.ts";
 import {
   type Context,
   loadFigures,
@@ -30,7 +28,7 @@ export async function measureLibrary(context: Context): Promise<Table[]> {
     const balsa: Row = { label, name: "Balsa", rounds: [] };
     const peer: Row = { label, name: PEER, rounds: [] };
     while (balsa.rounds.length < context.rounds) {
-      balsa.rounds.push(await runRound(context, "rows", inFlight));
+      balsa.rounds.push(await runRound(context, "Balsa", inFlight));
       if (context.withPeers) {
         peer.rounds.push(await runRound(context, PEER, inFlight));
       }
@@ -40,24 +38,9 @@ export async function measureLibrary(context: Context): Promise<Table[]> {
   return [requestTable("Library", rows, PEER)];
 }
 
-/** Measures each sample machine with 256 callers. */
-export async function measureMachines(context: Context): Promise<Table[]> {
-  const rows = SAMPLES.map((name) => ({
-    label: "256 in flight",
-    name,
-    rounds: new Array<LoadFigures>(),
-  }));
-  for (let round = 0; round < context.rounds; round++) {
-    for (const { name, rounds } of rows) {
-      rounds.push(await runRound(context, name, 256));
-    }
-  }
-  return [requestTable("Machines", rows), measureRowSchemas(context)];
-}
-
 async function runRound(
   context: Context,
-  sample: Sample | typeof PEER,
+  subject: "Balsa" | typeof PEER,
   inFlight: number,
 ): Promise<LoadFigures> {
   const { isQuick, runtime, seconds } = context;
@@ -65,9 +48,9 @@ async function runRound(
   const load = { directory, inFlight, seconds, valueBytes: VALUE_BYTES };
   // A JIT compiler needs a number of calls, however long they take. Go has none.
   const warmupCalls = (inFlight === 1 ? 8_000 : 80_000) / (isQuick ? 100 : 1);
-  const child = sample === PEER
+  const child = subject === PEER
     ? startGo("library", { ...load, warmupSeconds: 1 })
-    : startBench(runtime, "library", { ...load, sample, warmupCalls });
+    : startBench(runtime, "library", { ...load, warmupCalls });
   const figures = loadFigures.parse(await child.result());
   await rm(directory, { recursive: true });
   return figures;

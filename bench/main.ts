@@ -17,56 +17,43 @@ import { measureAdapters } from "./adapters.ts";
 import { measureDistant } from "./distant.ts";
 import { preparePeers } from "./go.ts";
 import { measureGroups } from "./groups.ts";
-import { measureLibrary, measureMachines } from "./library.ts";
+import { measureLibrary } from "./library.ts";
 import { describeMachine } from "./machine.ts";
 import { measureFailover, measureMemory } from "./members.ts";
 import { measurePostgres } from "./postgres.ts";
 import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
-import { measureRpc } from "./rpc.ts";
-import { measureRuntimes, measureSecret } from "./runtimes.ts";
+import { measureRuntimes } from "./runtimes.ts";
 import { type Context, measureServers } from "./servers.ts";
-import { measureSqlite } from "./sqlite.ts";
-import { measureLargeSqlite } from "./sqlite_large.ts";
-import { formatTable, type Table } from "./stats.ts";
+import { formatTable } from "./stats.ts";
 import { measureWorkers } from "./workers.ts";
 import { messageOf } from "../src/contracts/errors.ts";
 
-const PARTS = [
-  ...["library", "machines", "rows", "rpc", "groups", "workers"] as const,
-  ...["server", "adapters", "memory", "failover"] as const,
-  ...["runtimes", "secret"] as const,
-] as const;
-/** Parts that run only if `--only` names them. */
-const MORE = ["postgres", "distant", "sqlite", "sqlite-large"] as const;
-type Part = typeof PARTS[number] | typeof MORE[number];
-
-const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
+const MEASURE = {
+  postgres: measurePostgres,
   library: measureLibrary,
-  machines: measureMachines,
   rows: measureRows,
-  rpc: measureRpc,
-  groups: measureGroups,
-  workers: measureWorkers,
   server: measureServers,
   adapters: measureAdapters,
+  runtimes: measureRuntimes,
+  groups: measureGroups,
+  workers: measureWorkers,
   memory: measureMemory,
   failover: measureFailover,
-  runtimes: measureRuntimes,
-  secret: measureSecret,
-  postgres: measurePostgres,
   distant: measureDistant,
-  sqlite: measureSqlite,
-  "sqlite-large": measureLargeSqlite,
 };
+const PARTS = Object.keys(MEASURE) as (keyof typeof MEASURE)[];
+/** These parts need Postgres or `node:sqlite`, so they do not run by default. */
+const OPTIONAL_PARTS = ["postgres", "distant"];
+const DEFAULT_PARTS = PARTS.filter((part) => !OPTIONAL_PARTS.includes(part));
 
 const USAGE = `\
 Usage: deno task bench [--only PART,…] [--peers] [--quick | --write] [--data DIR]
                        [--runtime RUNTIME] [--rounds N] [--seconds N]
 
 Runtimes: ${RUNTIMES.join(", ")}
-Parts: ${PARTS.join(", ")}
-Only with --only: ${MORE.join(", ")}
+Parts: ${DEFAULT_PARTS.join(", ")}
+Only with --only: ${OPTIONAL_PARTS.join(", ")}
 
 bench/RESULTS.md describes the parts and the options.`;
 
@@ -76,7 +63,7 @@ const settings = z.object({
   runtime: z.enum(RUNTIMES).default("deno"),
   quick: z.boolean().default(false),
   peers: z.boolean().default(false),
-  only: list.pipe(z.array(z.enum([...PARTS, ...MORE]))).optional(),
+  only: list.pipe(z.array(z.enum(PARTS))).default(DEFAULT_PARTS),
   rounds: z.coerce.number().int().min(1).max(99).optional(),
   seconds: z.coerce.number().positive().optional(),
   data: z.string().default(tmpdir()),
@@ -88,12 +75,12 @@ const settings = z.object({
 
 const PAGE = fileURLToPath(new URL("RESULTS.md", import.meta.url));
 
-/** Replaces a table in `RESULTS.md`, which shows only some of the parts. */
+/** Replaces the text after the marker of `title` in `RESULTS.md`. */
 function updatePage(title: string, text: string): void {
   const place = new RegExp(`(?<=<!-- figures: ${title} -->)[^]*?(?=<!-- end)`);
   const page = readFileSync(PAGE, "utf8");
   if (!place.test(page)) {
-    return console.log(`Not written: ${PAGE} has no marker for "${title}"`);
+    throw new Error(`${PAGE} has no marker for the table "${title}"`);
   }
   writeFileSync(PAGE, page.replace(place, () => `\n\n${text}\n\n`));
   execFileSync(process.execPath, ["fmt", "--quiet", PAGE]);
@@ -158,7 +145,7 @@ async function main(): Promise<void> {
     console.log(machine);
     // Without the peers, the description would lose their versions.
     if (write && withPeers) updatePage("machine", machine);
-    for (const part of only ?? PARTS) {
+    for (const part of only) {
       for (const table of await MEASURE[part](context)) {
         console.log(`\n${table.title}:\n\n${formatTable(table)}`);
         if (write) updatePage(table.title, formatTable(table));

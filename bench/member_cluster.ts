@@ -8,7 +8,7 @@ import { join } from "node:path";
 import type { GroupStatus } from "@balsa/raft";
 import * as z from "zod";
 import type { DelayingRelays } from "./delaying_relay.ts";
-import { type Child, type Runtime, startBench } from "./processes.ts";
+import { type Child, startBench } from "./processes.ts";
 import type { Context } from "./servers.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
@@ -55,7 +55,6 @@ export class MemberCluster {
     context: Context & { readonly relays?: DelayingRelays },
     command: string,
     setup: object,
-    runtimes: readonly Runtime[] = [],
   ): Promise<MemberCluster> {
     const data = await mkdtemp(join(context.directory, "members-"));
     const ports = await freePorts(IDS.length);
@@ -64,8 +63,7 @@ export class MemberCluster {
     const cluster = new MemberCluster(data, (id, setup) => {
       const tcp = { listen: `127.0.0.1:${ports[id - 1]}` };
       const place = { id, members, tcp, directory: join(data, `${id}`) };
-      const runtime = runtimes[id - 1] ?? context.runtime;
-      return startBench(runtime, command, { place, ...setup });
+      return startBench(context.runtime, command, { place, ...setup });
     });
     await Promise.all(IDS.map((id) => cluster.restart(id, setup)));
     return cluster;
@@ -122,12 +120,6 @@ export class MemberCluster {
   async stop(id: number): Promise<void> {
     await this.#children.get(id)?.stop();
     this.#children.delete(id);
-  }
-
-  /** Stops a member and deletes its data. */
-  async wipe(id: number): Promise<void> {
-    await this.stop(id);
-    await rm(join(this.#directory, `${id}`), { recursive: true });
   }
 
   /** Stops all members and deletes their data. */

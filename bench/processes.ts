@@ -10,14 +10,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import {
-  bundle,
-  bundleOf,
-  compile,
-  findBun,
-  findNode24,
-  run,
-} from "../tools/programs.ts";
+import { bundle, bundleOf, compile, findBun, run } from "../tools/programs.ts";
 
 /** The runtimes. `exe` compiles each server, and runs the benchmarks on Bun. */
 export const RUNTIMES = ["deno", "bun", "node", "exe"] as const;
@@ -69,15 +62,6 @@ export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
       etcd: server("etcd"),
     },
   };
-}
-
-/**
- * Returns a runtime that runs the commands of `sqlite_entry.ts`. In the bundle of
- * `entry.ts`, `node:sqlite` would keep all benchmarks from starting on Node 20.
- */
-export function withSqlite(runtime: Runtime): Runtime {
-  const node = runtime.name === "node" ? findNode24() : undefined;
-  return withEntry(runtime, "bench/sqlite_entry.ts", node);
 }
 
 /** Returns a runtime that runs a bundle of `source` instead of `entry.ts`. */

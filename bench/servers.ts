@@ -41,7 +41,6 @@ export interface Target {
 }
 
 interface Load extends Pick<LoadOptions, "work" | "inFlight"> {
-  readonly valueBytes?: number;
   readonly warmupRequests?: number;
 }
 /** A load without the part that depends on the server. */

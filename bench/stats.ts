@@ -4,30 +4,6 @@
  * @module
  */
 
-/**
- * Returns the number of completed calls of `work` per second, with `callers`
- * concurrent callers.
- */
-export async function rate(
-  work: () => Promise<unknown>,
-  callers: number,
-  seconds: number,
-): Promise<number> {
-  const start = performance.now();
-  let count = 0;
-  let isOver = false;
-  // Reading the clock after each call would cost as much as a baseline.
-  setTimeout(() => (isOver = true), seconds * 1_000);
-  const caller = async () => {
-    while (!isOver) {
-      await work();
-      count++;
-    }
-  };
-  await Promise.all(Array.from({ length: callers }, caller));
-  return count / ((performance.now() - start) / 1_000);
-}
-
 /** Median and range of several values. */
 export interface Spread {
   readonly median: number;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { mkdir, writeFile } from "node:fs/promises";
+import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
 import type { DelayingRelays } from "./delaying_relay.ts";
@@ -45,7 +45,6 @@ const IDS = [1, 2, 3];
 
 /** Settings of the key-value example that differ from its defaults. */
 export interface ExampleOptions {
-  readonly hasSecret?: boolean;
   readonly storage?: "wal" | "sqlite" | "deno-kv";
   readonly transport?: "tcp" | "http" | "websocket";
 }
@@ -54,17 +53,12 @@ export interface ExampleOptions {
 export async function startExample(
   runtime: Runtime,
   directory: string,
-  { hasSecret, storage = "wal", transport = "tcp" }: ExampleOptions = {},
+  { storage = "wal", transport = "tcp" }: ExampleOptions = {},
 ): Promise<Subject> {
   const ports = await freePorts(IDS.length);
   const flags = ["--storage", storage, "--transport", transport];
   // Unlike the others, this transport does not know that it listens on loopback.
   if (transport === "websocket") flags.push("--insecure");
-  if (hasSecret) {
-    const secret = join(await makeDirectory(directory, "."), "secret");
-    await writeFile(secret, crypto.randomUUID());
-    flags.push("--secret-file", secret);
-  }
   const children = await startMembers(
     runtime,
     "kv",
@@ -100,7 +94,8 @@ async function startMembers(
     .map((port) => `${scheme}127.0.0.1:${port}`);
   const members = IDS.map((id, at) => `${id}=${raft[at]}`).join(",");
   const children = await Promise.all(IDS.map(async (id, at) => {
-    const data = await makeDirectory(directory, `member-${id}`);
+    const data = join(directory, `member-${id}`);
+    await mkdir(data, { recursive: true });
     return new Child(`member ${id} on ${runtime.name}`, [
       ...runtime.programs[program],
       "serve",
@@ -160,12 +155,6 @@ async function clusterSubject(
     leader,
     stop: () => stopAll(children),
   };
-}
-
-async function makeDirectory(parent: string, name: string): Promise<string> {
-  const directory = join(parent, name);
-  await mkdir(directory, { recursive: true });
-  return directory;
 }
 
 const ELECTION_WAIT_MS = 20_000;
