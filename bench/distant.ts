@@ -90,7 +90,7 @@ async function measureEtcd(
       const child = startGo("load", {
         work: load.work === "read" ? "read" : "write",
         valueBytes: load.work === "fill" ? 4_096 : VALUE_BYTES,
-        port: etcd.ports[(position + offset) % IDS.length],
+        ports: [etcd.ports[(position + offset) % IDS.length]],
         inFlight: load.callers,
         seconds: context.seconds,
         // Each key takes a round trip to prepare.

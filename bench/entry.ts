@@ -14,7 +14,8 @@ const count = z.int().min(0);
 const seconds = z.number().positive();
 const load = z.object({
   work: z.enum(["write", "read", "stale"]),
-  port: count,
+  ports: z.array(count).min(1),
+  tenants: count.min(1).max(9_000).optional(),
   inFlight: count.min(1).max(9_999),
   valueBytes: count,
   warmupSeconds: z.number().min(0),
@@ -46,12 +47,6 @@ async function main(command: string, options: unknown): Promise<void> {
         seconds,
       }).parse(options);
       return finish(await measureCommands(setup));
-    }
-    case "catalogMember": {
-      const { startCatalogMember } = await import("./catalog_member.ts");
-      const setup = z.object({ place, groups: count, staysAwake: z.boolean() })
-        .parse(options);
-      return await serve(() => startCatalogMember(setup.place, setup));
     }
     case "largeMember": {
       const { KEYS, startLarge } = await import("./large_machine.ts");

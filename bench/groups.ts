@@ -1,69 +1,149 @@
 /**
- * Measures what the idle groups of a catalog cost three processes, and how long
- * they take to replace the leaders on a frozen process.
+ * Compares a Raft group per tenant, in the key-value example, with a key prefix
+ * per tenant in one etcd cluster.
  *
  * @module
  */
 import process from "node:process";
-import * as z from "zod";
 import { watchCpu } from "./load.ts";
-import { IDS, MemberCluster } from "./member_cluster.ts";
-import type { Context } from "./servers.ts";
+import { CLIENTS, killLeader, memoryOf, newWriter } from "./members.ts";
+import { FIRST_TENANT } from "./requests.ts";
+import {
+  type Context,
+  measure,
+  requestTable,
+  type Target,
+  withServer,
+} from "./servers.ts";
 import { type Cell, spread, sum, type Table } from "./stats.ts";
+import { startEtcd, startExample, type Subject } from "./subjects.ts";
 import { sleep, until } from "../tests/support/waiting.ts";
 
+const ETCD = "etcd";
 /** Outlasts the state check and the garbage collections after the last write. */
 const REST_MS = 35_000;
 
-/** Compares the default settings with groups that never quiesce. */
+function tenantCount({ isQuick }: Context): number {
+  return isQuick ? 20 : 1_000;
+}
+
+/** Measures writes that are spread over one, a tenth and all of the tenants. */
 export async function measureGroups(context: Context): Promise<Table[]> {
+  const all = tenantCount(context);
+  const load = { work: "write", inFlight: 64 } as const;
+  const rows = await measure(context, tenantServers(context), {
+    "1 tenant": { ...load, tenants: 1 },
+    // The first load has compiled most of the code.
+    [`${all / 10} tenants`]: {
+      ...load,
+      tenants: all / 10,
+      warmupRequests: 4_000,
+    },
+    [`${all} tenants`]: { ...load, tenants: all, warmupRequests: 4_000 },
+  });
+  // Every member leads some of the groups, so the table has no leader's column.
+  const totals = rows.map((row) => ({
+    ...row,
+    rounds: row.rounds.map((it) => ({ ...it, cpuUs: [sum(it.cpuUs)] })),
+  }));
+  return [requestTable("Groups", totals, ETCD)];
+}
+
+/**
+ * Measures what idle tenants cost, and how long it takes to write to all of them
+ * before and after a member is killed. It reads `/proc`, so it needs Linux.
+ */
+export async function measureIdleGroups(context: Context): Promise<Table[]> {
   if (process.platform !== "linux") return [];
-  const { isQuick, rounds, seconds } = context;
-  const groups = isQuick ? 10 : 100;
+  const tenants = tenantCount(context);
   const rows: Cell[][] = [];
-  for (const staysAwake of [false, true]) {
-    const loads: number[] = [];
-    const failovers: number[] = [];
-    // A thawed process takes leaderships back, so its cluster is not idle.
-    while (loads.length < rounds) {
-      await using cluster = await MemberCluster.start(
-        context,
-        "catalogMember",
-        { groups, staysAwake },
-      );
-      await cluster.ask(await cluster.leader(), "create");
-      for (const id of IDS) await cluster.ask(id, "stopProbe");
-      await sleep(isQuick ? 2_000 : REST_MS);
-      const usedMs = watchCpu(IDS.map((id) => cluster.pid(id)));
-      await sleep(1_000 * seconds);
-      loads.push(100 * sum(usedMs()) / (1_000 * seconds));
-      failovers.push(await freezeLeaders(cluster, groups));
+  for (const { name, start } of tenantServers(context)) {
+    let idleCosts: Cell[] = [];
+    const healthyMs: number[] = [];
+    const failoverMs: number[] = [];
+    for (let round = 0; round < context.rounds; round++) {
+      await withServer(context, start, async (subject) => {
+        const writeToAll = () =>
+          forEachTenant(tenants, (client) => {
+            const write = newWriter(subject, client);
+            return (tenant) => write("key", tenant);
+          });
+        await writeToAll();
+        healthyMs.push(await writeToAll());
+        // Resting takes too long to repeat in every round.
+        if (round === 0) idleCosts = await measureIdle(context, subject);
+        // A quiesced group is the usual case, and quiescing takes a second.
+        await sleep(2_000);
+        await killLeader(subject);
+        failoverMs.push(await writeToAll());
+      });
     }
-    const settings = staysAwake ? "`quiesceTicks: 0`" : "default";
-    rows.push([groups, settings, spread(loads), spread(failovers)]);
+    rows.push([
+      name,
+      tenants,
+      ...idleCosts,
+      spread(healthyMs),
+      spread(failoverMs),
+    ]);
   }
   return [{
     title: "Idle groups",
-    head: ["groups", "settings", "% of a core", "ms to replace frozen leaders"],
+    head: [
+      ...["server", "tenants", "idle: % of a core", "MiB per member"],
+      ...["ms to write to all", "the same after a kill"],
+    ],
     rows,
   }];
 }
 
-/** Freezes the process with the most leaders, and times their replacement. */
-async function freezeLeaders(
-  cluster: MemberCluster,
-  groups: number,
+/** Returns the CPU load of all members together, and the memory of each. */
+async function measureIdle(
+  { isQuick, seconds }: Context,
+  subject: Subject,
+): Promise<Cell[]> {
+  await sleep(isQuick ? 0 : REST_MS);
+  const usedMs = watchCpu(subject.pids);
+  const ms = 2_000 * seconds;
+  await sleep(ms);
+  return [100 * sum(usedMs()) / ms, memoryOf(subject)];
+}
+
+function tenantServers(context: Context): Target[] {
+  const start = async (directory: string) => {
+    const subject = await startExample(context.runtime, directory);
+    await createGroups(subject, tenantCount(context));
+    return subject;
+  };
+  const peers = context.withPeers ? [{ name: ETCD, start: startEtcd }] : [];
+  return [{ name: "Balsa", start }, ...peers];
+}
+
+async function createGroups(
+  { ports }: Subject,
+  tenants: number,
+): Promise<void> {
+  await forEachTenant(tenants, (client) => async (clusterId) => {
+    const url = `http://127.0.0.1:${ports[client % ports.length]}/clusters`;
+    const body = JSON.stringify({ clusterId });
+    // A busy catalog refuses some calls, and the route is safe to retry.
+    await until(async () => {
+      const response = await fetch(url, { method: "POST", body });
+      await response.arrayBuffer();
+      return response.ok;
+    }, { what: `create group ${clusterId}`, everyMs: 100 });
+  });
+}
+
+/** Lets concurrent clients share the tenants. Returns the duration in ms. */
+async function forEachTenant(
+  tenants: number,
+  newClient: (client: number) => (tenant: number) => Promise<void>,
 ): Promise<number> {
-  const listLed = async (id: number) =>
-    z.array(z.string()).parse(await cluster.ask(id, "leading"));
-  const counts = (await Promise.all(IDS.map(listLed))).map((it) => it.length);
-  const frozen = 1 + counts.indexOf(Math.max(...counts));
-  const others = IDS.filter((id) => id !== frozen);
-  process.kill(cluster.pid(frozen), "SIGSTOP");
-  const frozenAt = performance.now();
-  await until(async () => {
-    const led = await Promise.all(others.map(listLed));
-    return new Set(led.flat()).size === groups;
-  }, { what: "replace the frozen leaders", everyMs: 50 });
-  return performance.now() - frozenAt;
+  const startedAt = performance.now();
+  let next = 0;
+  await Promise.all(Array.from({ length: CLIENTS }, async (_, client) => {
+    const visit = newClient(client);
+    while (next < tenants) await visit(FIRST_TENANT + next++);
+  }));
+  return performance.now() - startedAt;
 }

@@ -8,14 +8,16 @@
 import process from "node:process";
 import { sleep } from "../src/util/timers.ts";
 import { processorMs } from "../tests/support/processes.ts";
-import { Connection, KEY_LENGTH, type Kind } from "./requests.ts";
+import { Connection, FIRST_TENANT, KEY_LENGTH, type Kind } from "./requests.ts";
 import { percentile } from "./stats.ts";
 
 /** Options of the load generator. */
 export interface LoadOptions {
   readonly work: Kind;
-  /** Port of the server on this host. */
-  readonly port: number;
+  /** Ports on this host, over which the connections are spread. */
+  readonly ports: readonly number[];
+  /** If set, each write goes to a random one of this many tenants. */
+  readonly tenants?: number | undefined;
   readonly inFlight: number;
   readonly valueBytes: number;
   /** Duration of the load before the measurement, in seconds. */
@@ -54,11 +56,14 @@ const READ_KEYS = 1_024;
 
 /** Sends load to a server and measures the responses. */
 export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
-  const { inFlight, pids, port, valueBytes } = options;
+  const { inFlight, pids, ports, valueBytes } = options;
   const connections = await Promise.all(
     Array.from(
       { length: inFlight },
-      async () => new Connection(await Deno.connect({ port }), valueBytes),
+      async (_, at) => {
+        const port = ports[at % ports.length] as number;
+        return new Connection(await Deno.connect({ port }), valueBytes);
+      },
     ),
   );
   const run: Run = {
@@ -110,12 +115,13 @@ class Client {
    */
   readonly #keys: number;
   readonly #kind: Kind;
+  readonly #tenants: number | undefined;
   readonly #run: Run;
 
   constructor(
     connection: Connection,
     client: number,
-    { inFlight, run, work }: LoadOptions,
+    { inFlight, run, tenants, work }: LoadOptions,
     state: Run,
   ) {
     this.#connection = connection;
@@ -123,6 +129,7 @@ class Client {
     this.#prefix = `k${numbers}`;
     this.#keys = work === "write" ? Infinity : Math.ceil(READ_KEYS / inFlight);
     this.#kind = work;
+    this.#tenants = tenants;
     this.#run = state;
   }
 
@@ -147,7 +154,9 @@ class Client {
   #send(kind: Kind, at: number): Promise<boolean> {
     const digits = KEY_LENGTH - this.#prefix.length;
     const key = this.#prefix + `${at}`.padStart(digits, "0");
-    return this.#connection.send(kind, key);
+    const tenant = this.#tenants &&
+      FIRST_TENANT + Math.floor(Math.random() * this.#tenants);
+    return this.#connection.send(kind, key, tenant);
   }
 }
 

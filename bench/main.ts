@@ -16,7 +16,7 @@ import * as z from "zod";
 import { measureAdapters } from "./adapters.ts";
 import { measureDistant } from "./distant.ts";
 import { preparePeers } from "./go.ts";
-import { measureGroups } from "./groups.ts";
+import { measureGroups, measureIdleGroups } from "./groups.ts";
 import { measureLibrary } from "./library.ts";
 import { describeMachine } from "./machine.ts";
 import { measureFailover, measureMemory } from "./members.ts";
@@ -37,6 +37,7 @@ const MEASURE = {
   adapters: measureAdapters,
   runtimes: measureRuntimes,
   groups: measureGroups,
+  "idle-groups": measureIdleGroups,
   workers: measureWorkers,
   memory: measureMemory,
   failover: measureFailover,

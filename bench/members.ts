@@ -23,8 +23,8 @@ import {
   spread,
   type Table,
 } from "./stats.ts";
-import type { Subject } from "./subjects.ts";
-import { sleep } from "../tests/support/waiting.ts";
+import type { Api, Subject } from "./subjects.ts";
+import { sleep, until } from "../tests/support/waiting.ts";
 
 const WRITERS = 256;
 const MIB = 1 << 20;
@@ -82,7 +82,7 @@ export async function measureMemory(context: Context): Promise<Table[]> {
 }
 
 /** Returns the memory of all members in MiB. */
-function memoryOf({ pids }: Subject): Spread {
+export function memoryOf({ pids }: Subject): Spread {
   return spread(pids.map((pid) => readResidentBytes(pid) / MIB));
 }
 
@@ -108,7 +108,8 @@ export async function measureFailover(context: Context): Promise<Table[]> {
   }];
 }
 
-const CLIENTS = 16;
+/** Number of clients that write during a failover. */
+export const CLIENTS = 16;
 /** How long clients wait for a response before they ask another member. */
 const WAIT_TIMEOUT_MS = 200;
 const RETRY_MS = 2;
@@ -116,55 +117,81 @@ const LOAD_BEFORE_MS = 3_000;
 const LOAD_AFTER_MS = 4_000;
 
 async function longestGap(subject: Subject): Promise<number> {
-  const { pids } = subject;
   let killedAt = Infinity;
   let writtenAt = 0;
   let longest = 0;
   let isOver = false;
   const clients = Array.from({ length: CLIENTS }, async (_, client) => {
-    let member = client;
+    const write = newWriter(subject, client);
     for (let at = 0; !isOver; at++) {
-      if (await write(subject, member % pids.length, `${client}-${at}`)) {
-        const now = performance.now();
-        if (now > killedAt) longest = Math.max(longest, now - writtenAt);
-        writtenAt = now;
-      } else {
-        member++;
-        await sleep(RETRY_MS);
-      }
+      await write(`${client}-${at}`);
+      const now = performance.now();
+      if (now > killedAt) longest = Math.max(longest, now - writtenAt);
+      writtenAt = now;
     }
   });
   await sleep(LOAD_BEFORE_MS);
-  const leader = pids[(await subject.leader()).position];
-  if (leader === undefined) throw new Error("Cannot measure: no leader");
-  process.kill(leader, "SIGKILL");
+  await killLeader(subject);
   killedAt = performance.now();
   await sleep(LOAD_AFTER_MS);
-  while (writtenAt < killedAt) await sleep(RETRY_MS);
   isOver = true;
   await Promise.all(clients);
   return longest;
 }
 
-/** Sends a write to a member. Returns false if it failed or took too long. */
-async function write(
+export async function killLeader({ leader, pids }: Subject): Promise<void> {
+  const pid = pids[(await leader()).position];
+  if (pid === undefined) throw new Error("Cannot measure: no leader");
+  process.kill(pid, "SIGKILL");
+}
+
+/** Returns a function that retries a write on the next member until it succeeds. */
+export function newWriter(
   { api, ports }: Subject,
-  member: number,
+  firstMember: number,
+): (key: string, tenant?: number) => Promise<void> {
+  let member = firstMember;
+  return async (key, tenant) => {
+    const startedAt = performance.now();
+    await until(async () => {
+      const origin = `http://127.0.0.1:${ports[member % ports.length]}`;
+      // With a fixed timeout, no write would ever succeed on a slow computer.
+      const timeoutMs = Math.max(
+        WAIT_TIMEOUT_MS,
+        Math.round((performance.now() - startedAt) / 10),
+      );
+      const request = putRequest(api, origin, key, tenant);
+      const isWritten = await tryWrite(request, timeoutMs);
+      if (!isWritten) member++;
+      return isWritten;
+    }, { what: "write to any member", everyMs: RETRY_MS });
+  };
+}
+
+function putRequest(
+  api: Api,
+  origin: string,
   key: string,
-): Promise<boolean> {
+  tenant: number | undefined,
+): Request {
   const value = "v".repeat(VALUE_BYTES);
-  const signal = AbortSignal.timeout(WAIT_TIMEOUT_MS);
-  const [url, request] = api === "grpc"
-    ? [`http://127.0.0.1:${ports[member]}/v3/kv/put`, {
-      method: "POST",
-      body: JSON.stringify({ key: btoa(key), value: btoa(value) }),
-    }]
-    : [`http://127.0.0.1:${ports[member]}/kv/${key}`, {
-      method: "PUT",
-      body: value,
-    }];
+  if (api === "grpc") {
+    const fullKey = tenant === undefined ? key : `${tenant}/${key}`;
+    const body = JSON.stringify({ key: btoa(fullKey), value: btoa(value) });
+    return new Request(`${origin}/v3/kv/put`, { method: "POST", body });
+  }
+  if (tenant === undefined) {
+    return new Request(`${origin}/kv/${key}`, { method: "PUT", body: value });
+  }
+  const url = `${origin}/cluster/${tenant}?key=${key}&value=${value}`;
+  return new Request(url, { method: "PUT" });
+}
+
+/** Returns false if the request failed or took too long. */
+async function tryWrite(request: Request, timeoutMs: number): Promise<boolean> {
+  const signal = AbortSignal.timeout(timeoutMs);
   try {
-    const response = await fetch(url, { ...request, signal });
+    const response = await fetch(request, { signal });
     await response.arrayBuffer();
     return response.ok;
   } catch {

@@ -205,15 +205,6 @@ function signal({ pid }: ChildProcess, name: NodeJS.Signals): void {
   }
 }
 
-/** Runs a benchmark command and returns its result. */
-export function runBench(
-  runtime: Runtime,
-  command: string,
-  options: unknown,
-): Promise<unknown> {
-  return startBench(runtime, command, options).result();
-}
-
 /** Starts a benchmark command. */
 export function startBench(
   runtime: Runtime,

@@ -40,11 +40,11 @@ export interface Target {
   readonly start: StartSubject;
 }
 
-interface Load extends Pick<LoadOptions, "work" | "inFlight"> {
+interface Load extends Pick<LoadOptions, "work" | "inFlight" | "tenants"> {
   readonly warmupRequests?: number;
 }
 /** A load without the part that depends on the server. */
-type ServerLoad = Omit<LoadOptions, "pids" | "port">;
+type ServerLoad = Omit<LoadOptions, "pids" | "ports">;
 
 /** Size of the values, unless a table says otherwise. */
 export const VALUE_BYTES = 256;
@@ -158,6 +158,8 @@ export async function measure(
     const subject = running.get(start) ??
       await start(join(data, `${running.size}`));
     running.set(start, subject);
+    // After a pause, the hosts would suspect each other and wake all groups.
+    if (load.tenants !== undefined) return await sendLoad(subject, load);
     return await sendAlone(subject, load);
   };
   let run = 0;
@@ -201,8 +203,9 @@ function signal({ pids }: Subject, name: "SIGCONT" | "SIGSTOP"): void {
 }
 
 /**
- * Sends load to the leader. The load generator for HTTP always uses Deno, so
- * that all runtimes get the same load. That for gRPC uses etcd's own client.
+ * Sends load to the leader, or with tenants to all members, because each of them
+ * leads some groups. The load generator for HTTP always uses Deno, so that all
+ * runtimes get the same load. The one for gRPC uses etcd's own client.
  */
 export async function sendLoad(
   { api, leader, pids, ports }: Subject,
@@ -211,7 +214,7 @@ export async function sendLoad(
   const { position } = await leader();
   const options = {
     ...load,
-    port: ports[position],
+    ports: load.tenants === undefined ? [ports[position]] : ports,
     pids: [pids[position], ...pids.toSpliced(position, 1)],
   };
   const child = api === "grpc"

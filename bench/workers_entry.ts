@@ -1,5 +1,5 @@
 /**
- * The process of `workers.ts`, and its worker threads.
+ * The process of a subject of `workers.ts`, and its worker threads.
  *
  * @module
  */
@@ -7,115 +7,143 @@ import { strictEqual } from "node:assert";
 import { join } from "node:path";
 import process from "node:process";
 import { isMainThread, Worker } from "node:worker_threads";
-import { defineMachine } from "@balsa/raft";
+import { defineMachine, type GroupOf, RaftHost, Table } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
 import { runWorker, WorkerHost } from "@balsa/raft/workers";
 import * as z from "zod";
 import { freePorts } from "../tests/support/ports.ts";
-import { until } from "../tests/support/waiting.ts";
 import { type LoadFigures, measureCalls } from "./load.ts";
-import { sum } from "./stats.ts";
+import { serveActions } from "./member_process.ts";
 
-const CALLERS_PER_GROUP = 8;
+const GROUPS = 32;
+const HASH_STEPS = 250_000;
+const VALUE_BYTES = 64 << 10;
 /** On a slow computer, the first calls can exceed the default timeout. */
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
-const OPTIONS = z.object({
-  directory: z.string(),
-  hosts: z.int(),
-  workers: z.int(),
-  groups: z.int(),
-  steps: z.int(),
-  rounds: z.int(),
-  seconds: z.number(),
-  warmupSeconds: z.number(),
+const OPTIONS = z.object({ directory: z.string(), workers: z.int() });
+const LOAD = z.object({
+  work: z.enum(["add", "hash", "put", "read"]),
+  callers: z.int(),
+  count: z.int().default(Infinity),
+  seconds: z.number().default(Infinity),
 });
-type Options = z.infer<typeof OPTIONS>;
 
-const machines = {
-  counter: defineMachine({
-    state: { count: 0 },
-    commands: {
-      add: {
-        input: z.int(),
-        run(state, steps) {
-          let hash = ++state.count;
-          for (let at = 0; at < steps; at++) {
-            hash = Math.imul(hash ^ at, 16_777_619);
-          }
-          return hash;
-        },
-      },
-    },
-    queries: { count: (state) => state.count },
-  }),
-};
-
-/** Starts the groups. Returns a function that measures and checks one round. */
-async function startGroups(
-  options: Options,
-): Promise<(seconds: number) => Promise<LoadFigures>> {
-  const members = (await freePorts(options.hosts))
-    .map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
-  const hosts = await Promise.all(
-    members.map(({ address, id }) =>
-      WorkerHost.start<typeof machines>({
-        deployment: "bench",
-        address,
-        workers: options.workers,
-        newWorker: () => new Worker(new URL(import.meta.url)),
-        transport: new TcpTransport(),
-        data: join(options.directory, `${id}`),
-        log: false,
-      })
-    ),
-  );
-  const leaders = await Promise.all(
-    Array.from({ length: options.groups }, async (_, at) => {
-      const group = { group: at + 1, members, machine: "counter" } as const;
-      const started = await Promise.all(
-        hosts.map((host, at) => host.startGroup({ ...group, id: at + 1 })),
-      );
-      return await until(
-        () => started.find((it) => it.status().role === "leader"),
-        { what: "elect a leader", everyMs: 50 },
-      );
-    }),
-  );
-  let acknowledged = 0;
-  const callers = leaders.flatMap(({ commands }) =>
-    Array.from({ length: CALLERS_PER_GROUP }, () => async () => {
-      await commands.add(options.steps, LONG_TIMEOUT);
-      acknowledged++;
-    })
-  );
-  return async (seconds) => {
-    const figures = await measureCalls(callers, { seconds });
-    const counts = await Promise.all(leaders.map((it) => it.queries.count()));
-    strictEqual(sum(counts), acknowledged);
-    return figures;
-  };
+function hash(steps: number): number {
+  let result = 0;
+  for (let at = 0; at < steps; at++) {
+    result = Math.imul(result ^ at, 16_777_619);
+  }
+  return result;
 }
 
-async function measureRounds(options: Options): Promise<LoadFigures[]> {
-  const measure = await startGroups(options);
-  await measure(options.warmupSeconds);
-  const rounds = [];
-  while (rounds.length < options.rounds) {
-    rounds.push(await measure(options.seconds));
+/** Every command increments `count`, which reveals lost and duplicate calls. */
+const newStore = defineMachine({
+  state: { count: 0, rows: new Table<number, Uint8Array>() },
+  commands: {
+    add: { run: (state) => ++state.count },
+    hash: {
+      input: z.int(),
+      run(state, steps) {
+        state.count++;
+        return hash(steps);
+      },
+    },
+    put: {
+      input: z.instanceof(Uint8Array),
+      run(state, value) {
+        state.rows.set(state.count++ % 8, value);
+        return value.length;
+      },
+    },
+  },
+  queries: { count: (state) => state.count },
+});
+const machines = { store: newStore };
+
+type Member = Pick<GroupOf<typeof newStore>, "commands" | "queries" | "ready">;
+interface Group {
+  readonly member: Member;
+  /** Number of commands that were sent to the group. */
+  sent: number;
+}
+
+/** Starts a `RaftHost` if `workers` is 0. Returns a function that adds a group. */
+async function startHost(
+  { directory, workers }: z.infer<typeof OPTIONS>,
+): Promise<(group: number) => Promise<Member>> {
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const transport = new TcpTransport();
+  const common = {
+    deployment: "bench",
+    address,
+    transport,
+    log: false,
+  } as const;
+  const member = { id: 1, members: [{ id: 1, address }] };
+  if (workers === 0) {
+    const storage = new WalStorage({ directory });
+    const host = await RaftHost.start({ ...common, storage });
+    return (group) =>
+      host.startGroup({ ...member, group, machine: newStore() });
   }
-  return rounds;
+  const host = await WorkerHost.start<typeof machines>({
+    ...common,
+    workers,
+    newWorker: () => new Worker(new URL(import.meta.url)),
+    data: directory,
+  });
+  return (group) => host.startGroup({ ...member, group, machine: "store" });
+}
+
+/** Spreads the callers evenly over the groups, and checks the results. */
+async function measure(
+  groups: readonly Group[],
+  { callers, work, ...limit }: z.infer<typeof LOAD>,
+): Promise<LoadFigures> {
+  const expectedHash = hash(HASH_STEPS);
+  const calls = {
+    async add(group: Group) {
+      group.sent++;
+      await group.member.commands.add(undefined, LONG_TIMEOUT);
+    },
+    async hash(group: Group) {
+      group.sent++;
+      const result = await group.member.commands.hash(HASH_STEPS, LONG_TIMEOUT);
+      strictEqual(result, expectedHash);
+    },
+    async put(group: Group) {
+      // The value differs from the stored one, so that no write can be skipped.
+      const value = new Uint8Array(VALUE_BYTES).fill(group.sent++ % 251);
+      const length = await group.member.commands.put(value, LONG_TIMEOUT);
+      strictEqual(length, VALUE_BYTES);
+    },
+    async read(group: Group) {
+      strictEqual(await group.member.queries.count(), group.sent);
+    },
+  };
+  const figures = await measureCalls(
+    Array.from({ length: callers }, (_, at) => groups[at % GROUPS] as Group)
+      .map((group) => () => calls[work](group)),
+    limit,
+  );
+  await Promise.all(groups.map(calls.read));
+  return figures;
 }
 
 if (isMainThread) {
-  const result = await measureRounds(
-    OPTIONS.parse(JSON.parse(process.argv[3] ?? "")),
-  );
-  process.stdout.write(
-    `result ${JSON.stringify(result)}\n`,
-    () => process.exit(0),
-  );
+  const options = OPTIONS.parse(JSON.parse(process.argv[3] ?? ""));
+  const startGroup = await startHost(options);
+  const groups: Group[] = [];
+  while (groups.length < GROUPS) {
+    groups.push({ member: await startGroup(groups.length + 1), sent: 0 });
+  }
+  await Promise.all(groups.map(({ member }) => member.ready));
+  await serveActions({
+    load: (load) => measure(groups, LOAD.parse(load)),
+    memory: () => process.memoryUsage.rss(),
+  }, (result) => process.stdout.write(`reply ${JSON.stringify(result)}\n`));
 } else {
   runWorker({
     machines,

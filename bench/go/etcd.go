@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand"
 	"strings"
 	"time"
 
@@ -10,15 +11,17 @@ import (
 )
 
 const (
+	firstTenant    = 1000
 	maxConnections = 16
 	timeout        = 10 * time.Second
 )
 
 // loadEtcd sends the same keys and values as load.ts, but over gRPC.
 func loadEtcd(o options) figures {
-	config := clientv3.Config{Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", o.Port)}}
 	var clients []*clientv3.Client
 	for len(clients) < o.InFlight && len(clients) < maxConnections {
+		port := o.Ports[len(clients)%len(o.Ports)]
+		config := clientv3.Config{Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", port)}}
 		clients = append(clients, must(clientv3.New(config)))
 	}
 	value := strings.Repeat("v", o.ValueBytes)
@@ -27,6 +30,9 @@ func loadEtcd(o options) figures {
 		defer cancel()
 		client := clients[caller%len(clients)]
 		key := fmt.Sprintf("k%03d%04d%09d", o.Run, caller, at)
+		if o.Tenants > 0 {
+			key = fmt.Sprintf("%d/%s", firstTenant+rand.Intn(o.Tenants), key)
+		}
 		switch work {
 		case "write":
 			_, err = client.Put(ctx, key, value)
