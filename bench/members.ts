@@ -118,7 +118,7 @@ const LOAD_AFTER_MS = 4_000;
 
 async function longestGap(subject: Subject): Promise<number> {
   let killedAt = Infinity;
-  let writtenAt = 0;
+  let writtenAt = performance.now();
   let longest = 0;
   let isOver = false;
   const clients = Array.from({ length: CLIENTS }, async (_, client) => {
