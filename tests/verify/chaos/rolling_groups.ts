@@ -29,12 +29,14 @@ export class NamedGroups {
     }
   }
 
-  /** Passes backups in both directions between two members, and deletes groups. */
-  async change(upgraded: number, other: number): Promise<void> {
-    const pairs = [[upgraded, other], [other, upgraded]] as const;
-    for (const [from, to] of pairs) {
+  /**
+   * Creates, clones, replaces, moves and deletes groups through both members. The
+   * backups come from `from`, because an old release need not read a newer one's.
+   */
+  async change(upgraded: number, from: number): Promise<void> {
+    for (const to of [upgraded, from]) {
       const older = this.#older.pop() ?? 0;
-      const created = await this.#create(from);
+      const created = await this.#create(to);
       await this.#copy({ from, to, source: older, target: ++this.#count });
       const replace = { from, to, source: older, target: created };
       await this.#copy(replace, { restore: ["--replace", `--from=${older}`] });
