@@ -127,25 +127,9 @@ export async function readNamedGroup(
   let isFound = false;
   const { manifest } = await readBackup(backup, async (reader, groupCount) => {
     const { group, name: found } = reader.manifest;
-    if (groupCount === 1 && from !== undefined && found !== from) {
-      throw new RangeError(
-        `${action}: the backup has no group ${
-          JSON.stringify(from)
-        }. Its only group ${
-          found === undefined ? "has no name" : `is ${JSON.stringify(found)}`
-        }`,
-      );
-    }
     // The wrong file would destroy one tenant's data, and expose another's.
-    if (
-      groupCount === 1 && replace && from === undefined &&
-      (found ?? name) !== name
-    ) {
-      throw new RangeError(
-        `${action}: the backup belongs to the group ${
-          JSON.stringify(found)
-        }. To restore another group's data, name it with --from or the option \`from\``,
-      );
+    if (groupCount === 1 && (replace || from !== undefined)) {
+      requireName(action, { found, wanted: from ?? name });
     }
     if (groupCount === 1 || group === wanted) {
       isFound = true;
@@ -157,5 +141,21 @@ export async function readNamedGroup(
   if (isFound) return sourceOf(manifest);
   throw new RangeError(
     `${action}: the backup has no group ${JSON.stringify(from ?? name)}`,
+  );
+}
+
+function requireName(
+  action: string,
+  { found, wanted }: { found: string | undefined; wanted: string },
+): void {
+  if (found === wanted) return;
+  throw new RangeError(
+    found === undefined
+      ? `${action}: the backup is not from a named group, so it can only be restored under a free name, without \`from\` or \`replace\``
+      : `${action}: the backup belongs to the group ${
+        JSON.stringify(found)
+      }, not ${
+        JSON.stringify(wanted)
+      }. To restore that group's data, name it with --from or the option \`from\``,
   );
 }

@@ -335,8 +335,13 @@ describe("catalog.create() with a backup", () => {
           catalog.create("tenant-0", { backup, from, ...RESTORE }),
           code,
         );
+      const asTenant = async (group: { backup(): Promise<GroupBackup> }) => {
+        const reader = await BackupReader.open((await group.backup()).chunks());
+        const manifest = { ...reader.manifest, name: "tenant-0" };
+        return backupChunks(manifest, reader.chunks());
+      };
       await refuse(await large.backup(), "storeFull", "tenant-1");
-      await refuse(await catalog.member.backup(), "unsupportedFormat");
+      await refuse(await asTenant(catalog.member), "unsupportedFormat");
 
       const bytes = await toBytes(await old.backup());
       for (let at = 12; at < bytes.length; at += 23) {
@@ -363,7 +368,7 @@ describe("catalog.create() with a backup", () => {
           members,
         });
         await group.commands.add();
-        await refuse(await group.backup(), code);
+        await refuse(await asTenant(group), code);
       }
       assertEquals(await old.queries.size(1), 50);
       await until(() => servers[0]?.host.groups().length === 3);
@@ -428,9 +433,11 @@ describe("catalog.create() with a backup", () => {
   it("replaces a group with another one's data only if `from` names it", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
+      // This catalog has no groups yet, so its backup passes for a plain store's.
+      const nameless = await backUpWithKey(catalog.member, "nameless");
       const names = ["a", "b", "c"];
       for (const name of names) await put(await catalog.create(name), name);
-      const files = new Map<string, Uint8Array>();
+      const files = new Map([["", nameless]]);
       for (const name of names) {
         files.set(
           name,
@@ -448,7 +455,11 @@ describe("catalog.create() with a backup", () => {
           if (owner === (from ?? "a")) {
             assert(await has(await restoring, owner));
           } else {
-            await assertRejects(() => restoring, RangeError, `"${owner}"`);
+            await assertRejects(
+              () => restoring,
+              RangeError,
+              owner ? `"${owner}"` : "not from a named group",
+            );
             assertEquals(catalog.get("a")?.group, old.group);
             await put(old, "still writable");
           }
