@@ -254,7 +254,7 @@ function cutBehind(log: RaftLog, index: LogIndex): void {
 function newGullibleFollower(options: RawNodeOptions): RawNode {
   const core = new RawNode(options);
   const original = core.step.bind(core);
-  core.step = (message, timestamp) => {
+  core.step = (message, timestamp?: number) => {
     const result = original(message, timestamp);
     if (message.type === "appendEntries" && core.leader === message.from) {
       const { from, to, term, commitIndex } = message;

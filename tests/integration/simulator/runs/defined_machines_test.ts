@@ -155,7 +155,7 @@ describe("simulate() with a defined machine", () => {
     });
     assertMatch(
       failure?.message ?? "",
-      /refused all commands.*no input schema/,
+      /refused every command.*no input schema/,
     );
   });
 
