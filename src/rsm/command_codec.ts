@@ -206,9 +206,8 @@ export class CommandCodec<C> {
     if (!this.#checksLog) return undefined;
     try {
       // The schema may change its input.
-      if (this.#isSharing) {
-        this.#parse(deepCopy(command, { copyBytes: (bytes) => bytes }));
-      } else withBorrowedCopy(command, this.#parse);
+      if (this.#isSharing) this.#parse(deepCopy(command, (bytes) => bytes));
+      else withBorrowedCopy(command, this.#parse);
       return undefined;
     } catch (cause) {
       return describeRefusal(cause);

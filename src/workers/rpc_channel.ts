@@ -287,7 +287,7 @@ export class RpcChannel {
  * @throws {TypeError} If an instance of a class cannot be copied.
  */
 export function copyArguments(args: readonly unknown[]): readonly unknown[] {
-  return deepCopy(args, { copyBytes, copyInstance: clone });
+  return deepCopy(args, copyBytes, clone) as unknown[];
 }
 
 /**

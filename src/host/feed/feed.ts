@@ -303,7 +303,7 @@ export class Feed implements FeedObserver {
     if (this.#decoded?.index !== index) {
       this.#decoded = { index, events: decode() };
     }
-    return deepCopy(this.#decoded.events, { copyBytes }) as unknown[];
+    return deepCopy(this.#decoded.events, copyBytes) as unknown[];
   }
 
   #eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {

@@ -1,124 +1,6 @@
-import { Buffer } from "node:buffer";
+import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { runInNewContext } from "node:vm";
-import { assert, assertEquals, assertStrictEquals } from "@std/assert";
-import {
-  copySchemaOutput,
-  deepCopy,
-  withBorrowedCopy,
-} from "../../../src/codec/deep_copy.ts";
-import { seededRandom } from "../../../src/util/random.ts";
-import { scaled } from "../../support/effort.ts";
-
-function generate(
-  random: () => number,
-  depth: number,
-  isPlain: boolean,
-): unknown {
-  const next = () => generate(random, depth - 1, isPlain);
-  const kinds = [
-    () => random(),
-    () => new Date(1),
-    () => Uint8Array.of(1),
-    () => Buffer.from("a"),
-    () => Float64Array.of(1),
-    () => new ArrayBuffer(1),
-    () => [next(), next()],
-    () => Object.freeze({ a: next() }),
-    () => ({ ["__proto__"]: next(), b: next() }),
-    () => Object.assign(Object.create(null), { a: next() }),
-    () => new Map([[next(), next()]]),
-    () => new Set([next()]),
-    ...isPlain ? [] : [
-      () => Object.assign([next()], { groups: next() }),
-      () => ({ [Symbol.for("b")]: next() }),
-    ],
-  ];
-  return kinds[Math.floor(random() * (depth > 0 ? kinds.length : 6))]?.();
-}
-
-function listObjects(value: unknown): unknown[] {
-  if (typeof value !== "object" || value === null) return [];
-  if (ArrayBuffer.isView(value)) return [value.buffer];
-  const items = value instanceof Map || value instanceof Set
-    ? [...value]
-    : Reflect.ownKeys(value).map((key) => Reflect.get(value, key));
-  return [value, ...items.flatMap(listObjects)];
-}
-
-for (const copyOf of [deepCopy<unknown>, copySchemaOutput]) {
-  describe(`${copyOf.name}()`, () => {
-    it("returns equal data that has no object in common", () => {
-      for (let seed = 1; seed <= scaled(200); seed++) {
-        const value = generate(seededRandom(seed), 4, copyOf === deepCopy);
-        const copy = copyOf(value);
-        assertEquals(copy, value);
-        const originals = new Set(listObjects(value));
-        assert(!listObjects(copy).some((it) => originals.has(it)), `${seed}`);
-      }
-    });
-
-    it("copies the data of another realm", () => {
-      const value = runInNewContext("[{}, new Map(), new Int8Array(1), []]");
-      (copyOf(value) as unknown[]).forEach((it, at) =>
-        assert(it !== value[at])
-      );
-    });
-
-    it("passes on functions and the instances of other classes", () => {
-      const values = [
-        new URL("http://a"),
-        new (class extends Map {})(),
-        new (class extends Array {})(),
-        new (class extends Uint8Array {})(),
-        () => {},
-      ];
-      (copyOf(values) as unknown[])
-        .forEach((it, at) => assertStrictEquals(it, values[at]));
-    });
-
-    it("preserves cycles, repeated references and the class Buffer", () => {
-      const bytes = Buffer.from("a");
-      const list: unknown[] = [bytes, bytes];
-      list.push({ list });
-      const copy = copyOf(list) as [Buffer, Buffer, { list: unknown }];
-      assert(Buffer.isBuffer(copy[0]) && copy[0] !== bytes);
-      assertStrictEquals(copy[1], copy[0]);
-      assertStrictEquals(copy[2].list, copy);
-    });
-
-    it("copies data of any depth", () => {
-      let list: unknown[] = [];
-      for (let depth = 0; depth < 20_000; depth++) list = [list];
-      assert((copyOf(list) as unknown[])[0] !== list[0]);
-    });
-  });
-}
-
-describe("A copy of accessors and frozen objects", () => {
-  const createTree = () => ({
-    children: [] as object[],
-    tags: Object.freeze(["a"]),
-    get count() {
-      return this.children.length;
-    },
-  });
-
-  it("keeps them in a schema's output", () => {
-    const tree = createTree();
-    const copy = copySchemaOutput(tree) as typeof tree;
-    copy.children.push({});
-    assertEquals([copy.count, tree.count], [1, 0]);
-    assert(Object.isFrozen(copy.tags));
-  });
-
-  it("is writable data otherwise, as if it had been sent", () => {
-    const copy = deepCopy(createTree());
-    copy.children.push({});
-    assertEquals(copy.count, 0);
-    assert(!Object.isFrozen(copy.tags));
-  });
-});
+import { deepCopy, withBorrowedCopy } from "../../../src/codec/deep_copy.ts";
 
 function sample(byte: number) {
   const bytes = (length: number) => new Uint8Array(length).fill(byte++);
@@ -129,6 +11,33 @@ function sample(byte: number) {
   };
 }
 type Sample = ReturnType<typeof sample>;
+
+describe("deepCopy()", () => {
+  const values = [
+    { a: 1 },
+    ...[[1], new (class extends Array {})()],
+    ...[new Date(1), new (class extends Date {})(1)],
+    ...[new Map(), new (class extends Map {})()],
+    ...[new Set(), new (class extends Set {})()],
+    ...[Uint8Array.of(1), new (class extends Uint8Array {})(1)],
+  ];
+
+  it("gives each reference a writable copy of its own", () => {
+    for (const value of values) {
+      const pair = Object.freeze([value, value]);
+      const copy = deepCopy(pair) as unknown[];
+      assertEquals(new Set([value, ...copy]).size, 3);
+      assert(!Object.isFrozen(copy));
+    }
+  });
+
+  it("passes the instances of other classes to `mapInstance`", () => {
+    const url = new URL("http://a");
+    const seen: object[] = [];
+    deepCopy([{ url }, ...values], undefined, (it) => (seen.push(it), it));
+    assertEquals(seen, [url]);
+  });
+});
 
 describe("withBorrowedCopy()", () => {
   it("protects every part of the original from changes", () => {

@@ -5,7 +5,7 @@
  */
 import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../../codec/options.ts";
-import { copySchemaOutput } from "../../../codec/deep_copy.ts";
+import { unshare } from "../../../codec/unshare.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
 import { type Schema, toParser } from "../../../contracts/state_machine.ts";
 import { checkCopy } from "../../../util/copies.ts";
@@ -297,8 +297,7 @@ function createInputParser(
   if (schema === ANYTHING) return (input) => input;
   const parse = toParser(schema);
   const schemaName = `the input schema of ${name}`;
-  return (input) =>
-    runWatched(schemaName, () => copySchemaOutput(parse(input)));
+  return (input) => runWatched(schemaName, () => unshare(parse(input)));
 }
 
 /**
