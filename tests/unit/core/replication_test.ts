@@ -4,6 +4,7 @@ import {
   assertEquals,
   assertExists,
   assertNotEquals,
+  assertThrows,
 } from "@std/assert";
 import type { Load } from "../../../src/core/mod.ts";
 import {
@@ -24,6 +25,15 @@ describe("replication", () => {
     for (const id of [1, 2, 3]) {
       assertEquals(commands(cluster.member(id).applied), ["a", "b"]);
       assertEquals(cluster.node(id).commitIndex, 3);
+    }
+  });
+
+  it("refuses a proposal without commands, on the leader and on a follower", () => {
+    const cluster = new FakeHostCluster(3);
+    cluster.elect(1);
+    for (const id of [1, 2]) {
+      assertThrows(() => cluster.node(id).propose([]), RangeError, "empty");
+      assert(!cluster.node(id).hasReady());
     }
   });
 
