@@ -70,7 +70,7 @@ export async function serveActions(
   process.exit(0);
 }
 
-/** Short enough to measure a pause. It costs more than idle groups do. */
+/** Short enough to measure a pause. */
 const PROBE_MS = 5;
 
 /**

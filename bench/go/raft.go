@@ -15,7 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb"
 )
 
-// See sample_machines.ts.
+// See library_cluster.ts.
 const keys, keyStride = 10_000, 7_919
 
 // table stores one row per command. A copy of it serves as its snapshot.
@@ -36,7 +36,7 @@ func (t table) Restore(source io.ReadCloser) error   { return gob.NewDecoder(sou
 func (t table) Persist(sink raft.SnapshotSink) error { return gob.NewEncoder(sink).Encode(t) }
 func (t table) Release()                             {}
 
-// loadRaft does the same work as library_cluster.ts with the sample "rows".
+// loadRaft does the same work as library_cluster.ts.
 func loadRaft(o options) figures {
 	leader := leaderOf(startRaft(o.Directory))
 	o.Pids = []int{os.Getpid()}

@@ -151,7 +151,9 @@ function requireName(
   if (found === wanted) return;
   throw new RangeError(
     found === undefined
-      ? `${action}: the backup is not from a named group, so it can only be restored under a free name, without \`from\` or \`replace\``
+      ? `${action}: the backup has no group ${
+        JSON.stringify(wanted)
+      }, because it is not from a named group. If it holds the right data, restore it under a free name, without \`from\` or \`replace\``
       : `${action}: the backup belongs to the group ${
         JSON.stringify(found)
       }, not ${

@@ -173,9 +173,9 @@ for (const { folder, version } of findFrozen(MOVES.name)) {
       name === "restored-2"
     );
     const cases = {
-      "group.backup": { timers: "keep" },
+      "group.backup": { from: "restored-2", timers: "keep" },
       // Only a backup that is recognized as final needs no `timers`.
-      "final.backup": {},
+      "final.backup": { from: "fenced-2" },
       backup: { from: "restored-2", timers: "keep" },
     } as const;
     for (const [file, options] of Object.entries(cases)) {
