@@ -146,8 +146,8 @@ export class CallSteps {
   }
 }
 
-export function groupExists({ action }: CatalogWait): RaftError {
-  const message = `${action}: it exists already`;
+export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
+  const message = `${action}: it exists already${hint}`;
   return new RaftError("groupExists", message, { outcome: "notAppended" });
 }
 

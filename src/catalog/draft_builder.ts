@@ -195,7 +195,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { action, timers } = this.#request;
     if (hasEffects && fence !== "final" && timers === undefined) {
       throw new TypeError(
-        `${action}: the backup may contain timers and tasks that the original group runs too. Set \`timers\` to "keep" or "drop"`,
+        `${action}: the backup may contain timers and tasks that the original group runs too. Set --timers or the option \`timers\` to "keep" or "drop"`,
       );
     }
     if (!hasEffects && timers === "drop") {

@@ -140,7 +140,9 @@ export async function readNamedGroup(
   });
   if (isFound) return sourceOf(manifest);
   throw new RangeError(
-    `${action}: the backup has no group ${JSON.stringify(from ?? name)}`,
+    `${action}: the backup has no group ${
+      JSON.stringify(from ?? name)
+    }. Pass the name that the group has in the backup with --from or the option \`from\``,
   );
 }
 

@@ -263,7 +263,8 @@ async function afterHead(
   const start = await readStart(bytes, HEAD_BYTES);
   if (start.length < HEAD_BYTES) throw corrupt("it ends within its header");
   if (!startsWith(start, MAGIC)) {
-    throw corrupt("it does not start with the magic bytes of a backup");
+    const message = "Cannot read the backup: it is not a Balsa backup";
+    throw new RaftError("corrupt", message);
   }
   const version = new DataView(start.buffer).getUint32(MAGIC.length);
   if (version !== BACKUP_VERSION) {
@@ -285,13 +286,22 @@ function parseConf(conf: unknown): ConfState {
 
 /** Creates the error for a damaged backup. */
 export function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError("corrupt", `Cannot read the backup: ${what}`, { cause });
+  const message =
+    `Cannot read the backup: it is damaged or incomplete (${what})`;
+  return new RaftError("corrupt", message, { cause });
 }
 
 /** Reports damaged frames as a damaged backup. */
 export function checked<T>(reading: Promise<T>): Promise<T> {
   return reading.catch((error) => {
-    throw isRaftError(error, "corrupt") ? corrupt(error.message, error) : error;
+    if (!isRaftError(error, "corrupt")) throw error;
+    // The frames of a group are nested in those of a backup of several groups.
+    if (error.message.startsWith("Cannot read the backup")) throw error;
+    const what = error.message.replace(
+      /^Cannot read (a snapshot:|snapshot) /,
+      "",
+    );
+    throw corrupt(what, error);
   });
 }
 

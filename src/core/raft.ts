@@ -184,7 +184,9 @@ export class Raft {
     const { historyId, id, restored } = options;
     assertInvariant(
       Number.isSafeInteger(id) && id > 0,
-      `member id is ${id}, expected a whole number above 0`,
+      `member id is ${
+        typeof id === "string" ? `"${id}" (a string)` : id
+      }, expected a whole number above 0`,
     );
     this.id = id;
     this.readOnly = new ReadOnly(id);

@@ -311,7 +311,7 @@ function resolveSecrets(options: LinkOptions): LinkConfig["secrets"] {
 function checkSecrets(given: Secrets | undefined): readonly string[] {
   if (given === undefined) {
     throw new RangeError(
-      "Cannot configure the transport: secret is undefined. If it comes from an environment variable, set that variable. To run without a secret, leave the option out",
+      "Cannot configure the transport: secret is undefined. If it comes from an environment variable, set that variable. To run without a secret in a network that you trust, leave the option out and set `insecure: true` (in startMember, `tcp.insecure`)",
     );
   }
   const secrets = typeof given === "string" ? [given] : given;

@@ -60,7 +60,9 @@ const ERROR_BODY = z.object({ error: z.object({ message: z.string() }) });
 const OPTIONS = z.strictObject(
   {
     url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
-    headers: z.optional(z.record(z.string(), z.string())),
+    headers: z.optional(
+      z.record(z.string(), z.string(), { error: "a plain object" }),
+    ),
     ca: z.optional(z.string()),
     cert: z.optional(z.string()),
     key: z.optional(z.string()),

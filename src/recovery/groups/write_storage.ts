@@ -104,9 +104,11 @@ export async function openTarget(
   deployment: string,
 ): Promise<RecoveryTarget> {
   const opened = await storage.open({ deployment }).catch((error) => {
-    throw isRaftError(error, "identityMismatch")
-      ? overwriteError(`the path already holds other data (${error.message})`)
-      : error;
+    if (!isRaftError(error, "identityMismatch")) throw error;
+    // Keep the storage's reason, without its own "Cannot …" prefix.
+    const reason = error.message.replace(/^Cannot open (.+?): it /, "$1 ")
+      .replace(/^Cannot .+?": /, "");
+    throw overwriteError(reason);
   });
   return { storage, opened };
 }
@@ -154,6 +156,6 @@ async function hasData(target: RecoveryTarget): Promise<boolean> {
 
 function overwriteError(reason: string): ToolError {
   return new ToolError(
-    `Cannot overwrite data: ${reason}. That data may include acknowledged writes. To keep using it, start the member without this recovery. To give it up, move it aside and recover under a deployment name that has never been used`,
+    `Cannot overwrite data: ${reason}. The existing data may include acknowledged writes. To keep it, start its member normally, without restoring or forcing a new cluster. To discard it, move it aside and try again with a deployment name that has never been used`,
   );
 }

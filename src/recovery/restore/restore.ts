@@ -29,7 +29,7 @@ import {
   wholeNumber,
 } from "../../codec/options.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
-import { messageOf } from "../../contracts/errors.ts";
+import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import type {
   ConfState,
@@ -179,6 +179,11 @@ export async function verifyBackup(
       done += length;
       progress?.(done);
     }
+  }).catch((cause) => {
+    const action = "Cannot read the backup";
+    if (!isRaftError(cause) || !cause.message.startsWith(action)) throw cause;
+    const message = `${action} "${file}"${cause.message.slice(action.length)}`;
+    throw new RaftError(cause.code, message, { cause });
   });
   return { file, ...contents };
 }
@@ -359,9 +364,9 @@ function confFor(
   const isValid = ids.length === members.length && ids.includes(id);
   if (!isValid) {
     throw new RangeError(
-      `Cannot restore "${options.file}": the member ids are ${
+      `Cannot restore "${options.file}": \`members\` has the ids [${
         members.map(({ id }) => id).join(", ")
-      }, expected distinct positive ids that include ${id}`,
+      }], expected distinct positive ids that include this member's id ${id}`,
     );
   }
   const isSame = deployment === manifest.deployment;

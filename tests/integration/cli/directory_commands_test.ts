@@ -476,7 +476,10 @@ describe("balsa verify-backup", () => {
       writeFileSync(site.path("file"), "this is not the backup you look for");
       const damaged = await balsa("verify-backup", site.path("file"));
       assertEquals(damaged.code, 1);
-      assertMatch(damaged.err, /^Cannot read the backup: /);
+      assertMatch(
+        damaged.err,
+        /^Cannot read the backup ".+file": it is not a Balsa backup/,
+      );
       const none = await balsa("verify-backup", site.path("none"));
       assertEquals(none.code, 2);
     }));
