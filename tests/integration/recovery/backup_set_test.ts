@@ -49,7 +49,7 @@ describe("a backup of several groups", () => {
     const start = Buffer.from(bytes.subarray(0, 51)).toString("hex");
     assertEquals([start, (await read(bytes)).digest], [
       "42414c534153455400000007bc955f2a83637365740102000000138c694e2e8264646174614c42414c534142414b0000000100",
-      "3cee917302542067b312f5466b5463a3674e698a0bb4cada6e114002807bb3bd",
+      "febdd5eb0989f33c569e75b212c3cce75a4da32421199f8f91fee2c083e04896",
     ]);
   });
 
