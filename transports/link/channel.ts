@@ -118,7 +118,8 @@ export interface ListenEvents {
 /** Connects to hosts and accepts connections from them. */
 export interface SocketFactory {
   /**
-   * Defines the syntax of addresses. Default: `host:port`.
+   * Defines the syntax of addresses. Without this method, addresses must be
+   * `host:port`.
    *
    * @throws {RangeError} If no host can be reached at such an address.
    */

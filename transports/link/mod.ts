@@ -1,11 +1,13 @@
 /**
  * Builds a transport from your own sockets. You provide ordered byte streams,
  * and the link layer adds the handshake, authentication, bounded queues, pings,
- * reconnects and resumable snapshots. See `docs/guides/transports.md`.
+ * reconnects and resumable snapshots. Addresses must be `host:port`, unless your
+ * sockets have `checkAddress`. See `docs/guides/transports.md`.
  *
  * @example A transport over Unix sockets
  * ```ts
  * import { once } from "node:events";
+ * import { lstatSync, rmSync } from "node:fs";
  * import { connect, createServer } from "node:net";
  * import { streamToChannel, createTransport } from "@balsa/raft/transports/link";
  *
@@ -20,6 +22,14 @@
  *     return streamToChannel(socket, path);
  *   },
  *   async listen(path, { accept }) {
+ *     // A killed process leaves its socket file behind. Remove it if nobody listens.
+ *     if (lstatSync(path, { throwIfNoEntry: false })?.isSocket()) {
+ *       const probe = connect({ path });
+ *       await once(probe, "connect").catch(({ code }) => {
+ *         if (code === "ECONNREFUSED") rmSync(path, { force: true });
+ *       });
+ *       probe.destroy();
+ *     }
  *     const server = createServer((peer) => accept(streamToChannel(peer, path)));
  *     await once(server.listen(path), "listening");
  *     return { close: async () => void await once(server.close(), "close") };

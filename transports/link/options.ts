@@ -22,9 +22,10 @@ import { parseAddress } from "./channel.ts";
 /** Options of a network transport. All have defaults. */
 export interface LinkOptions {
   /**
-   * Address to listen on, as `host:port`. Default: the host's own address. With
-   * `false`, the transport only sends. The workers of a `WorkerHost` need this,
-   * because the main thread receives their messages.
+   * Address to listen on, as `host:port`. Custom sockets that have
+   * `checkAddress` use their own syntax instead. Default: the host's own address.
+   * With `false`, the transport only sends. The workers of a `WorkerHost` need
+   * this, because the main thread receives their messages.
    */
   readonly listen?: string | false | undefined;
   /**

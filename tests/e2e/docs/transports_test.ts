@@ -4,7 +4,12 @@ import { writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { bundle } from "../../../tools/programs.ts";
 import { tutorialFile, variantFor } from "../../support/e2e/docs/tutorial.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
@@ -113,6 +118,27 @@ describe("the transport over Unix sockets", () => {
       });
       const { code, err } = await test.end();
       assertEquals(code, 0, err);
+    });
+
+    it(`takes over a socket only after its listener is killed on ${runtime}`, async () => {
+      const cwd = build({
+        "unix_sockets.ts": tutorialFile("unix_sockets.ts", PAGE),
+        "main.ts": `
+          import process from "node:process";
+          import { unixSockets } from "./unix_sockets.ts";
+          const path = process.cwd() + "/raft.sock";
+          await unixSockets.listen(path, { accept() {} });
+          console.log("listening");`,
+      });
+      const start = () =>
+        new TestProcess(commandFor(runtime, "main.mjs"), { cwd });
+      await using first = start();
+      await first.line(/^listening/);
+      await using rival = start();
+      assertStringIncludes((await rival.end()).err, "EADDRINUSE");
+      await first.signal("SIGKILL");
+      await using restarted = start();
+      await restarted.line(/^listening/);
     });
   }
 });
