@@ -5,7 +5,12 @@
  */
 import { PRODUCTION, PROFILE, type Profile } from "./profile.ts";
 
-/** The settings of one member. {@linkcode DEFAULT_CONFIG} has the defaults. */
+/**
+ * The settings of one member. A `RawNode` takes them as `config`, with the
+ * defaults in {@linkcode DEFAULT_CONFIG}. Remarks about hosts, catalogs and
+ * transports apply only if you pass a setting in the `tuning` option of a host
+ * or group.
+ */
 export interface CoreConfig {
   /**
    * Minimum election timeout in ticks. A follower campaigns if it does not hear

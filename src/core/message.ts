@@ -237,7 +237,7 @@ export interface HeartbeatResponse extends MessageHeader {
 export interface InstallSnapshot extends MessageHeader {
   /** The kind of message. */
   readonly type: "installSnapshot";
-  /** Describes the snapshot. Its data is sent separately from the messages. */
+  /** Describes the snapshot. The caller transfers its data beside the message. */
   readonly snapshot: SnapshotMeta;
 }
 
@@ -297,7 +297,32 @@ export interface Propose extends MessageHeader {
  */
 export const REQUEST_HEADER_BYTES = 17;
 
-/** Why a proposal was refused. A refused proposal is never appended later. */
+/**
+ * Why a proposal was refused. A refused proposal is never appended later.
+ *
+ * - `noLeader`: the member knows no leader.
+ * - `notLeader`: the proposal was forwarded to a member that does not lead, or
+ *   that leads in another term than the sender assumed.
+ * - `notMember`: the leader or the forwarding member was removed.
+ * - `transferring`: the leader is transferring its leadership.
+ * - `tooLarge`: a command exceeds `maxEntryBytes`.
+ * - `uncommittedLimit`: the commands would exceed `maxUncommittedBytes`.
+ * - `forwardingDisabled`: the member is a follower, and `forwardProposals` is off.
+ *
+ * Only for membership changes:
+ *
+ * - `changePending`: an earlier change is unfinished, the leader has not yet
+ *   committed an entry of its term, or a forwarded change adds a voter that has
+ *   not caught up. Retry later.
+ * - `conflict`: the configuration's version differs from `ChangeGuard.expect`.
+ * - `invalidChange`: the change is malformed, changes nothing, or would result
+ *   in an invalid configuration.
+ * - `quorumAtRisk`: no quorum of the new configuration is known to be alive and
+ *   caught up. Add new members as learners first, or set `ChangeGuard.force`.
+ * - `removedMember`: a step names the id of a removed member.
+ * - `unknownMember`: a step removes, updates or registers an id that is not a
+ *   member.
+ */
 export type DropReason =
   | "noLeader"
   | "notLeader"
@@ -430,8 +455,15 @@ export type Message =
   | Quiesce;
 
 /**
- * Result of passing a message to a member. `invalid`: no correct member sends
- * this message, and it had no effect.
+ * Result of passing a message to a member. No result requires an action.
+ *
+ * - `accepted`: the member handled the message, which includes rejecting or
+ *   ignoring it as the protocol demands.
+ * - `invalid`: no correct member sends this message, and it had no effect.
+ * - `unknownPeer`: the message was ignored, because it is addressed to another
+ *   member or is a response from outside the configuration.
+ * - `proposalDropped`: the member refused a forwarded proposal. If the proposal
+ *   has a request id, the core sends the {@linkcode DropReason} to the sender.
  */
 export type StepResult =
   | "accepted"

@@ -7,6 +7,17 @@
  * and what to apply. It reads no clock and does no I/O. The caller provides the
  * random numbers.
  *
+ * Start the initial members with the same `voters`, in ascending order. Start a
+ * member that joins later with {@linkcode EMPTY_CONF}, and add it with
+ * `proposeConfChange` on the leader. It learns the configuration from the log or
+ * from a snapshot. If it started with a configuration that lists itself, it
+ * would ignore snapshots from before its addition and might never catch up.
+ *
+ * The core never sees the data of a snapshot. When it sends `installSnapshot`,
+ * transfer the data of `message.snapshot` yourself, and call `reportSnapshot`
+ * with the result. On the receiver, pass the message to `step` only after all of
+ * the data has arrived.
+ *
  * The core defines no encoding for its entries and messages. Before you store or
  * send them, read `docs/reference/compatibility.md`.
  *
@@ -37,7 +48,13 @@
  *   const ready = node.ready();
  *   // Here: write ready.hardState and ready.entries, flush, send messages.
  *   node.persisted(ready.number);
- *   for (const entry of ready.committedEntries) node.applied(entry.index);
+ *   for (const entry of ready.committedEntries) {
+ *     if (entry.type === "confChange") {
+ *       node.applyConfChange(entry.change, entry.index);
+ *     }
+ *     // Here: apply a command to your state machine.
+ *     node.applied(entry.index);
+ *   }
  * }
  * assert.equal(node.role, "leader");
  * assert.equal(node.appliedIndex, 1);
@@ -98,7 +115,6 @@ export {
   type Entry,
   entryBytes,
   type EntryId,
-  type GroupId,
   type HardState,
   INITIAL_HARD_STATE,
   type LogIndex,

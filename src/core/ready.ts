@@ -85,7 +85,9 @@ export interface Load {
  *    `messages` at any time.
  * 2. Once the write is durable, call `persisted(number)`. Only then send
  *    `messagesAfterPersist`.
- * 3. Apply `committedEntries` in order and call `applied`.
+ * 3. Apply `committedEntries` in order and call `applied`. Pass each
+ *    `confChange` entry to `applyConfChange` first, or the change has no effect
+ *    on this member.
  *
  * Several Readys may be pending at the same time. Their writes must become
  * durable in order.
@@ -135,7 +137,9 @@ export interface RestoredState {
   readonly hardState: HardState;
   /**
    * The newest snapshot. A snapshot of index 0 contains only the bootstrap
-   * configuration.
+   * configuration, or `EMPTY_CONF` on a member that joins an existing group. Its
+   * lists of ids must be in ascending order, which the constructor does not
+   * check.
    */
   readonly snapshot: SnapshotMeta;
   /**
