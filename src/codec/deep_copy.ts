@@ -39,7 +39,7 @@ export function deepCopy(
   // Unlike `copyBytes`, this leaves a `Buffer` a `Buffer`.
   mapBytes = (bytes: Uint8Array): Uint8Array =>
     Uint8Array.prototype.slice.call(bytes),
-  mapInstance?: (instance: object) => object,
+  mapInstance = (instance: object): object => instance,
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (isInstance(value, Uint8Array)) return mapBytes(value);
@@ -50,7 +50,7 @@ export function deepCopy(
   if (isInstance(value, Map)) {
     return new Map(Array.from(value, ([key, item]) => [copy(key), copy(item)]));
   }
-  if (!isPlainObject(value)) return mapInstance?.(value) ?? value;
+  if (!isPlainObject(value)) return mapInstance(value);
   const record: Record<string, unknown> = { ...value };
   for (const key of Object.keys(record)) record[key] = copy(record[key]);
   const hasPrototype = Object.getPrototypeOf(value) !== null;
