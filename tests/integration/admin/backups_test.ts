@@ -107,7 +107,7 @@ describe("Backups", () => {
     const group = new Group();
     const { backups, body } = await begin(group);
     backups.close();
-    await assertRejects(() => body.getReader().read(), Error, "stops");
+    await assertRejects(() => body.getReader().read(), Error, "is stopping");
     assertEquals([group.releaseCount, backups.count], [1, 0]);
   });
 
