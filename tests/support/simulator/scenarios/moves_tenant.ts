@@ -20,6 +20,7 @@ import type { Deployment, Server } from "./deployment.ts";
 import { checkItems, Copies } from "./moves_checks.ts";
 
 export interface Backup {
+  readonly name: string;
   readonly chunks: readonly Uint8Array[];
   /** Returns the acknowledged writes that it must contain. */
   readonly keys: () => Set<string>;
@@ -154,10 +155,11 @@ export class Tenant {
       copy.hasEnded ||= final;
       const chunks = [];
       for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
-      if (!final) return { chunks, keys: () => new Set(before) };
+      const name = this.#name;
+      if (!final) return { name, chunks, keys: () => new Set(before) };
       if (this.#random.chance(0.5)) await member.snapshot();
       this.#injectFault("fenced", cluster);
-      return { chunks, keys: () => copy.keys };
+      return { name, chunks, keys: () => copy.keys };
     });
   }
 
@@ -174,7 +176,8 @@ export class Tenant {
         this.#copies.incoming = given.keys();
         const backup = this.#stream(given, cluster, server);
         const { signal } = this.#mover;
-        await catalog.create(this.#name, { ...options, backup, signal });
+        const from = given.name === this.#name ? undefined : given.name;
+        await catalog.create(this.#name, { ...options, backup, from, signal });
       });
   }
 
