@@ -20,8 +20,10 @@ import { startEtcd, startExample, type Subject } from "./subjects.ts";
 import { sleep, until } from "../tests/support/waiting.ts";
 
 const ETCD = "etcd";
-/** Outlasts the state check and the garbage collections after the last write. */
+/** Outlasts the garbage collections after the last write. */
 const REST_MS = 35_000;
+/** Each host compares the states of at most two written groups per second. */
+const STATE_CHECKS_MS = 180_000;
 
 function tenantCount({ isQuick }: Context): number {
   return isQuick ? 20 : 1_000;
@@ -71,7 +73,11 @@ export async function measureIdleGroups(context: Context): Promise<Table[]> {
         await writeToAll();
         healthyMs.push(await writeToAll());
         // Resting takes too long to repeat in every round.
-        if (round === 0) idleCosts = await measureIdle(context, subject);
+        if (round === 0) {
+          const restMs = REST_MS + (name === ETCD ? 0 : STATE_CHECKS_MS);
+          await sleep(context.isQuick ? 0 : restMs);
+          idleCosts = await measureIdle(context, subject);
+        }
         // A quiesced group is the usual case, and quiescing takes a second.
         await sleep(2_000);
         await killLeader(subject);
@@ -98,10 +104,9 @@ export async function measureIdleGroups(context: Context): Promise<Table[]> {
 
 /** Returns the CPU load of all members together, and the memory of each. */
 async function measureIdle(
-  { isQuick, seconds }: Context,
+  { seconds }: Context,
   subject: Subject,
 ): Promise<Cell[]> {
-  await sleep(isQuick ? 0 : REST_MS);
   const usedMs = watchCpu(subject.pids);
   const ms = 2_000 * seconds;
   await sleep(ms);
