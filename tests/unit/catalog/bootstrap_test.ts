@@ -5,7 +5,7 @@ import type { GroupStatus, MemberStatus } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { nextStep } from "../../../src/catalog/bootstrap.ts";
 import { activation, attempt } from "../../../src/catalog/entries.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,
   put,
@@ -48,10 +48,13 @@ function withLeader(
 it("the leader picks the reachable voters if they form a majority", () =>
   withLeader((leader) => {
     const entry = { ...NAME, stage: "requested" } as const;
-    const step = (status: GroupStatus) => nextStep(entry, status, undefined);
+    const step = (status: GroupStatus, isAlive = true) =>
+      nextStep(entry, { ...status, isAlive: () => isAlive }, undefined);
     const silent = { lastContactMs: 60_000, state: "probe" } as const;
     const quiesced = { ...silent, state: "replicate" } as const;
     assertEquals(step(leader(quiesced)), attempt(entry, membersOf(1, 2, 3)));
+    const frozen = step(leader(quiesced), false);
+    assertEquals(frozen, attempt(entry, membersOf(1, 2)));
     assertEquals(step(leader({})), attempt(entry, membersOf(1, 2, 3)));
     assertEquals(step(leader(silent)), attempt(entry, membersOf(1, 2)));
     assertEquals(step(leader(silent, silent)), undefined);
@@ -66,7 +69,8 @@ it("a group becomes active only when all its initial members have data", () =>
       group: 9,
       members,
     } as const;
-    const step = (own: GroupStatus) => nextStep(entry, leader({}), own);
+    const catalog = { ...leader({}), isAlive: () => true };
+    const step = (own: GroupStatus) => nextStep(entry, catalog, own);
     assertEquals(step(leader({ matchIndex: 0 })), undefined);
     assertEquals(step(leader({})), activation(entry, 9));
   }));
@@ -82,6 +86,31 @@ it("a new group elects its leader without an election timeout", () =>
       await catalog.create(name, { timeoutMs: 1_500 });
     }
   }));
+
+it("a frozen host does not block a new group, even if the catalog quiesces", async () => {
+  // Depending on the phase of the quorum check, the catalog can quiesce while
+  // the frozen member is still in `replicate`.
+  for (const phaseMs of [0, 250, 500, 750]) {
+    await withHosts(3, async (hosts) => {
+      let isFrozen = false;
+      // Like a paused process, host 3 is silent, but its connections stay open.
+      const [{ catalog }] = await hosts.startAll((id) => {
+        const transport = hosts.network.transport();
+        const send = transport.send.bind(transport);
+        transport.send = (to, envelopes) =>
+          isFrozen && (id === 3 || to === addressOf(3)) || send(to, envelopes);
+        return { host: { transport, tuning: {} } };
+      });
+      await catalog.ready;
+      await catalog.member.transferLeadership(1);
+      await sleep(phaseMs);
+      await put(catalog.member, "wake");
+      isFrozen = true;
+      const group = await catalog.create("a", { timeoutMs: 5_000 });
+      assertEquals(group.status().conf.voters, [1, 2]);
+    });
+  }
+});
 
 it("a host that cannot start a new group joins it later, even if it leads the catalog", () =>
   withHosts(3, async (hosts) => {
