@@ -146,8 +146,9 @@ describe("groups of the key-value example", () => {
     await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
     cluster.process(3).send("SIGSTOP");
     try {
-      const created = await call(2, "POST", "/groups", '{"group":10}');
-      assertEquals(created.status, 201, created.text);
+      // Noticing the silence and electing a leader can take four of the request's
+      // five seconds. The catalog's unit tests bound that in virtual time.
+      await untilStatus(201, 2, "POST", "/groups", '{"group":10}');
     } finally {
       cluster.process(3).send("SIGCONT");
     }
