@@ -6,8 +6,6 @@ import {
 } from "../../support/e2e/docs/runbooks.ts";
 import { shellCommandOf } from "../../support/e2e/docs/shell_pages.ts";
 
-const NAMED_GROUP = 'orders.backup: deployment "orders", group …\n';
-
 /** Like {@linkcode onStorage}, with the routes and groups of the example. */
 export function kvOnStorage(kind: StorageKind): Variant {
   const { adapt, prelude } = onStorage(kind);
@@ -18,10 +16,14 @@ export function kvOnStorage(kind: StorageKind): Variant {
     adapt: (code) =>
       adapt(code).replaceAll(":8000/admin", ":8000")
         .replaceAll("/orders/1", "/kv/order")
-        // A backup has a line for each group.
+        // The pages show one group, whereas the tools name all three here.
         .replace(
           /^orders\.backup: .*\n/,
-          (line) => line + NAMED_GROUP.repeat(2),
+          '$&  with the named groups "2", "3"\n',
+        )
+        .replace(
+          /^group 1(: member .*\n) {2}its log .*/m,
+          'groups 1, "2", "3"$1  the logs of all 3 groups become committed',
         ),
   };
 }
