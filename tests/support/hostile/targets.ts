@@ -81,6 +81,12 @@ const newMachine = defineMachine({
         if (result?.next) Array.from(result);
       },
     },
+    position: {
+      run(state) {
+        for (const key of ["a", "b"]) state.rows.set([key], { name: "a" });
+        return state.rows.index("byName").page({ ...RANGE, limit: 1 }).next;
+      },
+    },
     store: { input: z.unknown(), run: (state, it) => state.field = it },
     zod: { input: scores, run: noop },
     sized: { input: sized, run: noop },
@@ -101,9 +107,13 @@ const newMachine = defineMachine({
   },
 });
 
-const RANGE = { prefix: ["a"], from: ["a"], to: ["b"] };
+const RANGE = { prefix: ["a"], from: ["a"], to: ["b"] } as const;
 const SCANS = ["count", "first", "last", "entries", "keys", "values"];
-const METHODS: [name: string, ...args: unknown[]][] = [
+
+type MethodCall = [name: string, ...args: unknown[]];
+
+/** An index accepts only a `position` that one of its pages has returned. */
+const methodCalls = (position: unknown): MethodCall[] => [
   ["table.get", ["a"]],
   ["table.has", ["a"]],
   ["table.set", ["a"], { name: "a", data: 1 }],
@@ -112,9 +122,9 @@ const METHODS: [name: string, ...args: unknown[]][] = [
   ["table.index", "byName"],
   ["table.entries", { offset: 0, limit: 1, reverse: true }],
   ["index.get", "a"],
-  ...SCANS.flatMap((scan): typeof METHODS => [
+  ...SCANS.flatMap((scan): MethodCall[] => [
     [`table.${scan}`, { ...RANGE, after: ["a"] }],
-    [`index.${scan}`, { ...RANGE, after: "tsa" }],
+    [`index.${scan}`, { ...RANGE, after: position }],
   ]),
   ["ctx.emit", 1],
   ["ctx.after", 0, "store", 1],
@@ -261,7 +271,7 @@ async function machineTargets(stack: Cleanups): Promise<Target[]> {
   body?.pipeTo(new WritableStream()).catch(noop);
   return [
     ...routeTargets("rpc", rpc, rpcRoutes(await queries.cursor())),
-    ...METHODS.map(([name, ...args]) =>
+    ...methodCalls(await commands.position()).map(([name, ...args]) =>
       target(name, args, (it) => commands.invoke([name, it]))
     ),
     target("field", { value: 1 }, (it) => commands.store(it.value)),
