@@ -169,7 +169,7 @@ export const STEPS: readonly Step[] = [
     runs: (seed) =>
       ["sqlite", "deno-kv"].map((storage) =>
         `--seed ${
-          2 * seed
+          seed - seed % 2
         } --busy --network --storage ${storage} --faults killed,paused,cut,killed`
       ),
   }),
