@@ -34,7 +34,7 @@ export interface HostAccess {
 /** A live view of a member. Unlike `status()`, it is cheap to read in every call. */
 export interface MemberAccess {
   readonly host: HostAccess;
-  readonly core: Pick<RawNode, "commitIndex" | "conf" | "role">;
+  readonly core: Pick<RawNode, "absent" | "commitIndex" | "conf" | "role">;
   readonly runner: Readonly<
     Pick<
       MemberContext["runner"],

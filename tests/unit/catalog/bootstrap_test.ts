@@ -48,12 +48,12 @@ function withLeader(
 it("the leader picks the reachable voters if they form a majority", () =>
   withLeader((leader) => {
     const entry = { ...NAME, stage: "requested" } as const;
-    const step = (status: GroupStatus, isAlive = true) =>
-      nextStep(entry, { ...status, isAlive: () => isAlive }, undefined);
+    const step = (status: GroupStatus, absent: number[] = []) =>
+      nextStep(entry, { ...status, absent }, undefined);
     const silent = { lastContactMs: 60_000, state: "probe" } as const;
     const quiesced = { ...silent, state: "replicate" } as const;
     assertEquals(step(leader(quiesced)), attempt(entry, membersOf(1, 2, 3)));
-    const frozen = step(leader(quiesced), false);
+    const frozen = step(leader(quiesced), [3]);
     assertEquals(frozen, attempt(entry, membersOf(1, 2)));
     assertEquals(step(leader({})), attempt(entry, membersOf(1, 2, 3)));
     assertEquals(step(leader(silent)), attempt(entry, membersOf(1, 2)));
@@ -69,7 +69,7 @@ it("a group becomes active only when all its initial members have data", () =>
       group: 9,
       members,
     } as const;
-    const catalog = { ...leader({}), isAlive: () => true };
+    const catalog = { ...leader({}), absent: [] };
     const step = (own: GroupStatus) => nextStep(entry, catalog, own);
     assertEquals(step(leader({ matchIndex: 0 })), undefined);
     assertEquals(step(leader({})), activation(entry, 9));
@@ -111,6 +111,34 @@ it("a frozen host does not block a new group, even if the catalog quiesces", asy
     });
   }
 });
+
+it("a distant host that has to reconnect is an initial member of a new group", () =>
+  withHosts(3, async (hosts) => {
+    // The time at which each host's closed connections are open again.
+    const openAt = new Map<string, number>();
+    const [{ catalog }] = await hosts.startAll(() => {
+      const transport = hosts.network.transport();
+      const send = transport.send.bind(transport);
+      transport.send = (to, envelopes) => {
+        const waitMs = (openAt.get(to) ?? 0) - performance.now();
+        if (waitMs <= 0) return send(to, envelopes);
+        setTimeout(() => send(to, envelopes), waitMs);
+        return true;
+      };
+      Object.assign(transport, { idleMs: 2_000 });
+      return { host: { transport, tuning: {} } };
+    });
+    await catalog.ready;
+    await catalog.member.transferLeadership(1);
+    // Both connections take longer than an election timeout.
+    for (const delayMs of [1_100, 1_500, 2_500]) {
+      await sleep(10_000);
+      openAt.set(addressOf(2), performance.now() + delayMs);
+      openAt.set(addressOf(3), performance.now() + delayMs + 100);
+      const group = await catalog.create(`after-${delayMs}`);
+      assertEquals(group.status().conf.voters, [1, 2, 3]);
+    }
+  }));
 
 it("a host that cannot start a new group joins it later, even if it leads the catalog", () =>
   withHosts(3, async (hosts) => {
