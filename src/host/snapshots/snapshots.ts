@@ -51,11 +51,6 @@ export class Snapshots {
   #released: LogIndex = 0;
   /** The log was compacted up to this index. */
   #compacted: LogIndex = 0;
-  /**
-   * True after a received snapshot has replaced the log, until the machine is
-   * restored.
-   */
-  #isInstalling = false;
   /** Aborts a running restore when the member stops. */
   readonly #stopping: AbortController = new AbortController();
 
@@ -108,9 +103,13 @@ export class Snapshots {
     return this.#sender?.problems() ?? [];
   }
 
-  /** True from {@linkcode install} until {@linkcode installed}. */
+  /**
+   * True after a received snapshot has replaced the core's log, until
+   * {@linkcode installed}. This asks the core, because other work can run in the
+   * same turn before {@linkcode install} is called.
+   */
   get isInstalling(): boolean {
-    return this.#isInstalling;
+    return this.#context.core.termAt(this.#newest.index) === undefined;
   }
 
   /** Number of calls that wait for a snapshot, a captured state or a purge. */
@@ -169,7 +168,6 @@ export class Snapshots {
    * no more entries may be applied to the old state.
    */
   install({ index }: SnapshotMeta): Promise<void> {
-    this.#isInstalling = true;
     this.#context.logSize.reset(index);
     return this.#context.applier.hold();
   }
@@ -190,7 +188,6 @@ export class Snapshots {
 
   /** Called within a turn when the machine has restored a received snapshot. */
   installed(meta: SnapshotMeta, bytes: number): void {
-    this.#isInstalling = false;
     this.#stored(meta, bytes);
     this.#compacted = Math.max(this.#compacted, meta.index);
     this.taker.installed(meta.index, bytes);
@@ -245,7 +242,7 @@ export class Snapshots {
 
   /** Drops trailing entries, and takes a snapshot if that is not enough. */
   #shrinkLog(maxBytes: number): void {
-    if (this.#isInstalling || this.#measureLog() <= maxBytes) return;
+    if (this.isInstalling || this.#measureLog() <= maxBytes) return;
     const { core: { commitIndex }, logSize } = this.#context;
     // Keep only a quarter, so that the next snapshot is not due at once.
     this.#released = Math.max(
@@ -302,7 +299,7 @@ export class Snapshots {
       this.#compactable,
       this.#sender?.pinnedIndex ?? Infinity,
     );
-    const isNew = this.#newest.index > 0 && !this.#isInstalling;
+    const isNew = this.#newest.index > 0 && !this.isInstalling;
     if (!isNew || through <= this.#compacted) return;
     this.#compacted = through;
     core.compact(this.#newest, through);

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { LocalGroup } from "../../../../src/host/local_group.ts";
 import {
   behind,
   caughtUp,
@@ -20,6 +21,7 @@ import {
   write,
 } from "../../../support/host/world.ts";
 import { isolate } from "../../../support/host/outcomes.ts";
+import { present } from "../../../support/present.ts";
 
 describe("a member that receives a snapshot", () => {
   it("answers no read from the old state after its log was replaced (H93)", () =>
@@ -133,6 +135,40 @@ describe("a member that receives a snapshot", () => {
       assertEquals(await world.value(forced), index);
       assertEquals(disk.snapshotEvents.slice(before), []);
     }));
+
+  it("does not compact to its own, older snapshot at any point of the installation", async () => {
+    for (let microtasks = 0; microtasks < 20; microtasks += 2) {
+      await withWorld(3, async (world) => {
+        const members = [
+          await world.member(1, new DelayedJournal(), NOTHING_TRAILS),
+          await world.member(2, new DelayedJournal(), NOTHING_TRAILS),
+        ];
+        // Only this member keeps trailing entries, which it can drop later.
+        const follower = await world.member(3, new DelayedJournal());
+        const leader = await world.leader(members);
+        await write(world, leader, ["a"]);
+        await caughtUp(world, leader, follower);
+        await world.value(follower.snapshot());
+        isolate(world, follower);
+        await write(world, leader, ["b", "c"]);
+        await world.value(leader.snapshot());
+        // Both a purge and the host's limit on logs can compact at any time.
+        const { snapshots } = present(LocalGroup.memberOf(follower));
+        const compactSoon = async () => {
+          for (let left = microtasks; left > 0; left--) await Promise.resolve();
+          const wait = { deadline: Infinity, signal: undefined };
+          await snapshots.purge(wait, () => Promise.resolve());
+        };
+        world.disk(follower.id).onSnapshot = (event) => {
+          if (event === "committed") watch(compactSoon());
+        };
+        world.network.heal();
+        await world.advance(2_000);
+        assertEquals(follower.status().stopped, null);
+        assertEquals(await world.value(follower.read(null)), ["a", "b", "c"]);
+      });
+    }
+  });
 });
 
 describe("a member that crashes while it receives a snapshot", () => {
