@@ -7,6 +7,7 @@ import { deepStrictEqual, ok } from "node:assert";
 import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { loadavg } from "node:os";
+import { basename } from "node:path";
 import { present } from "../../support/present.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
 import { sleep, until, withTimeout } from "../../support/waiting.ts";
@@ -186,6 +187,8 @@ export class Trial {
       await until(async () => {
         const { listed, names, stored, voters } = await host.call("inventory");
         const strays = host.listFiles().filter((path) => {
+          // The random digits in a lock's name can look like a group's number.
+          if (basename(path).startsWith("lock-")) return false;
           const group = /(?<!\d)0*(1\d{6})(?!\d)/.exec(path)?.[1];
           return group !== undefined && !listed.includes(Number(group));
         });
