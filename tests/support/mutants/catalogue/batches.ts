@@ -91,7 +91,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "returned-calls-unsorted",
     hazard: "–",
     what: "calls are resent in the order in which their batches returned",
-    tests,
+    tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
       file: BATCHES,
       find: `a.number - b.number`,

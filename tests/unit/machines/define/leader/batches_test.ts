@@ -196,6 +196,20 @@ describe("calls that wait behind a batch", () => {
       await world.value(addAll(leader, 400, { bytes: 3_000 }));
       assertEquals(await world.value(leader.queries.values()), upTo(400));
     }, { sessions: { maxResultsPerClient: 2 } }));
+
+  it("keep their order if a later batch returns first", () =>
+    withTrio(newJournal, async ({ follower, leader, world }) => {
+      await world.value(follower.barrier());
+      // The first batch is lost, so the leader returns the second one whole.
+      // Then the first is resent, and the leader cuts it for size.
+      world.network.drop = ({ to }) => to === addressOf(leader.id);
+      const first = addAll(follower, 20, { bytes: 900 });
+      await world.advance(1);
+      world.network.drop = () => false;
+      const second = follower.commands.add({ value: 20 });
+      await world.value(Promise.all([first, second]));
+      assertEquals(await world.value(follower.queries.values()), upTo(21));
+    }, { limits: { maxEntryBytes: 8_192 } }));
 });
 
 describe("the calls of one turn during a failover", () => {
