@@ -53,6 +53,7 @@ describe("The simulated bank", () => {
             releaseCount: 1,
             applyMs: 0,
             turnMs: 1,
+            sharedBytes: 0,
           },
           disk: { minFlushMs: 1, spreadMs: 5, loadMs: 0 },
           network: CALM_NETWORK,
