@@ -197,11 +197,12 @@ describe("calls that wait behind a batch", () => {
       assertEquals(await world.value(leader.queries.values()), upTo(400));
     }, { sessions: { maxResultsPerClient: 2 } }));
 
-  it("keep their order if a later batch returns first", () =>
+  it("keep their order if the leader answers a later batch first", () =>
     withTrio(newJournal, async ({ follower, leader, world }) => {
       await world.value(follower.barrier());
-      // The first batch is lost, so the leader returns the second one whole.
-      // Then the first is resent, and the leader cuts it for size.
+      // The first batch is lost, so the leader rejects the second as out of order.
+      // When the first is retried, only some of its calls fit in one entry. The
+      // remaining calls must still run before those of the second batch.
       world.network.drop = ({ to }) => to === addressOf(leader.id);
       const first = addAll(follower, 20, { bytes: 900 });
       await world.advance(1);
