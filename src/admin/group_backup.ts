@@ -46,7 +46,7 @@ export interface OmittedGroup extends ListedGroup {
 export async function backUpGroups(
   view: BackupGroups,
   options: PerGroupOptions,
-  { mayOmit = false } = {},
+  { mayOmit = false, now = () => performance.now() } = {},
 ): Promise<GroupBackup & { readonly omitted: readonly OmittedGroup[] }> {
   const captured = new Map<number, GroupBackup>();
   const failed = new Map<number, OmittedGroup>();
@@ -75,7 +75,7 @@ export async function backUpGroups(
         if (mustFail()) return;
         const { group } = one;
         try {
-          captured.set(group, await capture(view, one, options));
+          captured.set(group, await capture(view, one, options, now));
         } catch (error) {
           if (isListed(view, group)) failed.set(group, { ...one, error });
         }
@@ -105,8 +105,9 @@ async function capture(
   view: BackupGroups,
   { group, name }: ListedGroup,
   options: PerGroupOptions,
+  now: () => number,
 ): Promise<GroupBackup> {
-  const deadline = performance.now() + options.timeoutMs;
+  const deadline = now() + options.timeoutMs;
   try {
     for (;; await view.pause(POLL_MS)) {
       let failure: unknown;
@@ -117,7 +118,7 @@ async function capture(
       });
       if (backup) return backup;
       // A catalog keeps a member that has stopped, and does not restart it.
-      const isFinal = performance.now() >= deadline || view.isEnding ||
+      const isFinal = now() >= deadline || view.isEnding ||
         Boolean(view.find(group)?.status().stopped);
       if (!isFinal && isListed(view, group)) continue;
       throw failure ??

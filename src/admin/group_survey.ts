@@ -59,6 +59,9 @@ export class GroupSurvey {
     // turn.
     await this.#guard.waitForBudget();
     const found = new Map<number, string[]>();
+    for (const [group, text] of this.#view.unclaimed()) {
+      found.set(group, [text]);
+    }
     for (const [text, groups] of findings) {
       for (const group of groups) getOrAdd(found, group, () => []).push(text);
     }

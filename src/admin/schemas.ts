@@ -168,6 +168,8 @@ export const groupsSchema = z.object({
     /** What is wrong with the group on any host. */
     problems: z.array(z.string()),
   })),
+  /** The creations, restores and deletions under way, and how to end each. */
+  pending: z.array(z.string()),
 });
 export type GroupsBody = z.infer<typeof groupsSchema>;
 export type GroupBody = GroupsBody["groups"][number];

@@ -5,12 +5,7 @@
  * @module
  */
 import type { GroupId } from "../core/types.ts";
-import {
-  type CatalogEntry,
-  groupOf,
-  ISSUED_ABOVE,
-  publicName,
-} from "./entries.ts";
+import { type CatalogEntry, groupOf, ISSUED_ABOVE } from "./entries.ts";
 
 /** Each change of the list adds work, which the host removes once it is done. */
 export class Backlog {
@@ -19,6 +14,8 @@ export class Backlog {
   /** The groups that the list lacks, and that may have data on this host. */
   readonly unlisted: Set<GroupId>;
   readonly #listed = new Map<string, GroupId>();
+  /** The latest name of each listed group. A promotion renames a group. */
+  readonly #names = new Map<GroupId, string>();
 
   /** The list begins empty, so every stored named group begins as unlisted. */
   constructor(stored: readonly GroupId[]) {
@@ -38,14 +35,14 @@ export class Backlog {
     if (entry === undefined) this.entries.delete(name);
     else this.entries.set(name, entry);
     const [before, group] = [this.#listed.get(name), groupOf(entry)];
-    // A promoted draft loses its hidden name, but its group is still listed
-    // under the real name.
-    const isPromoted = name !== publicName(name) &&
-      this.#listed.get(publicName(name)) === before;
-    if (before !== undefined && !isPromoted) this.unlisted.add(before);
+    if (before !== undefined && this.#names.get(before) === name) {
+      this.#names.delete(before);
+      this.unlisted.add(before);
+    }
     if (group === undefined) this.#listed.delete(name);
     else {
       this.#listed.set(name, group);
+      this.#names.set(group, name);
       this.unlisted.delete(group);
     }
   }

@@ -92,7 +92,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
    * Continues to replicate the loaded draft. Returns why it must not become
    * visible yet, or `null`.
    *
-   * @throws {RaftError} If this release cannot use the state.
+   * @throws {RaftError} If the release of a host cannot use the state.
    */
   advance(): string | null {
     const { group, name } = this.#request;
@@ -121,17 +121,26 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const replicas = members.filter(({ id }) =>
       voters.some((voter) => voter.id === id)
     );
+    const { own = 1, stored = 1 } = versions ?? {};
+    const outdated = replicas.find(({ version }) =>
+      (version ?? stored) < stored
+    );
+    if (outdated !== undefined) {
+      throw new RaftError(
+        "unsupportedFormat",
+        `The backup has version ${stored} of the machine, but member ${outdated.id} runs version ${outdated.version}`,
+      );
+    }
     // A staging member becomes a voter only when it has all the data, but a
     // witness has a vote before it has ever responded. So a silent witness
     // counts only once all hosts have a vote, when every quorum of the group is
     // a majority of the hosts.
     const voting = replicas.filter(hasVote);
-    const usable = voting.filter(({ matchIndex, role, version }) =>
-      (role === "voter" || matchIndex || voting.length === voters.length) &&
-      (version ?? Infinity) >= (versions?.stored ?? 0)
+    const usable = voting.filter(({ matchIndex, role }) =>
+      role === "voter" || matchIndex || voting.length === voters.length
     );
     if (usable.length <= voters.length / 2) {
-      return "a majority of the hosts must have its data, and a release that can use it";
+      return "a majority of the hosts must have its data";
     }
     // With only two of three hosts as voters, the group would depend on both.
     // So wait for the remaining hosts about as long as the majority took, but
@@ -141,11 +150,15 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       now - this.#startedAt + SILENT_MS,
       (this.#request.deadline - now) / 2,
     );
-    const isJoining = replicas.length < voters.length ||
-      replicas.some((one) =>
-        !hasVote(one) &&
-        (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
-      );
+    const joining = replicas.filter((one) =>
+      !hasVote(one) &&
+      (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
+    );
+    // Only a voter can keep the group from migrating during a rolling upgrade.
+    if (joining.some(({ version }) => (version ?? own) < own)) {
+      return "a host with an earlier release is catching up";
+    }
+    const isJoining = replicas.length < voters.length || joining.length > 0;
     return isJoining && now < this.#proceedAt ? "a host is catching up" : null;
   }
 
@@ -155,10 +168,10 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   ): Promise<void> {
     const { manifest } = reader;
     const { address, clock, memory, storageId } = this.#host;
-    const { group, timers } = this.#request;
+    const { group, name, timers } = this.#request;
     const { id } = this.#groups.options.catalog;
     checkManifest(manifest);
-    const { chunks, section } = await liftFence(reader.chunks());
+    const { chunks, section } = await liftFence(reader.chunks(), name);
     this.#checkTimers(section);
     const skips = this.#countSkips(manifest.term, section);
     this.firstTerm = manifest.term + skips * TERM_SKIP;

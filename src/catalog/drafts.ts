@@ -14,6 +14,7 @@ import {
   cancellation,
   type CatalogEntry,
   type Draft,
+  isEnding,
   promotion,
 } from "./entries.ts";
 
@@ -44,9 +45,12 @@ export class Drafts {
     target: CatalogEntry | undefined,
     findMember: (entry: CatalogEntry) => unknown,
   ): Promise<KvCommand | undefined> {
-    if (draft.stage === "orphaned") return cancellation(draft);
-    if (draft.stage === "restoring") {
-      return await this.#isAbandoned(draft) ? cancellation(draft) : undefined;
+    // The deletion of the name removes the draft too.
+    if (isEnding(target)) return undefined;
+    if (draft.stage !== "accepted") {
+      const isOver = draft.stage === "orphaned" ||
+        await this.#isAbandoned(draft);
+      return isOver ? cancellation(draft, "abandoned") : undefined;
     }
     if (target?.stage === "active") {
       const [old, next] = [findMember(target), findMember(draft)];
@@ -55,7 +59,7 @@ export class Drafts {
       await next.barrier();
       await old.fence();
     }
-    return promotion(draft);
+    return promotion(draft, target);
   }
 
   async #isAbandoned(draft: Draft & { stage: "restoring" }): Promise<boolean> {

@@ -14,7 +14,7 @@ import { readSessions } from "../rsm/session_snapshot.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
-import { CATALOG_GROUP, Entries } from "./entries.ts";
+import { CATALOG_GROUP, Entries, isPermanent } from "./entries.ts";
 
 type Backup = GroupBackup | AsyncIterable<Uint8Array>;
 
@@ -92,7 +92,7 @@ function sourceOf({ deployment, group }: GroupBackup["manifest"]): string {
   return `${group}@${deployment}`;
 }
 
-/** Reads the active groups, by name, from the backup of a catalog's own group. */
+/** Reads the groups with data, by name, from the backup of a catalog's own group. */
 export async function readGroupNumbers(
   reader: Pick<BackupReader, "chunks" | "manifest">,
 ): Promise<Map<string, GroupId>> {
@@ -100,9 +100,9 @@ export async function readGroupNumbers(
   await readSessions(frames);
   const machine = new KvMachine();
   await machine.restore(frames.rest());
-  const { all } = new Entries(machine, reader.manifest.deployment);
-  const active = [...all.values()].filter((entry) => entry.stage === "active");
-  return new Map(active.map(({ group, name }) => [name, group]));
+  const { all } = new Entries(machine);
+  const listed = [...all.values()].filter(isPermanent);
+  return new Map(listed.map(({ group, name }) => [name, group]));
 }
 
 /**

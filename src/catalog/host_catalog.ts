@@ -9,12 +9,14 @@ import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type GroupManager, LocalHost } from "../host/raft_host.ts";
 import { isObject } from "../util/is_object.ts";
+import type { Entries } from "./entries.ts";
 import type { Catalog } from "./types.ts";
 
 /** The value of `LocalHost.catalog`. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly groups: GroupManager & {
+    readonly entries: Entries;
     /**
      * Finds a member even before the catalog is ready, so that the admin app
      * can show it.

@@ -13,7 +13,7 @@ import type { GroupStatus } from "../contracts/status.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
-import type { CatalogEntry } from "./entries.ts";
+import { type CatalogEntry, ownerOf } from "./entries.ts";
 import type { WantedMembers } from "./members.ts";
 
 /** Asks a host for an {@linkcode Overview}. */
@@ -27,12 +27,16 @@ export interface Overview extends WantedMembers {
   readonly groups: readonly {
     readonly name: string;
     readonly group: GroupId;
+    /** False once the group is known to work without the removed hosts. */
+    readonly mayNeedRemoved: boolean;
   }[];
 }
 
 const SCHEMA: z.ZodMiniType<Overview> = z.object({
   clusterId: z.int(),
-  groups: z.array(z.object({ name: z.string(), group: z.int() })),
+  groups: z.array(
+    z.object({ name: z.string(), group: z.int(), mayNeedRemoved: z.boolean() }),
+  ),
   removed: z.array(z.int()),
   members: z.array(z.object({
     id: z.int(),
@@ -45,10 +49,14 @@ const SCHEMA: z.ZodMiniType<Overview> = z.object({
 export function toOverview(
   { conf, id, members, ready }: GroupStatus,
   entries: readonly CatalogEntry[],
+  mayNeedRemoved: (entry: CatalogEntry) => boolean,
 ): Overview | null {
   if (!ready || conf.witnesses.includes(id)) return null;
-  const groups = entries.filter((entry) => "group" in entry)
-    .map(({ group, name }) => ({ name, group }));
+  const groups = entries.filter((entry) => "group" in entry).map((entry) => ({
+    name: ownerOf(entry),
+    group: entry.group,
+    mayNeedRemoved: mayNeedRemoved(entry),
+  }));
   const own = members.map(({ id, address, role }) => ({ id, address, role }));
   const { clusterId, removed } = conf;
   return { clusterId, groups, members: own, removed };

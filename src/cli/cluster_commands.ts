@@ -231,7 +231,7 @@ const transferred = formatter(
 /** `groups` */
 export const formatGroups: Describe = formatter(
   groupsSchema,
-  ({ groups }) => [
+  ({ groups, pending }) => [
     ...formatTable([
       ["GROUP", "LEADER", "MEMBERS", "SIZE", "WRITES/S", "PROBLEMS"],
       ...groups.map((group) => [
@@ -244,6 +244,7 @@ export const formatGroups: Describe = formatter(
       ]),
     ]),
     ...groups.length > 1 ? ["", ...summarizeGroups(groups)] : [],
+    ...pending.length > 0 ? ["", ...pending] : [],
   ],
 );
 

@@ -286,13 +286,13 @@ const GROUP_COMMANDS: Commands = {
   },
   "groups delete": {
     takes: "NAME",
-    help: "delete a group and its data",
+    help: "delete a group and its data, or cancel a restore",
     flags: [{
       name: "force",
       help:
         "delete a group that has lost its quorum; shut down all removed servers first",
     }, ...HOST_FLAGS],
-    examples: ["acme", "acme --force"],
+    examples: ["acme", "acme --force", "number:1000007"],
     run: deleteGroup,
   },
   "groups backup": {

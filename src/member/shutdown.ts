@@ -5,7 +5,11 @@
  * @module
  */
 import * as z from "zod/mini";
-import { untilCatalog, widenCatalog } from "../catalog/host_catalog.ts";
+import {
+  findCatalog,
+  untilCatalog,
+  widenCatalog,
+} from "../catalog/host_catalog.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
   abortSignal,
@@ -119,7 +123,7 @@ const LATE_WRITES_MS = 500;
 const STOP_MS = 10_000;
 /** How long requests interrupted by the stop get to send their responses. */
 const LAST_RESPONSES_MS = 1_000;
-/** How long a removed host waits for groups that have no leader. */
+/** How often a removed host logs that a group still needs it. */
 const REMOVAL_MS = 60_000;
 /** The maximum timer delay. Longer ones overflow and fire immediately. */
 const MAX_MS = 2 ** 31 - 1;
@@ -290,9 +294,11 @@ class Shutdown {
     for await (const event of target.events({ signal: this.#done.signal })) {
       if (event.type !== "stopped" || event.reason.code === "stopped") continue;
       // A host keeps running for its other groups, and after a group has moved
-      // away, since it may be assigned new ones.
+      // away, since it may be assigned new ones. With a catalog, it waits for
+      // the groups that have failed, too.
       const continues = "groups" in target &&
-        (event.reason.code === "removed" || listMembers(target).length > 0);
+        (event.reason.code === "removed" || listMembers(target).length > 0 ||
+          findCatalog(target) !== undefined);
       if (!continues) this.#failed(event.reason);
     }
     this.#begun.resolve(null);
@@ -321,15 +327,8 @@ class Shutdown {
         return await catalog.untilRemoved({ signal, timeoutMs: REMOVAL_MS });
       } catch (error) {
         if (!isRaftError(error, "timeout")) return;
-        // A group that stays leaderless this long may have been deleted.
-        const hasLeader = listMembers(this.#target)
-          .some((member) => member.status().leader !== null);
-        const what = hasLeader
-          ? "keeps running"
-          : "stops, but a group may need it";
-        const line = `${this.#log.subject} ${what}: ${error.message}`;
+        const line = `${this.#log.subject} keeps running: ${error.message}`;
         this.#log.write("warn", "shutdown", line);
-        if (!hasLeader) return;
       }
     }
   }

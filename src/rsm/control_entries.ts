@@ -86,6 +86,12 @@ export interface FenceEntry {
   readonly fence: Fence;
 }
 
+/** The group's name in its catalog, in case the catalog loses that entry. */
+export interface NameEntry {
+  readonly type: "name";
+  readonly name: string;
+}
+
 /** Returns the error for a call to a group that has ended. */
 export function fenceError(
   fence: Fence,
@@ -178,6 +184,7 @@ export type ControlEntry =
   | VersionEntry
   | SkipEntry
   | FenceEntry
+  | NameEntry
   | PurgeEntry
   | CheckEntry
   | ChecksumEntry
@@ -197,6 +204,7 @@ const CODES = {
   version: 10,
   purge: 11,
   forget: 12,
+  name: 13,
 } as const;
 
 const count = z.int().check(z.minimum(0));
@@ -262,6 +270,8 @@ function toContent(entry: ControlEntry): unknown {
       return entry.dropsTimers ? [entry.count, true] : entry.count;
     case "fence":
       return entry.fence;
+    case "name":
+      return entry.name;
     case "check":
     case "deferred":
     case "purge":
@@ -303,6 +313,8 @@ function fromContent(
     }
     case "fence":
       return { type, fence: parseWith(FENCE, content) };
+    case "name":
+      return { type, name: parseWith(z.string(), content) };
     case "check":
     case "deferred":
     case "purge":

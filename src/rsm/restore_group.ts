@@ -87,14 +87,17 @@ export async function restoreGroup(
  * Removes the fence from a snapshot that a new group starts from. The returned
  * `section` keeps the fence. Lifting it with a log entry would not work,
  * because the group would look fenced during each replay.
+ *
+ * @param groupName Replaces the name in the snapshot, see `NameEntry`.
  */
 export async function liftFence(
   snapshot: AsyncIterable<Uint8Array>,
+  groupName?: string,
 ): Promise<Pick<BackupReader, "chunks"> & { section: SessionSection }> {
   const frames = new SnapshotFrameReader(snapshot);
   const section = await readSessions(frames);
   async function* chunks() {
-    yield* sessionFrames({ ...section, fence: undefined });
+    yield* sessionFrames({ ...section, fence: undefined, groupName });
     yield* frames.rest();
   }
   return { chunks, section };

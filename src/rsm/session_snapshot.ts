@@ -47,7 +47,14 @@ import {
 
 const NAME = "balsa.sessions";
 const VERSION = 1;
-const KIND = { clients: 1, commands: 2, results: 3, end: 4, fence: 5 } as const;
+const KIND = {
+  clients: 1,
+  commands: 2,
+  results: 3,
+  end: 4,
+  fence: 5,
+  name: 6,
+} as const;
 
 /** Upper bound of the size of a row without its key or result, in bytes. */
 const ROW_OVERHEAD_BYTES = 32;
@@ -84,6 +91,7 @@ const bodyFrame = z.union([
     z.array(z.tuple([count, BYTE_ARRAY])),
   ]),
   z.tuple([z.literal(KIND.fence), FENCE]),
+  z.tuple([z.literal(KIND.name), z.string()]),
   z.tuple([z.literal(KIND.end), count, count]),
 ]);
 
@@ -103,6 +111,8 @@ export interface SessionSection {
   readonly commandVersion: number;
   /** Set if the group has ended, see `FenceEntry`. */
   readonly fence?: Fence | undefined;
+  /** See `NameEntry`. */
+  readonly groupName?: string | undefined;
   readonly sessions: Sessions;
   /** Oldest first. */
   readonly results: readonly (readonly [index: LogIndex, result: Uint8Array])[];
@@ -128,6 +138,7 @@ export function* sessionFrames(
   yield* rowFrames(writer, KIND.commands, commandRows(sessions));
   yield* rowFrames(writer, KIND.results, results);
   if (section.fence) yield writer.frame([KIND.fence, section.fence]);
+  if (section.groupName) yield writer.frame([KIND.name, section.groupName]);
   yield writer.frame([KIND.end, sessions.checksum(), results.length]);
 }
 
@@ -185,6 +196,7 @@ export async function readSessions(
   const commands: AppliedCommand[] = [];
   const results: [LogIndex, Uint8Array][] = [];
   let fence: Fence | undefined;
+  let groupName: string | undefined;
   for (;;) {
     const frame = parse(bodyFrame, await reader.next());
     switch (frame[0]) {
@@ -205,6 +217,9 @@ export async function readSessions(
       case KIND.fence:
         fence = frame[1];
         break;
+      case KIND.name:
+        groupName = frame[1];
+        break;
       case KIND.end: {
         const sessions = new Sessions(
           head.limits,
@@ -216,7 +231,7 @@ export async function readSessions(
             "the end of its session section does not match the content",
           );
         }
-        return { ...head, fence, sessions, results };
+        return { ...head, fence, groupName, sessions, results };
       }
     }
   }

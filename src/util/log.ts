@@ -58,6 +58,9 @@ const MAX_LINE_LENGTH = 4_000;
 /** Maximum number of lines of an error and its causes. */
 const MAX_STACK_LINES = 60;
 
+/** The events that an operator needs in full, even if nothing is wrong. */
+const ALWAYS_LOGGED: readonly string[] = ["deletion", "shutdown"];
+
 /**
  * Makes untrusted text safe to print as one line of a terminal or a log. It
  * replaces control characters (C0, DEL and C1), bidirectional controls and line
@@ -149,17 +152,20 @@ export class Log {
   ): void {
     const sink = this.#sink;
     if (sink === undefined) return;
-    const key = `${level} ${event}`;
-    const throttle = this.#throttles.get(key) ?? new Throttle((text, own) => {
+    const emit = (text: string, own?: LogFields) => {
       Promise.resolve().then(() => sink(level, text, { event, ...own }))
         .catch(noop);
-    });
+    };
+    const key = `${level} ${event}`;
+    const throttle = this.#throttles.get(key) ?? new Throttle(emit);
     this.#throttles.set(key, throttle);
     // Indenting prevents the text of an error from forging a log line.
     const text = [message, ...stackLines(cause)]
       .map((line) => escapeControls(line.slice(0, MAX_LINE_LENGTH)))
       .join("\n  ");
-    throttle.line(text, { ...this.#fields, ...fields });
+    const all = { ...this.#fields, ...fields };
+    if (ALWAYS_LOGGED.includes(event)) emit(text, all);
+    else throttle.line(text, all);
   }
 }
 
@@ -207,8 +213,7 @@ function toStandardError(
   message: string,
   { event }: LogFields,
 ): void {
-  // The reason for a shutdown is worth logging even if nothing is wrong.
-  if (level === "info" && event !== "shutdown") return;
+  if (level === "info" && !ALWAYS_LOGGED.includes(`${event}`)) return;
   if (!hasStandardError()) {
     // deno-lint-ignore balsa/no-console-in-library -- the runtime has nothing else
     return console[level](`balsa: ${message}`);

@@ -30,6 +30,8 @@ export interface UpgradesOptions {
   readonly runner: { readonly versions: MachineVersions | null };
   readonly electionTicks: number;
   readonly isAlive: (id: MemberId) => boolean;
+  /** See `MemberContext.isHidden`. */
+  readonly isHidden: () => boolean;
 }
 
 /**
@@ -70,6 +72,7 @@ export class Upgrades {
     const { checkedPercent, own, problem, stored } = versions;
     if (checkedPercent !== undefined) return true;
     if (own === Math.max(stored, 1) && problem === undefined) return false;
+    if (own > stored && this.#options.isHidden()) return true;
     const { heardAt, ticks } = this.#current;
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;

@@ -130,10 +130,14 @@ export function bindQueries<Q>(
   );
 }
 
-/** @param follow Yields the reply of each run, until its signal aborts. */
+/**
+ * @param follow Yields the reply of each run, until its signal aborts.
+ * @param onStopped Throws if the member has not stopped for a shutdown.
+ */
 export function bindLive<Q>(
   follow: (call: NamedCall, signal: AbortSignal) => AsyncIterable<Reply>,
   names: CallNames | undefined,
+  onStopped?: () => void,
 ): LiveMethods<Q, LiveOptions> {
   async function* results(call: NamedCall, signal: AbortSignal) {
     let last: Uint8Array | undefined;
@@ -150,7 +154,9 @@ export function bindLive<Q>(
     } catch (error) {
       // As with `watch`, a shutdown ends only a running iteration quietly.
       const isShutdown = last !== undefined && isRaftError(error, "stopped");
-      if (!isShutdown && !signal.aborted) throw error;
+      if (signal.aborted) return;
+      if (!isShutdown) throw error;
+      onStopped?.();
     }
   }
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {

@@ -51,10 +51,15 @@ const WATCH_OPTIONS: CallShape<WatchOptions> = {
   signal: abortSignal(),
 };
 
-/** See `RaftGroup.watch`. */
+/**
+ * See `RaftGroup.watch`.
+ *
+ * @param onStopped Throws if the member has not stopped for a shutdown.
+ */
 export function watchFeed<E>(
   source: FeedSource<E>,
   options: WatchOptions,
+  onStopped: () => void = noop,
 ): AsyncIterable<FeedItem<E>> {
   checkOptions("Cannot watch", options, WATCH_OPTIONS);
   const { after, signal: callerSignal } = options;
@@ -80,7 +85,9 @@ export function watchFeed<E>(
       // A shutdown ends a running watch quietly, so as not to crash the
       // program. A new watch throws, so that a retry loop cannot spin.
       const isShutdown = from !== undefined && isRaftError(error, "stopped");
-      if (!isShutdown && !signal.aborted) throw error;
+      if (signal.aborted) return;
+      if (!isShutdown) throw error;
+      onStopped();
     }
   }
   return { [Symbol.asyncIterator]: () => interruptible(items, callerSignal) };

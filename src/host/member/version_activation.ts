@@ -28,6 +28,7 @@ export class VersionActivation {
     const { core, electionMs, peers, runner, settings } = this.#context;
     const { own = 1, stored = 1 } = runner.versions ?? {};
     if (this.#isPending || runner.canFork || own === stored) return;
+    if (this.#context.isHidden) return;
     // A witness applies no commands, so its release does not matter.
     const others = core.conf.addresses.filter(({ id }) =>
       id !== core.id && !core.conf.witnesses.includes(id)

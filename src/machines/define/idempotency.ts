@@ -16,6 +16,7 @@ import {
 } from "../../codec/cbor.ts";
 import { sha256 } from "../../codec/checksum.ts";
 import { RaftError } from "../../contracts/errors.ts";
+import type { Quota } from "../../contracts/machine_internals.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
@@ -76,7 +77,7 @@ interface Totals {
  */
 export function runOnce(
   store: Tables,
-  { release, maxStateBytes }: { release: Release; maxStateBytes(): number },
+  { release, maxKeyBytes }: { release: Release; maxKeyBytes(): number },
   call: NamedCall,
   handle: () => Effect,
 ): Effect {
@@ -104,7 +105,7 @@ export function runOnce(
   if (reply.error?.isBug) return effect;
 
   const { retentionMs } = release.idempotency;
-  const maxBytes = maxKeyBytes(release, maxStateBytes());
+  const maxBytes = maxKeyBytes();
   const { time, wallTime, used, largest } = advanceClock(store, release);
   const encoded = encodeCbor(reply);
   const bytes = measureKey(caller) + encoded.length;
@@ -176,9 +177,8 @@ export function planExpiry(
 export function* checkKeyCapacity(
   store: Tables,
   release: Release,
-  quota: number,
+  maxBytes: number,
 ): Generator<Problem, void> {
-  const maxBytes = maxKeyBytes(release, quota);
   const { used, largest } = readTotals(store);
   if (used === 0) return;
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
@@ -241,9 +241,23 @@ function measureKey(caller: string): number {
   return KEY_BYTES + 2 * encodeCborBorrowed(caller, Infinity).length;
 }
 
-function maxKeyBytes({ idempotency }: Release, quota: number): number {
+/**
+ * Returns the limit for a group's keys. It does not follow the group's share of
+ * the host's quota, which shrinks as other groups grow. Instead, keys may use the
+ * margin beyond the quota that is still free, and at least an even part of it.
+ */
+export function findKeyLimit(
+  { idempotency }: Release,
+  { evenShare, quota, stateBytes }: {
+    quota: Quota;
+    evenShare: number;
+    stateBytes: number;
+  },
+): number {
+  if (evenShare === Infinity) return idempotency.maxBytes ?? Infinity;
+  const margin = quota(1 + QUOTA_RATIO) - Math.max(quota(1), stateBytes);
   return idempotency.maxBytes ??
-    Math.floor(quota * QUOTA_RATIO);
+    Math.floor(Math.max(evenShare * QUOTA_RATIO, margin));
 }
 
 function stepMs({ idempotency }: Release): number {

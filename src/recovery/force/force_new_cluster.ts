@@ -12,6 +12,7 @@
 import * as z from "zod/mini";
 import { findDatabaseKind } from "../../../storage/node/database_kind.ts";
 import { resolveLinks } from "../../../storage/node/file_system.ts";
+import { CATALOG_GROUP } from "../../catalog/entries.ts";
 import {
   describeInterruption,
   TOMBSTONE_GROUP,
@@ -37,7 +38,12 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../../rsm/restore_group.ts";
+import {
+  DEFAULT_SKIP,
+  MAX_SKIP,
+  SKIP_STEP,
+  skipEntry,
+} from "../../rsm/restore_group.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import {
   appendHostRecord,
@@ -212,6 +218,8 @@ export interface ForcePlan {
    * their data, or because `only` selects another group.
    */
   readonly leftOut: readonly NamedGroup[];
+  /** Groups that the catalog does not list, with the names that they had. */
+  readonly unclaimed: readonly NamedGroup[];
 }
 
 /** The result of {@linkcode forceNewCluster}. */
@@ -293,18 +301,26 @@ export function createGroupWriter(
   progress?: ProgressListener,
 ): WriteGroups {
   return async ({ opened: { storageId }, storage }) => {
-    for (const { group, ...forced } of plan.groups) {
+    const sources = plan.groups.flatMap((forced) => {
       const log = logs.find(({ directory }) => directory === forced.from);
-      const stored = log?.opened.groups.find((entry) => entry.group === group);
-      if (log === undefined || stored === undefined) continue;
-      const takeover = { ...forced, storageId, skip: plan.skipRevisions };
-      const more = takeoverEntries(takeover, stored);
-      const { index: commit = 0, term = 0 } = more.at(-1) ?? {};
-      await copyGroup({ storage: log.storage, stored }, {
+      const stored = log?.opened.groups.find((it) => it.group === forced.group);
+      return log && stored ? { forced, storage: log.storage, stored } : [];
+    });
+    const names = await GroupNames.ofLogs(sources);
+    for (const source of sources) {
+      const { forced: { group, ...forced }, stored } = source;
+      const more = takeoverEntries({ ...forced, storageId }, stored);
+      const end = () => more.at(-1) as Entry;
+      const isCatalog = group === CATALOG_GROUP && names.hasCatalog;
+      if (isCatalog) more.push(...names.rescueAfter(end()));
+      // A catalog derives group numbers from revisions, and must never reuse one.
+      const skip = Math.max(plan.skipRevisions, isCatalog ? SKIP_STEP : 0);
+      more.push(skipEntry(end(), skip));
+      await copyGroup(source, {
         storage,
         group: plan.asGroup ?? group,
         id: forced.id,
-        hardState: { term, vote: null, commit },
+        hardState: { term: end().term, vote: null, commit: end().index },
         more,
       }, progress);
     }
@@ -356,7 +372,7 @@ export async function planFor(
   );
   const wanted = only && names.resolve(only.group, directory);
   const kept = all.filter(({ best: { group, lastIndex } }) =>
-    lastIndex > 0 && group === (wanted ?? group)
+    lastIndex > 0 && group === (wanted ?? group) && !names.hasNeverServed(group)
   );
   if (kept.length === 0) {
     const missing = wanted === undefined ? "any group" : names.describe(wanted);
@@ -383,7 +399,9 @@ export async function planFor(
       }${rest}. Start them without this command`,
     );
   }
-  const leftOut = all.filter((one) => !kept.includes(one))
+  const leftOut = all.filter((one) =>
+    !kept.includes(one) && !names.hasNeverServed(one.best.group)
+  )
     .map(({ best }) => names.identify(best.group));
   leftOut.push(...names.listedExcept([...groups, ...leftOut]));
   const successors = await Promise.all([log, ...others].map(readSuccessors));
@@ -397,6 +415,7 @@ export async function planFor(
     asGroup: only?.asGroup ?? null,
     skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
     leftOut,
+    unclaimed: only ? [] : names.unclaimed(),
   };
 }
 
@@ -503,14 +522,13 @@ async function planGroup(
 }
 
 /**
- * Returns the four entries that replace all members with the new one: leave any
- * current joint configuration, enter one with the new member, leave it, and
- * skip revisions.
+ * Returns the three entries that replace all members with the new one: leave any
+ * current joint configuration, enter one with the new member, and leave it.
  */
 function takeoverEntries(
-  { id, address, removed, storageId, skip }:
+  { id, address, removed, storageId }:
     & Pick<ForcedGroupPlan, "id" | "address" | "removed">
-    & { readonly storageId: string; readonly skip: number },
+    & { readonly storageId: string },
   stored: StoredGroup,
 ): Entry[] {
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
@@ -530,12 +548,10 @@ function takeoverEntries(
   ];
   const leave = { transition: "auto", steps: [] } as const;
   const changes = [leave, { transition: "explicit", steps } as const, leave];
-  const entries = changes.map((change, i): Entry => ({
+  return changes.map((change, i): Entry => ({
     type: "confChange",
     term,
     index: lastIndex + 1 + i,
     change,
   }));
-  const index = lastIndex + entries.length;
-  return [...entries, skipEntry({ index, term }, skip)];
 }

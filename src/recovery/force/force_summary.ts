@@ -7,7 +7,6 @@
  */
 import { describeGroups } from "../../util/describe_groups.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
-import { isIssued } from "../groups/group_names.ts";
 
 /** @param program The name of the CLI program, for the suggested commands. */
 export function* describeForce(
@@ -57,7 +56,7 @@ function* describeLogs(groups: readonly ForcedGroupPlan[]): Generator<string> {
 }
 
 function* describeExceptions(
-  { asGroup, groups, leftOut }: ForcePlan,
+  { asGroup, groups, leftOut, unclaimed }: ForcePlan,
   program: string,
 ): Generator<string> {
   if (asGroup !== null) {
@@ -69,8 +68,8 @@ function* describeExceptions(
     leftOut,
     `no data has survived. If the cluster lists such a group without a leader, delete it with: ${program} groups delete NAME --force`,
   ], [
-    groups.filter(({ group, name }) => isIssued(group) && name === undefined),
-    "not listed by a surviving catalog. Its creation or deletion was in progress, or its entry is lost, so a catalog will not serve this data",
+    unclaimed,
+    `the catalog does not list this data, so it is kept but not served. After the start, \`${program} groups\` shows it`,
   ], [
     groups.filter(({ isDiverged }) => isDiverged),
     "the state has diverged, so the member starts only with recovery.recheck",

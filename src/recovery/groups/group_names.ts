@@ -4,12 +4,23 @@
  *
  * @module
  */
-import { CATALOG_GROUP, Entries, ISSUED_ABOVE } from "../../catalog/entries.ts";
+import {
+  CATALOG_GROUP,
+  Entries,
+  isEnding,
+  isPermanent,
+  ISSUED_ABOVE,
+  numberOf,
+  rescue,
+} from "../../catalog/entries.ts";
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
-import type { GroupId } from "../../core/types.ts";
+import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
+import type { Entry, GroupId } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
+import { CommandCodec } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
+import { readSessions } from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
 import { noop } from "../../util/tasks.ts";
@@ -40,13 +51,17 @@ export class GroupNames {
   readonly #groups: readonly GroupId[];
   readonly #names = new Map<GroupId, string>();
   readonly #entries: Entries;
+  /**
+   * The groups that the catalog neither serves nor has ended, because its log ends
+   * early, with the names in their own data. One without a name has never served.
+   */
+  readonly #strays = new Map<GroupId, string | undefined>();
 
   private constructor(groups: readonly GroupId[], catalog: KvMachine) {
     this.#groups = groups;
-    // The deployment matters only to entries that are not active.
-    this.#entries = new Entries(catalog, "");
+    this.#entries = new Entries(catalog);
     for (const entry of this.#entries.all.values()) {
-      if (entry.stage === "active") this.#names.set(entry.group, entry.name);
+      if (isPermanent(entry)) this.#names.set(entry.group, entry.name);
     }
   }
 
@@ -70,8 +85,24 @@ export class GroupNames {
     const log = logs.find(({ stored }) => stored.group === CATALOG_GROUP);
     // Without named groups, group 1 may not be a catalog, and may be too large
     // to load.
-    if (log && groups.some(isIssued)) await replay(log, catalog).catch(noop);
-    return new GroupNames(groups, catalog);
+    const isRead = log && groups.some(isIssued) &&
+      await replay(log, catalog).then(() => true, noop);
+    const names = new GroupNames(groups, catalog);
+    if (isRead) await names.#findStrays(logs);
+    return names;
+  }
+
+  async #findStrays(logs: readonly GroupSource[]): Promise<void> {
+    const ending = [...this.#entries.all.values()].filter(isEnding);
+    const deleted = new Set(ending.map(numberOf));
+    for (const log of logs) {
+      const { group } = log.stored;
+      const isKnown = this.#names.has(group) || deleted.has(group) ||
+        this.#entries.fateOf(group) !== undefined;
+      if (isKnown || !isIssued(group)) continue;
+      // Data whose name is unreadable is still kept.
+      this.#strays.set(group, await readName(log).catch(() => ""));
+    }
   }
 
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
@@ -89,6 +120,11 @@ export class GroupNames {
     return new GroupNames(groups, catalog);
   }
 
+  /** False if group 1 is not a catalog, is unreadable, or has never changed. */
+  get hasCatalog(): boolean {
+    return this.#entries.revision > 0 || this.#strays.size > 0;
+  }
+
   /** Returns the number of a group, and its name if it has one. */
   identify(group: GroupId): NamedGroup {
     const name = this.#names.get(group);
@@ -97,7 +133,33 @@ export class GroupNames {
 
   /** Returns true if the catalog has deleted the group, or has not activated it. */
   isInactive(group: GroupId): boolean {
-    return this.#entries.wasIssued(group) && !this.#names.has(group);
+    return isIssued(group) && this.hasCatalog && !this.#names.has(group);
+  }
+
+  /** Returns true for the remains of an unfinished creation or restore. */
+  hasNeverServed(group: GroupId): boolean {
+    return this.#strays.has(group) && this.#strays.get(group) === undefined;
+  }
+
+  /** Returns the groups that may have served, but that the catalog does not list. */
+  unclaimed(): { group: GroupId; name: string }[] {
+    return [...this.#strays].flatMap(([group, name]) =>
+      name === undefined ? [] : { group, name }
+    );
+  }
+
+  /**
+   * Returns the entries that list the unclaimed groups in the catalog's log. A
+   * recovery appends them, so that no call can bring such a name back empty.
+   */
+  rescueAfter({ index, term }: Pick<Entry, "index" | "term">): Entry[] {
+    const codec = new CommandCodec(new KvMachine());
+    return this.unclaimed().map(({ group, name }, at) => ({
+      type: "command",
+      term,
+      index: index + 1 + at,
+      data: codec.encode(rescue(group, name, this.#entries.all.get(name))),
+    }));
   }
 
   /** Returns a text such as `group 1` or `group "acme"`. */
@@ -147,6 +209,28 @@ export async function findInBackup(
 ): Promise<GroupId> {
   const names = await GroupNames.ofBackup(await verifyBackup(file));
   return names.resolve(selector, file);
+}
+
+/** Returns the name in a group's own data, see `NameEntry`. */
+async function readName(
+  { storage, stored }: GroupSource,
+): Promise<string | undefined> {
+  const snapshot = await storage.snapshotReader(stored.group);
+  if (snapshot !== undefined) {
+    const frames = new SnapshotFrameReader(snapshot.chunks());
+    const { groupName } = await readSessions(frames).finally(async () => {
+      await frames.close();
+      snapshot.release?.();
+    });
+    if (groupName !== undefined) return groupName;
+  }
+  const codec = new CommandCodec(new KvMachine());
+  for await (const entry of streamEntries(storage, stored)) {
+    const { control } = entry.type === "command"
+      ? codec.decode(entry.data)
+      : {};
+    if (control?.type === "name") return control.name;
+  }
 }
 
 async function replay(

@@ -9,6 +9,7 @@
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { CATALOG_GROUP } from "../../catalog/entries.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import {
   newestConf,
@@ -140,6 +141,7 @@ interface Examination {
   readonly plan: RepairPlan;
   readonly log: Salvage;
   readonly kept: readonly KeptGroup[];
+  readonly catalog: GroupNames;
   /** Members of the lost groups, if their ids are known. */
   readonly lost: readonly Pick<StoredGroup, "group" | "id">[];
 }
@@ -193,7 +195,7 @@ async function examine(path: string): Promise<Examination> {
     truncatedGroups,
     names,
   };
-  return { plan, log, kept, lost };
+  return { plan, log, kept, lost, catalog };
 }
 
 /**
@@ -258,12 +260,13 @@ export async function repair(
 }
 
 async function copyAll(
-  { kept, log, lost }: Examination,
+  { catalog, kept, log, lost }: Examination,
   storage: Storage,
   progress: ProgressListener | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
     const { group, lastIndex, id: memberId } = source.stored;
+    if (catalog.hasNeverServed(group)) continue;
     // A group that never held an election is in term 0, but entries need a term
     // of at least 1.
     const term = Math.max(1, source.stored.hardState.term);
@@ -273,7 +276,9 @@ async function copyAll(
     const isOnlyMember = saved.others.length === 0 &&
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
-    const more = isOnlyMember ? [skipEntry(last, DEFAULT_SKIP)] : [];
+    const rescued = group === CATALOG_GROUP ? catalog.rescueAfter(last) : [];
+    const skip = skipEntry(rescued.at(-1) ?? last, DEFAULT_SKIP);
+    const more = isOnlyMember ? [...rescued, skip] : [];
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;

@@ -9,6 +9,8 @@ import * as z from "zod/mini";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import { holdsLog, KEPT_PREFIX } from "../../../storage/wal/directory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
+import { CATALOG_GROUP, ISSUED_ABOVE } from "../../catalog/entries.ts";
+import { readGroupNumbers } from "../../catalog/group_backup.ts";
 import type {
   BackupManifest,
   BackupReader,
@@ -169,12 +171,20 @@ export interface RestoreOutcome extends CheckedBackup {
  * @throws {RangeError} If the file cannot be read.
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
-export async function verifyBackup(
+export function verifyBackup(
   file: string,
   progress?: ProgressListener,
 ): Promise<CheckedBackup> {
+  return verifyBytes(file, readFile(file), progress);
+}
+
+async function verifyBytes(
+  file: string,
+  bytes: AsyncIterable<Uint8Array>,
+  progress?: ProgressListener,
+): Promise<CheckedBackup> {
   let done = 0;
-  const contents = await readBackup(readFile(file), async (reader) => {
+  const contents = await readBackup(bytes, async (reader) => {
     for await (const { length } of reader.chunks()) {
       done += length;
       progress?.(done);
@@ -229,23 +239,26 @@ export async function restore(
 /**
  * Checks a backup and the options, and returns the recovery that writes its groups.
  *
+ * @param open Reads `options.file`. The simulator has no files.
  * @throws The errors of {@linkcode restore}.
  */
 export async function prepareRestore(
   options: RestoreOptions,
+  open: (file: string) => AsyncIterable<Uint8Array> = readFile,
 ): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
   const { file, id, others, progress, skipRevisions } = parseOptions(
     "Cannot restore",
     OPTIONS,
     options,
   );
-  const main = await verifyBackup(file);
+  const main = await verifyBytes(file, open(file));
   const backups = [main];
   for (const other of others) backups.push(await verifyOther(other, main));
   const chosen = new Map<GroupId, BackupManifest>();
   for (const one of backups.flatMap(({ groups }) => groups)) {
     if (!chosen.has(one.group)) chosen.set(one.group, one);
   }
+  if (others.length > 0) await dropUnlisted(chosen, main);
   const checked = { ...main, groups: [...chosen.values()] };
   const { digest, groups, manifest } = checked;
   if (manifest.index === 0 && groups.length === 1) {
@@ -274,7 +287,7 @@ export async function prepareRestore(
     let done = 0;
     const pending = new Set(chosen.keys());
     for (const { digest, file } of backups) {
-      const read = await readBackup(readFile(file), async (reader) => {
+      const read = await readBackup(open(file), async (reader) => {
         if (!pending.delete(reader.manifest.group)) {
           for await (const _ of reader.chunks());
           return;
@@ -299,6 +312,21 @@ export async function prepareRestore(
   const digests = backups.map(({ digest }) => digest).join(" and ");
   const recovery = { source: `backup ${digests}`, writeGroups };
   return { checked, conf: confFor(manifest, digest, options), recovery };
+}
+
+/**
+ * Leaves out the named groups that the catalog in `main` does not list, because
+ * nothing could serve or delete them.
+ */
+async function dropUnlisted(
+  chosen: Map<GroupId, BackupManifest>,
+  { file, manifest }: CheckedBackup,
+): Promise<void> {
+  const named = [...chosen.keys()].filter((group) => group > ISSUED_ABOVE);
+  if (named.length === 0 || manifest.group !== CATALOG_GROUP) return;
+  const numbers = await readFirstGroup(readFile(file), readGroupNumbers);
+  const listed = new Set(numbers.values());
+  for (const group of named) if (!listed.has(group)) chosen.delete(group);
 }
 
 /**

@@ -44,7 +44,7 @@ async function readGroups(response: Response): Promise<Record<string, string>> {
     await machine.restore(await readMachineBytes(reader));
     machines.set(reader.manifest.group, machine);
   });
-  const listed = [...new Entries(present(machines.get(1)), "new").all.values()]
+  const listed = [...new Entries(present(machines.get(1))).all.values()]
     .filter((entry) => entry.stage === "active");
   assertEquals(
     new Set(machines.keys()),

@@ -44,7 +44,7 @@ async function beginReplacing(hosts: Hosts) {
   await put(old, "key");
   const backup = await old.backup();
   await put(old, "later");
-  const entries = new Entries(machine, "catalog");
+  const entries = new Entries(machine);
   let isDone = false;
   catalog.create("a", { backup, replace: true }).then(
     () => isDone = true,

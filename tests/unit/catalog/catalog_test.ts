@@ -139,7 +139,7 @@ describe("a catalog", () => {
   it("remembers a key for a day at any hour, and drops its receipt later", () => {
     const HOUR_MS = 3_600_000;
     const machine = new KvMachine();
-    const entries = new Entries(machine, "tests");
+    const entries = new Entries(machine);
     let index = 0;
     const isNew = (key: string, hour: number) => {
       const keyed = { key, call: "create a", now: hour * HOUR_MS };
@@ -270,7 +270,7 @@ describe("a catalog", () => {
 /** A machine that pauses its replay when group "a" reaches `stage`. */
 function heldMachine(stage: string) {
   const machine = new KvMachine();
-  const entries = new Entries(machine, "catalog");
+  const entries = new Entries(machine);
   const apply = machine.apply.bind(machine);
   let [reach, release] = [() => {}, () => {}];
   const reached = new Promise<void>((resolve) => reach = resolve);

@@ -114,7 +114,7 @@ describe("a deletion", () => {
       const { catalog } = await hosts.start(1, { machine });
       await (await catalog.create("a")).stop();
       await catalog.member.propose(deletion("a", "before-the-restore", false));
-      const entries = new Entries(machine, "catalog");
+      const entries = new Entries(machine);
       assert(entries.all.get("a")?.stage !== "deleting");
       await until(() => entries.all.size === 0);
     }));

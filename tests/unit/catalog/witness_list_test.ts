@@ -19,7 +19,7 @@ async function follow(hosts: Hosts, history: number) {
   const { catalog: { member }, host } = await hosts.start(1);
   assert(host instanceof LocalHost);
   const machine = new KvMachine();
-  const list = new Entries(machine, "tests");
+  const list = new Entries(machine);
   let index = 0;
   const apply = (command: KvCommand) =>
     machine.apply([{ index: ++index, term: 1, command }]);
@@ -58,7 +58,7 @@ async function follow(hosts: Hosts, history: number) {
         if (entry) copy.set(name, entry);
         else copy.delete(name);
       }
-      const { all } = new Entries(machine, "tests");
+      const { all } = new Entries(machine);
       for (const view of [copy, list.all]) {
         assertEquals(Object.fromEntries(view), Object.fromEntries(all));
       }
@@ -93,7 +93,7 @@ describe("a witness", () => {
   it("accepts a stale list only before the first current one", () =>
     withHosts(1, async (hosts) => {
       const { advance, stale, updates } = await follow(hosts, 10_000);
-      const empty = new Entries(new KvMachine(), "tests");
+      const empty = new Entries(new KvMachine());
       const isCurrent = async () => (await updates.next()).value.isCurrent;
       stale.push(empty);
       assertEquals([await isCurrent(), await isCurrent()], [false, true]);

@@ -57,7 +57,7 @@ const options: HostOptions = JSON.parse(present(process.argv[2]));
 const { address, deployment, directory, members } = options;
 const breakpoints = new Breakpoints(options.breakpoints);
 const list = new KvMachine();
-const entries = new Entries(list, deployment);
+const entries = new Entries(list);
 const findDraft = () => [...entries.all.values()].find(isDraft);
 
 /** Returns this host's part in building a group, if it is a draft. */

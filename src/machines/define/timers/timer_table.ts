@@ -59,8 +59,10 @@ export interface TimerRow {
   readonly origin: Origin | undefined;
 }
 
-/** What later releases need to know about the release that created a timer. */
+/** What later releases and restored copies need to know about a timer's creation. */
 interface Origin {
+  /** The history ID at that time, unless it was the group's first. */
+  readonly history?: string;
   /** The command that expects the result of this task. */
   readonly report?: string;
   /** True for a report whose input even the creating release rejected. */
@@ -208,9 +210,12 @@ function sortable(whole: number): string {
 /** The timers as one call sees them. */
 export class TimerTable {
   readonly #transaction: StoreTransaction;
+  readonly #historyId: string | null;
 
-  constructor(transaction: StoreTransaction) {
+  /** @param historyId Tells apart the timers that clones of one group add. */
+  constructor(transaction: StoreTransaction, historyId: string | null = null) {
     this.#transaction = transaction;
+    this.#historyId = historyId;
   }
 
   /**
@@ -228,6 +233,10 @@ export class TimerTable {
     origin?: Origin,
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
+    const history = this.#historyId;
+    if (history !== null && history !== this.#transaction.rows(TIMERS).origin) {
+      origin = { ...origin, history };
+    }
     const timer = { id, name, input, failures: 0, startedAt: now, origin };
     this.#put(timer, now, dueAt);
     return id;

@@ -60,7 +60,7 @@ export class CatalogHosts {
   readonly #ids = new Map<Server, MemberId>();
   readonly #catalogs = new Map<LocalHost | undefined, Catalog<KvGroup>>();
   /** The catalog entries that each process has seen, including ended processes. */
-  readonly #lists = [new Entries(new KvMachine(), "")];
+  readonly #lists = [new Entries(new KvMachine())];
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();
   /** The initial member that is a witness. */
@@ -137,7 +137,7 @@ export class CatalogHosts {
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const snapshots = { entries: everyCount || undefined, trailing };
     const machine = new KvMachine({ history: 5 });
-    this.#lists.push(new Entries(machine, this.name));
+    this.#lists.push(new Entries(machine));
     this.#watchStarts(host);
     this.#watchDeletions(host);
     let isReady = false;
