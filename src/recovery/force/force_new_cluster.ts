@@ -12,7 +12,6 @@
 import * as z from "zod/mini";
 import { findDatabaseKind } from "../../../storage/node/database_kind.ts";
 import { resolveLinks } from "../../../storage/node/file_system.ts";
-import { CATALOG_GROUP } from "../../catalog/entries.ts";
 import {
   describeInterruption,
   TOMBSTONE_GROUP,
@@ -303,7 +302,9 @@ export function createGroupWriter(
   return async ({ opened: { storageId }, storage }) => {
     const sources = plan.groups.flatMap((forced) => {
       const log = logs.find(({ directory }) => directory === forced.from);
-      const stored = log?.opened.groups.find((it) => it.group === forced.group);
+      const stored = log?.opened.groups.find(({ group }) =>
+        group === forced.group
+      );
       return log && stored ? { forced, storage: log.storage, stored } : [];
     });
     const names = await GroupNames.ofLogs(sources);
@@ -311,7 +312,7 @@ export function createGroupWriter(
       const { forced: { group, ...forced }, stored } = source;
       const more = takeoverEntries({ ...forced, storageId }, stored);
       const end = () => more.at(-1) as Entry;
-      const isCatalog = group === CATALOG_GROUP && names.hasCatalog;
+      const isCatalog = names.isCatalog(group);
       if (isCatalog) more.push(...names.rescueAfter(end()));
       // A catalog derives group numbers from revisions, and must never reuse one.
       const skip = Math.max(plan.skipRevisions, isCatalog ? SKIP_STEP : 0);

@@ -121,8 +121,13 @@ export class GroupNames {
   }
 
   /** False if group 1 is not a catalog, is unreadable, or has never changed. */
-  get hasCatalog(): boolean {
+  get #hasCatalog(): boolean {
     return this.#entries.revision > 0 || this.#strays.size > 0;
+  }
+
+  /** Returns true for the catalog's own group. */
+  isCatalog(group: GroupId): boolean {
+    return group === CATALOG_GROUP && this.#hasCatalog;
   }
 
   /** Returns the number of a group, and its name if it has one. */
@@ -133,7 +138,7 @@ export class GroupNames {
 
   /** Returns true if the catalog has deleted the group, or has not activated it. */
   isInactive(group: GroupId): boolean {
-    return isIssued(group) && this.hasCatalog && !this.#names.has(group);
+    return isIssued(group) && this.#hasCatalog && !this.#names.has(group);
   }
 
   /** Returns true for the remains of an unfinished creation or restore. */

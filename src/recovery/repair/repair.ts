@@ -9,7 +9,6 @@
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
-import { CATALOG_GROUP } from "../../catalog/entries.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import {
   newestConf,
@@ -276,7 +275,7 @@ async function copyAll(
     const isOnlyMember = saved.others.length === 0 &&
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
-    const rescued = group === CATALOG_GROUP ? catalog.rescueAfter(last) : [];
+    const rescued = catalog.isCatalog(group) ? catalog.rescueAfter(last) : [];
     const skip = skipEntry(rescued.at(-1) ?? last, DEFAULT_SKIP);
     const more = isOnlyMember ? [...rescued, skip] : [];
     const target = { storage, id: memberId, hardState, more };

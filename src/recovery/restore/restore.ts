@@ -254,10 +254,7 @@ export async function prepareRestore(
   const main = await verifyBytes(file, open(file));
   const backups = [main];
   for (const other of others) backups.push(await verifyOther(other, main));
-  const chosen = new Map<GroupId, BackupManifest>();
-  for (const one of backups.flatMap(({ groups }) => groups)) {
-    if (!chosen.has(one.group)) chosen.set(one.group, one);
-  }
+  const chosen = chooseGroups(backups);
   if (others.length > 0) await dropUnlisted(chosen, main);
   const checked = { ...main, groups: [...chosen.values()] };
   const { digest, groups, manifest } = checked;
@@ -312,6 +309,17 @@ export async function prepareRestore(
   const digests = backups.map(({ digest }) => digest).join(" and ");
   const recovery = { source: `backup ${digests}`, writeGroups };
   return { checked, conf: confFor(manifest, digest, options), recovery };
+}
+
+/** Takes each group from the first backup that has it. */
+function chooseGroups(
+  backups: readonly CheckedBackup[],
+): Map<GroupId, BackupManifest> {
+  const chosen = new Map<GroupId, BackupManifest>();
+  for (const one of backups.flatMap(({ groups }) => groups)) {
+    if (!chosen.has(one.group)) chosen.set(one.group, one);
+  }
+  return chosen;
 }
 
 /**

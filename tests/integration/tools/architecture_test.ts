@@ -235,6 +235,9 @@ const upwardImports: readonly string[] = [
   "src/recovery/groups/group_names.ts -> src/machines/kv/machine.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
   "src/recovery/inspect/dump.ts -> src/machines/define/describe_effect.ts",
+  // A restore would otherwise keep tenants that its catalog does not list.
+  "src/recovery/restore/restore.ts -> src/catalog/entries.ts",
+  "src/recovery/restore/restore.ts -> src/catalog/group_backup.ts",
 ];
 
 /**
