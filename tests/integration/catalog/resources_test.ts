@@ -140,16 +140,18 @@ describe("the groups of a host", () => {
         tenants.every((it) => servers[2]?.host.member(it.group)?.status().ready)
       );
       disk.hold = true;
-      await Promise.all(
-        [...generateWrites(tenants, 100, new Random(1))].map((
-          { bytes, tenant },
-        ) => tenant.commands.save({ key: 0, bytes })),
-      );
       for (
         const { bytes, tenant } of generateWrites(tenants, 100, new Random(2))
       ) {
         await tenant.commands.save({ key: 0, bytes });
       }
+      // The burst comes last, because a queue that is not full admits all the
+      // appends of one turn, however large they are.
+      await Promise.all(
+        [...generateWrites(tenants, 100, new Random(1))].map((
+          { bytes, tenant },
+        ) => tenant.commands.save({ key: 0, bytes })),
+      );
       const bytes = sum(tenants, (it) => coreOf(it).tailBytes);
       disk.release();
       assert(bytes <= 2 * LIMIT, `${bytes}`);
