@@ -132,6 +132,24 @@ describe("The views of an operator", () => {
       assertMentions((await call(app, "POST /purge")).text, "restored");
     }));
 
+  it("list a restore that is under way, and cancel it by its number", () =>
+    withHosts(3, async (hosts) => {
+      const { all, app, backup, catalog, host } = await start(hosts);
+      const [listed, stored] = [catalog.list(), host.groups()];
+      const send = await begin(app, "a", backup);
+      const { offset } = await send(0, -40);
+      await sleep(1_000);
+      const [, command = ""] =
+        /^Group "a" is being restored by member 1\. To cancel, run: balsa (groups delete number:\d+)$/m
+          .exec(await runCli(app, "groups")) ?? [];
+      await runCli(app, ...command.split(" "));
+      await sleep(1_000);
+      for (const { host } of all) assertEquals(host.groups(), stored);
+      assertEquals(catalog.list(), listed);
+      assertEquals((await send(offset)).error.code, "groupDeleted");
+      assertEquals((await call(app, "GET /groups")).json.pending, []);
+    }));
+
   it("let a new version be deployed while a group is fenced", () =>
     withHosts(1, async (hosts) => {
       const deploy = async (version: number) => {

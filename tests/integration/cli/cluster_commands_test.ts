@@ -125,8 +125,8 @@ describe("The commands of balsa", () => {
     ],
     [
       "groups",
-      { groups: [group] },
-      "GROUP  LEADER  MEMBERS  SIZE     WRITES/S  PROBLEMS\n10     none    1, 2     2.0 KiB  0.5       a; b",
+      { groups: [group], pending: ["c", "d"] },
+      "GROUP  LEADER  MEMBERS  SIZE     WRITES/S  PROBLEMS\n10     none    1, 2     2.0 KiB  0.5       a; b\n\nc\nd",
     ],
     [
       "add h:4",

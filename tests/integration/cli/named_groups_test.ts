@@ -1,23 +1,27 @@
 /** Tests the offline commands on the data of a catalog. */
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
-import { combineBackups } from "@balsa/raft";
+import { combineBackups, RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {
   addressOf,
   has,
+  type Hosts,
   type KvGroup,
   put,
+  type TestHost,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { operate } from "../../support/cli/operator.ts";
 import { balsa } from "../../support/cli/run.ts";
 import { filesWith } from "../../support/file_search.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 
 /** The first tenant gets the number that is the name of the second. */
 const NAMES = [
@@ -42,19 +46,32 @@ describe("the offline commands with a catalog", () => {
     await writeFile(path(file), combineBackups(backups).chunks());
   }
 
-  /** Starts a recovered directory, and looks for one key in each of some tenants. */
-  function assertKeys(name: string, keys: Record<string, string>) {
+  function withRecovered(name: string, test: (of: TestHost) => Promise<void>) {
     return withHosts(1, async (hosts) => {
       const host = {
         address: addressOf(1),
         deployment: "new",
         storage: onDisk(name),
       };
-      const { catalog } = await hosts.start(9, { host });
+      await test(await hosts.start(9, { host }));
+    }, REAL_IO);
+  }
+
+  /** Starts a recovered directory, and looks for one key in each of some tenants. */
+  function assertKeys(name: string, keys: Record<string, string>) {
+    return withRecovered(name, async ({ catalog }) => {
       for (const [tenant, key] of Object.entries(keys)) {
         assert(await has(await catalog.open(tenant), key), tenant);
       }
-    }, REAL_IO);
+    });
+  }
+
+  /** Damages the record that contains a text. */
+  function damage(directory: string, text: string): void {
+    const file = present(filesWith(directory, text)[0]);
+    const bytes = readFileSync(file);
+    bytes.write("?", bytes.indexOf(text));
+    writeFileSync(file, bytes);
   }
 
   // Hosts 1 and 2 of four survive. Host 1 has missed the last changes.
@@ -66,6 +83,7 @@ describe("the offline commands with a catalog", () => {
       const { catalog } = present(second);
       const acme = await catalog.create("acme");
       await catalog.member.snapshot();
+      await backUp("early", [catalog.member]);
       const tenants = await Promise.all(NAMES.map(async (name) => {
         const tenant = await catalog.create(name, { ifMissing: true });
         await put(tenant, `of ${name}`);
@@ -140,12 +158,73 @@ describe("the offline commands with a catalog", () => {
     assertMentions(out + err, "Start them without this command");
   });
 
+  it("force-new-cluster reuses no group number, however few revisions it is told to skip", async () => {
+    let lastIssued = 0;
+    await withHosts(3, async (hosts) => {
+      const [first, second] = await hosts.startAll((id) => ({
+        host: id === 1 ? { storage: onDisk("behind") } : {},
+      }));
+      await put(await first.catalog.create("kept"), "key");
+      await first.host.stop();
+      for (const name of "abc") {
+        lastIssued = (await present(second).catalog.create(name)).group;
+      }
+    }, REAL_IO);
+    const force = [
+      ...["force-new-cluster", path("behind"), "--id=9", "--deployment=new"],
+      "--skip-revisions=1",
+    ];
+    const { out } = await balsa(...force);
+    const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
+    assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);
+    await withRecovered("behind", async ({ catalog }) => {
+      const { group } = await catalog.create("next");
+      assert(group > lastIssued, `${group} after ${lastIssued}`);
+    });
+  });
+
+  it("repair keeps the tenants that a truncated catalog has lost as unclaimed", async () => {
+    const start = (hosts: Hosts) =>
+      hosts.start(1, { host: { storage: onDisk("single") } });
+    const numbers = new Map<string, number>();
+    await withHosts(1, async (hosts) => {
+      const { catalog } = await start(hosts);
+      await put(catalog.member, "the first entry");
+      for (const name of ["in-log", "in-snapshot"]) {
+        const tenant = await catalog.create(name);
+        await put(tenant, `of ${name}`);
+        if (name === "in-snapshot") await tenant.snapshot();
+        numbers.set(name, tenant.group);
+      }
+    }, REAL_IO);
+    damage(path("single"), "the first entry");
+    const { code, err } = await balsa("repair", path("single"), "--yes");
+    assertEquals(code, 0, err);
+
+    await withHosts(1, async (hosts) => {
+      const { catalog, host } = await start(hosts);
+      await catalog.ready;
+      assertEquals(catalog.list(), []);
+      for (const [name, group] of numbers) {
+        const selector = `number:${group}`;
+        const create = () => catalog.create(name, { ifMissing: true });
+        await assertRejects(create, RaftError, `kept it as ${selector}`);
+        await until(() => host.member(group) !== undefined);
+        assert(await has(host.member(group) as KvGroup, `of ${name}`));
+        assertMatch(
+          await operate(catalog, "groups"),
+          new RegExp(`^${selector} .*found data of group "${name}"`, "m"),
+        );
+        await operate(catalog, "groups", "delete", selector);
+        await until(() => !host.groups().includes(group));
+        assertEquals(await has(await create(), `of ${name}`), false);
+      }
+    }, REAL_IO);
+  });
+
   it("repair singles out the damaged tenant", async () => {
     const directory = copy("2", "damaged");
-    const file = present(filesWith(directory, "of acme")[0]);
-    const bytes = readFileSync(file);
-    bytes.write("?", bytes.indexOf("of acme"));
-    writeFileSync(file, bytes);
+    damage(directory, "of acme");
     const { out } = await balsa("repair", directory);
     assertMatch(out, /would keep group "acme", member 2/);
     assertMatch(out, /would keep all known entries of groups "/);
@@ -167,6 +246,19 @@ describe("the offline commands with a catalog", () => {
     );
     assertEquals([code, out.includes("lacks")], [0, false], err);
     await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
+  });
+
+  it("restore leaves out the tenants of another backup that its catalog does not list", async () => {
+    const { code, err } = await balsa(
+      ...["restore", path("early"), "--other", path("complete"), "--id=9"],
+      ...["--data", path("listed"), "--deployment=new"],
+      ...["--address", addressOf(1)],
+    );
+    assertEquals(code, 0, err);
+    await withRecovered("listed", async ({ catalog, host, problems }) => {
+      assert(await has(await catalog.open("acme"), "of acme"));
+      assertEquals([host.groups(), problems], [[1, 1_000_001], []]);
+    });
   });
 
   it("verify-backup warns of a backup that lacks every tenant", async () => {

@@ -5,17 +5,24 @@
  */
 import { createReadStream, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { assertEquals, assertObjectMatch } from "@std/assert";
-import type { RaftHost } from "@balsa/raft";
+import {
+  assertEquals,
+  assertObjectMatch,
+  assertStringIncludes,
+} from "@std/assert";
+import { defineMachine, type RaftHost } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import * as commands from "../../../src/catalog/entries.ts";
-import { decodeCbor } from "../../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
+import { toHex } from "../../../src/util/bytes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { findFrozen, MEMBER, toPlain } from "../../support/golden/sample.ts";
 import { MOVES, newTables } from "../../support/golden/samples.ts";
 import { present } from "../../support/present.ts";
+import { until } from "../../support/waiting.ts";
 
 const PREFIX = "\udc00groups/";
 const KEYED = { key: "key", now: Date.UTC(2027, 0, 2) };
@@ -27,7 +34,7 @@ const { members } = MEMBER;
 async function startList(host: RaftHost) {
   const machine = new KvMachine();
   const group = await host.startGroup({ ...MEMBER, group: 1, machine });
-  const entries = new commands.Entries(machine, "golden");
+  const entries = new commands.Entries(machine);
   return {
     entries,
     entry: (name = "a") => present(entries.all.get(name)) as never,
@@ -56,7 +63,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       const { entries, entry, step } = await startList(host);
       const keyed = { ...KEYED, call: "create a" };
       const receipt = { [RECEIPT]: { call: "create a", succeeded: true } };
-      await step(commands.once(keyed, commands.request("a"), []), {
+      await step(commands.once(keyed, commands.request("a", []), []), {
         ...receipt,
         "names/a": { stage: "requested" },
       }, { a: "requested" });
@@ -70,28 +77,25 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       }, { a: "bootstrapping" });
       const active = { ...kept, "names/a": { stage: "active", group } };
       await step(commands.activation(entry(), group), active, { a: "active" });
-      await step(commands.deletion("a", "golden", false), {
+      await step(commands.deletion("a", false), {
         ...active,
-        "deletions/a": { deployment: "golden", isForced: false },
+        "deletions/a": { isForced: false },
       }, { a: "deleting" });
-      await step(commands.abandonment(entry(), "golden"), {
+      const ended = { ...receipt, "issued/1000001": "deleted" };
+      await step(commands.abandonment(entry()), {
         ...active,
-        "deletions/a": { deployment: "golden", isForced: true },
+        ...ended,
+        "deletions/a": { isForced: true },
       }, { a: "abandoned" });
-      await step(commands.removal(entry()), kept, {});
+      await step(commands.removal(entry(), undefined), ended, {});
     }));
 
   it("while it cancels one restore and finishes another", () =>
     withPeer(async (host) => {
       const { entries, entry, step } = await startList(host);
-      const [deployment, group, firstTerm] = ["golden", 1_000_002, 10_001];
+      const [group, firstTerm] = [1_000_002, 10_001];
       const draft = (group: number, kept: Record<string, unknown>) => {
-        const stage = {
-          stage: "restoring",
-          builder: 1,
-          deployment,
-          group,
-        } as const;
+        const stage = { stage: "restoring", builder: 1, group } as const;
         return step(commands.drafting("a", undefined, stage), {
           ...kept,
           [`issued/${group}`]: null,
@@ -102,7 +106,11 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       await step(commands.nextRevision([]), { serial: null }, {});
       await draft(1_000_001, { serial: null });
       const canceled = { serial: null, "issued/1000001": "abandoned" };
-      await step(commands.cancellation(entry("\0a")), canceled, {});
+      await step(
+        commands.cancellation(entry("\0a"), "abandoned"),
+        canceled,
+        {},
+      );
 
       await draft(group, canceled);
       const kept = { ...canceled, "issued/1000002": null };
@@ -113,18 +121,12 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         commands.acceptance(entry("\0a"), { firstTerm, source }, keyed),
         {
           ...kept,
-          "names/\0a": {
-            stage: "accepted",
-            group,
-            deployment,
-            firstTerm,
-            receipt,
-          },
+          "names/\0a": { stage: "accepted", group, firstTerm, receipt },
           "names/a": { stage: "reserved" },
         },
         { "\0a": "accepted", a: "reserved" },
       );
-      await step(commands.promotion(entry("\0a")), {
+      await step(commands.promotion(entry("\0a"), entry()), {
         ...kept,
         "names/a": { stage: "active", group, isRestored: true },
         [RECEIPT]: { call, source, succeeded: true },
@@ -133,6 +135,27 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       assertObjectMatch(entry(), { group, isRestored: true });
       assertObjectMatch(present(entries.receiptOf(keyed)), { call, source });
       assertEquals(entries.restoredTerm("a"), firstTerm);
+    }));
+
+  it("while it keeps an unclaimed group", () =>
+    withPeer(async (host) => {
+      const { entries, step } = await startList(host);
+      const [name, group] = ["number:1000007", 1_000_007];
+      await step(commands.rescue(group, "a", undefined), {
+        [`names/${name}`]: { stage: "unclaimed", group, owner: "a" },
+      }, { [name]: "unclaimed" });
+      assertObjectMatch(present(entries.unclaimed()[0]), { group, owner: "a" });
+    }));
+
+  it("for the fates of groups", () =>
+    withPeer(async (host) => {
+      const machine = new KvMachine();
+      const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+      for (const fate of ["deleted", "replaced", "canceled", "abandoned"]) {
+        const value = encodeCbor(fate);
+        await group.propose({ type: "put", key: `${PREFIX}issued/7`, value });
+        assertEquals(new commands.Entries(machine).fateOf(7), fate);
+      }
     }));
 
   it("in the receipts of its calls", () =>
@@ -163,6 +186,30 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       ]);
     }));
 });
+
+it("A clone stores the history of its own tasks, and has the task keys of 0.1.0", () =>
+  withPeer(async (host) => {
+    const newMachine = defineMachine({
+      state: {},
+      tasks: { charge: {} },
+      commands: { order: { run: (_, __, ctx) => ctx.after(0, "charge") } },
+    });
+    const catalog = await startCatalog(host, { ...MEMBER, newMachine });
+    const original = await catalog.create("a");
+    const inherited = await original.commands.order();
+    const backup = await original.backup();
+    const clone = await catalog.create("b", { backup, timers: "keep" });
+    const own = await clone.commands.order();
+    const history = clone.status().historyId;
+    const stored = await buffer((await clone.backup()).chunks());
+    assertStringIncludes(toHex(stored), toHex(encodeCbor({ history })));
+
+    const keys = new Set<string>();
+    void clone.work({ charge: (_, { key }) => void keys.add(key) });
+    await until(() => keys.size === 2);
+    const first = original.status().historyId;
+    assertEquals(keys, new Set([`${inherited}@${first}`, `${own}@${history}`]));
+  }));
 
 for (const { folder, version } of findFrozen(MOVES.name)) {
   describe(`A running catalog restores a group of ${version}`, () => {

@@ -53,9 +53,10 @@ describe("A host responds to the requests of 0.1.0", () => {
       const newMachine = () => new KvMachine();
       const catalog = await startCatalog(host, { ...MEMBER, newMachine });
       const { group } = await catalog.create("orders");
+      await catalog.untilRemoved();
       assertEquals(await ask("balsa.catalog.overview"), {
         clusterId: catalog.member.status().conf.clusterId,
-        groups: [{ name: "orders", group }],
+        groups: [{ name: "orders", group, mayNeedRemoved: false }],
         members: [{ id: 1, address: "a:1", role: "voter" }],
         removed: [],
       });

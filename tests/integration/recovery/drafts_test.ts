@@ -9,6 +9,7 @@ import { forceNewClusterFrom, restore } from "@balsa/raft/recovery";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import type { Hono } from "hono";
 import { Entries } from "../../../src/catalog/entries.ts";
+import { describeUnclaimed } from "../../../src/catalog/pending.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import type { LocalHost } from "../../../src/host/raft_host.ts";
 import { KvMachine } from "../../../src/machines/kv/machine.ts";
@@ -66,9 +67,15 @@ async function beginReplacing(hosts: Hosts) {
 }
 
 /** Returns true if the recovered cluster has the old tenant. */
-async function assertWorks(hosts: Hosts, storage: MemoryStorage) {
+async function assertWorks(
+  hosts: Hosts,
+  storage: MemoryStorage,
+  { isForced = false } = {},
+) {
   hosts.disks.set(9, storage);
+  const machine = new KvMachine();
   const { catalog, host, problems } = await hosts.start(9, {
+    machine,
     host: { deployment: "new" },
   });
   const tenant = present(await catalog.open("a"));
@@ -77,10 +84,16 @@ async function assertWorks(hosts: Hosts, storage: MemoryStorage) {
   await put(tenant, "recovered");
   const moved = present(await catalog.open("moved"));
   await assertRejects(() => put(moved, "key"), RaftError, "final backup");
-  // The orphaned draft must not keep its data or the name.
+  // The orphaned draft must not keep the name.
   await catalog.create("a", { backup: await tenant.backup(), replace: true });
+  // A backup omits the draft. A survivor keeps it, because the lost part of the
+  // catalog's log may have promoted it.
+  const unclaimed = new Entries(machine).unclaimed();
+  const owners = unclaimed.map(({ owner }) => owner);
+  assertEquals(owners, isForced && isOld ? ["a"] : []);
+  for (const { name } of unclaimed) assert(await catalog.delete(name));
   await until(() => host.groups().length === 3);
-  assertEquals(problems, []);
+  assertEquals(problems, unclaimed.map(describeUnclaimed));
   await host.stop();
   return isOld;
 }
@@ -125,7 +138,7 @@ describe("During the replacement of a tenant", () => {
           from,
           storage,
         });
-        await assertWorks(hosts, storage);
+        await assertWorks(hosts, storage, { isForced: true });
       }));
   }
 });

@@ -5,6 +5,8 @@ import { RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { deletion, Entries } from "../../../src/catalog/entries.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
+import { SKIP_STEP, skipEntry } from "../../../src/rsm/restore_group.ts";
+import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
 import {
   addressOf,
@@ -112,11 +114,35 @@ describe("a deletion", () => {
     withHosts(1, async (hosts) => {
       const machine = new KvMachine();
       const { catalog } = await hosts.start(1, { machine });
-      await (await catalog.create("a")).stop();
-      await catalog.member.propose(deletion("a", "before-the-restore", false));
+      const member = await catalog.create("a");
+      const { group } = member;
+      await member.stop();
+      await catalog.member.propose(deletion("a", false));
       const entries = new Entries(machine);
-      assert(entries.all.get("a")?.stage !== "deleting");
-      await until(() => entries.all.size === 0);
+      assertEquals(entries.all.get("a")?.stage, "deleting");
+      await hosts.stop();
+      const storage = present(hosts.disks.get(1)).attach();
+      const { groups } = await storage.open({ deployment: "catalog" });
+      const { hardState: { term }, lastIndex: index } = present(
+        groups.find(({ group }) => group === 1),
+      );
+      const skip = skipEntry({ index, term }, SKIP_STEP);
+      await storage.write([{ group: 1, entries: [skip] }]);
+      await storage.close();
+
+      // The group cannot start, so it cannot be fenced either.
+      const list = new KvMachine();
+      const again = await hosts.start(1, {
+        machine: list,
+        newMachine: () => {
+          throw new Error("The machine is broken");
+        },
+      });
+      await again.catalog.ready;
+      const recovered = new Entries(list);
+      await until(() => recovered.all.size === 0);
+      assertEquals(recovered.fateOf(group), "deleted");
+      await until(() => !again.host.groups().includes(group));
     }));
 });
 

@@ -397,7 +397,7 @@ it("a removed host ignores the overview of another cluster", () =>
     const request = (address: string) => {
       const clusterId = own.conf.clusterId + (address === "other" ? 1 : 0);
       const conf = { ...wanted.conf, clusterId, removed: [own.id] };
-      return Promise.resolve(toOverview({ ...wanted, conf }, []));
+      return Promise.resolve(toOverview({ ...wanted, conf }, [], () => false));
     };
     const overview = await askForOverview({ request }, own, ["other", "own"]);
     assertEquals(overview?.clusterId, own.conf.clusterId);

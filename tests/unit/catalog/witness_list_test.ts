@@ -41,15 +41,15 @@ async function follow(hosts: Hosts, history: number) {
     updates,
     /** Moves a name to its next stage that a witness can see. */
     advance(name: string): void {
-      if (!list.all.has(name)) apply(request(name));
+      if (!list.all.has(name)) apply(request(name, []));
       const entry = list.all.get(name);
       assert(entry);
       if (entry.stage === "requested") apply(attempt(entry, []));
       else if (entry.stage === "bootstrapping") {
         apply(activation(entry, entry.group));
       } else if (entry.stage === "active") {
-        apply(deletion(name, "tests", false));
-      } else apply(removal(entry));
+        apply(deletion(name, false));
+      } else apply(removal(entry, undefined));
     },
     /** Checks both incremental views, and returns the number of names fetched. */
     async sync(): Promise<number> {

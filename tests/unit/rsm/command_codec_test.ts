@@ -139,6 +139,7 @@ describe("CommandCodec.encode()", () => {
       [{ type: "skip", count: 1, dropsTimers: true }, "8203" + "8201f5"],
       [{ type: "purge" }, "820b" + "f6"],
       [{ type: "forget", through: 5 }, "820c" + "05"],
+      [{ type: "name", name: "a" }, "820d" + "6161"],
       [
         { type: "leaderRefused", code: "tooLarge", message: "m" },
         "8208" + "82" + "68746f6f4c61726765" + "616d",

@@ -319,6 +319,20 @@ describe("MachineRunner snapshots", () => {
     assertEquals(runner.sessionChecksum(), 4_086_508_621);
   });
 
+  it("keep the group's fence and name in frames of their own", async () => {
+    const original = start();
+    original.apply([
+      commandEntry(1, encodeControlEntry({ type: "name", name: "acme" })),
+      commandEntry(2, encodeControlEntry({ type: "fence", fence: "final" })),
+    ]);
+    const copy = start();
+    await copy.restore(metaAt(2), inChunks(await snapshotOf(original)));
+    const frames = new SnapshotFrameReader(inChunks(await snapshotOf(copy)));
+    await frames.next();
+    assertEquals(await frames.next(), [5, "final"]);
+    assertEquals(await frames.next(), [6, "acme"]);
+  });
+
   it("are refused if they have a later format version", async () => {
     const frame = new SnapshotFrameWriter().frame([
       "balsa.sessions",

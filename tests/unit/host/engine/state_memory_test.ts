@@ -1,10 +1,17 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertInstanceOf } from "@std/assert";
+import {
+  assert,
+  assertAlmostEquals,
+  assertEquals,
+  assertInstanceOf,
+} from "@std/assert";
 import {
   defaultQuota,
   StateMemory,
   StateQuota,
 } from "../../../../src/host/engine/state_memory.ts";
+import { findKeyLimit } from "../../../../src/machines/define/idempotency.ts";
+import type { Release } from "../../../../src/machines/define/releases/release.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { memberAt, withWorld } from "../../../support/host/world.ts";
@@ -145,6 +152,52 @@ describe("the default quota", () => {
     assertEquals(codesOf(memory), ["stateNearQuota"]);
     fixed.quota.close();
     assertEquals([shared.quota.maxBytes, codesOf(memory)], [100 * MIB, []]);
+  });
+});
+
+describe("the default limit for idempotency keys", () => {
+  const keyLimit = (quota: StateQuota) =>
+    findKeyLimit({ idempotency: {} } as Release, {
+      quota: (scale) => quota.scaled(scale),
+      evenShare: quota.evenShare,
+      stateBytes: quota.bytes,
+    });
+
+  it("is a quarter of a single group's quota, whatever its size", () => {
+    const random = new Random(1);
+    for (let round = 0; round < 300; round++) {
+      const [host, own] = [1 + random.below(MIB), 1 + random.below(MIB)];
+      const ownBytes = random.chance(0.5) ? own : undefined;
+      const { grow, quota } = addState(new StateMemory(1, host), ownBytes);
+      grow(random.below(2 * quota.maxBytes));
+      assertAlmostEquals(keyLimit(quota), quota.maxBytes / 4, 0.75);
+    }
+  });
+
+  it("leaves room for a small group beside one that fills the host", () => {
+    const random = new Random(2);
+    for (const count of [2, 3, 10, 100, 1_000, 5_000]) {
+      const memory = newMemory();
+      const [large, small] = [addState(memory), addState(memory)];
+      for (let n = 2; n < count; n++) addState(memory);
+      // On a crowded host, the keys exceed an even part of the margin.
+      const keyBytes = MIB / 2 + random.below(MIB / 2);
+      small.grow(random.below(MIB) + keyBytes);
+      const fill = (room: () => number, onGrow = (_bytes: number) => {}) => {
+        while (room() > 0) {
+          const bytes = 1 + random.below(Math.min(room(), MIB));
+          large.grow(bytes);
+          onGrow(bytes);
+          const limit = keyLimit(small.quota);
+          assert(limit >= 2 * keyBytes, `${limit} bytes in ${count} groups`);
+        }
+      };
+      fill(() => large.quota.maxBytes - large.quota.bytes);
+      assertEquals(codesOf(large.quota), ["storeFull"]);
+      let used = 0;
+      fill(() => keyLimit(large.quota) - used, (bytes) => used += bytes);
+      assert(used > 0 && memory.usedBytes <= 125 * MIB, `${memory.usedBytes}`);
+    }
   });
 });
 
