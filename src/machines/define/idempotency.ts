@@ -16,7 +16,7 @@ import {
 } from "../../codec/cbor.ts";
 import { sha256 } from "../../codec/checksum.ts";
 import { RaftError } from "../../contracts/errors.ts";
-import type { Quota } from "../../contracts/machine_internals.ts";
+import { type Quota, RESERVE } from "../../contracts/machine_internals.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { isSameBytes, toBase64 } from "../../util/bytes.ts";
@@ -244,7 +244,7 @@ function measureKey(caller: string): number {
 /**
  * Returns the limit for a group's keys. It does not follow the group's share of
  * the host's quota, which shrinks as other groups grow. Instead, keys may use the
- * margin beyond the quota that is still free, and at least an even part of it.
+ * margin beyond the reserve that is still free, and at least an even part of it.
  */
 export function findKeyLimit(
   { idempotency }: Release,
@@ -255,7 +255,8 @@ export function findKeyLimit(
   },
 ): number {
   if (evenShare === Infinity) return idempotency.maxBytes ?? Infinity;
-  const margin = quota(1 + QUOTA_RATIO) - Math.max(quota(1), stateBytes);
+  const margin = quota(1 + RESERVE + QUOTA_RATIO) -
+    Math.max(quota(1 + RESERVE), stateBytes);
   return idempotency.maxBytes ??
     Math.floor(Math.max(evenShare * QUOTA_RATIO, margin));
 }

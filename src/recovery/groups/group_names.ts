@@ -16,6 +16,7 @@ import {
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import type { Entry, GroupId } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
@@ -86,7 +87,7 @@ export class GroupNames {
     // Without named groups, group 1 may not be a catalog, and may be too large
     // to load.
     const isRead = log && groups.some(isIssued) &&
-      await replay(log, catalog).then(() => true, noop);
+      await replay(log, catalog).then(() => true, ignoreDamage);
     const names = new GroupNames(groups, catalog);
     if (isRead) await names.#findStrays(logs);
     return names;
@@ -101,7 +102,10 @@ export class GroupNames {
         this.#entries.fateOf(group) !== undefined;
       if (isKnown || !isIssued(group)) continue;
       // Data whose name is unreadable is still kept.
-      this.#strays.set(group, await readName(log).catch(() => ""));
+      this.#strays.set(
+        group,
+        await readName(log).catch((error) => ignoreDamage(error) ?? ""),
+      );
     }
   }
 
@@ -214,6 +218,11 @@ export async function findInBackup(
 ): Promise<GroupId> {
   const names = await GroupNames.ofBackup(await verifyBackup(file));
   return names.resolve(selector, file);
+}
+
+/** A disk that fails says nothing about the data, so that error is not ignored. */
+function ignoreDamage(error: unknown): undefined {
+  if (isRaftError(error, "storageFailed")) throw error;
 }
 
 /** Returns the name in a group's own data, see `NameEntry`. */

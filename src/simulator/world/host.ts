@@ -33,7 +33,7 @@ export type SimMemberOptions = GroupOptions<
 >;
 
 /** The limits of a host that the option `sharedBytes` replaces. */
-const SHARED_LIMITS = [
+export const SHARED_LIMITS = [
   "feeds",
   "loads",
   "logs",

@@ -16,7 +16,13 @@ import {
 } from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
 import { REAL_PARTS } from "./real_links.ts";
-import { addMarks, ALL_MARKS, type Coverage, noMarks } from "./marks.ts";
+import {
+  addMarks,
+  ALL_MARKS,
+  type Coverage,
+  MOVES_MARKS,
+  noMarks,
+} from "./marks.ts";
 
 /** The result of one seed, as a worker reports it. */
 export type SeedReport =
@@ -133,6 +139,8 @@ export interface CampaignSummary {
   readonly okCount: number;
   readonly unknownCount: number;
   readonly marks: Coverage;
+  /** The marks that a long campaign of this kind must reach. */
+  readonly requiredMarks: readonly (keyof Coverage)[];
   readonly missingMarks: readonly string[];
   /**
    * True if a missing coverage mark is a failure, because the campaign is long
@@ -144,8 +152,8 @@ export interface CampaignSummary {
 }
 
 /**
- * Summarizes reports in the order of their seeds. Only campaigns with the
- * default machine and all scenarios can reach all coverage marks.
+ * Summarizes reports in the order of their seeds. Only the default campaign and
+ * that of `moves` have coverage marks to reach.
  */
 export function summarize(
   reports: readonly SeedReport[],
@@ -166,13 +174,15 @@ export function summarize(
       hash * 6364136223846793005n + BigInt(`0x${report.hash}`) + 1n,
     );
   }
+  const requiredMarks = scenario === "moves" ? MOVES_MARKS : ALL_MARKS;
   return {
     ...sum,
     seeds: ordered.length,
     failures: ordered.filter(({ failure }) => failure !== undefined),
     marks,
-    missingMarks: ALL_MARKS.filter((mark) => marks[mark] === 0),
-    needsAllMarks: machine === "lists" && scenario === undefined &&
+    requiredMarks,
+    missingMarks: requiredMarks.filter((mark) => marks[mark] === 0),
+    needsAllMarks: machine === "lists" && (scenario ?? "moves") === "moves" &&
       ordered.length >= MARKED_CAMPAIGN_SEEDS,
     hash: hash.toString(16).padStart(16, "0"),
   };

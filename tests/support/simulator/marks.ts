@@ -4,6 +4,8 @@
  *
  * @module
  */
+import { PAIR_MARKS } from "./scenarios/moves/operations.ts";
+
 /** Marks of the simulator itself. */
 export const MARKS = [
   "leaderElected",
@@ -417,9 +419,9 @@ const MOVE_STAGES = [
 
 export type MoveStage = (typeof MOVE_STAGES)[number];
 
-/** Marks that only the scenarios reach. */
-export const SCENARIO_MARKS = [
-  // The catalog.
+/** Marks that a campaign of the scenario `moves` must reach. */
+export const MOVES_MARKS = [
+  ...PAIR_MARKS,
   "catalogDeleted",
   "catalogAttemptGivenUp",
   "catalogJoinedLate",
@@ -428,13 +430,7 @@ export const SCENARIO_MARKS = [
   "catalogHostRemoved",
   "catalogDiskReplaced",
   "catalogServerLost",
-  // Restores and moves.
-  "tenant:restore",
-  "tenant:clone",
-  "tenant:move",
-  "tenant:moveBack",
-  "tenant:undo",
-  "tenant:race",
+  "catalogUnclaimed",
   "restoreDeleted",
   ...MOVE_STAGES.flatMap((stage) =>
     [
@@ -443,7 +439,10 @@ export const SCENARIO_MARKS = [
       `moverCrashed:${stage}`,
     ] as const
   ),
-  // Hosts without ids.
+] as const;
+
+/** Marks of the scenario `discovery`. */
+export const SCENARIO_MARKS = [
   "hostJoined",
   "listedWitnessRejoined",
   "voterRejoined",
@@ -457,13 +456,13 @@ export const SCENARIO_MARKS = [
   "waitedForQuorum",
 ] as const;
 
-export type ScenarioMark = (typeof SCENARIO_MARKS)[number];
+export type ScenarioMark = (typeof SCENARIO_MARKS | typeof MOVES_MARKS)[number];
 
 export type Coverage = Readonly<
   Record<Mark | BankMark | RemoteMark | ScenarioMark, number>
 >;
 
-/** In the order in which reports list them. */
+/** What a campaign of main runs must reach, in the order of its report. */
 export const ALL_MARKS = [
   ...MARKS,
   ...BANK_MARKS,
@@ -472,7 +471,9 @@ export const ALL_MARKS = [
 ] as const;
 
 export function noMarks(): Coverage {
-  return Object.fromEntries(ALL_MARKS.map((mark) => [mark, 0])) as Coverage;
+  return Object.fromEntries(
+    [...ALL_MARKS, ...MOVES_MARKS].map((mark) => [mark, 0]),
+  ) as Coverage;
 }
 
 /**

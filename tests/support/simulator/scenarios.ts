@@ -4,7 +4,6 @@
  * @module
  */
 import { BandwidthScenario } from "./scenarios/bandwidth.ts";
-import { CatalogScenario } from "./scenarios/catalog.ts";
 import { DiscoveryScenario } from "./scenarios/discovery.ts";
 import { MiddleboxScenario } from "./scenarios/middlebox.ts";
 import { MovesScenario } from "./scenarios/moves.ts";
@@ -13,7 +12,6 @@ import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
 /** The scenarios that give the same run on every runtime. */
 export const CAMPAIGN_SCENARIOS = [
-  "catalog",
   "moves",
   "discovery",
   "bandwidth",
@@ -34,7 +32,6 @@ export async function simulateNamed(
     ? (await import("./sqlite.ts")).SqliteScenario
     : {
       bandwidth: BandwidthScenario,
-      catalog: CatalogScenario,
       discovery: DiscoveryScenario,
       middlebox: MiddleboxScenario,
       moves: MovesScenario,

@@ -235,17 +235,18 @@ function printFailure(report: SeedReport, given: SimArguments): void {
 }
 
 function printSummary(summary: CampaignSummary): number {
-  const { marks, missingMarks, needsAllMarks, failures } = summary;
+  const { marks, missingMarks, needsAllMarks, failures, requiredMarks } =
+    summary;
   console.log(
-    ALL_MARKS.map((mark) => `${mark}=${marks[mark]}`).join(" "),
+    requiredMarks.map((mark) => `${mark}=${marks[mark]}`).join(" "),
   );
   if (missingMarks.length > 0) {
-    console.log(`never reached: ${missingMarks.join(" ")}`);
+    console.log(`never reached: ${missingMarks.join(", ")}`);
   }
   console.log(
     `${summary.seeds} seeds: ${failures.length} failed, ${summary.steps} events, ${summary.committedCount} commits, ${summary.okCount} ok, ${summary.unknownCount} unknown, ${
-      ALL_MARKS.filter((mark) => marks[mark] > 0).length
-    } of ${ALL_MARKS.length} marks, hash ${summary.hash}`,
+      requiredMarks.length - missingMarks.length
+    } of ${requiredMarks.length} marks, hash ${summary.hash}`,
   );
   const first = failures[0]?.failure;
   if (first !== undefined) return EXIT[first.kind];

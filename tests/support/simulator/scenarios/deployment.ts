@@ -11,8 +11,13 @@ import {
   isRaftError,
   type RaftErrorCode,
 } from "../../../../src/contracts/errors.ts";
+import type { StopReason } from "../../../../src/contracts/status.ts";
+import type { Storage } from "../../../../src/contracts/storage.ts";
+import { RawNode } from "../../../../src/core/raw_node.ts";
+import { SHARED_LIMITS } from "../../../../src/simulator/world/host.ts";
 import { LocalHost } from "../../../../src/host/raft_host.ts";
 import { parseHostOptions } from "../../../../src/host/settings.ts";
+import { MachineRunner } from "../../../../src/rsm/machine_runner.ts";
 import { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { TraceHash } from "../../../../src/simulator/base/trace_hash.ts";
@@ -85,6 +90,12 @@ export class Deployment {
   isCalm = false;
   /** See `HostTuning.spreadLeaders`. */
   spreadLeaders = true;
+  /** The quota of each host. The default would depend on the computer's memory. */
+  maxStateBytes: number = 2 ** 50;
+  /** If set, replaces the limits that the groups of a host share. */
+  sharedBytes: number | undefined;
+  /** Returns true if the program has a reason for an unplanned stop. */
+  mayStop: ((reason: StopReason, server: Server) => boolean) | undefined;
   /** Called after each event of a server. If it throws, the run fails. */
   afterEvent: ((server: Server) => void) | undefined;
   /** Looks up a DNS name for a server. */
@@ -212,6 +223,7 @@ export class Server {
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
   #generation = 0;
+  #stopping: SimProcess | undefined;
   #handler: TransportHandler | undefined;
 
   constructor(number: number, deployment: Deployment) {
@@ -237,6 +249,23 @@ export class Server {
 
   get isUp(): boolean {
     return !this.process.isOver;
+  }
+
+  /** True while the current process shuts down gracefully. */
+  get isStopping(): boolean {
+    return this.#stopping === this.process;
+  }
+
+  /** Shuts the host down gracefully. Call it in the process. */
+  async stopHost(): Promise<void> {
+    this.#stopping = this.process;
+    await this.host?.stop();
+  }
+
+  /** Opens the disk for a tool, while the server is down. End with `disk.crash`. */
+  openDisk(): Storage {
+    this.disk.heal();
+    return this.disk.open(this.#newProcess());
   }
 
   start(): void {
@@ -290,6 +319,7 @@ export class Server {
   async #run(process: SimProcess): Promise<void> {
     const { options, program, resolve, spreadLeaders, wiring } =
       this.#deployment;
+    const { maxStateBytes, sharedBytes } = this.#deployment;
     const transport = wiring.transport(this.number, process);
     if (resolve) {
       transport.resolve = (name) =>
@@ -299,17 +329,27 @@ export class Server {
     }
     const start = transport.start.bind(transport);
     transport.start = (own, handler) => start(own, this.#replaying(handler));
-    const host = await LocalHost.start(parseHostOptions({
-      deployment: this.cluster,
-      address: this.address,
-      storage: this.disk.open(process),
-      transport,
-      clock: process,
-      log: false,
-      // The default would make the run depend on the computer's memory.
-      limits: { maxStateBytes: 2 ** 50 },
-      tuning: { tickMs: options.clock.tickMs, spreadLeaders },
-    }));
+    const host = await LocalHost.start(
+      parseHostOptions({
+        deployment: this.cluster,
+        address: this.address,
+        storage: this.disk.open(process),
+        transport,
+        clock: process,
+        log: false,
+        limits: { maxStateBytes },
+        tuning: { tickMs: options.clock.tickMs, spreadLeaders },
+      }),
+      {},
+      {
+        adjustLimits: ({ limits }) => {
+          if (sharedBytes === undefined) return;
+          for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
+        },
+        newNode: (_, options) => new RawNode(options),
+        newRunner: (machine) => new MachineRunner(machine),
+      },
+    );
     if (process.isOver) return;
     this.host = host;
     void this.#supervise(host, process);
@@ -354,6 +394,7 @@ export class Server {
       const { cause, code, message } = event.reason;
       if (code === "storageFailed") return this.restart();
       if (PLANNED.includes(code)) continue;
+      if (this.#deployment.mayStop?.(event.reason, this)) continue;
       const who = `Member ${event.id} of group ${event.group}`;
       this.#deployment.time.fail(
         new Error(`${who} stopped: ${code}: ${message}`, { cause }),

@@ -1,130 +1,332 @@
 /**
- * Tenants are restored, cloned and moved between two clusters, while clients use
- * them and operators change the servers.
+ * Draws every operation on a catalog during, and after, every other. Two sites
+ * serve a few tenants, while operators restore, move, upgrade and recover them.
+ * `docs/internals/simulator.md` lists the invariants.
  *
  * @module
  */
-import type { SimOptions } from "../../../../src/simulator/options/options.ts";
+import { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import type {
+  InternalSimOptions,
+  SimOptions,
+} from "../../../../src/simulator/options/options.ts";
+import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import type { SimParts } from "../../../../src/simulator/world/context.ts";
 import { present } from "../../present.ts";
-import { CatalogChecks } from "./catalog_checks.ts";
-import { CatalogHosts } from "./catalog_hosts.ts";
 import { Deployment, type Server } from "./deployment.ts";
-import { type Backup, Tenant } from "./moves_tenant.ts";
+import { type Backup, Jobs } from "./moves/jobs.ts";
+import { isShop, PlantedBug, type Shop } from "./moves/machines.ts";
+import { type Operation, OPERATIONS } from "./moves/operations.ts";
+import { Operators } from "./moves/operators.ts";
+import { Site, type World } from "./moves/site.ts";
+import { Tenant } from "./moves/tenant.ts";
 import type { Scenario } from "./scenario.ts";
 
+/** The first letter is the family, whose members can be cloned from each other. */
+const NAMES = ["a", "a1", "a2", "b", "b1"];
 const JOBS = [
+  "create",
+  "delete",
   "restore",
   "clone",
+  "replace",
+  "cancel",
   "move",
-  "move",
-  "moveBack",
-  "undo",
-  "race",
 ] as const;
-const PAUSE_MS = 2_000;
-const CONVERGENCE_MS = 120_000;
+const CHECK_MS = 250;
+const CONVERGENCE_MS = 180_000;
 
-export class MovesScenario implements Scenario {
+export class MovesScenario implements Scenario, World {
   readonly deployment: Deployment;
   readonly counts: { ok: number; unknown: number } = { ok: 0, unknown: 0 };
-  readonly #clusters: readonly [CatalogHosts, CatalogHosts];
-  readonly #tenants = new Map<string, Tenant>();
+  readonly hasFaults: boolean;
+  readonly sites: readonly Site[];
+  readonly tenants = new Map<string, Tenant>();
+  readonly bugs = { triggered: 0, fixed: 0 };
+  readonly #enabled: readonly Operation[];
+  readonly #jobs: readonly Jobs[];
+  readonly #operators: readonly Operators[];
+  readonly #backups: Backup[] = [];
+  #lastKey = 0;
 
-  constructor(options: SimOptions, parts: SimParts) {
-    const deployment = this.deployment = new Deployment(
-      options,
-      parts,
-      (server, host) => this.#clusterOf(server).run(server, host),
+  constructor(given: SimOptions, parts: SimParts) {
+    const random = new SimRandom(given.seed).fork("moves");
+    this.hasFaults = random.chance(0.4);
+    this.#enabled = OPERATIONS.filter((one) =>
+      random.chance(JOBS.some((job) => job === one) ? 0.7 : 0.45)
     );
-    const newCluster = (name: string, size: number) =>
-      new CatalogHosts(deployment, new CatalogChecks(), {
-        name,
-        size,
-        onStart: (started) =>
-          present(this.#tenants.get(started.name)).checkStart(name, started),
-      });
-    this.#clusters = [
-      newCluster("east", 3),
-      newCluster("west", deployment.random.pick([1, 1, 2, options.members])),
-    ];
+    const options = withFewerEvents(given, random);
+    const deployment = this.deployment = new Deployment(
+      this.hasFaults ? options : withoutFaults(options),
+      parts,
+      (server, host) => this.#siteOf(server).cluster.run(server, host),
+    );
+    if (this.has("fill")) deployment.maxStateBytes = 400_000;
+    if (this.has("limit")) {
+      deployment.sharedBytes = random.pick([50_000, 200_000]);
+    }
+    deployment.mayStop = ({ cause, code }, server) =>
+      cause instanceof PlantedBug ||
+      code === "unsupportedFormat" &&
+        this.#siteOf(server).releaseOf(server).version === 1;
+    const east = new Site(
+      this,
+      "east",
+      random.pick([3, 3, 3, 3, 3, given.members]),
+    );
+    const west = new Site(this, "west", random.pick([1, 1, 1, 1, 2, 3]));
+    this.sites = [east, west];
+    const charges = new Map<string, string>();
+    for (const name of NAMES) {
+      const home = random.chance(0.85) ? east : west;
+      this.tenants.set(name, new Tenant(this, name, home, charges));
+    }
+    const jobs = this.#jobs = [...this.tenants.values()].map((one) =>
+      new Jobs(this, one)
+    );
+    this.#operators = this.sites.map((site) =>
+      new Operators(this, site, jobs, this.#backups)
+    );
     deployment.afterEvent = (server) => {
-      const cluster = this.#clusterOf(server);
-      for (const one of this.#tenants.values()) one.observe(cluster, server);
+      const site = this.#siteOf(server);
+      if (server.cluster !== site.cluster.name) return;
+      site.observe(server);
+      for (const { faults } of jobs) faults.observe(site, server);
     };
+  }
+
+  has(operation: Operation): boolean {
+    return this.#enabled.includes(operation);
+  }
+
+  pause(random: SimRandom, maxMs: number): Promise<void> {
+    return this.deployment.sleep(random.below(maxMs));
+  }
+
+  newKey(prefix: string): string {
+    return `${prefix}/${++this.#lastKey}`;
+  }
+
+  async deployFix(): Promise<void> {
+    await Promise.all(this.#operators.map((one) => one.deployAll()));
   }
 
   start(): void {
     const { deployment } = this;
-    const [east, west] = this.#clusters;
     for (const server of deployment.servers) server.start();
-    for (const one of this.#clusters) deployment.spawnUser(() => one.operate());
-    deployment.spawnUser(() => this.#manage("a", east, west));
-    deployment.spawnUser(() => this.#manage("b", west, east));
+    deployment.spawn(() => this.#checkOften());
+    for (const operators of this.#operators) operators.start();
+    for (const jobs of this.#jobs) {
+      const { tenant } = jobs;
+      if (tenant.name.length === 1) {
+        deployment.spawnUser(() => jobs.run((site) => jobs.create(site)));
+      }
+      deployment.spawnUser(() => tenant.runClient());
+      if (isShop(tenant.name) && this.has("readRemotely")) {
+        deployment.spawn(() => tenant.streams.readRemotely(() => tenant.home));
+      }
+    }
+    deployment.spawnUser(() => this.#startJobs(deployment.random.fork("jobs")));
   }
 
   async finish(): Promise<void> {
-    const { deployment } = this;
-    const [east, west] = this.#clusters;
-    const tenants = [...this.#tenants.values()];
-    // A cluster has not converged while a draft, a reservation, a fenced group or
-    // unlisted data remains.
-    const converge = () =>
-      deployment.runUntil(
-        "convergence",
-        CONVERGENCE_MS,
-        () =>
-          tenants.find(({ problem }) => problem)?.problem ??
-            deployment.busy("an operator still waits") ?? east.difference() ??
-            west.difference(),
+    const [east] = this.#operators;
+    const { cluster } = present(this.sites[0]);
+    const random = this.deployment.random.fork("finish");
+    const upgradeAll = async () => {
+      if (!this.has("rollOut") && !this.has("rollBack")) return;
+      for (const operators of this.#operators) await operators.deployAll(2);
+    };
+    // Jobs may wait for a release, and operators may still roll it back.
+    this.deployment.spawnUser(upgradeAll);
+    await this.#runUntilIdle();
+    await this.#converge(
+      upgradeAll,
+      ...this.#jobs.map((jobs) => () => jobs.tidy()),
+    );
+    const useAll = [...this.tenants.values()].map((one) => () =>
+      one.checkEnd()
+    );
+    await this.#converge(...useAll);
+    // After a fault that leaves a quorum, all groups must still serve.
+    if (random.chance(0.25)) {
+      const now = present(this.sites[0]).cluster;
+      await this.#converge(() =>
+        random.chance(0.5) ? now.loseServer() : now.loseDisk()
       );
-    await converge();
-    for (const one of tenants) deployment.spawnUser(() => one.checkEnd());
-    await converge();
+      await this.#converge(() => present(east).churn.useAll(), ...useAll);
+    }
+    if (!cluster.isLost) cluster.checks.checkHistories();
   }
 
-  #clusterOf({ cluster }: Server): CatalogHosts {
-    return present(this.#clusters.find(({ name }) => name === cluster));
+  async #runUntilIdle(findObstacle = (): string | null => null): Promise<void> {
+    const { deployment, sites } = this;
+    await deployment.runUntil(
+      "convergence",
+      CONVERGENCE_MS,
+      () =>
+        sites.flatMap(({ waiting }) => [...waiting.values()])[0] ??
+          deployment.busy("an operator still waits") ?? findObstacle(),
+    );
   }
 
-  #addTenant(name: string): Tenant {
-    const tenant = new Tenant(name, this, this.#clusters);
-    this.#tenants.set(name, tenant);
-    this.deployment.spawnUser(() => tenant.runClient());
-    return tenant;
+  /**
+   * Runs the actors to their end. No draft, reservation, problem or unlisted data
+   * may remain.
+   */
+  async #converge(...actors: (() => Promise<unknown>)[]): Promise<void> {
+    for (const actor of actors) {
+      this.deployment.spawnUser(async () => void await actor());
+    }
+    await this.#runUntilIdle(() =>
+      this.sites.map(({ cluster }) => cluster.difference())
+        .concat(
+          [...this.tenants.values()].map(({ streams }) => streams.difference),
+        )
+        .find((difference) => difference !== null) ?? null
+    );
   }
 
-  /** Runs one job after another on a tenant, each until it has succeeded. */
-  async #manage(
-    name: string,
-    home: CatalogHosts,
-    away: CatalogHosts,
-  ): Promise<void> {
+  #siteOf({ cluster }: Server): Site {
+    return present(this.sites.find(({ name }) => cluster.startsWith(name)));
+  }
+
+  async #checkOften(): Promise<void> {
+    for (;;) {
+      const ends = this.has("limit")
+        ? this.sites.map(({ pairs }) => pairs.begin("limit"))
+        : [];
+      await this.deployment.sleep(CHECK_MS);
+      for (const site of this.sites) site.check();
+      for (const tenant of this.tenants.values()) tenant.check();
+      for (const end of ends) end();
+    }
+  }
+
+  async #startJobs(random: SimRandom): Promise<void> {
     const { deployment } = this;
-    const random = deployment.random.fork("jobs");
-    const tenant = this.#addTenant(name);
-    const clone = this.#addTenant(`${name}-clone`);
-    const cloneHome = random.pick(this.#clusters);
-    const backups: Backup[] = [];
-    await tenant.create(home);
-    do {
-      const job = random.pick(JOBS);
-      backups.push(await tenant.backUp(home));
-      await deployment.sleep(random.below(PAUSE_MS));
-      const backup = random.pick(backups);
-      if (job === "restore") await tenant.restore(home, backup);
-      else if (job === "clone") await clone.restore(cloneHome, backup);
-      else if (job === "race") await clone.race(cloneHome, backup);
-      else if (job === "move") {
-        await tenant.move(home, away);
-        [home, away] = [away, home];
-      } else {
-        const final = await tenant.backUp(home, { final: true });
-        await deployment.sleep(random.below(PAUSE_MS));
-        await tenant.restore(job === "undo" ? home : away, final);
-        if (job === "moveBack") await tenant.move(away, home);
-      }
-      deployment.marks.hit(`tenant:${job}`);
-    } while (!deployment.isCalm);
+    const kinds = JOBS.filter((kind) => this.has(kind));
+    const maxPauseMs = random.pick([2_000, 4_000, 8_000]);
+    while (kinds.length > 0) {
+      await this.pause(random, random.chance(0.2) ? 100 : maxPauseMs);
+      if (deployment.isCalm) return;
+      const [kind, jobs] = [random.pick(kinds), random.pick(this.#jobs)];
+      // Jobs would otherwise pile up on a tenant that is down.
+      if (jobs.isBusy && random.chance(0.6)) continue;
+      deployment.spawnUser(() => this.#runJob(kind, jobs, random.fork(kind)));
+    }
   }
+
+  async #runJob(
+    kind: (typeof JOBS)[number],
+    jobs: Jobs,
+    random: SimRandom,
+  ): Promise<void> {
+    const { name, home } = jobs.tenant;
+    if (kind === "move") {
+      if (jobs.isBusy) return;
+      const isUndone = random.chance(0.25);
+      return await jobs.runAlone(async () => {
+        const ends = this.sites.map(({ pairs }) => pairs.begin("move"));
+        const hasMoved = await jobs.move({ isUndone });
+        for (const end of ends) end(hasMoved);
+      });
+    }
+    if (kind === "create") return await jobs.run((site) => jobs.create(site));
+    if (kind === "delete") {
+      const force = random.chance(0.3) && home.cluster.mayForce &&
+        !this.has("changeHosts");
+      await jobs.run((site) => jobs.delete(site, { force }));
+      if (random.chance(0.5)) await jobs.run((site) => jobs.create(site));
+      return;
+    }
+    const family = this.#jobs.filter(({ tenant }) =>
+      tenant.name[0] === name[0]
+    );
+    const source = kind === "clone" || !home.cluster.entries.all.has(name)
+      ? random.pick(family)
+      : jobs;
+    const earlier = this.#backups.filter((one) =>
+      one.name === source.tenant.name
+    );
+    const backup = earlier.length > 0 && random.chance(0.6)
+      ? random.pick(earlier)
+      : await source.backUp(source.tenant.home);
+    if (backup === undefined) return;
+    this.#backups.push(backup);
+    if (kind === "clone") {
+      return await this.#cloneAll(
+        family.filter((one) => one !== source),
+        backup,
+      );
+    }
+    if (kind === "restore" && random.chance(0.7)) {
+      await jobs.run((site) => jobs.delete(site));
+    }
+    const end = kind === "cancel"
+      ? random.pick(["cancel", "cancel", "abandon"] as const)
+      : undefined;
+    await jobs.run((site) =>
+      jobs.restore(site, backup, { end, replace: kind !== "restore" })
+    );
+  }
+
+  /** Clones a template several times. Each clone schedules tasks for one instant. */
+  async #cloneAll(clones: readonly Jobs[], backup: Backup): Promise<void> {
+    const at = present(clones[0]).tenant.nextInstant + 5_000;
+    await Promise.all(clones.map((jobs) =>
+      jobs.run(async (site) => {
+        const { tenant } = jobs;
+        const isCloned = await jobs.restore(site, backup, { replace: true });
+        if (!isCloned || !isShop(tenant.name) || !this.has("runTask")) return;
+        await site.attempt(
+          tenant.expect(site, "Scheduling a task of"),
+          async (catalog) => {
+            const shop = catalog.get(tenant.name) as Shop | undefined;
+            for (let count = 0; shop && count < 4; count++) {
+              await tenant.schedule(shop, at);
+            }
+          },
+        );
+      })
+    ));
+  }
+}
+
+/** With a dozen groups on each host, heartbeats would take most of the time. */
+function withFewerEvents(
+  options: InternalSimOptions,
+  random: SimRandom,
+): InternalSimOptions {
+  const { core, protocol } = options;
+  if (random.chance(0.05)) return options;
+  const { electionTicks = 10 } = core;
+  const heartbeatTicks = Math.floor(electionTicks / 3);
+  const everyCount = protocol.snapshots.everyCount &&
+    Math.max(5, protocol.snapshots.everyCount);
+  return {
+    ...options,
+    core: { ...core, heartbeatTicks, quiesceTicks: electionTicks },
+    protocol: { ...protocol, snapshots: { ...protocol.snapshots, everyCount } },
+  };
+}
+
+/** A reliable network and disks. Reads stay slow, and so does a replay. */
+function withoutFaults(options: InternalSimOptions): InternalSimOptions {
+  const { clock, core, disk, faults, host, protocol } = options;
+  return {
+    ...options,
+    clock: { ...clock, jitterMs: Math.min(clock.jitterMs, 10) },
+    core: { ...core, electionTicks: 10, heartbeatTicks: 3, quiesceTicks: 10 },
+    disk: {
+      ...disk,
+      loadFailRate: 0,
+      loadMs: Math.min(disk.loadMs, 50),
+      spreadMs: Math.min(disk.spreadMs, 5),
+    },
+    faults: { ...faults, gapMs: 1e9 },
+    host: { ...host, idleMs: 0, turnMs: Math.min(host.turnMs, 1) },
+    network: CALM_NETWORK,
+    protocol: { ...protocol, snapshots: { ...protocol.snapshots, sendMs: 5 } },
+  };
 }

@@ -54,7 +54,7 @@ const FAULTS: Partial<Record<FaultKind, Fault>> = {
   stopHost(server) {
     const { host, process } = server;
     const end = () => server.process === process && server.crash();
-    if (host !== undefined) process.run(() => host.stop()).then(end, end);
+    if (host !== undefined) process.run(() => server.stopHost()).then(end, end);
     return () => {
       end();
       server.start();
@@ -126,7 +126,7 @@ async function injectFaults(deployment: Deployment): Promise<void> {
     await deployment.sleep(random.below(2 * gapMs));
     if (deployment.isCalm) return;
     const servers = deployment.servers.filter(({ isRetired }) => !isRetired);
-    if (activeCount >= MAX_ACTIVE) continue;
+    if (activeCount >= MAX_ACTIVE || servers.length === 0) continue;
     activeCount++;
     const end = random.pick(faults)(random.pick(servers), deployment, random);
     void deployment.sleep(random.below(lastMs)).then(() => {

@@ -15,6 +15,8 @@ import { CBOR_TYPE, type RequestBody } from "../../../../src/rpc/protocol.ts";
 import { RpcServer } from "../../../../src/rpc/server.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import type { VirtualTime } from "../../../../src/simulator/base/virtual_time.ts";
+import type { SimProcess } from "../../../../src/simulator/platform/process.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { noop } from "../../../../src/util/tasks.ts";
@@ -212,44 +214,68 @@ export class HttpNetwork {
     return server;
   }
 
-  /** Keeps the order of its bytes, but can end or fall silent at any of them. */
-  #openPipe({ host, id }: SimMember, signal: AbortSignal): FeedPipe {
-    const [{ process }, { time }, random] = [host, this.#group, this.#random];
-    let stream: ReadableStreamDefaultController<Uint8Array>;
-    let [isBroken, lastAt] = [false, 0];
-    const enqueue = (run: () => void) => {
-      lastAt = Math.max(lastAt, time.now + random.below(20));
-      this.#later(lastAt - time.now, run);
-    };
-    const deliver = (run: () => void) =>
-      enqueue(() => {
-        this.lastSender = id;
-        if (!isBroken && !signal.aborted) run();
-      });
-    const write = (bytes: Uint8Array) => {
-      // A killed process may keep running briefly.
-      if (process.isOver) return new Promise<void>(noop);
-      deliver(() => {
-        isBroken = this.#isFaulty(FAULT_RATE);
-        if (!isBroken) return stream.enqueue(bytes);
-        stream.enqueue(bytes.subarray(0, random.below(bytes.length)));
-        if (random.chance(0.8)) stream.close();
-      });
-      return process.outside(new Promise<void>(enqueue));
-    };
-    const closed = new Promise<undefined>((_, reject) => {
-      const hangUp = () => enqueue(() => process.enter(reject));
-      if (signal.aborted) hangUp();
-      else signal.addEventListener("abort", hangUp);
-    });
-    // The server may refuse the request, and never look at the writer.
-    closed.catch(() => {});
-    const close = () => Promise.resolve(deliver(() => stream.close()));
-    return {
-      readable: new ReadableStream({ start: (it) => void (stream = it) }),
-      writable: { getWriter: () => ({ close, closed, write }) },
-    };
+  #openPipe(
+    { host: { process }, id }: SimMember,
+    signal: AbortSignal,
+  ): FeedPipe {
+    return openPipe({
+      process,
+      random: this.#random,
+      time: this.#group.time,
+      isFaulty: () => this.#isFaulty(FAULT_RATE),
+      onDelivery: () => this.lastSender = id,
+    }, signal);
   }
+}
+
+interface PipeParts {
+  /** The process that writes. */
+  readonly process: SimProcess;
+  readonly random: SimRandom;
+  readonly time: VirtualTime;
+  readonly isFaulty?: () => boolean;
+  readonly onDelivery?: () => void;
+}
+
+/** Keeps the order of its bytes, but can end or fall silent at any of them. */
+export function openPipe(
+  { isFaulty = () => false, onDelivery, process, random, time }: PipeParts,
+  signal: AbortSignal,
+): FeedPipe {
+  let stream: ReadableStreamDefaultController<Uint8Array>;
+  let [isBroken, lastAt] = [false, 0];
+  const enqueue = (run: () => void) => {
+    lastAt = Math.max(lastAt, time.now + random.below(20));
+    time.later(lastAt - time.now, { type: "http" }, run);
+  };
+  const deliver = (run: () => void) =>
+    enqueue(() => {
+      onDelivery?.();
+      if (!isBroken && !signal.aborted) run();
+    });
+  const write = (bytes: Uint8Array) => {
+    // A killed process may keep running briefly.
+    if (process.isOver) return new Promise<void>(noop);
+    deliver(() => {
+      isBroken = isFaulty();
+      if (!isBroken) return stream.enqueue(bytes);
+      stream.enqueue(bytes.subarray(0, random.below(bytes.length)));
+      if (random.chance(0.8)) stream.close();
+    });
+    return process.outside(new Promise<void>(enqueue));
+  };
+  const closed = new Promise<undefined>((_, reject) => {
+    const hangUp = () => enqueue(() => process.enter(reject));
+    if (signal.aborted) hangUp();
+    else signal.addEventListener("abort", hangUp);
+  });
+  // The server may refuse the request, and never look at the writer.
+  closed.catch(() => {});
+  const close = () => Promise.resolve(deliver(() => stream.close()));
+  return {
+    readable: new ReadableStream({ start: (it) => void (stream = it) }),
+    writable: { getWriter: () => ({ close, closed, write }) },
+  };
 }
 
 export function toUrl({ id }: SimMember): string {
@@ -257,7 +283,10 @@ export function toUrl({ id }: SimMember): string {
 }
 
 /** A body without a length is read as a stream, whose chunks runtimes choose. */
-function sized(given: RequestInit["headers"], body: Uint8Array): Headers {
+export function sized(
+  given: RequestInit["headers"],
+  body: Uint8Array,
+): Headers {
   const headers = new Headers(given);
   headers.set("content-length", `${body.length}`);
   return headers;

@@ -1,36 +1,35 @@
 /**
- * The program of the catalog's scenario, and an operator who changes its servers.
+ * The hosts of one catalog, from its bootstrap or recovery until it is lost, and an
+ * operator who changes them.
  *
  * @module
  */
-import { startCatalog } from "../../../../src/catalog/catalog.ts";
+import { startCatalog } from "../../../../../src/catalog/catalog.ts";
 import {
   Entries,
   groupOf,
   ISSUED_ABOVE,
-} from "../../../../src/catalog/entries.ts";
-import { hasVote } from "../../../../src/catalog/members.ts";
+} from "../../../../../src/catalog/entries.ts";
+import { hasVote } from "../../../../../src/catalog/members.ts";
 import type {
   Catalog,
   CatalogOptions,
   StartedGroup,
-} from "../../../../src/catalog/types.ts";
-import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
+} from "../../../../../src/catalog/types.ts";
+import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type {
   GroupStatus,
   MemberStatus,
-} from "../../../../src/contracts/status.ts";
-import type { MemberId } from "../../../../src/core/types.ts";
-import type { MembershipChange } from "../../../../src/host/membership/membership_change.ts";
-import type { LocalHost } from "../../../../src/host/raft_host.ts";
-import { KvMachine } from "../../../../src/machines/kv/machine.ts";
-import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
-import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";
-import type { CatalogChecks } from "./catalog_checks.ts";
-import type { Deployment, Server } from "./deployment.ts";
-
-export type KvGroup = Catalog<unknown>["member"];
+} from "../../../../../src/contracts/status.ts";
+import type { GroupId, MemberId } from "../../../../../src/core/types.ts";
+import type { MembershipChange } from "../../../../../src/host/membership/membership_change.ts";
+import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
+import type { LocalHost } from "../../../../../src/host/raft_host.ts";
+import { KvMachine } from "../../../../../src/machines/kv/machine.ts";
+import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
+import { Violation } from "../../../../../src/simulator/base/violation.ts";
+import type { Deployment, Server } from "../deployment.ts";
+import { NameChecks } from "./name_checks.ts";
 
 /** Time limit of the calls of clients and operators. */
 export const CALL_MS = 6_000;
@@ -40,50 +39,69 @@ const SETTLE_MS = 3_000;
 const MAX_SERVERS = 9;
 const MAX_MEMBERS = 5;
 
-interface ClusterOptions {
-  readonly name?: string;
-  readonly size?: number;
-  readonly onStart?: (started: StartedGroup<KvGroup, KvMachine>) => void;
+/** The application, which outlives the cluster. */
+export interface ClusterProgram {
+  readonly maxGroupBytes: number;
+  newMachine(server: Server, name: string): KvMachine;
+  onCatalog(server: Server, catalog: Catalog<AnyGroup>): void;
+  onStart(server: Server, started: StartedGroup<AnyGroup, KvMachine>): void;
+  onDeletion(server: Server, group: GroupId): void;
+  /** Called when the operator has changed a host, which may interrupt calls. */
+  onChange(): void;
+  /** Called before a removed host exits of its own accord. */
+  onExit(server: Server): void;
 }
 
-export class CatalogHosts {
+export interface ClusterOptions {
+  readonly name: string;
+  readonly size: number;
+  readonly program: ClusterProgram;
+  readonly mayHaveWitness: boolean;
+  /** Set if a recovery writes the disks of the initial servers, with ids from here. */
+  readonly firstId?: MemberId;
+}
+
+/** Ends the operations on a cluster that is lost. */
+export class ClusterLost extends Error {}
+
+export class Cluster {
   readonly name: string;
   readonly servers: Server[] = [];
-  readonly #onStart: ClusterOptions["onStart"];
+  readonly checks = new NameChecks();
+  /** True once a recovery has replaced this cluster. */
+  isLost = false;
+  /** The groups on the disk of the first host that started. */
+  initialGroups: readonly GroupId[] = [];
+  readonly #options: ClusterOptions;
   readonly #deployment: Deployment;
-  readonly #checks: CatalogChecks;
   readonly #random: SimRandom;
   readonly #initial: readonly Server[];
   /** If true, the hosts get their ids from the catalog's group. */
   readonly #isAutomatic: boolean;
   /** The ids that the operator has given to the servers, or that they have got. */
   readonly #ids = new Map<Server, MemberId>();
-  readonly #catalogs = new Map<LocalHost | undefined, Catalog<KvGroup>>();
-  /** The catalog entries that each process has seen, including ended processes. */
-  readonly #lists = [new Entries(new KvMachine())];
+  readonly #catalogs = new Map<LocalHost | undefined, Catalog<AnyGroup>>();
+  readonly #lists = new Map<LocalHost | undefined, Entries>();
+  #newest = new Entries(new KvMachine());
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();
   /** The initial member that is a witness. */
   readonly #witness: Server | undefined;
   /** The member whose server never returns, and which nobody removes. */
   #lost: MemberId | undefined;
-  #lastId = 0;
+  #lastId: MemberId;
 
-  constructor(
-    deployment: Deployment,
-    checks: CatalogChecks,
-    { name = "simulation", onStart, size = deployment.options.members }:
-      ClusterOptions = {},
-  ) {
+  constructor(deployment: Deployment, options: ClusterOptions) {
+    const { firstId, mayHaveWitness, name, size } = this.#options = options;
     this.name = name;
-    this.#onStart = onStart;
     this.#deployment = deployment;
-    this.#checks = checks;
-    this.#random = deployment.random.fork("operator");
-    this.#isAutomatic = this.#random.chance(0.5);
+    this.#random = deployment.random.fork(`operator of ${name}`);
+    this.#isAutomatic = !mayHaveWitness && this.#random.chance(0.6);
+    this.#lastId = (firstId ?? 1) - 1;
     const length = Math.min(size, MAX_MEMBERS);
     this.#initial = Array.from({ length }, () => this.#addServer());
-    const hasWitness = !this.#isAutomatic && this.#random.chance(0.5);
+    const hasWitness = mayHaveWitness && firstId === undefined &&
+      this.#random.chance(0.6);
     this.#witness = hasWitness ? this.#initial[2] : undefined;
   }
 
@@ -94,9 +112,13 @@ export class CatalogHosts {
 
   /** The newest list that any host has applied. */
   get entries(): Entries {
-    return this.#lists.reduce(
-      (best, one) => one.revision > best.revision ? one : best,
-    );
+    return this.#newest;
+  }
+
+  /** Called whenever a server may have applied a newer list. */
+  update(server: Server): void {
+    const list = this.#lists.get(server.host);
+    if (list && list.revision > this.#newest.revision) this.#newest = list;
   }
 
   /** The newest status of the catalog's group on any running host. */
@@ -106,13 +128,14 @@ export class CatalogHosts {
       .sort((one, other) => other.conf.version - one.conf.version)[0];
   }
 
-  /** True if the operator never changes the servers. */
-  get areFixed(): boolean {
-    const { kinds } = this.#deployment.options.protocol;
-    return !kinds.some((kind) => kind === "remove" || kind === "addVoter");
+  /** A forced deletion confirms that no removed host runs. */
+  get mayForce(): boolean {
+    const { members = [] } = this.status ?? {};
+    return this.servers.filter((one) => !one.isRetired).length <=
+      members.length;
   }
 
-  catalogOf(server: Server): Catalog<KvGroup> | undefined {
+  catalogOf(server: Server): Catalog<AnyGroup> | undefined {
     return this.#catalogs.get(server.host);
   }
 
@@ -124,6 +147,7 @@ export class CatalogHosts {
   async run(server: Server, host: LocalHost): Promise<void> {
     const { marks, options: { core, protocol }, time } = this.#deployment;
     const { process } = server;
+    const { program } = this.#options;
     const { electionTicks, heartbeatTicks, maxCommittedBytes, quiesceTicks } =
       core;
     const tuning = {
@@ -136,19 +160,20 @@ export class CatalogHosts {
     };
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const snapshots = { entries: everyCount || undefined, trailing };
+    if (this.#lists.size === 0) this.initialGroups = host.groups();
     const machine = new KvMachine({ history: 5 });
-    this.#lists.push(new Entries(machine));
+    this.#lists.set(host, new Entries(machine));
     this.#watchStarts(host);
-    this.#watchDeletions(host);
+    this.#watchDeletions(server, host);
     let isReady = false;
     const catalog = await startCatalog(host, {
       machine,
       snapshots,
       tuning,
       ...this.#identityOf(server),
-      newMachine: () => new KvMachine(),
+      newMachine: (name) => program.newMachine(server, name),
       groupOptions: () => ({
-        limits: { maxStateBytes: AMPLE_QUOTA },
+        limits: { maxStateBytes: program.maxGroupBytes },
         snapshots,
         tuning,
       }),
@@ -161,42 +186,49 @@ export class CatalogHosts {
         const { lastIndex } = member.status();
         if (lastIndex === 0) marks.hit("catalogJoinedLate");
         this.#deployment.spawn(async () => {
-          this.#onStart?.(started);
-          await this.#checks.started(name, member.group, time.now);
+          program.onStart(server, started);
+          await this.checks.started(name, member.group, time.now);
         });
       },
       onProblem: ({ cause, message }) => {
-        if (isRaftError(cause) || process.isOver) return;
+        // The problems without a cause are checked where they are expected.
+        const isExpected = cause === undefined
+          ? !message.startsWith("Keeping")
+          : isRaftError(cause);
+        if (isExpected || process.isOver) return;
         time.fail(new Violation("catalog", message, { cause }));
       },
     });
     if (process.isOver) return;
     this.#catalogs.set(host, catalog);
     this.#ids.set(server, catalog.member.id);
+    program.onCatalog(server, catalog);
     catalog.ready.then(() => isReady = true, () => {});
     for await (const event of catalog.member.events()) {
       const isInstalled = event.type === "snapshot" &&
         event.kind === "installed";
       if (isInstalled) marks.hit("catalogSnapshotInstalled");
     }
+    // This is what `shutDownOnSignal` does.
+    if (catalog.member.status().stopped?.code !== "removed") return;
+    await catalog.untilRemoved({ timeoutMs: 1e9 });
+    if (process.isOver) return;
+    program.onExit(server);
+    this.#retire(server);
   }
 
-  /** Changes the servers now and then, until the faults have ended. */
-  async operate(): Promise<void> {
-    const deployment = this.#deployment;
-    const { gapMs } = deployment.options.protocol;
-    if (this.areFixed) return;
-    for (;;) {
-      await deployment.sleep(this.#random.below(2 * gapMs));
-      if (deployment.isCalm || this.#lost !== undefined) return;
-      const status = await this.#retry(currentStatus);
-      await this.#changeOne(status);
-    }
+  /** Makes one random change of the servers. Returns false if none was possible. */
+  async changeHosts(): Promise<boolean> {
+    return await this.#changeOne(await this.#retry(currentStatus));
+  }
+
+  /** Adds a voter to a cluster that was forced from one survivor. */
+  async grow(): Promise<void> {
+    await this.#add(this.#addServer(), "voter");
   }
 
   /** May end a server for good, after the faults. Returns true if it has. */
   async loseServer(): Promise<boolean> {
-    if (this.#lost !== undefined || this.#random.chance(0.3)) return false;
     return await this.#injectFault((server, { id }) => this.#lose(server, id));
   }
 
@@ -234,6 +266,9 @@ export class CatalogHosts {
       const server = this.serverOf(id);
       const catalog = server && this.catalogOf(server);
       if (catalog === undefined) return `member ${id} does not run`;
+      const problem = catalog.member.problems()
+        .find(({ code }) => code === "catalogBlocked");
+      if (problem) return `member ${id} reports: ${problem.message}`;
       for (const entry of entries) {
         const { name, stage } = entry;
         if (role === "witness") {
@@ -286,11 +321,15 @@ export class CatalogHosts {
     "id" | "join" | "members"
   > {
     const initial = this.#initial;
+    const { firstId } = this.#options;
     if (this.#isAutomatic) {
       const known = this.servers.filter((one) =>
         one === server || !one.isRetired
       );
-      return { members: known.map(({ address }) => address) };
+      return {
+        members: known.map(({ address }) => address),
+        join: firstId !== undefined,
+      };
     }
     const id = this.#ids.get(server) ?? 0;
     const members = initial.map(({ address }) =>
@@ -298,7 +337,9 @@ export class CatalogHosts {
         ? { address, role: "witness" as const }
         : address
     );
-    return id <= initial.length ? { id, members } : { id, join: true };
+    return id <= initial.length && firstId === undefined
+      ? { id, members }
+      : { id, join: true };
   }
 
   #watchStarts(host: LocalHost): void {
@@ -308,7 +349,7 @@ export class CatalogHosts {
       const isNew = !host.groups().includes(group);
       const problem = this.#deleted.has(`${host.storageId} ${group}`)
         ? "which it has deleted"
-        : isNew && !join && this.#checks.hasStarted(group)
+        : isNew && !join && this.checks.hasStarted(group)
         ? "as an initial member without data, although it is active"
         : null;
       if (problem !== null) {
@@ -319,10 +360,16 @@ export class CatalogHosts {
     };
   }
 
-  #watchDeletions(host: LocalHost): void {
+  #watchDeletions(server: Server, host: LocalHost): void {
     const { marks, time } = this.#deployment;
     const destroy = host.destroyGroup.bind(host);
     host.destroyGroup = async (group, options) => {
+      if (server.host !== host) return await destroy(group, options);
+      try {
+        this.#options.program.onDeletion(server, group);
+      } catch (violation) {
+        time.fail(violation);
+      }
       const live = [...this.entries.all.values()]
         .find((entry) => groupOf(entry) === group);
       if (live !== undefined) {
@@ -330,14 +377,14 @@ export class CatalogHosts {
           `${host.address} deletes group ${group}, which is "${live.name}"`;
         time.fail(new Violation("catalog", message));
       }
-      const wasActive = this.#checks.hasStarted(group);
+      const wasActive = this.checks.hasStarted(group);
       marks.hit(wasActive ? "catalogDeleted" : "catalogAttemptGivenUp");
       await destroy(group, options);
       this.#deleted.add(`${host.storageId} ${group}`);
     };
   }
 
-  async #changeOne({ conf, members }: GroupStatus): Promise<void> {
+  async #changeOne({ conf, members }: GroupStatus): Promise<boolean> {
     const { servers } = this;
     const random = this.#random;
     const { id, role } = random.pick(members);
@@ -346,12 +393,20 @@ export class CatalogHosts {
     const isNeeded = role === "voter" &&
       voterCount <= 1 + conf.witnesses.length;
     const mayAdd = servers.length < MAX_SERVERS && members.length < MAX_MEMBERS;
-    const kind = random.pick(["add", "remove", "replace", "role", "fail"]);
-    if (server === undefined) return;
+    const kind = random.pick([
+      "add",
+      "remove",
+      "replace",
+      "replace",
+      "role",
+      "wipe",
+    ]);
+    if (server === undefined) return false;
     if (kind === "add" && mayAdd) {
-      const mayWitness = voterCount >= 2 && conf.witnesses.length === 0;
+      const mayWitness = this.#options.mayHaveWitness && voterCount >= 2 &&
+        conf.witnesses.length === 0;
       const third = mayWitness ? "witness" : "voter";
-      const roles = ["voter", "learner", "staging", third] as const;
+      const roles = ["voter", "learner", "staging", third, third] as const;
       await this.#add(this.#addServer(), random.pick(roles));
     } else if (kind === "remove" && !isNeeded) {
       await this.#remove(server, id);
@@ -362,19 +417,24 @@ export class CatalogHosts {
       const to = role === "voter" ? "learner" : "voter";
       const change = to === "voter" ? { promote: [id] } : { demote: [id] };
       await this.#change(change, id, (now) => now === to);
-    } else if (kind === "fail" && voterCount >= 3 && this.#hasConverged) {
+    } else if (kind === "wipe" && voterCount >= 3 && this.#hasConverged) {
       // Like the catalog, every group can now tolerate the loss of one of its
       // voters.
-      if (random.chance(0.3)) this.#lose(server, id);
-      else await this.#wipe(server, { id, role });
-    }
+      await this.#wipe(server, { id, role });
+    } else return false;
+    return true;
   }
 
   #lose(server: Server, id: MemberId): void {
     this.#lost = id;
+    this.#retire(server);
+    this.#deployment.marks.hit("catalogServerLost");
+  }
+
+  #retire(server: Server): void {
     server.isRetired = true;
     server.crash();
-    this.#deployment.marks.hit("catalogServerLost");
+    this.#options.program.onChange();
   }
 
   async #wipe(
@@ -414,12 +474,14 @@ export class CatalogHosts {
 
   /** Removes a member, and shuts its server down as soon as that is allowed. */
   async #remove(server: Server, id: MemberId): Promise<void> {
+    await this.#change({ remove: [id] }, id, (now) => now === undefined);
+    // The host may also exit by itself.
     await this.#retry(async (catalog) => {
-      await catalog.member.changeMembership({ remove: [id] });
+      if (server.isRetired) return;
+      await currentStatus(catalog);
       await catalog.untilRemoved({ timeoutMs: CALL_MS });
     });
-    server.isRetired = true;
-    server.crash();
+    this.#retire(server);
     this.#deployment.marks.hit("catalogHostRemoved");
   }
 
@@ -432,14 +494,19 @@ export class CatalogHosts {
       const { conf, members } = await currentStatus(catalog);
       const role = members.find((one) => one.id === id)?.role;
       if (isDone(role) && conf.votersOutgoing.length === 0) return;
+      this.#options.program.onChange();
       await catalog.member.changeMembership(change, { timeoutMs: CALL_MS });
+      this.#options.program.onChange();
     });
   }
 
   /** Makes a call on random hosts until it succeeds. */
-  async #retry<T>(work: (catalog: Catalog<KvGroup>) => Promise<T>): Promise<T> {
+  async #retry<T>(
+    work: (catalog: Catalog<AnyGroup>) => Promise<T>,
+  ): Promise<T> {
     for (;;) {
       await this.#deployment.sleep(RETRY_MS);
+      if (this.isLost) throw new ClusterLost();
       const { members = [] } = this.status ?? {};
       const hosts = members.filter(({ role }) => role !== "witness");
       if (hosts.length === 0) continue;
@@ -447,6 +514,7 @@ export class CatalogHosts {
       const catalog = server && this.catalogOf(server);
       const outcome = catalog &&
         await server.call(2 * CALL_MS, () => work(catalog));
+      if (this.isLost) throw new ClusterLost();
       if (outcome?.type === "ok") return outcome.value;
       const isBug = outcome?.type === "failed" && !isRaftError(outcome.error);
       if (isBug) throw outcome.error;
@@ -455,7 +523,7 @@ export class CatalogHosts {
 }
 
 async function currentStatus(
-  { member }: Catalog<KvGroup>,
+  { member }: Catalog<AnyGroup>,
 ): Promise<GroupStatus> {
   await member.read({ type: "get", key: "any" });
   return member.status();

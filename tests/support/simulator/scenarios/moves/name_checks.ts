@@ -3,13 +3,13 @@
  *
  * @module
  */
-import type { GroupId } from "../../../../src/core/types.ts";
-import { fail } from "../../../../src/simulator/base/violation.ts";
+import type { GroupId } from "../../../../../src/core/types.ts";
+import { fail } from "../../../../../src/simulator/base/violation.ts";
 import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../linearizability.ts";
+} from "../../linearizability.ts";
 
 /** The calls of a catalog that concern one name. */
 export type NameCall =
@@ -67,7 +67,7 @@ interface Known {
   endedAt: number;
 }
 
-export class CatalogChecks {
+export class NameChecks {
   readonly #histories = new Map<
     string,
     TimedOperation<NameCall, NameResult>[]

@@ -1,0 +1,184 @@
+/**
+ * The model of one cluster: which groups have served a tenant, what each has
+ * acknowledged, and which of them an operator has agreed to lose.
+ *
+ * @module
+ */
+import {
+  type Entries,
+  isEnding,
+  numberOf,
+} from "../../../../../src/catalog/entries.ts";
+import type { GroupId } from "../../../../../src/core/types.ts";
+import { fail } from "../../../../../src/simulator/base/violation.ts";
+import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
+import { addCount } from "../../../../../src/util/maps.ts";
+import type { Writes } from "./machines.ts";
+
+/** A group that has served a tenant. Each restore or recovery creates another. */
+export class Copy {
+  readonly name: string;
+  readonly group: GroupId;
+  readonly label: string;
+  /** The acknowledged writes, which a linearizable read must find. */
+  readonly keys = new Set<string>();
+  /** The name of its entry. `undefined` until a recovered catalog has started. */
+  listedAs: string | undefined;
+  /** True once an operator's deletion or replacement has begun to take effect. */
+  isDiscarded = false;
+  /** True once it has a final backup, or has lost its name. */
+  hasEnded = false;
+  /** True once its state has the second version of its machine. */
+  isUpgraded = false;
+  /** The copy that it has replaced, whose tokens its own must exceed. */
+  replaced: Copy | undefined;
+  readonly tokens: Record<"revision" | "term", number>[] = [];
+  /** The writes of its backup, which even a stale read must find. */
+  #restored: readonly string[] = [];
+  /** What readers have seen before the restoring call returned. */
+  #early: Writes[] | undefined = [];
+
+  constructor(name: string, group: GroupId, site: string) {
+    this.name = name;
+    this.group = group;
+    this.label = `group ${group} ("${name}" in ${site})`;
+  }
+
+  restoredFrom(keys: Iterable<string>): void {
+    this.#restored = [...keys];
+    for (const key of this.#restored) this.keys.add(key);
+    for (const writes of this.#early ?? []) this.check(writes, this.#restored);
+    this.#early = undefined;
+  }
+
+  checkStale(writes: Writes): void {
+    this.#early?.push(writes);
+    this.check(writes, this.#restored);
+  }
+
+  check(writes: Writes, expected: readonly string[]): void {
+    const lost = expected.find((key) => !writes.has(key));
+    if (lost !== undefined) {
+      fail("acknowledgedDurable", `${this.label} has lost the write ${lost}`);
+    }
+    const [doubled] = [...writes].find(([, count]) => count > 1) ?? [];
+    if (doubled !== undefined) {
+      fail("exactlyOnce", `${this.label} has applied ${doubled} twice`);
+    }
+  }
+
+  addToken(token: Copy["tokens"][number]): void {
+    this.tokens.push(token);
+    for (const kind of ["revision", "term"] as const) {
+      if (!this.replaced?.tokens.some((old) => old[kind] >= token[kind])) {
+        continue;
+      }
+      fail("catalog", `${this.label} repeats a ${kind} of its predecessor`);
+    }
+  }
+}
+
+export class Copies {
+  /** Counts the restored groups of each name. */
+  readonly promotions = new Map<string, number>();
+  readonly #site: string;
+  readonly #isTenant: (name: string) => boolean;
+  /** The calls that may discard a name's group, or may still take effect. */
+  readonly #permits = new Map<string, number>();
+  #all = new Map<GroupId, Copy>();
+
+  constructor(site: string, isTenant: (name: string) => boolean) {
+    this.#site = site;
+    this.#isTenant = isTenant;
+  }
+
+  get all(): ReadonlyMap<GroupId, Copy> {
+    return this.#all;
+  }
+
+  /** Allows the loss of a name's group, until the returned function is called. */
+  permit(name: string): () => void {
+    addCount(this.#permits, name, 1);
+    return () => void addCount(this.#permits, name, -1);
+  }
+
+  countPermits(name: string): number {
+    return this.#permits.get(name) ?? 0;
+  }
+
+  /** Begins a new history with the writes that have survived, by group. */
+  recover(
+    survived: ReadonlyMap<GroupId, Iterable<string>>,
+    known: ReadonlyMap<GroupId, Copy>,
+  ): void {
+    this.#all = new Map();
+    for (const [group, keys] of survived) {
+      const old = known.get(group);
+      if (old === undefined) continue;
+      const copy = this.#add(old.name, group);
+      for (const key of keys) copy.keys.add(key);
+      copy.isDiscarded = old.isDiscarded;
+      copy.isUpgraded = old.isUpgraded;
+    }
+  }
+
+  /** Called for each newer version of the list. */
+  observe(list: Entries): void {
+    for (const [group, copy] of this.#all) {
+      const selector = NUMBER_PREFIX + group;
+      copy.listedAs ??= list.all.has(selector) ? selector : copy.name;
+      const entry = list.all.get(copy.listedAs);
+      const isListed = numberOf(entry) === group;
+      if (isListed && !isEnding(entry)) continue;
+      const isPermitted = this.#permits.has(copy.listedAs);
+      if (!copy.isDiscarded && !isPermitted && copy.keys.size > 0) {
+        fail(
+          "acknowledgedDurable",
+          `${copy.label} has lost its name, although no operator asked for that`,
+        );
+      }
+      copy.isDiscarded = true;
+      copy.hasEnded ||= !isListed;
+    }
+    for (const entry of list.all.values()) {
+      const { name } = entry;
+      if (entry.stage !== "active" || !this.#isTenant(name)) continue;
+      if (this.#all.has(entry.group)) continue;
+      const others = [...this.#all.values()].filter((one) => one.name === name);
+      const last = others.findLast(({ listedAs }) => listedAs === name);
+      const kept = others.find((copy) =>
+        !copy.isDiscarded && copy.keys.size > 0
+      );
+      const copy = this.#add(name, entry.group);
+      copy.listedAs = name;
+      if (entry.isRestored) {
+        addCount(this.promotions, name, 1);
+        if (last && list.fateOf(last.group) === "replaced") {
+          copy.replaced = last;
+        }
+      } else if (kept !== undefined && entry.group > kept.group) {
+        fail(
+          "acknowledgedDurable",
+          `"${name}" has come back empty, although ${kept.label} has its data`,
+        );
+      }
+    }
+  }
+
+  /** Called when a host deletes the data of a group. */
+  checkDeletion(group: GroupId, address: string): void {
+    const copy = this.#all.get(group);
+    if (!copy || copy.isDiscarded || copy.keys.size === 0) return;
+    if (this.#permits.has(copy.name) && copy.listedAs === undefined) return;
+    fail(
+      "acknowledgedDurable",
+      `${address} deletes ${copy.label}, although no operator asked for that`,
+    );
+  }
+
+  #add(name: string, group: GroupId): Copy {
+    const copy = new Copy(name, group, this.#site);
+    this.#all.set(group, copy);
+    return copy;
+  }
+}

@@ -1,0 +1,419 @@
+/**
+ * What operators do to one tenant. Jobs overlap, are abandoned and are repeated.
+ * They expect nothing of the tenant's state: the model in `copies.ts` decides
+ * whether what has happened was allowed.
+ *
+ * @module
+ */
+import { draftOf, groupOf } from "../../../../../src/catalog/entries.ts";
+import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
+import type { GroupId } from "../../../../../src/core/types.ts";
+import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
+import type { GroupBackup } from "../../../../../src/host/snapshots/backup.ts";
+import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
+import { fail } from "../../../../../src/simulator/base/violation.ts";
+import { joinSignals } from "../../../../../src/util/aborts.ts";
+import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
+import type { Server } from "../deployment.ts";
+import { AimedFaults } from "./aimed_faults.ts";
+import { isShop } from "./machines.ts";
+import type { Call, Site, World } from "./site.ts";
+import { type Tenant, WAIT } from "./tenant.ts";
+
+/** The backup of a tenant, or that of a cluster which has the tenant. */
+export interface Backup {
+  readonly name: string;
+  readonly chunks: readonly Uint8Array[];
+  /** The acknowledged writes that it must contain. */
+  readonly keys: Iterable<string>;
+  readonly isFinal?: boolean;
+}
+
+export interface RestorePlan {
+  readonly replace: boolean;
+  /** How the operator ends the call early, if at all. */
+  readonly end?: "abandon" | "cancel" | undefined;
+}
+
+/** The reasons for which a restore may be refused. */
+const REFUSALS = [
+  "groupDeleted",
+  "groupExists",
+  "keyReused",
+  "machineFailed",
+  "storeFull",
+  "unsupportedFormat",
+] as const;
+const RESTORE_MS = 25_000;
+const ABANDONED = new RaftError("groupDeleted", "The operator has given up", {
+  outcome: "unknown",
+});
+
+export async function readChunks(backup: GroupBackup): Promise<Uint8Array[]> {
+  const chunks = [];
+  for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
+  return chunks;
+}
+
+export async function* toStream(
+  chunks: readonly Uint8Array[],
+): AsyncGenerator<Uint8Array> {
+  for (const chunk of chunks) yield chunk.slice();
+}
+
+export class Jobs {
+  readonly tenant: Tenant;
+  readonly faults: AimedFaults;
+  readonly #world: World;
+  readonly #name: string;
+  readonly #random: SimRandom;
+  #runningCount = 0;
+  #isExclusive = false;
+
+  constructor(world: World, tenant: Tenant) {
+    this.tenant = tenant;
+    this.faults = new AimedFaults(world, tenant);
+    this.#world = world;
+    this.#name = tenant.name;
+    this.#random = world.deployment.random.fork(`jobs of ${tenant.name}`);
+  }
+
+  get isBusy(): boolean {
+    return this.#runningCount > 0;
+  }
+
+  /** Runs a job beside others, unless the tenant is moving. */
+  async run(job: (site: Site) => Promise<unknown>): Promise<void> {
+    if (this.#isExclusive) return;
+    this.#runningCount++;
+    await job(this.tenant.home);
+    this.#runningCount--;
+  }
+
+  /** Runs a job that concerns both sites, once all others have ended. */
+  async runAlone(job: () => Promise<unknown>): Promise<void> {
+    const { deployment } = this.#world;
+    while (this.#isExclusive) await deployment.sleep(200);
+    this.#isExclusive = true;
+    while (this.isBusy) await deployment.sleep(200);
+    this.#runningCount++;
+    await job();
+    this.#runningCount--;
+    this.#isExclusive = false;
+  }
+
+  create(site: Site): Promise<boolean> {
+    const options = {
+      ...WAIT,
+      idempotencyKey: this.#world.newKey("create"),
+      ifMissing: this.#random.chance(0.5),
+    };
+    const expected = this.tenant.expect(
+      site,
+      "Creating",
+      "groupExists",
+      "groupDeleted",
+    );
+    const signals = this.#drawSignals();
+    return site.pairs.track("create", async () => {
+      const result = await site.retry(
+        expected,
+        (catalog) =>
+          catalog.create(this.#name, { ...options, signal: signals() }),
+      );
+      if (isRaftError(result)) return false;
+      await site.attempt(expected, async (catalog) => {
+        const member = catalog.get(this.#name);
+        if (member) await this.tenant.write(site, member);
+      });
+      return true;
+    });
+  }
+
+  /** @param name The tenant's name, or the selector of its unclaimed data. */
+  delete(
+    site: Site,
+    { force = false, name = this.#name } = {},
+  ): Promise<boolean> {
+    const idempotencyKey = this.#world.newKey("delete");
+    const release = site.copies.permit(name);
+    const signals = this.#drawSignals();
+    const [{ epoch }, doomed] = [site, this.#listGroups(site)];
+    return site.pairs.track("delete", async () => {
+      const isDeleted = await site.retry(
+        this.tenant.expect(site, "Deleting"),
+        (catalog, server) => {
+          this.faults.called.set(site, server);
+          const options = { ...WAIT, force, idempotencyKey, signal: signals() };
+          return catalog.delete(name, options);
+        },
+      );
+      await this.#world.deployment.sleep(1);
+      release();
+      const remains = this.#listGroups(site).some((one) =>
+        doomed.includes(one)
+      );
+      if (isDeleted && remains && name === this.#name && epoch === site.epoch) {
+        fail("catalog", `A group of "${name}" has survived a deletion`);
+      }
+      return isDeleted === true;
+    });
+  }
+
+  /** Returns `undefined` if the tenant does not exist. */
+  async backUp(
+    site: Site,
+    { final = false, group }: { final?: boolean; group?: GroupId } = {},
+  ): Promise<Backup | undefined> {
+    const name = this.#name;
+    const expected = this.tenant.expect(site, "Backing up");
+    return await site.retry(expected, async (catalog, server) => {
+      const listed = await catalog.open(group ? NUMBER_PREFIX : name, WAIT);
+      if (group && !site.viewOf(server).unclaimed().has(group)) return;
+      const member: AnyGroup | undefined = group
+        ? site.viewOf(server).find(group)
+        : listed;
+      if (group && !member) {
+        throw new RaftError("notMember", "It has not started");
+      }
+      if (member === undefined) return;
+      const copy = site.copies.all.get(member.group);
+      const before = [...copy?.keys ?? []];
+      this.faults.called.set(site, server);
+      if (final) this.faults.inject("fencing", site);
+      const { signal } = this.faults;
+      const backup = await member.backup({ ...WAIT, final, signal });
+      if (copy && final) copy.hasEnded = true;
+      const chunks = await readChunks(backup);
+      if (!final) return { name, chunks, keys: before };
+      if (this.#random.chance(0.5)) await member.snapshot();
+      this.faults.inject("fenced", site);
+      return { name, chunks, keys: copy?.keys ?? [], isFinal: true };
+    }) as Backup | undefined;
+  }
+
+  /** Returns true if the restore has succeeded. */
+  restore(site: Site, backup: Backup, plan: RestorePlan): Promise<boolean> {
+    const isNew = !site.cluster.entries.all.has(this.#name);
+    const operation = backup.name !== this.#name
+      ? "clone"
+      : plan.replace && !isNew
+      ? "replace"
+      : "restore";
+    return site.pairs.track(operation, () => this.#restore(site, backup, plan));
+  }
+
+  async #restore(
+    site: Site,
+    backup: Backup,
+    { end, replace }: RestorePlan,
+  ): Promise<boolean> {
+    const [name, random, { deployment }] = [
+      this.#name,
+      this.#random,
+      this.#world,
+    ];
+    const { copies, epoch } = site;
+    const needsTimers = isShop(name) && !backup.isFinal;
+    const options = {
+      from: backup.name === name ? undefined : backup.name,
+      idempotencyKey: this.#world.newKey("restore"),
+      replace,
+      timeoutMs: RESTORE_MS,
+      timers: needsTimers ? random.pick(["keep", "drop"] as const) : undefined,
+    };
+    const leaving = new AbortController();
+    const call: Call<AnyGroup> = (catalog, server) => {
+      this.faults.called.set(site, server);
+      const { release, signal } = joinSignals(
+        leaving.signal,
+        this.faults.signal,
+      );
+      const stream = this.#stream(backup, site, server);
+      return catalog.create(name, { ...options, backup: stream, signal })
+        .finally(release);
+    };
+    const failed = this.#findFailed(site);
+    const promotions = copies.promotions.get(name) ?? 0;
+    const isAlone = copies.countPermits(name) === 0;
+    const release = copies.permit(name);
+    if (end !== undefined) {
+      deployment.spawnUser(async () => {
+        await this.#world.pause(random, random.pick([100, 500, 3_000]));
+        if (end === "abandon") leaving.abort(ABANDONED);
+        else await this.#cancel(site);
+      });
+    }
+    const expected = this.tenant.expect(site, "Restoring", ...REFUSALS);
+    // A tenant that had failed before the call is a reason to refuse, not to hang.
+    const isExcused = (since: number) =>
+      expected.isExcused?.(since) === true &&
+      !(failed !== undefined && failed === this.#findFailed(site) && isAlone);
+    let isUncertain = false;
+    const result = await site.retry({ ...expected, isExcused }, (...args) => {
+      const wasUncertain = isUncertain;
+      isUncertain = true;
+      return call(...args).catch((error) => {
+        if (error?.outcome === "notAppended") isUncertain = wasUncertain;
+        throw error;
+      });
+    });
+    await deployment.sleep(1);
+    const isSame = epoch === site.epoch;
+    if (isRaftError(result)) {
+      // The restore of a failed tenant must not strike once that is repaired.
+      const hasStayedFailed = failed !== undefined &&
+        failed === this.#findFailed(site);
+      if (!isUncertain || hasStayedFailed) release();
+      if (result.code === "groupDeleted") {
+        deployment.marks.hit("restoreDeleted");
+      }
+      return false;
+    }
+    const isOwn = isAlone && copies.countPermits(name) === 1 &&
+      copies.promotions.get(name) === promotions + 1;
+    if (isOwn && isSame) {
+      copies.all.get(result.group)?.restoredFrom(backup.keys);
+    }
+    if (isSame) release();
+    if (!isSame || !random.chance(0.2)) return true;
+    // With the same key, this must discard nothing.
+    await this.#world.pause(random, 1_500);
+    await site.attempt(expected, call);
+    return true;
+  }
+
+  /** Cancels whichever restore of the name is under way. */
+  async #cancel(site: Site): Promise<void> {
+    const group = groupOf(site.cluster.entries.all.get(draftOf(this.#name)));
+    if (group === undefined) return;
+    const { epoch } = site;
+    await site.pairs.track("cancel", async () => {
+      const isCanceled = await site.attempt(
+        this.tenant.expect(site, "Canceling the restore of"),
+        (catalog) => catalog.delete(NUMBER_PREFIX + group, WAIT),
+      );
+      if (isCanceled !== true || epoch !== site.epoch) return false;
+      if (!site.copies.all.has(group)) return true;
+      fail("catalog", `Group ${group} has served, although it was canceled`);
+    });
+  }
+
+  /** Moves the tenant as the runbook says. With `isUndone`, only fences it. */
+  async move({ isUndone }: { isUndone: boolean }): Promise<boolean> {
+    const from = this.tenant.home;
+    const to = this.#world.sites.find((site) => site !== from) ?? from;
+    await this.tidy();
+    if (this.tenant.home !== from) return false;
+    const backup = await this.backUp(from, { final: true });
+    if (backup === undefined) return false;
+    await this.#world.pause(this.#random, 1_000);
+    if (!isUndone) await this.restore(to, backup, { replace: false });
+    await this.tidy();
+    return this.tenant.home === to;
+  }
+
+  /**
+   * Leaves at most one copy, and that one without a fence. This ends a move, and
+   * also follows a recovery, which may have revived or lost a copy.
+   */
+  async tidy(): Promise<void> {
+    const { sites } = this.#world;
+    for (;;) {
+      const found = [];
+      for (const site of sites) found.push(await this.#look(site));
+      const copies = found.filter(({ state }) => state !== "missing");
+      const serving = copies.filter(({ state }) => state === "serving");
+      const best = serving.find(({ site }) => site === this.tenant.home) ??
+        serving[0] ?? copies[0];
+      if (best === undefined) return;
+      const { site, state } = best;
+      this.tenant.home = site;
+      for (const other of copies) {
+        if (other !== best) await this.delete(other.site);
+      }
+      if (state === "serving") return;
+      const backup = await this.backUp(site, { final: true });
+      if (backup && await this.restore(site, backup, { replace: true })) return;
+      await this.#world.deployment.sleep(2_000);
+    }
+  }
+
+  async #look(site: Site) {
+    const expected = this.tenant.expect(site, "Opening");
+    for (;; await this.#world.deployment.sleep(500)) {
+      const state = await site.retry(expected, async (catalog) => {
+        const member = await catalog.open(this.#name, WAIT);
+        if (site.cluster.entries.all.has(draftOf(this.#name))) {
+          return "changing";
+        }
+        if (member === undefined) return "missing";
+        return await member.barrier(WAIT).then(() => "serving", (error) => {
+          if (isRaftError(error, "groupFenced")) return "fenced";
+          throw error;
+        });
+      });
+      if (state !== "changing") return { site, state };
+    }
+  }
+
+  /** Returns the tenant's group if a bug has stopped it on every host. */
+  #findFailed(site: Site): GroupId | undefined {
+    const entry = site.cluster.entries.all.get(this.#name);
+    if (
+      entry?.stage !== "active" || this.#world.bugs.fixed >= this.tenant.bug
+    ) return;
+    const hasFailed = site.cluster.survivors.every(({ id, role }) => {
+      const server = site.cluster.serverOf(id);
+      const member = server && site.cluster.catalogOf(server)?.get(this.#name);
+      return role !== "voter" ||
+        member?.status().stopped?.code === "machineFailed" ||
+        member?.status().leader === null;
+    }) && site.servers.some((server) =>
+      site.cluster.catalogOf(server)?.get(this.#name)?.status().stopped
+        ?.code === "machineFailed"
+    );
+    return hasFailed && !this.#world.hasFaults ? entry.group : undefined;
+  }
+
+  #listGroups({ cluster }: Site): GroupId[] {
+    return [this.#name, draftOf(this.#name)]
+      .flatMap((name) => groupOf(cluster.entries.all.get(name)) ?? []);
+  }
+
+  /** Returns a signal for each attempt of a call. The first may be abandoned. */
+  #drawSignals(): () => AbortSignal {
+    let isAbandoned = this.#random.chance(0.2);
+    return () => {
+      if (!isAbandoned) return this.faults.signal;
+      isAbandoned = false;
+      const leaving = new AbortController();
+      const reason = new RaftError(
+        "stopped",
+        "The operator has pressed Ctrl-C",
+      );
+      void this.#world.pause(this.#random, 200).then(() =>
+        leaving.abort(reason)
+      );
+      return leaving.signal;
+    };
+  }
+
+  async *#stream(
+    { chunks }: Backup,
+    site: Site,
+    { process }: Server,
+  ): AsyncGenerator<Uint8Array> {
+    const faultyChunk = this.#random.pick(chunks);
+    for (const chunk of chunks) {
+      await process.outside(
+        this.#world.pause(this.#random, Math.ceil(300 / chunks.length)),
+      );
+      yield chunk.slice();
+      if (chunk !== faultyChunk) continue;
+      this.faults.inject("loading", site);
+      // A source that crashes cuts the stream short.
+      if (this.faults.draw()) return;
+    }
+  }
+}

@@ -1,0 +1,337 @@
+/**
+ * Loses a cluster, and recovers it as the runbooks say: from a backup, or by force
+ * from one or two survivors, one of whose logs may end early.
+ *
+ * @module
+ */
+import { CATALOG_GROUP, groupOf } from "../../../../../src/catalog/entries.ts";
+import { isRaftError } from "../../../../../src/contracts/errors.ts";
+import {
+  newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../../../../../src/contracts/storage.ts";
+import type { GroupId } from "../../../../../src/core/types.ts";
+import { forceNewClusterFrom } from "../../../../../src/recovery/force/force_from.ts";
+import {
+  createGroupWriter,
+  planFor,
+} from "../../../../../src/recovery/force/force_new_cluster.ts";
+import { isIssued } from "../../../../../src/recovery/groups/group_names.ts";
+import {
+  openSource,
+  type Source,
+  streamEntries,
+} from "../../../../../src/recovery/groups/source.ts";
+import {
+  recoverOnce,
+  withTarget,
+} from "../../../../../src/recovery/groups/write_storage.ts";
+import { prepareRestore } from "../../../../../src/recovery/restore/restore.ts";
+import { ToolError } from "../../../../../src/recovery/tool_error.ts";
+import { MachineRunner } from "../../../../../src/rsm/machine_runner.ts";
+import { DEFAULT_SKIP } from "../../../../../src/rsm/restore_group.ts";
+import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
+import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
+import { present } from "../../../present.ts";
+import type { Server } from "../deployment.ts";
+import type { Cluster } from "./cluster.ts";
+import type { Copy } from "./copies.ts";
+import { type Jobs, toStream } from "./jobs.ts";
+import { inspectWrites, newMachine } from "./machines.ts";
+import type { Site, World } from "./site.ts";
+import { WAIT } from "./tenant.ts";
+
+export interface ClusterBackup {
+  readonly chunks: readonly Uint8Array[];
+  /** The acknowledged writes that each of its groups must have. */
+  readonly keys: ReadonlyMap<GroupId, readonly string[]>;
+  readonly copies: ReadonlyMap<GroupId, Copy>;
+}
+
+/** The writes that each group of a new cluster must have. */
+type Survived = Map<GroupId, readonly string[]>;
+
+export class Recovery {
+  /** True while the site has no cluster. */
+  isOffline = false;
+  readonly #world: World;
+  readonly #site: Site;
+  readonly #jobs: readonly Jobs[];
+  readonly #random: SimRandom;
+  #attempts = 0;
+
+  constructor(world: World, site: Site, jobs: readonly Jobs[]) {
+    this.#world = world;
+    this.#site = site;
+    this.#jobs = jobs;
+    this.#random = world.deployment.random.fork(`recovery of ${site.name}`);
+  }
+
+  async restore({ chunks, copies, keys }: ClusterBackup): Promise<boolean> {
+    const next = this.#loseCluster(this.#random.pick([1, 3, 3]));
+    const firstId = 100 * this.#attempts;
+    const members = next.servers.map(({ address }, at) => ({
+      id: firstId + at,
+      address,
+    }));
+    const { name: deployment } = next;
+    const skipRevisions = (this.#site.epoch + 1) * DEFAULT_SKIP;
+    for (const [at, server] of next.servers.entries()) {
+      const options = {
+        file: "cluster.backup",
+        deployment,
+        id: firstId + at,
+        members,
+        skipRevisions,
+      };
+      const { recovery } = await prepareRestore(
+        options,
+        () => toStream(chunks),
+      );
+      await retryTool(
+        [server],
+        ([storage]) =>
+          withTarget(
+            present(storage),
+            deployment,
+            (target) => recoverOnce(target, recovery),
+          ),
+      );
+    }
+    await this.#resume(next, new Map(keys), copies);
+    return true;
+  }
+
+  /** Returns false if the tool has refused, and the old cluster has restarted. */
+  async force({ isTruncated }: { isTruncated: boolean }): Promise<boolean> {
+    const [site, random] = [this.#site, this.#random];
+    const running = site.servers;
+    const survivors = random.shuffle(running).slice(0, random.pick([1, 1, 2]));
+    const next = this.#loseCluster(1);
+    const target = present(next.servers[0]);
+    const cuts = new Map<GroupId, number>();
+    const isCut = (group: GroupId) =>
+      isTruncated &&
+      (group === CATALOG_GROUP || isIssued(group) && random.chance(0.1));
+    const deployment = site.cluster.name;
+    const plan = {
+      deployment: next.name,
+      id: 100 * this.#attempts,
+      address: target.address,
+    };
+    const survived: Survived = new Map();
+    try {
+      await retryTool([target, ...survivors], async ([storage, ...disks]) => {
+        const sources = [];
+        for (const [at, disk] of disks.entries()) {
+          const source = await openSource(
+            { deployment, storage: disk },
+            `survivor ${at}`,
+          );
+          const groups = source.opened.groups.map((stored) => {
+            const { group } = stored;
+            if (!cuts.has(group)) {
+              cuts.set(group, isCut(group) ? random.pick([1, 3, 8, 20]) : 0);
+            }
+            return truncate(stored, present(cuts.get(group)));
+          });
+          sources.push({ ...source, opened: { ...source.opened, groups } });
+        }
+        for (const source of sources) {
+          await this.#readSurvived(source, survived);
+        }
+        await forceFrom(sources, present(storage), plan);
+      });
+    } catch (error) {
+      if (!(error instanceof ToolError)) throw error;
+      this.isOffline = false;
+      for (const server of running) {
+        server.isRetired = false;
+        server.start();
+      }
+      return false;
+    }
+    await this.#resume(next, survived, site.copies.all);
+    return true;
+  }
+
+  #loseCluster(size: number): Cluster {
+    const site = this.#site;
+    this.isOffline = true;
+    for (const server of site.servers) {
+      server.isRetired = true;
+      server.crash();
+    }
+    const name = `${site.name}-${++this.#attempts}`;
+    const next = site.newCluster({ name, size, firstId: 100 * this.#attempts });
+    for (const server of next.servers) server.isRetired = true;
+    return next;
+  }
+
+  /** Replays each group of a survivor, to find the acknowledged writes on its disk. */
+  async #readSurvived(
+    { opened, storage }: Source,
+    survived: Survived,
+  ): Promise<void> {
+    for (const stored of opened.groups) {
+      const { group, id, lastIndex } = stored;
+      const copy = this.#site.copies.all.get(group);
+      const isWitness = newestConf(stored).conf.witnesses.includes(id);
+      if (copy === undefined || lastIndex === 0 || isWitness) continue;
+      const { process } = present(this.#site.cluster.servers[0]);
+      const machine = newMachine(
+        copy.name,
+        { version: 2, fixed: Infinity },
+        process,
+      );
+      const runner = new MachineRunner(machine);
+      const snapshot = await storage.snapshotReader(group);
+      if (snapshot) await runner.restore(snapshot.meta, snapshot.chunks());
+      snapshot?.release?.();
+      const from = runner.appliedIndex + 1;
+      for await (const entry of streamEntries(storage, stored, { from })) {
+        await runner.apply([entry]);
+      }
+      const writes = inspectWrites(copy.name, machine);
+      const found = [...copy.keys].filter((key) => writes?.has(key));
+      survived.set(group, [...survived.get(group) ?? [], ...found]);
+    }
+  }
+
+  async #resume(
+    next: Cluster,
+    survived: Survived,
+    copies: ReadonlyMap<GroupId, Copy>,
+  ): Promise<void> {
+    const [site, random, world] = [this.#site, this.#random, this.#world];
+    site.cluster.isLost = true;
+    site.cluster = next;
+    site.epoch++;
+    site.copies.recover(survived, copies);
+    // The receipts may be lost, so a job that is under way may act again.
+    for (const { isBusy, tenant } of this.#jobs) {
+      if (isBusy) site.copies.permit(tenant.name);
+    }
+    site.missing = new Set(world.tenants.keys());
+    site.onChange();
+    this.isOffline = false;
+    for (const server of next.servers) {
+      server.isRetired = false;
+      server.start();
+    }
+    for (let count = random.between(1, 4); count > 0; count--) {
+      await world.pause(random, random.pick([300, 2_000]));
+      for (const server of next.servers) {
+        if (random.chance(0.7)) server.restart();
+      }
+    }
+  }
+
+  /** Deals with the groups that have no data, and with the data that has no name. */
+  async followRunbook(): Promise<void> {
+    const [site, random, world] = [this.#site, this.#random, this.#world];
+    const { cluster } = site;
+    const what = { what: "Listing the groups" };
+    await site.retry(what, (catalog) => catalog.open("none", WAIT));
+    if (cluster.isLost) return;
+    const lost = [...cluster.entries.all.values()].filter((entry) => {
+      const group = groupOf(entry) ?? Infinity;
+      return group < site.epoch * DEFAULT_SKIP &&
+        !cluster.initialGroups.includes(group);
+    }).map(({ name }) => name);
+    site.missing = new Set(lost);
+    await world.pause(random, 8_000);
+    for (const name of lost) {
+      site.copies.permit(name);
+      const options = {
+        ...WAIT,
+        force: true,
+        idempotencyKey: world.newKey("force"),
+      };
+      await site.retry({ what: `Deleting "${name}"` }, async (catalog) => {
+        if (!cluster.isLost) await catalog.delete(name, options);
+      });
+      if (cluster.isLost) return;
+      site.missing.delete(name);
+    }
+    for (const { group, owner } of cluster.entries.unclaimed()) {
+      world.deployment.marks.hit("catalogUnclaimed");
+      const jobs = this.#jobs.find(({ tenant }) => tenant.name === owner);
+      const backup = random.chance(0.7) && await jobs?.backUp(site, { group });
+      if (jobs && backup) {
+        await jobs.runAlone(() =>
+          jobs.restore(site, backup, { replace: true })
+        );
+      }
+      const name = NUMBER_PREFIX + group;
+      site.copies.permit(name);
+      await site.retry(
+        { what: `Deleting "${name}"` },
+        (catalog) => catalog.delete(name, WAIT),
+      );
+    }
+  }
+}
+
+/** Runs a tool on the disks of stopped servers. A read may fail at random. */
+async function retryTool(
+  servers: readonly Server[],
+  tool: (disks: Storage[]) => Promise<unknown>,
+): Promise<void> {
+  for (;;) {
+    try {
+      return void await tool(servers.map((server) => server.openDisk()));
+    } catch (error) {
+      if (!isRaftError(error, "storageFailed")) throw error;
+    } finally {
+      for (const { disk } of servers) disk.crash();
+    }
+  }
+}
+
+/** The public function takes the other survivors only as paths. */
+async function forceFrom(
+  [first, ...others]: readonly Source[],
+  storage: Storage,
+  plan: { deployment: string; id: number; address: string },
+): Promise<void> {
+  const { opened, owner, storage: old } = present(first);
+  if (others.length === 0) {
+    const from = {
+      ...owner,
+      storage: { ...old, open: () => Promise.resolve(opened) },
+    };
+    return void await forceNewClusterFrom({ ...plan, from, storage });
+  }
+  await withTarget(storage, plan.deployment, async (target) => {
+    const planned = await planFor(present(first), others, plan);
+    const writeGroups = createGroupWriter([present(first), ...others], planned);
+    await recoverOnce(target, { source: "survivors", writeGroups });
+  });
+}
+
+/**
+ * Returns a group as `repair` leaves it if one of its last entries is damaged: the
+ * log ends before that entry, and the member may no longer vote.
+ */
+function truncate(stored: StoredGroup, count: number): StoredGroup {
+  const { hardState, id, snapshot, termRuns } = stored;
+  const lastIndex = Math.max(snapshot.index, 1, stored.lastIndex - count);
+  if (lastIndex >= stored.lastIndex) return stored;
+  const { conf, index } = newestConf(stored);
+  const storageIds = [...conf.storageIds.filter((one) => one.id !== id), {
+    id,
+    storageId: "repaired",
+  }];
+  return {
+    ...stored,
+    lastIndex,
+    termRuns: termRuns.filter(({ firstIndex }) => firstIndex <= lastIndex),
+    hardState: { ...hardState, commit: Math.min(hardState.commit, lastIndex) },
+    conf: {
+      index: Math.max(index, lastIndex + 1),
+      conf: { ...conf, storageIds },
+    },
+  };
+}

@@ -1,0 +1,183 @@
+/**
+ * Live queries and feeds of one tenant, in its hosts and over HTTP. A stream
+ * continues or throws, unless its owner has stopped it.
+ *
+ * @module
+ */
+import { isRaftError } from "../../../../../src/contracts/errors.ts";
+import type { LocalHost } from "../../../../../src/host/raft_host.ts";
+import type { ClientFor } from "../../../../../src/rpc/client.ts";
+import { createHttpClient } from "../../../../../src/rpc/http_client.ts";
+import { RpcServer } from "../../../../../src/rpc/server.ts";
+import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
+import { fail } from "../../../../../src/simulator/base/violation.ts";
+import {
+  SimClock,
+  SimProcess,
+} from "../../../../../src/simulator/platform/process.ts";
+import { openPipe, sized } from "../../workloads/http_network.ts";
+import type { Server } from "../deployment.ts";
+import { newShop, type Shop } from "./machines.ts";
+import type { Site, World } from "./site.ts";
+
+type Source = Pick<ClientFor<typeof newShop>, "live" | "watch">;
+const KINDS = ["live query", "feed"] as const;
+
+interface OpenStream {
+  readonly what: string;
+  readonly site: Site;
+  readonly seen: Set<string>;
+  /** Returns true if the stream's owner has stopped it. */
+  readonly isStopped: () => boolean;
+  /** A write that began after the stream had opened. */
+  expected?: string;
+  /** A feed shows nothing of its opening, so only an event proves it. */
+  isOpen: boolean;
+}
+
+const servers = new WeakMap<LocalHost, RpcServer>();
+
+export class Streams {
+  readonly #world: World;
+  readonly #name: string;
+  readonly #random: SimRandom;
+  readonly #open = new Set<OpenStream>();
+
+  constructor(world: World, name: string) {
+    this.#world = world;
+    this.#name = name;
+    this.#random = world.deployment.random.fork(`streams of ${name}`);
+  }
+
+  /** Describes a stream that has neither thrown nor shown the last write. */
+  get difference(): string | null {
+    const late = [...this.#open].find(({ expected, isStopped, seen }) =>
+      expected !== undefined && !seen.has(expected) && !isStopped()
+    );
+    return late ? `${late.what} has not shown ${late.expected}` : null;
+  }
+
+  expect(site: Site, key: string): void {
+    for (const stream of this.#open) {
+      if (stream.site === site && stream.isOpen) stream.expected = key;
+    }
+  }
+
+  readLocally(site: Site, server: Server, shop: Shop): void {
+    const { process } = server;
+    const isStopped = () => process.isOver || server.isStopping;
+    const kind = this.#random.pick(KINDS);
+    this.#world.deployment.spawn(() =>
+      this.#read("readLocally", kind, shop, { site, isStopped })
+    );
+  }
+
+  /** Reopens its stream after each error, until the faults have ended. */
+  async readRemotely(findSite: () => Site): Promise<void> {
+    const { deployment } = this.#world;
+    const random = this.#random;
+    const clock = new SimProcess({
+      host: 0,
+      generation: 0,
+      time: deployment.time,
+      clock: new SimClock(1),
+      random: random.fork("clock"),
+      turnMs: 0,
+      jitterMs: 0,
+      roundsDown: false,
+    });
+    for (;;) {
+      await this.#world.pause(random, 6_000);
+      if (deployment.isCalm) return;
+      const site = findSite();
+      const client = createHttpClient({
+        addresses: ["http://balancer"],
+        clock,
+        fetch: (url, init) => this.#fetch(site, url, init),
+        headers: undefined,
+        sharing: "task",
+      }) as unknown as Source;
+      const owner = { site, isStopped: () => false };
+      await this.#read("readRemotely", random.pick(KINDS), client, owner);
+    }
+  }
+
+  async #read(
+    operation: "readLocally" | "readRemotely",
+    kind: (typeof KINDS)[number],
+    source: Source,
+    owner: Pick<OpenStream, "isStopped" | "site">,
+  ): Promise<void> {
+    const { site } = owner;
+    const what = `a ${kind} of "${this.#name}" in ${site.name} (${operation})`;
+    const stream = { ...owner, what, seen: new Set<string>(), isOpen: false };
+    let end = site.pairs.begin(operation);
+    const show = (keys: readonly string[]) => {
+      for (const key of keys) stream.seen.add(key);
+      stream.isOpen = true;
+      end();
+      end = site.pairs.begin(operation);
+    };
+    this.#open.add(stream);
+    try {
+      if (kind === "feed") {
+        for await (const { event } of source.watch()) {
+          if (stream.seen.has(event)) {
+            fail("changeFeed", `${what} repeats ${event}`);
+          }
+          show([event]);
+        }
+      } else {
+        for await (const rows of source.live.writes()) {
+          show(rows.map(([key]) => key));
+        }
+      }
+      if (!owner.isStopped()) {
+        fail("changeFeed", `${what} has ended without an error`);
+      }
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+    } finally {
+      this.#open.delete(stream);
+      end(stream.isOpen && !owner.isStopped());
+    }
+  }
+
+  /** A load balancer in front of the site's current hosts. */
+  async #fetch(
+    site: Site,
+    url: string,
+    { signal, ...init }: RequestInit,
+  ): Promise<Response> {
+    const { time } = this.#world.deployment;
+    const random = this.#random;
+    await this.#world.pause(random, 20);
+    const response = await site.call(async (_, { host, process }) => {
+      const server = servers.get(host as LocalHost) ??
+        new RpcServer(host as LocalHost, {
+          newMachine: newShop,
+          expose: ["writes", "$watch"],
+          authorize: () => "user",
+        } as never);
+      servers.set(host as LocalHost, server);
+      const pipe = openPipe({ process, random, time }, signal as AbortSignal);
+      if (init.body === undefined) {
+        return await server.watch(new Request(url, init), pipe, this.#name);
+      }
+      const headers = sized(
+        init.headers,
+        new TextEncoder().encode(`${init.body}`),
+      );
+      return await server.call(
+        new Request(url, { ...init, headers }),
+        pipe,
+        this.#name,
+      );
+    }).catch((error) => {
+      if (!isRaftError(error)) time.fail(error);
+      return new Response("Bad Gateway", { status: 502 });
+    });
+    await this.#world.pause(random, 20);
+    return response;
+  }
+}
