@@ -140,11 +140,11 @@ export type RaftErrorCode =
    * call the cluster to which the group has moved.
    */
   | "unknownGroup"
-  /** The catalog already has this name. Open that group. */
+  /** The name is taken. Open that group, or restore it if it is unclaimed. */
   | "groupExists"
   /**
-   * The catalog created the group, but it was deleted since, or during its
-   * restore. Create it again, with a new idempotency key.
+   * The group was deleted or replaced, or its restore was canceled. Reopen it, or
+   * create it with a new idempotency key.
    */
   | "groupDeleted"
   /**

@@ -192,7 +192,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * @throws {TypeError | RangeError} At once, if an option is wrong.
    * @throws {RaftError} In the iteration: `compacted`, `outdated`, `rechecking`,
-   * `noState` on a witness, or the code with which the member stopped.
+   * `noState` on a witness, `groupDeleted` if a catalog deletes or replaces the
+   * group, or the code with which the member stopped.
    */
   watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
 
@@ -473,7 +474,8 @@ export interface DefinedGroup<C, R, Q, A, E = C>
    * must be plain data.
    *
    * The iteration outlasts elections. It ends without an error if the signal
-   * aborts or the member is stopped, and otherwise throws the first error of
+   * aborts or the member is stopped. It throws `groupDeleted` if a catalog deletes
+   * or replaces the group, and otherwise the first error of
    * {@linkcode DefinedGroup.queries}. That includes `noLeader` or `timeout` once the
    * member has lacked a quorum for `limits.timeoutMs`. After a `retryable` error,
    * you can iterate again.

@@ -171,8 +171,7 @@ type Settings = z.output<typeof OPTIONS>;
  *
  * A catalog or its member stands for the whole host. You can also pass the host
  * before its catalog has started. A host that was removed from the catalog
- * waits until no group needs it, but gives up after a minute if its groups have
- * no leader.
+ * waits until no group needs it, and logs the reason every minute.
  * @param options Set `server`, so that your HTTP server drains and closes.
  * @returns The exit code, if the process keeps running. The promise never
  * rejects, so you need not await it.
