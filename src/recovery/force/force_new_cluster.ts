@@ -37,12 +37,7 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import {
-  DEFAULT_SKIP,
-  MAX_SKIP,
-  SKIP_STEP,
-  skipEntry,
-} from "../../rsm/restore_group.ts";
+import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../../rsm/restore_group.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import {
   appendHostRecord,
@@ -312,11 +307,8 @@ export function createGroupWriter(
       const { forced: { group, ...forced }, stored } = source;
       const more = takeoverEntries({ ...forced, storageId }, stored);
       const end = () => more.at(-1) as Entry;
-      const isCatalog = names.isCatalog(group);
-      if (isCatalog) more.push(...names.rescueAfter(end()));
-      // A catalog derives group numbers from revisions, and must never reuse one.
-      const skip = Math.max(plan.skipRevisions, isCatalog ? SKIP_STEP : 0);
-      more.push(skipEntry(end(), skip));
+      if (names.isCatalog(group)) more.push(...names.rescueAfter(end()));
+      more.push(skipEntry(end(), names.countSkip(group, plan.skipRevisions)));
       await copyGroup(source, {
         storage,
         group: plan.asGroup ?? group,

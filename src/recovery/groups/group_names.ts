@@ -21,6 +21,7 @@ import type { Entry, GroupId } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
+import { SKIP_STEP } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
@@ -132,6 +133,21 @@ export class GroupNames {
   /** Returns true for the catalog's own group. */
   isCatalog(group: GroupId): boolean {
     return group === CATALOG_GROUP && this.#hasCatalog;
+  }
+
+  /**
+   * Returns how many revisions a recovery must skip in a group. A catalog derives
+   * group numbers from its revisions, so it must skip past all stored groups, even
+   * if its log has lost the skip of an earlier recovery.
+   */
+  countSkip(group: GroupId, wanted: number): number {
+    if (!this.isCatalog(group)) return wanted;
+    const last = this.#groups.filter(isIssued).reduce(
+      (a, b) => Math.max(a, b),
+      0,
+    );
+    const lost = Math.max(0, last - ISSUED_ABOVE - this.#entries.revision);
+    return lost + Math.max(wanted, SKIP_STEP);
   }
 
   /** Returns the number of a group, and its name if it has one. */

@@ -276,7 +276,8 @@ async function copyAll(
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
     const rescued = catalog.isCatalog(group) ? catalog.rescueAfter(last) : [];
-    const skip = skipEntry(rescued.at(-1) ?? last, DEFAULT_SKIP);
+    const count = catalog.countSkip(group, DEFAULT_SKIP);
+    const skip = skipEntry(rescued.at(-1) ?? last, count);
     const more = isOnlyMember ? [...rescued, skip] : [];
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);

@@ -100,7 +100,7 @@ export function selectTests({ patches, tests }: Mutant): readonly string[] {
 /** Returns `undefined` if the simulator does not exercise the patched code. */
 function selectRuns(mutant: Mutant): SimulatorCheck["runs"] | undefined {
   if (mutant.scenario !== undefined) return mutant.scenario;
-  if (touches(mutant, /^src\/catalog\//)) return "catalog";
+  if (touches(mutant, /^src\/catalog\//)) return "moves";
   if (touches(mutant, REAL_PARTS)) return "real";
   return touches(mutant, SIMULATED) ? "main" : undefined;
 }

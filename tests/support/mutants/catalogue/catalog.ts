@@ -55,7 +55,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a program gets a group that the leader can still give up",
     patches: [{
       file: GROUPS,
-      find: `entry.stage !== "active" || this.#isLoading(entry)`,
+      find: `!isPermanent(entry) || this.#isLoading(entry)`,
       replace: `!("group" in entry) || this.#isLoading(entry)`,
     }],
   },
@@ -75,7 +75,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a host deletes every group that its version of the list lacks",
     patches: [{
       file: GROUPS,
-      find: `if (this.entries.wasIssued(group)) return true;`,
+      find: `if (this.entries.fateOf(group) !== undefined) return true;`,
       replace: `if (group > 0) return true;`,
     }],
   },
@@ -165,8 +165,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a new cluster waits for the fence of a group that it lacks",
     patches: [{
       file: ENTRIES,
-      find: ` || deployment !== this.#deployment`,
-      replace: ``,
+      find: `stage.stage !== "active" || predatesRecovery`,
+      replace: `stage.stage !== "active"`,
     }],
   },
   {
@@ -218,7 +218,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a creation replaces the group that has the name",
     patches: [{
       file: ENTRIES,
-      find: `if: [{ key: NAMES + name, exists: false }],`,
+      find: `if: names.map((name) => ({ key: NAMES + name, exists: false })),`,
       replace: ``,
     }],
   },
@@ -239,8 +239,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a late activation brings back a deleted group or an old attempt",
     patches: [{
       file: ENTRIES,
-      find: `if: [{ key: NAMES + name, revision }, isNotDeleted(name)],`,
-      replace: ``,
+      find: `ifUnchanged(entry, [put(entry.name, { stage: "active", group })])`,
+      replace: `put(entry.name, { stage: "active", group })`,
     }],
   },
   {
@@ -249,8 +249,10 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a late attempt replaces an active group",
     patches: [{
       file: ENTRIES,
-      find: `if: [{ key: NAMES + entry.name, revision: entry.revision }],`,
-      replace: ``,
+      find: `return ifUnchanged(entry, [
+    ...recordFate(entry, "abandoned"),`,
+      replace: `return ((then) => ({ type: "txn", then }))([
+    ...recordFate(entry, "abandoned"),`,
     }],
   },
   {
@@ -396,7 +398,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-promotes-without-fence",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a replaced group still accepts writes",
@@ -408,7 +409,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-accepts-a-minority",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a restore succeeds before a majority has the data",
@@ -420,7 +420,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-snapshot-lacks-fence",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a member that restarts forgets a final backup",
@@ -432,7 +431,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-announces-an-empty-member",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a program gets a restored group before its data",
@@ -443,20 +441,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-deletes-a-promoted-draft",
-    scenario: "moves",
-    tests: ["tests/unit/catalog/backlog_test.ts"],
-    hazard: "§6.4",
-    what: "a host deletes a draft that has taken its name",
-    patches: [{
-      file: "src/catalog/backlog.ts",
-      find: ` && !isPromoted`,
-      replace: ``,
-    }],
-  },
-  {
     id: "catalog-starts-a-partial-draft",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a builder starts a draft whose data is incomplete",
@@ -468,7 +453,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-repeats-revisions",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "two restores of one backup repeat terms and revisions",
@@ -480,7 +464,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-restores-twice",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a retried restore discards the writes since the first",
@@ -492,7 +475,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-deletion-spares-a-draft",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a group appears after its name was deleted",
@@ -504,7 +486,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-keeps-a-reservation",
-    scenario: "moves",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a canceled restore blocks its name forever",

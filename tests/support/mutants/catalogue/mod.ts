@@ -26,6 +26,7 @@ import { LOST_FILE_BUGS } from "./lost_files.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
+import { PAIR_BUGS } from "./pairs.ts";
 import { QUOTAS } from "./quotas.ts";
 import { RECOVERY_BUGS } from "./recovery.ts";
 import { REPAIRS } from "./repairs.ts";
@@ -63,6 +64,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BATCH_BUGS,
   ...HOSTS,
   ...CATALOG_BUGS,
+  ...PAIR_BUGS,
   ...SQLITE_BUGS,
   ...LINKS,
   ...LOGS,

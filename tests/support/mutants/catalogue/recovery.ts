@@ -194,8 +194,8 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/repair_test.ts"],
     patches: [{
       file: "src/recovery/repair/repair.ts",
-      find: `isOnlyMember ? [skipEntry(last, DEFAULT_SKIP)] : []`,
-      replace: `isOnlyMember ? [skipEntry(last, 1)] : []`,
+      find: `catalog.countSkip(group, DEFAULT_SKIP)`,
+      replace: `1`,
     }],
   },
   {

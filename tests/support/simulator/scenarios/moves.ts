@@ -75,10 +75,11 @@ export class MovesScenario implements Scenario, World {
       random.pick([3, 3, 3, 3, 3, given.members]),
     );
     const west = new Site(this, "west", random.pick([1, 1, 1, 1, 2, 3]));
+    if (this.has("rollOut") && random.chance(0.5)) west.version = 2;
     this.sites = [east, west];
     const charges = new Map<string, string>();
     for (const name of NAMES) {
-      const home = random.chance(0.85) ? east : west;
+      const home = random.chance(0.8) ? east : west;
       this.tenants.set(name, new Tenant(this, name, home, charges));
     }
     const jobs = this.#jobs = [...this.tenants.values()].map((one) =>

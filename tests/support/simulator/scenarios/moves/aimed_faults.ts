@@ -8,7 +8,6 @@ import { draftOf, groupOf } from "../../../../../src/catalog/entries.ts";
 import { RaftError } from "../../../../../src/contracts/errors.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import { LocalGroup } from "../../../../../src/host/local_group.ts";
-import { DEFAULT_SKIP } from "../../../../../src/rsm/restore_group.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { linksOf } from "../../../../../src/simulator/platform/network.ts";
@@ -59,7 +58,6 @@ export class AimedFaults {
     const { cluster } = site;
     const { name } = this.#tenant;
     const { all, revision } = cluster.entries;
-    if (revision < site.epoch * DEFAULT_SKIP) return;
     const isSame = this.#observed.get(site) === revision;
     if (isSame && !all.has(this.#draftName)) return;
     this.#observed.set(site, revision);

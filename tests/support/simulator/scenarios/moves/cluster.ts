@@ -118,7 +118,11 @@ export class Cluster {
   /** Called whenever a server may have applied a newer list. */
   update(server: Server): void {
     const list = this.#lists.get(server.host);
-    if (list && list.revision > this.#newest.revision) this.#newest = list;
+    if (!list || list.revision <= this.#newest.revision) return;
+    // After a recovery, the hosts first replay the lists of the old cluster.
+    const isCurrent = this.#newest.revision > 0 || !this.#options.firstId ||
+      this.catalogOf(server)?.member.status().ready;
+    if (isCurrent) this.#newest = list;
   }
 
   /** The newest status of the catalog's group on any running host. */

@@ -30,6 +30,8 @@ export class Copy {
   hasEnded = false;
   /** True once its state has the second version of its machine. */
   isUpgraded = false;
+  /** True if it has survived a recovery. */
+  isRecovered = false;
   /** The copy that it has replaced, whose tokens its own must exceed. */
   replaced: Copy | undefined;
   readonly tokens: Record<"revision" | "term", number>[] = [];
@@ -118,6 +120,7 @@ export class Copies {
       const copy = this.#add(old.name, group);
       for (const key of keys) copy.keys.add(key);
       copy.isDiscarded = old.isDiscarded;
+      copy.isRecovered = true;
       copy.isUpgraded = old.isUpgraded;
     }
   }

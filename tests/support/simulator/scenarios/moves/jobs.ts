@@ -27,6 +27,8 @@ export interface Backup {
   /** The acknowledged writes that it must contain. */
   readonly keys: Iterable<string>;
   readonly isFinal?: boolean;
+  /** True if its state may have the second version of the machine. */
+  readonly isUpgraded: boolean;
 }
 
 export interface RestorePlan {
@@ -35,14 +37,12 @@ export interface RestorePlan {
   readonly end?: "abandon" | "cancel" | undefined;
 }
 
-/** The reasons for which a restore may be refused. */
+/** The reasons for which any restore may be refused. */
 const REFUSALS = [
   "groupDeleted",
   "groupExists",
   "keyReused",
   "machineFailed",
-  "storeFull",
-  "unsupportedFormat",
 ] as const;
 const RESTORE_MS = 25_000;
 const ABANDONED = new RaftError("groupDeleted", "The operator has given up", {
@@ -185,10 +185,17 @@ export class Jobs {
       const backup = await member.backup({ ...WAIT, final, signal });
       if (copy && final) copy.hasEnded = true;
       const chunks = await readChunks(backup);
-      if (!final) return { name, chunks, keys: before };
+      const isUpgraded = member.status().versions?.stored === 2;
+      if (!final) return { name, chunks, isUpgraded, keys: before };
       if (this.#random.chance(0.5)) await member.snapshot();
       this.faults.inject("fenced", site);
-      return { name, chunks, keys: copy?.keys ?? [], isFinal: true };
+      return {
+        name,
+        chunks,
+        isUpgraded,
+        keys: copy?.keys ?? [],
+        isFinal: true,
+      };
     }) as Backup | undefined;
   }
 
@@ -244,7 +251,12 @@ export class Jobs {
         else await this.#cancel(site);
       });
     }
-    const expected = this.tenant.expect(site, "Restoring", ...REFUSALS);
+    const refusals = [
+      ...REFUSALS,
+      ...backup.isUpgraded ? ["unsupportedFormat" as const] : [],
+      ...this.#world.has("fill") ? ["storeFull" as const] : [],
+    ];
+    const expected = this.tenant.expect(site, "Restoring", ...refusals);
     // A tenant that had failed before the call is a reason to refuse, not to hang.
     const isExcused = (since: number) =>
       expected.isExcused?.(since) === true &&

@@ -72,15 +72,15 @@ export class Operators {
       12_000,
       () => this.#backUp(),
     );
-    this.#repeat(["rollOut", "rollBack"], 10_000, () => this.#rollOut());
-    this.#repeat(["fill"], 10_000, () => this.#fill());
+    this.#repeat(["rollOut", "rollBack"], 6_000, () => this.#rollOut());
+    this.#repeat(["fill"], 6_000, () => this.#fill());
     for (let count = 0; count < 2; count++) {
       this.#repeat(
         ["restoreCluster", "force", "truncate"],
-        60_000,
+        40_000,
         () => this.#recover(),
       );
-      this.#repeat(["fail"], 30_000, () => this.#fail());
+      this.#repeat(["fail"], 20_000, () => this.#fail());
     }
     if (this.#world.has("backUpCluster")) {
       this.#repeat(["backUpCluster"], 12_000, () => this.#backUp());
@@ -164,7 +164,14 @@ export class Operators {
             for (const [group, own] of keys) {
               const copy = copies.get(group);
               if (copy && copy.listedAs === copy.name && groups.length > 1) {
-                this.#backups.push({ name: copy.name, chunks, keys: own });
+                const isUpgraded =
+                  view.find(group)?.status().versions?.stored !== 1;
+                this.#backups.push({
+                  name: copy.name,
+                  chunks,
+                  isUpgraded,
+                  keys: own,
+                });
               }
             }
           }),

@@ -4,7 +4,10 @@
  *
  * @module
  */
-import { CATALOG_GROUP, groupOf } from "../../../../../src/catalog/entries.ts";
+import {
+  CATALOG_GROUP,
+  isPermanent,
+} from "../../../../../src/catalog/entries.ts";
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import {
   newestConf,
@@ -186,6 +189,7 @@ export class Recovery {
         process,
       );
       const runner = new MachineRunner(machine);
+      await runner.open();
       const snapshot = await storage.snapshotReader(group);
       if (snapshot) await runner.restore(snapshot.meta, snapshot.chunks());
       snapshot?.release?.();
@@ -235,11 +239,12 @@ export class Recovery {
     const what = { what: "Listing the groups" };
     await site.retry(what, (catalog) => catalog.open("none", WAIT));
     if (cluster.isLost) return;
-    const lost = [...cluster.entries.all.values()].filter((entry) => {
-      const group = groupOf(entry) ?? Infinity;
-      return group < site.epoch * DEFAULT_SKIP &&
-        !cluster.initialGroups.includes(group);
-    }).map(({ name }) => name);
+    await world.deployment.sleep(1);
+    const { all, revision } = cluster.entries;
+    const lost = [...all.values()].filter((entry) =>
+      isPermanent(entry) && revision - entry.revision >= DEFAULT_SKIP &&
+      !cluster.initialGroups.includes(entry.group)
+    ).map(({ name }) => name);
     site.missing = new Set(lost);
     await world.pause(random, 8_000);
     for (const name of lost) {

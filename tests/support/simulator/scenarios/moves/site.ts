@@ -24,7 +24,6 @@ import type { GroupId } from "../../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
 import { QUOTA_RATIO } from "../../../../../src/machines/define/idempotency.ts";
 import type { KvMachine } from "../../../../../src/machines/kv/machine.ts";
-import { DEFAULT_SKIP } from "../../../../../src/rsm/restore_group.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { present } from "../../../present.ts";
@@ -304,9 +303,7 @@ export class Site implements ClusterProgram {
     if (server.cluster !== cluster.name) return;
     cluster.update(server);
     const { entries } = cluster;
-    // A list from before the latest recovery is being replayed.
-    if (entries.revision < this.epoch * DEFAULT_SKIP) return;
-    if (entries.revision === this.#observed) return;
+    if (entries.revision === this.#observed || entries.revision === 0) return;
     this.#observed = entries.revision;
     this.copies.observe(entries);
   }
@@ -358,6 +355,10 @@ export class Site implements ClusterProgram {
       if (!copy.isUpgraded || this.#world.hasFaults) continue;
       const since = this.#now - 2 * SETTLE_MS;
       const old = this.cluster.survivors.find(({ id, role }) => {
+        // A recovered group that has been down may not have that host yet.
+        if (copy.isRecovered && !member.status().conf.voters.includes(id)) {
+          return;
+        }
         const server = this.cluster.serverOf(id);
         const release = server?.isUp && !server.isStopping &&
           this.releaseOf(server);

@@ -208,7 +208,13 @@ export class Tenant {
         `${copy.label} accepts writes after its final backup, deletion or replacement`,
       );
     }
-    if (revision) copy.addToken({ revision, term: member.status().term });
+    // A catalog cannot know how far the recoveries of another cluster have skipped.
+    const isOrdered = this.#world.sites.every((one) =>
+      one === site || one.epoch === 0
+    );
+    if (revision && isOrdered) {
+      copy.addToken({ revision, term: member.status().term });
+    }
     return key;
   }
 

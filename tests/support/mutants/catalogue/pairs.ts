@@ -1,0 +1,184 @@
+/**
+ * Bugs that show only where two features meet. The scenario `moves` alone has to
+ * find them.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const ENTRIES = "src/catalog/entries.ts";
+const GROUPS = "src/catalog/local_groups.ts";
+
+const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
+  {
+    id: "replay-deletes-a-draft",
+    what:
+      "a host that replays an old list deletes the groups that are drafts in it",
+    patches: [{
+      file: GROUPS,
+      find: `if (this.entries.fateOf(group) !== undefined) return true;`,
+      replace: `if (this.entries.fateOf(group) !== undefined) return true;
+      if (ending.has(group) && !isCurrent) return true;`,
+    }, {
+      file: ENTRIES,
+      find: `if (isDraft && predatesRecovery) {`,
+      replace: `if (isDraft && (predatesRecovery || this.isRecovered?.())) {`,
+    }, {
+      file: GROUPS,
+      find: `    this.#members = new GroupMembers({`,
+      replace:
+        `    this.entries.isRecovered = () => options.host.records.isRecovered && !this.#isCurrent;
+    this.#members = new GroupMembers({`,
+    }],
+  },
+  {
+    id: "recovery-forgets-unlisted-data",
+    what: "a name whose entry was lost comes back empty",
+    patches: [{
+      file: "src/recovery/force/force_new_cluster.ts",
+      find:
+        `if (names.isCatalog(group)) more.push(...names.rescueAfter(end()));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "recovery-continues-a-creation",
+    what: "a creation that a recovery has rewound starts over, empty",
+    patches: [{
+      file: ENTRIES,
+      find: `...isUnfinished ? [ifUnchanged(entry, [drop(owner)])] : [],`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "recovery-discards-a-draft",
+    what: "a draft is deleted although its promotion may be lost",
+    patches: [{
+      file: ENTRIES,
+      find: `entry?.stage === "orphaned" ? undefined : numberOf(entry)`,
+      replace: `numberOf(entry)`,
+    }],
+  },
+  {
+    id: "recovery-reuses-a-number",
+    what:
+      "a catalog that has lost an earlier skip issues a stored group's number",
+    patches: [{
+      file: "src/recovery/groups/group_names.ts",
+      find: `return lost + `,
+      replace: `return `,
+    }],
+  },
+  {
+    id: "group-stores-no-name",
+    what: "a recovery takes a created group for one that never served",
+    patches: [{
+      file: GROUPS,
+      find: `await member.recordName(entry.name);`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "creation-ignores-unclaimed-data",
+    what: "a name with unclaimed data can be created empty",
+    patches: [{
+      file: ENTRIES,
+      find: `unclaimed.slice(0, 1)`,
+      replace: `unclaimed.slice(0, 0)`,
+    }],
+  },
+  {
+    id: "restore-waits-for-a-failed-group",
+    what: "a restore is accepted although the old group cannot be fenced",
+    patches: [{
+      file: "src/catalog/restore.ts",
+      find: `if (old?.stage !== "active") return;`,
+      replace: `if (old?.stage !== "none") return;`,
+    }],
+  },
+  {
+    id: "pending-work-is-hidden",
+    what: "no problem shows a change that cannot finish",
+    patches: [{
+      file: GROUPS,
+      find: `    this.#reportIfStuck(entry);
+`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "removed-host-leaves-a-failed-group",
+    what: "a removed host exits although it has the data of a failed group",
+    patches: [{
+      file: GROUPS,
+      find:
+        `if (status?.stopped === null || entry?.mayNeedRemoved !== false) {`,
+      replace:
+        `if (status?.stopped === null || !status && entry?.mayNeedRemoved !== false) {`,
+    }],
+  },
+  {
+    id: "draft-migrates",
+    what: "a draft migrates before the older hosts have joined it",
+    patches: [{
+      file: "src/host/context/upgrades.ts",
+      find: `if (own > stored && this.#options.isHidden()) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "draft-raises-its-command-version",
+    what:
+      "a draft commits a `commandVersion` before the older hosts have joined it",
+    patches: [{
+      file: "src/host/member/version_activation.ts",
+      find: `if (this.#context.isHidden) return;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "restore-ignores-an-old-host",
+    what: "a backup is restored although a host cannot read it",
+    patches: [{
+      file: "src/catalog/draft_builder.ts",
+      find: `if (outdated !== undefined) {`,
+      replace: `if (outdated === null) {`,
+    }],
+  },
+  {
+    id: "clones-share-task-keys",
+    what: "the tasks of two clones have the same keys",
+    patches: [{
+      file: "src/machines/define/leader/task_runner.ts",
+      find: `own?.history ?? `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "neighbor-shrinks-the-key-limit",
+    what: "a full host refuses the idempotency keys of a small group",
+    patches: [{
+      file: "src/machines/define/idempotency.ts",
+      find: `Math.max(evenShare * QUOTA_RATIO, margin)`,
+      replace: `quota(1) * QUOTA_RATIO`,
+    }],
+  },
+  {
+    id: "stream-ends-with-its-group",
+    what: "a live query or a feed ends quietly when its group is replaced",
+    patches: [{
+      file: "src/host/local_group.ts",
+      find:
+        `if (!this.#wasDiscarded && this.#member.runner.fence !== "deletion") return;`,
+      replace: `if (this.group > 0) return;`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const PAIR_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
+  ...bug,
+  hazard: "H80",
+  scenario: "moves",
+  tests: [],
+}));
