@@ -9,7 +9,7 @@ import type { BackupReader } from "../codec/backup_format.ts";
 import { deriveClusterId } from "../codec/hash.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { internalsOf, RESERVE } from "../contracts/machine_internals.ts";
-import type { GroupStatus } from "../contracts/status.ts";
+import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import { EMPTY_CONF, type GroupId, type Term } from "../core/types.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
@@ -22,7 +22,9 @@ import {
 } from "../rsm/restore_group.ts";
 import type { SessionSection } from "../rsm/session_snapshot.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { noop } from "../util/tasks.ts";
 import { SILENT_MS } from "./bootstrap.ts";
+import { LOADED } from "./drafts.ts";
 import { draftOf, holdsCatalog } from "./entries.ts";
 import { readNamedGroup } from "./group_backup.ts";
 import type { LocalGroups } from "./local_groups.ts";
@@ -36,6 +38,11 @@ const MAX_SKIPS = 9_000;
  * it, and an overflow would fail the whole host's storage.
  */
 const MAX_COUNTER = 2 ** 48;
+
+/** Interval of the requests to a host that has no vote in the draft yet. */
+const ASK_MS = 1_000;
+/** How much longer than other hosts one with an earlier release may take. */
+const EARLIER_RELEASE_MS = 15_000;
 
 /** One call that restores a group. */
 interface DraftRequest
@@ -58,6 +65,10 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   readonly #startedAt: number;
   /** When to stop waiting for the hosts beyond a majority. */
   #proceedAt: number | undefined;
+  /** The latest response of each host to `LOADED`, by member id. */
+  readonly #loaded = new Map<number, unknown>();
+  /** When each host was last asked. `Infinity` while it has not responded. */
+  readonly #askedAt = new Map<number, number>();
 
   constructor(
     groups: LocalGroups<C, R, Q, A, E, M>,
@@ -131,16 +142,30 @@ export class DraftBuilder<C, R, Q, A, E, M> {
         `The backup has version ${stored} of the machine, but member ${outdated.id} runs version ${outdated.version}`,
       );
     }
-    // A staging member becomes a voter only when it has all the data, but a
-    // witness has a vote before it has ever responded. So a silent witness
-    // counts only once all hosts have a vote, when every quorum of the group is
-    // a majority of the hosts.
     const voting = replicas.filter(hasVote);
-    const usable = voting.filter(({ matchIndex, role }) =>
-      role === "voter" || matchIndex || voting.length === voters.length
+    for (const voter of voters) {
+      this.#ask(voter, voting.some(({ id }) => id === voter.id) ? 0 : ASK_MS);
+    }
+    const failed = voters.filter(({ id }) => this.#loaded.get(id) === "failed");
+    if (failed.length >= voters.length / 2) {
+      throw new RaftError(
+        "machineFailed",
+        `Member ${
+          failed[0]?.id
+        } cannot load the backup. Its log has the reason`,
+      );
+    }
+    // A voter has stored all the data, but its machine may still fail on it. A
+    // witness has a vote before it has ever responded. So a silent witness counts
+    // only once all hosts have a vote, when every quorum of the group is a
+    // majority of the hosts.
+    const usable = voting.filter(({ id, matchIndex, role }) =>
+      role === "voter"
+        ? this.#loaded.get(id) === true
+        : matchIndex || voting.length === voters.length
     );
     if (usable.length <= voters.length / 2) {
-      return "a majority of the hosts must have its data";
+      return "a majority of the hosts must have loaded its data";
     }
     // With only two of three hosts as voters, the group would depend on both.
     // So wait for the remaining hosts about as long as the majority took, but
@@ -155,11 +180,32 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
     );
     // Only a voter can keep the group from migrating during a rolling upgrade.
-    if (joining.some(({ version }) => (version ?? own) < own)) {
-      return "a host with an earlier release is catching up";
+    const earlier = joining.find(({ version }) => (version ?? own) < own);
+    if (earlier !== undefined) {
+      const reason =
+        `member ${earlier.id} runs an earlier release, and is still catching up`;
+      if (now < this.#proceedAt + EARLIER_RELEASE_MS) return reason;
+      throw new RaftError(
+        "timeout",
+        `The group would migrate too early: ${reason}. Upgrade or stop that member`,
+      );
     }
     const isJoining = replicas.length < voters.length || joining.length > 0;
     return isJoining && now < this.#proceedAt ? "a host is catching up" : null;
+  }
+
+  #ask({ address, id }: MemberStatus, pauseMs: number): void {
+    const { clock } = this.#host;
+    const askedAt = this.#askedAt.get(id) ?? this.#startedAt;
+    if (this.#loaded.get(id) === true || clock.now() - askedAt < pauseMs) {
+      return;
+    }
+    this.#askedAt.set(id, Infinity);
+    void this.#host.request(address, LOADED, this.#request.group, {
+      timeoutMs: ASK_MS,
+    })
+      .then((response) => this.#loaded.set(id, response), noop)
+      .then(() => this.#askedAt.set(id, clock.now()));
   }
 
   async #store(

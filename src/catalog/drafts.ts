@@ -20,6 +20,8 @@ import {
 
 /** Asks a host whether the call that builds a draft is still running there. */
 export const BUILDING = "balsa.catalog.building";
+/** Asks a host whether its machine has loaded a draft, or has `"failed"` to. */
+export const LOADED = "balsa.catalog.loaded";
 /** The leader cancels a draft whose host has not responded for this long. */
 const ABANDONED_MS = 5_000;
 

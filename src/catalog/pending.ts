@@ -19,7 +19,7 @@ export function describePending(entry: CatalogEntry): string | undefined {
     case "restoring":
       return `${group} is being restored by member ${entry.builder}. To cancel, run: balsa groups delete ${NUMBER_PREFIX}${entry.group}`;
     case "accepted":
-      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To give up both, run: ${remove} --force`;
+      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run: ${remove} --force`;
     case "deleting":
       return `${group} is being deleted, which needs its quorum. To finish without it, run: ${remove} --force`;
     case "abandoned":

@@ -28,14 +28,18 @@ export interface Overview extends WantedMembers {
     readonly name: string;
     readonly group: GroupId;
     /** False once the group is known to work without the removed hosts. */
-    readonly mayNeedRemoved: boolean;
+    readonly mayNeedRemovedHost: boolean;
   }[];
 }
 
 const SCHEMA: z.ZodMiniType<Overview> = z.object({
   clusterId: z.int(),
   groups: z.array(
-    z.object({ name: z.string(), group: z.int(), mayNeedRemoved: z.boolean() }),
+    z.object({
+      name: z.string(),
+      group: z.int(),
+      mayNeedRemovedHost: z.boolean(),
+    }),
   ),
   removed: z.array(z.int()),
   members: z.array(z.object({
@@ -49,13 +53,13 @@ const SCHEMA: z.ZodMiniType<Overview> = z.object({
 export function toOverview(
   { conf, id, members, ready }: GroupStatus,
   entries: readonly CatalogEntry[],
-  mayNeedRemoved: (entry: CatalogEntry) => boolean,
+  mayNeedRemovedHost: (entry: CatalogEntry) => boolean,
 ): Overview | null {
   if (!ready || conf.witnesses.includes(id)) return null;
   const groups = entries.filter((entry) => "group" in entry).map((entry) => ({
     name: ownerOf(entry),
     group: entry.group,
-    mayNeedRemoved: mayNeedRemoved(entry),
+    mayNeedRemovedHost: mayNeedRemovedHost(entry),
   }));
   const own = members.map(({ id, address, role }) => ({ id, address, role }));
   const { clusterId, removed } = conf;

@@ -58,7 +58,7 @@ const MAX_LINE_LENGTH = 4_000;
 /** Maximum number of lines of an error and its causes. */
 const MAX_STACK_LINES = 60;
 
-/** The events that an operator needs in full, even if nothing is wrong. */
+/** These events are never throttled, and reach standard error at any level. */
 const ALWAYS_LOGGED: readonly string[] = ["deletion", "shutdown"];
 
 /**
@@ -101,7 +101,7 @@ export class Log {
   readonly groupNames: Map<number, string> = new Map();
   /**
    * Returns true if a group's name does not refer to that group now, because
-   * the group is still being restored, or was replaced or deleted.
+   * the group is still being restored, is unclaimed, or was replaced or deleted.
    */
   isHidden: ((group: number) => boolean) | undefined;
   /**

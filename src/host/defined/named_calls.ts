@@ -132,7 +132,7 @@ export function bindQueries<Q>(
 
 /**
  * @param follow Yields the reply of each run, until its signal aborts.
- * @param onStopped Throws if the member has not stopped for a shutdown.
+ * @param onStopped Called if the member stops. It may throw, to fail the iteration.
  */
 export function bindLive<Q>(
   follow: (call: NamedCall, signal: AbortSignal) => AsyncIterable<Reply>,

@@ -63,6 +63,8 @@ interface Usage {
   readonly isSharer: boolean;
   /** The group's own quota, or `Infinity`. */
   readonly ownBytes: number;
+  /** See `MemberContext.isHidden`. */
+  readonly isHidden?: (() => boolean) | undefined;
   bytes: number;
 }
 
@@ -128,7 +130,12 @@ export class StateMemory {
 
   /** Returns how large a state may become beside the others. */
   shareOf(usage: Usage, scale: number): number {
-    const others = this.usedBytes - usage.bytes;
+    // A draft gets the room of the group that it will replace.
+    const own = usage.isHidden?.()
+      ? [...this.#usages].filter(({ group }) => group === usage.group)
+        .reduce((sum, { bytes }) => sum + bytes, 0)
+      : usage.bytes;
+    const others = this.usedBytes - own;
     const taken = others + this.#heldBack(usage, scale);
     const left = Math.floor(this.maxBytes * scale) - taken;
     // A group that was created on a full host had no room set aside for it, so
@@ -213,8 +220,8 @@ export class StateQuota {
     memory: StateMemory,
     measure: () => number,
     ownBytes: number | undefined,
-    { group, isExempt = false, reservedBytes, stateParts }:
-      & Pick<Usage, "group">
+    { group, isExempt = false, isHidden, reservedBytes, stateParts }:
+      & Pick<Usage, "group" | "isHidden">
       & { readonly isExempt?: boolean }
       & Pick<MachineInternals, "reservedBytes" | "stateParts">,
   ) {
@@ -223,7 +230,13 @@ export class StateQuota {
     this.#parts = stateParts;
     this.#reserved = reservedBytes;
     const isSharer = !isExempt || ownBytes === undefined;
-    this.#usage = { group, isSharer, ownBytes: ownBytes ?? Infinity, bytes: 0 };
+    this.#usage = {
+      group,
+      isHidden,
+      isSharer,
+      ownBytes: ownBytes ?? Infinity,
+      bytes: 0,
+    };
     memory.add(this.#usage);
     this.update();
   }

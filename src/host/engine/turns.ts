@@ -229,6 +229,9 @@ export class HostEngine implements TransportHandler {
   storageId: string | null = null;
   /** See `RaftHost.drain`. */
   isDraining = false;
+  /** Returns the members that a catalog wants a group to have. */
+  listHosts: (group: GroupId) => readonly { id: number; role: string }[] =
+    () => [];
   readonly #options: HostEngineOptions;
   readonly #eventLog: HostEventLog;
   readonly #ticker: Ticker;

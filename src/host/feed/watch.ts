@@ -54,7 +54,7 @@ const WATCH_OPTIONS: CallShape<WatchOptions> = {
 /**
  * See `RaftGroup.watch`.
  *
- * @param onStopped Throws if the member has not stopped for a shutdown.
+ * @param onStopped Called if the member stops. It may throw, to fail the iteration.
  */
 export function watchFeed<E>(
   source: FeedSource<E>,

@@ -25,12 +25,16 @@ export class VersionActivation {
 
   /** Called at each tick of a leader that has committed an entry in its term. */
   tick(now: number): void {
-    const { core, electionMs, peers, runner, settings } = this.#context;
+    const { core, electionMs, engine, group, peers, runner, settings } =
+      this.#context;
     const { own = 1, stored = 1 } = runner.versions ?? {};
     if (this.#isPending || runner.canFork || own === stored) return;
-    if (this.#context.isHidden) return;
-    // A witness applies no commands, so its release does not matter.
-    const others = core.conf.addresses.filter(({ id }) =>
+    // A witness applies no commands, so its release does not matter. A host that
+    // has yet to join the group counts as silent.
+    const hosts = engine.listHosts(group).filter(({ role }) =>
+      role !== "witness"
+    );
+    const others = [...core.conf.addresses, ...hosts].filter(({ id }) =>
       id !== core.id && !core.conf.witnesses.includes(id)
     );
     const versions = others.map(({ id }) => {

@@ -77,7 +77,10 @@ interface Totals {
  */
 export function runOnce(
   store: Tables,
-  { release, maxKeyBytes }: { release: Release; maxKeyBytes(): number },
+  { release, maxKeyBytes }: {
+    release: Release;
+    maxKeyBytes(isDeletion: boolean): number;
+  },
   call: NamedCall,
   handle: () => Effect,
 ): Effect {
@@ -105,7 +108,9 @@ export function runOnce(
   if (reply.error?.isBug) return effect;
 
   const { retentionMs } = release.idempotency;
-  const maxBytes = maxKeyBytes();
+  const maxBytes = maxKeyBytes(
+    effect.writes.some(({ type }) => type !== "put"),
+  );
   const { time, wallTime, used, largest } = advanceClock(store, release);
   const encoded = encodeCbor(reply);
   const bytes = measureKey(caller) + encoded.length;
@@ -242,9 +247,12 @@ function measureKey(caller: string): number {
 }
 
 /**
- * Returns the limit for a group's keys. It does not follow the group's share of
- * the host's quota, which shrinks as other groups grow. Instead, keys may use the
- * margin beyond the reserve that is still free, and at least an even part of it.
+ * Returns the limit for a group's keys. The group's share of the host's quota
+ * shrinks as other groups grow, so keys may also use an equal share, or what is
+ * left of a margin above the host's quota.
+ *
+ * @param isDeletion Takes the margin from above the reserve, which updates may
+ * have used up.
  */
 export function findKeyLimit(
   { idempotency }: Release,
@@ -253,12 +261,15 @@ export function findKeyLimit(
     evenShare: number;
     stateBytes: number;
   },
+  isDeletion = false,
 ): number {
   if (evenShare === Infinity) return idempotency.maxBytes ?? Infinity;
-  const margin = quota(1 + RESERVE + QUOTA_RATIO) -
-    Math.max(quota(1 + RESERVE), stateBytes);
-  return idempotency.maxBytes ??
-    Math.floor(Math.max(evenShare * QUOTA_RATIO, margin));
+  const [from, to] = isDeletion
+    ? [1 + RESERVE, 1 + RESERVE + QUOTA_RATIO]
+    : [1, 1 + RESERVE / 2];
+  const margin = quota(to) - Math.max(quota(from), stateBytes);
+  const share = Math.max(quota(1), evenShare) * QUOTA_RATIO;
+  return idempotency.maxBytes ?? Math.floor(Math.max(share, margin));
 }
 
 function stepMs({ idempotency }: Release): number {

@@ -117,7 +117,7 @@ export interface MachineDefinition<
      * The memory for keys on each member. A key takes about 250 bytes plus its
      * result. At the limit, new keys fail with `tooManyKeys`, as do those of a
      * caller that would hold more than remains free. By default, the groups of a
-     * host share this memory, and each is guaranteed an even part.
+     * host share this memory, and each is guaranteed an equal share.
      *
      * @default {a quarter of `limits.maxStateBytes`}
      */

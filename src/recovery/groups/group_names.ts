@@ -8,6 +8,7 @@ import {
   CATALOG_GROUP,
   Entries,
   isEnding,
+  isFinal,
   isPermanent,
   ISSUED_ABOVE,
   numberOf,
@@ -100,7 +101,7 @@ export class GroupNames {
     for (const log of logs) {
       const { group } = log.stored;
       const isKnown = this.#names.has(group) || deleted.has(group) ||
-        this.#entries.fateOf(group) !== undefined;
+        isFinal(this.#entries.fateOf(group));
       if (isKnown || !isIssued(group)) continue;
       // Data whose name is unreadable is still kept.
       this.#strays.set(
@@ -161,7 +162,7 @@ export class GroupNames {
     return isIssued(group) && this.#hasCatalog && !this.#names.has(group);
   }
 
-  /** Returns true for the remains of an unfinished creation or restore. */
+  /** Returns true for an unlisted group that never stored its name. */
   hasNeverServed(group: GroupId): boolean {
     return this.#strays.has(group) && this.#strays.get(group) === undefined;
   }
@@ -179,11 +180,19 @@ export class GroupNames {
    */
   rescueAfter({ index, term }: Pick<Entry, "index" | "term">): Entry[] {
     const codec = new CommandCodec(new KvMachine());
-    return this.unclaimed().map(({ group, name }, at) => ({
+    const rescues = this.unclaimed().map(({ group, name }) =>
+      rescue(group, name, this.#entries.all.get(name))
+    );
+    // A full catalog would refuse them. Its next leader checks the quota again.
+    const makeRoom = { type: "setFull", isFull: false } as const;
+    return (rescues.length > 0 ? [makeRoom, ...rescues] : []).map((
+      command,
+      at,
+    ) => ({
       type: "command",
       term,
       index: index + 1 + at,
-      data: codec.encode(rescue(group, name, this.#entries.all.get(name))),
+      data: codec.encode(command),
     }));
   }
 
@@ -236,7 +245,7 @@ export async function findInBackup(
   return names.resolve(selector, file);
 }
 
-/** A disk that fails says nothing about the data, so that error is not ignored. */
+/** Ignores damaged data, but rethrows I/O errors, which say nothing about it. */
 function ignoreDamage(error: unknown): undefined {
   if (isRaftError(error, "storageFailed")) throw error;
 }

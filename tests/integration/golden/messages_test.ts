@@ -56,7 +56,7 @@ describe("A host responds to the requests of 0.1.0", () => {
       await catalog.untilRemoved();
       assertEquals(await ask("balsa.catalog.overview"), {
         clusterId: catalog.member.status().conf.clusterId,
-        groups: [{ name: "orders", group, mayNeedRemoved: false }],
+        groups: [{ name: "orders", group, mayNeedRemovedHost: false }],
         members: [{ id: 1, address: "a:1", role: "voter" }],
         removed: [],
       });

@@ -115,6 +115,14 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--workers ${CORES} ${seedRange(seed, 2_000)}`],
   }),
   campaign({
+    name: "sim:moves",
+    description: "2,000 fresh seeds of a catalog, which must reach every pair",
+    program: SIMULATOR,
+    runs: (
+      seed,
+    ) => [`--workers ${CORES} --scenario moves ${seedRange(seed, 2_000)}`],
+  }),
+  campaign({
     name: "sim:machines",
     description: "Fresh seeds with the key-value machine and with SQLite",
     program: SIMULATOR,

@@ -442,7 +442,7 @@ export const MOVES_MARKS = [
 ] as const;
 
 /** Marks of the scenario `discovery`. */
-export const SCENARIO_MARKS = [
+export const DISCOVERY_MARKS = [
   "hostJoined",
   "listedWitnessRejoined",
   "voterRejoined",
@@ -456,7 +456,8 @@ export const SCENARIO_MARKS = [
   "waitedForQuorum",
 ] as const;
 
-export type ScenarioMark = (typeof SCENARIO_MARKS | typeof MOVES_MARKS)[number];
+export type ScenarioMark =
+  (typeof DISCOVERY_MARKS | typeof MOVES_MARKS)[number];
 
 export type Coverage = Readonly<
   Record<Mark | BankMark | RemoteMark | ScenarioMark, number>
@@ -467,7 +468,7 @@ export const ALL_MARKS = [
   ...MARKS,
   ...BANK_MARKS,
   ...REMOTE_MARKS,
-  ...SCENARIO_MARKS,
+  ...DISCOVERY_MARKS,
 ] as const;
 
 export function noMarks(): Coverage {

@@ -25,7 +25,11 @@ import {
   withScenarios,
 } from "../../support/simulator/campaign.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
-import { addMarks, ALL_MARKS } from "../../support/simulator/marks.ts";
+import {
+  addMarks,
+  ALL_MARKS,
+  MOVES_MARKS,
+} from "../../support/simulator/marks.ts";
 import { recordTrace, replayTrace } from "../../support/simulator/trace.ts";
 import { resolveOptions } from "../../support/simulator/run_builtin.ts";
 
@@ -131,8 +135,10 @@ async function replay(path: string, args: SimArguments): Promise<number> {
 function printResult(result: SimResult, args: SimArguments): number {
   const { seed, failure } = result;
   const marks = addMarks(result.marks);
-  const reached = ALL_MARKS.filter((mark) => marks[mark] > 0);
-  console.log(`reached ${reached.join(" ")}`);
+  const reached = [...ALL_MARKS, ...MOVES_MARKS].filter((mark) =>
+    marks[mark] > 0
+  );
+  console.log(`reached ${reached.join(", ")}`);
   console.log(
     `seed ${seed}: ${result.steps} events in ${result.elapsedMs} virtual ms, ${result.committedCount} entries committed, ${result.okCount} operations ok, ${result.unknownCount} with an unknown outcome`,
   );

@@ -75,7 +75,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a host deletes every group that its version of the list lacks",
     patches: [{
       file: GROUPS,
-      find: `if (this.entries.fateOf(group) !== undefined) return true;`,
+      find: `if (isFinal(fate)) return true;`,
       replace: `if (group > 0) return true;`,
     }],
   },

@@ -16,13 +16,14 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       "a host that replays an old list deletes the groups that are drafts in it",
     patches: [{
       file: GROUPS,
-      find: `if (this.entries.fateOf(group) !== undefined) return true;`,
-      replace: `if (this.entries.fateOf(group) !== undefined) return true;
-      if (ending.has(group) && !isCurrent) return true;`,
+      find: `if (isFinal(fate)) return true;`,
+      replace: `if (isFinal(fate)) return true;
+      if (known.has(group) && !isCurrent) return true;`,
     }, {
       file: ENTRIES,
-      find: `if (isDraft && predatesRecovery) {`,
-      replace: `if (isDraft && (predatesRecovery || this.isRecovered?.())) {`,
+      find: `if (isDraftStage && predatesRecovery) {`,
+      replace:
+        `if (isDraftStage && (predatesRecovery || this.isRecovered?.())) {`,
     }, {
       file: GROUPS,
       find: `    this.#members = new GroupMembers({`,
@@ -70,6 +71,25 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     }],
   },
   {
+    id: "force-trusts-a-lost-removal",
+    what: "a forced cluster keeps a member whose removal a repair has lost",
+    patches: [{
+      file: "src/recovery/force/force_new_cluster.ts",
+      find: `...removed.flatMap(`,
+      replace:
+        `...removed.filter((id) => !stored.conf?.conf.removed.includes(id)).flatMap(`,
+    }],
+  },
+  {
+    id: "draft-competes-with-its-predecessor",
+    what: "a large group cannot be replaced by a backup that needs a migration",
+    patches: [{
+      file: "src/host/engine/state_memory.ts",
+      find: `usage.isHidden?.()`,
+      replace: `false`,
+    }],
+  },
+  {
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
     patches: [{
@@ -83,8 +103,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a name with unclaimed data can be created empty",
     patches: [{
       file: ENTRIES,
-      find: `unclaimed.slice(0, 1)`,
-      replace: `unclaimed.slice(0, 0)`,
+      find: `unclaimed ? [unclaimed.name] : []`,
+      replace: `[]`,
     }],
   },
   {
@@ -112,9 +132,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     patches: [{
       file: GROUPS,
       find:
-        `if (status?.stopped === null || entry?.mayNeedRemoved !== false) {`,
+        `if (status?.stopped === null || entry?.mayNeedRemovedHost !== false) {`,
       replace:
-        `if (status?.stopped === null || !status && entry?.mayNeedRemoved !== false) {`,
+        `if (status?.stopped === null || !status && entry?.mayNeedRemovedHost !== false) {`,
     }],
   },
   {
@@ -132,8 +152,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       "a draft commits a `commandVersion` before the older hosts have joined it",
     patches: [{
       file: "src/host/member/version_activation.ts",
-      find: `if (this.#context.isHidden) return;`,
-      replace: ``,
+      find: `...core.conf.addresses, ...hosts`,
+      replace: `...core.conf.addresses`,
     }],
   },
   {
@@ -159,7 +179,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a full host refuses the idempotency keys of a small group",
     patches: [{
       file: "src/machines/define/idempotency.ts",
-      find: `Math.max(evenShare * QUOTA_RATIO, margin)`,
+      find: `Math.max(share, margin)`,
       replace: `quota(1) * QUOTA_RATIO`,
     }],
   },

@@ -15,7 +15,7 @@ import type { SimParts } from "../../../../src/simulator/world/context.ts";
 import { present } from "../../present.ts";
 import { Deployment, type Server } from "./deployment.ts";
 import { type Backup, Jobs } from "./moves/jobs.ts";
-import { isShop, PlantedBug, type Shop } from "./moves/machines.ts";
+import { isShop, type Shop } from "./moves/machines.ts";
 import { type Operation, OPERATIONS } from "./moves/operations.ts";
 import { Operators } from "./moves/operators.ts";
 import { Site, type World } from "./moves/site.ts";
@@ -53,7 +53,7 @@ export class MovesScenario implements Scenario, World {
     const random = new SimRandom(given.seed).fork("moves");
     this.hasFaults = random.chance(0.4);
     this.#enabled = OPERATIONS.filter((one) =>
-      random.chance(JOBS.some((job) => job === one) ? 0.7 : 0.45)
+      random.chance(JOBS.some((job) => job === one) ? 0.7 : 0.5)
     );
     const options = withFewerEvents(given, random);
     const deployment = this.deployment = new Deployment(
@@ -63,12 +63,10 @@ export class MovesScenario implements Scenario, World {
     );
     if (this.has("fill")) deployment.maxStateBytes = 400_000;
     if (this.has("limit")) {
-      deployment.sharedBytes = random.pick([50_000, 200_000]);
+      deployment.sharedBytes = random.pick([5_000, 50_000]);
     }
-    deployment.mayStop = ({ cause, code }, server) =>
-      cause instanceof PlantedBug ||
-      code === "unsupportedFormat" &&
-        this.#siteOf(server).releaseOf(server).version === 1;
+    deployment.mayStop = (reason, server) =>
+      this.#siteOf(server).mayStop(reason, server);
     const east = new Site(
       this,
       "east",
@@ -132,7 +130,7 @@ export class MovesScenario implements Scenario, World {
 
   async finish(): Promise<void> {
     const [east] = this.#operators;
-    const { cluster } = present(this.sites[0]);
+    const site = present(this.sites[0]);
     const random = this.deployment.random.fork("finish");
     const upgradeAll = async () => {
       if (!this.has("rollOut") && !this.has("rollBack")) return;
@@ -151,13 +149,13 @@ export class MovesScenario implements Scenario, World {
     await this.#converge(...useAll);
     // After a fault that leaves a quorum, all groups must still serve.
     if (random.chance(0.25)) {
-      const now = present(this.sites[0]).cluster;
+      const { cluster } = site;
       await this.#converge(() =>
-        random.chance(0.5) ? now.loseServer() : now.loseDisk()
+        random.chance(0.5) ? cluster.loseServer() : cluster.loseDisk()
       );
       await this.#converge(() => present(east).churn.useAll(), ...useAll);
     }
-    if (!cluster.isLost) cluster.checks.checkHistories();
+    site.cluster.checks.checkHistories();
   }
 
   async #runUntilIdle(findObstacle = (): string | null => null): Promise<void> {

@@ -9,6 +9,7 @@ import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
+import { present } from "../../../present.ts";
 import type { Outcome, Server } from "../deployment.ts";
 import { CALL_MS, type Cluster } from "./cluster.ts";
 import { ALL, type KvGroup } from "./machines.ts";
@@ -62,7 +63,7 @@ export class Churn {
     const cluster = this.#cluster;
     const { id = 0 } = cluster.survivors.find(({ role }) => role === "voter") ??
       {};
-    const server = cluster.serverOf(id);
+    const server = present(cluster.serverOf(id));
     const listed = this.#names.filter((name) => cluster.entries.all.has(name));
     const last = `last of ${cluster.name}`;
     const steps = [
@@ -71,11 +72,9 @@ export class Churn {
       ["createIfMissing", last],
       ["write", last],
       ["delete", last],
-      // The next fault finds a group that was created after this one.
-      ["createIfMissing", last],
     ] as const;
     for (const [call, name] of steps) {
-      while (!server || !await this.#call(server, call, name)) {
+      while (!await this.#call(server, call, name)) {
         await this.#world.deployment.sleep(THINK_MS);
       }
     }

@@ -14,6 +14,7 @@ import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { joinSignals } from "../../../../../src/util/aborts.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
+import { present } from "../../../present.ts";
 import type { Server } from "../deployment.ts";
 import { AimedFaults } from "./aimed_faults.ts";
 import { isShop } from "./machines.ts";
@@ -43,6 +44,7 @@ const REFUSALS = [
   "groupExists",
   "keyReused",
   "machineFailed",
+  "unsupportedFormat",
 ] as const;
 const RESTORE_MS = 25_000;
 const ABANDONED = new RaftError("groupDeleted", "The operator has given up", {
@@ -67,6 +69,7 @@ export class Jobs {
   readonly #world: World;
   readonly #name: string;
   readonly #random: SimRandom;
+  readonly #permits: (() => void)[] = [];
   #runningCount = 0;
   #isExclusive = false;
 
@@ -78,6 +81,16 @@ export class Jobs {
     this.#random = world.deployment.random.fork(`jobs of ${tenant.name}`);
   }
 
+  /** A recovery may lose receipts, so the jobs under way may take effect again. */
+  onRecovery(site: Site): void {
+    if (this.isBusy) this.#permits.push(site.copies.permit(this.#name));
+  }
+
+  #end(): void {
+    if (--this.#runningCount > 0) return;
+    for (const release of this.#permits.splice(0)) release();
+  }
+
   get isBusy(): boolean {
     return this.#runningCount > 0;
   }
@@ -87,7 +100,7 @@ export class Jobs {
     if (this.#isExclusive) return;
     this.#runningCount++;
     await job(this.tenant.home);
-    this.#runningCount--;
+    this.#end();
   }
 
   /** Runs a job that concerns both sites, once all others have ended. */
@@ -98,7 +111,7 @@ export class Jobs {
     while (this.isBusy) await deployment.sleep(200);
     this.#runningCount++;
     await job();
-    this.#runningCount--;
+    this.#end();
     this.#isExclusive = false;
   }
 
@@ -168,7 +181,7 @@ export class Jobs {
     const name = this.#name;
     const expected = this.tenant.expect(site, "Backing up");
     return await site.retry(expected, async (catalog, server) => {
-      const listed = await catalog.open(group ? NUMBER_PREFIX : name, WAIT);
+      const listed = await catalog.open(group ? "none" : name, WAIT);
       if (group && !site.viewOf(server).unclaimed().has(group)) return;
       const member: AnyGroup | undefined = group
         ? site.viewOf(server).find(group)
@@ -251,32 +264,25 @@ export class Jobs {
         else await this.#cancel(site);
       });
     }
-    const refusals = [
-      ...REFUSALS,
-      ...backup.isUpgraded ? ["unsupportedFormat" as const] : [],
-      ...this.#world.has("fill") ? ["storeFull" as const] : [],
-    ];
+    const refusals = this.#world.has("fill")
+      ? [...REFUSALS, "storeFull" as const]
+      : REFUSALS;
     const expected = this.tenant.expect(site, "Restoring", ...refusals);
     // A tenant that had failed before the call is a reason to refuse, not to hang.
     const isExcused = (since: number) =>
       expected.isExcused?.(since) === true &&
       !(failed !== undefined && failed === this.#findFailed(site) && isAlone);
-    let isUncertain = false;
-    const result = await site.retry({ ...expected, isExcused }, (...args) => {
-      const wasUncertain = isUncertain;
-      isUncertain = true;
-      return call(...args).catch((error) => {
-        if (error?.outcome === "notAppended") isUncertain = wasUncertain;
-        throw error;
-      });
-    });
+    const result = await site.retry({ ...expected, isExcused }, call);
     await deployment.sleep(1);
     const isSame = epoch === site.epoch;
+    if (isRaftError(result, "unsupportedFormat") && !backup.isUpgraded) {
+      fail("catalog", `The version of a draft has risen: ${result.message}`);
+    }
     if (isRaftError(result)) {
       // The restore of a failed tenant must not strike once that is repaired.
       const hasStayedFailed = failed !== undefined &&
         failed === this.#findFailed(site);
-      if (!isUncertain || hasStayedFailed) release();
+      if (result.outcome === "notAppended" || hasStayedFailed) release();
       if (result.code === "groupDeleted") {
         deployment.marks.hit("restoreDeleted");
       }
@@ -287,7 +293,7 @@ export class Jobs {
     if (isOwn && isSame) {
       copies.all.get(result.group)?.restoredFrom(backup.keys);
     }
-    if (isSame) release();
+    release();
     if (!isSame || !random.chance(0.2)) return true;
     // With the same key, this must discard nothing.
     await this.#world.pause(random, 1_500);
@@ -314,7 +320,7 @@ export class Jobs {
   /** Moves the tenant as the runbook says. With `isUndone`, only fences it. */
   async move({ isUndone }: { isUndone: boolean }): Promise<boolean> {
     const from = this.tenant.home;
-    const to = this.#world.sites.find((site) => site !== from) ?? from;
+    const to = present(this.#world.sites.find((site) => site !== from));
     await this.tidy();
     if (this.tenant.home !== from) return false;
     const backup = await this.backUp(from, { final: true });

@@ -82,9 +82,7 @@ export class Operators {
       );
       this.#repeat(["fail"], 20_000, () => this.#fail());
     }
-    if (this.#world.has("backUpCluster")) {
-      this.#repeat(["backUpCluster"], 12_000, () => this.#backUp());
-    }
+    this.#repeat(["backUpCluster"], 12_000, () => this.#backUp());
   }
 
   #repeat(
@@ -163,7 +161,7 @@ export class Operators {
             this.#clusterBackups.push({ chunks, copies, keys });
             for (const [group, own] of keys) {
               const copy = copies.get(group);
-              if (copy && copy.listedAs === copy.name && groups.length > 1) {
+              if (copy && copy.listedAs === copy.name) {
                 const isUpgraded =
                   view.find(group)?.status().versions?.stored !== 1;
                 this.#backups.push({
@@ -190,10 +188,11 @@ export class Operators {
     if (!isPossible || recovery.isOffline) return;
     const kind = random.pick(kinds);
     await site.pairs.track(kind, async () => {
-      const isRecovered = kind === "restoreCluster"
-        ? await recovery.restore(random.pick(this.#clusterBackups))
-        : await recovery.force({ isTruncated: kind === "truncate" });
-      if (!isRecovered) return false;
+      if (kind === "restoreCluster") {
+        await recovery.restore(random.pick(this.#clusterBackups));
+      } else if (!await recovery.force({ isTruncated: kind === "truncate" })) {
+        return false;
+      }
       const { cluster } = site;
       this.#startChurn();
       const growCount = cluster.servers.length === 1
@@ -202,7 +201,8 @@ export class Operators {
       this.#world.deployment.spawnUser(async () => {
         for (let count = growCount; count > 0 && !cluster.isLost; count--) {
           await this.#changeHosts(async () => {
-            if (!cluster.isLost) await cluster.grow();
+            if (cluster.isLost) return false;
+            await cluster.grow();
             return true;
           }).catch((error) => {
             if (!(error instanceof ClusterLost)) throw error;
@@ -220,6 +220,7 @@ export class Operators {
     if (site.version === 2 && !world.has("rollBack")) return;
     const isRolledBack = world.has("rollBack") && random.chance(0.6);
     await site.pairs.track("rollOut", async () => {
+      const isNew = site.version === 1;
       for (const server of random.shuffle(site.servers).slice(1)) {
         if (site.version === 2) break;
         await this.#deploy(server, 2);
@@ -233,7 +234,7 @@ export class Operators {
           return true;
         });
       }
-      return true;
+      return isNew;
     });
     // A tenant whose version has risen is down until the release is back.
     const isNeeded = [...site.copies.all.values()].some((one) =>
@@ -282,7 +283,8 @@ export class Operators {
       value: new Uint8Array(),
     } as const;
     await site.pairs.track("fail", async () => {
-      const result = await site.attempt(
+      const stops = site.failureCount;
+      await site.attempt(
         tenant.expect(site, "Breaking"),
         async (catalog) =>
           await (catalog.get(tenant.name) as KvGroup)?.propose(put, WAIT),
@@ -290,7 +292,7 @@ export class Operators {
       await this.#wait(this.#random.pick([3_000, 15_000, 35_000]));
       bugs.fixed = Math.max(bugs.fixed, bug);
       await this.#world.deployFix();
-      return isRaftError(result);
+      return site.failureCount > stops;
     });
   }
 

@@ -6,7 +6,8 @@
  */
 import {
   CATALOG_GROUP,
-  isPermanent,
+  groupOf,
+  ISSUED_ABOVE,
 } from "../../../../../src/catalog/entries.ts";
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import {
@@ -71,7 +72,7 @@ export class Recovery {
     this.#random = world.deployment.random.fork(`recovery of ${site.name}`);
   }
 
-  async restore({ chunks, copies, keys }: ClusterBackup): Promise<boolean> {
+  async restore({ chunks, copies, keys }: ClusterBackup): Promise<void> {
     const next = this.#loseCluster(this.#random.pick([1, 3, 3]));
     const firstId = 100 * this.#attempts;
     const members = next.servers.map(({ address }, at) => ({
@@ -103,7 +104,6 @@ export class Recovery {
       );
     }
     await this.#resume(next, new Map(keys), copies);
-    return true;
   }
 
   /** Returns false if the tool has refused, and the old cluster has restarted. */
@@ -210,13 +210,11 @@ export class Recovery {
   ): Promise<void> {
     const [site, random, world] = [this.#site, this.#random, this.#world];
     site.cluster.isLost = true;
+    site.cluster.checks.checkHistories();
     site.cluster = next;
     site.epoch++;
     site.copies.recover(survived, copies);
-    // The receipts may be lost, so a job that is under way may act again.
-    for (const { isBusy, tenant } of this.#jobs) {
-      if (isBusy) site.copies.permit(tenant.name);
-    }
+    for (const jobs of this.#jobs) jobs.onRecovery(site);
     site.missing = new Set(world.tenants.keys());
     site.onChange();
     this.isOffline = false;
@@ -241,14 +239,15 @@ export class Recovery {
     if (cluster.isLost) return;
     await world.deployment.sleep(1);
     const { all, revision } = cluster.entries;
-    const lost = [...all.values()].filter((entry) =>
-      isPermanent(entry) && revision - entry.revision >= DEFAULT_SKIP &&
-      !cluster.initialGroups.includes(entry.group)
-    ).map(({ name }) => name);
+    const lost = [...all.values()].filter((entry) => {
+      const group = groupOf(entry) ?? Infinity;
+      const isOld = revision - (group - ISSUED_ABOVE) >= DEFAULT_SKIP;
+      return isOld && !cluster.initialGroups.includes(group);
+    }).map(({ name }) => name);
     site.missing = new Set(lost);
     await world.pause(random, 8_000);
     for (const name of lost) {
-      site.copies.permit(name);
+      const release = site.copies.permit(name);
       const options = {
         ...WAIT,
         force: true,
@@ -258,6 +257,8 @@ export class Recovery {
         if (!cluster.isLost) await catalog.delete(name, options);
       });
       if (cluster.isLost) return;
+      await world.deployment.sleep(1);
+      release();
       site.missing.delete(name);
     }
     for (const { group, owner } of cluster.entries.unclaimed()) {

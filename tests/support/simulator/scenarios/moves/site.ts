@@ -20,6 +20,7 @@ import {
   type RaftErrorCode,
 } from "../../../../../src/contracts/errors.ts";
 import { RESERVE } from "../../../../../src/contracts/machine_internals.ts";
+import type { StopReason } from "../../../../../src/contracts/status.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
 import { QUOTA_RATIO } from "../../../../../src/machines/define/idempotency.ts";
@@ -34,7 +35,7 @@ import {
   type ClusterProgram,
 } from "./cluster.ts";
 import { Copies } from "./copies.ts";
-import { newMachine, type Release } from "./machines.ts";
+import { newMachine, PlantedBug, type Release } from "./machines.ts";
 import { type Operation, PairTracker } from "./operations.ts";
 
 /** The part of a tenant that runs in its hosts. */
@@ -103,6 +104,8 @@ export class Site implements ClusterProgram {
   cluster: Cluster;
   /** The number of recoveries so far. */
   epoch = 0;
+  /** The number of members that a planted bug has stopped. */
+  failureCount = 0;
   /** The version that a server runs, unless `versions` has another. */
   version: Release["version"] = 1;
   /** The version that a server runs from its next start. */
@@ -191,6 +194,14 @@ export class Site implements ClusterProgram {
   onDeletion(server: Server, group: GroupId): void {
     this.observe(server);
     this.copies.checkDeletion(group, server.address);
+  }
+
+  /** A member may stop for a planted bug, or because its release is too old. */
+  mayStop({ cause, code }: StopReason, server: Server): boolean {
+    const isPlanted = cause instanceof PlantedBug;
+    if (isPlanted) this.failureCount++;
+    return isPlanted ||
+      code === "unsupportedFormat" && this.releaseOf(server).version === 1;
   }
 
   onChange(): void {

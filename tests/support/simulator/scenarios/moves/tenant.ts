@@ -26,7 +26,7 @@ const THINK_MS = 1_500;
 /** Tasks are due at multiples of this time, like jobs on a calendar. */
 const CALENDAR_MS = 5_000;
 /** A tenant below this size has far fewer idempotency keys than it may have. */
-const SMALL_BYTES = 20_000;
+const SMALL_BYTES = 7_000;
 
 /** The order that each key of a task belongs to, and the reverse. */
 export type Charges = Map<string, string>;
@@ -156,22 +156,33 @@ export class Tenant {
     if (this.#world.has("runTask")) await this.schedule(shop, this.nextInstant);
     if (!this.#world.has("useKey")) return;
     const options = { ...WAIT, idempotencyKey: this.#world.newKey(this.name) };
-    await site.pairs.track(
-      "useKey",
-      () => shop.commands.remove(0, options).then(() => true),
-    )
-      .catch((error) => {
-        const isRefused = isRaftError(error, "tooManyKeys") ||
-          isRaftError(error, "storeFull");
-        const stateBytes = shop.status().stateBytes ?? Infinity;
-        if (!isRefused || stateBytes > SMALL_BYTES || this.#world.hasFaults) {
-          throw error;
-        }
+    await this.#useKey(
+      site,
+      shop,
+      () => shop.commands.remove(0, options),
+      "storeFull",
+    );
+  }
+
+  /** A small tenant can always use a key, and can always delete. */
+  async #useKey(
+    site: Site,
+    shop: Shop,
+    call: () => Promise<unknown>,
+    forbidden?: "storeFull",
+  ): Promise<void> {
+    await site.pairs.track("useKey", () => call().then(() => true)).catch(
+      (error) => {
+        const isRefused = isRaftError(error) &&
+          ["tooManyKeys", forbidden].includes(error.code);
+        const bytes = shop.status().stateBytes ?? Infinity;
+        if (!isRefused || bytes > SMALL_BYTES) throw error;
         fail(
           "progress",
-          `"${this.name}" has ${stateBytes} bytes, but cannot delete: ${error.message}`,
+          `"${this.name}" has only ${bytes} bytes, but was refused: ${error.message}`,
         );
-      });
+      },
+    );
   }
 
   get nextInstant(): number {
@@ -228,9 +239,10 @@ export class Tenant {
     const { commands } = member as Shop;
     if (!this.#world.has("useKey")) return void await commands.write(key, WAIT);
     const options = { ...WAIT, idempotencyKey: key };
-    await site.pairs.track(
-      "useKey",
-      () => commands.write(key, options).then(() => true),
+    await this.#useKey(
+      site,
+      member as Shop,
+      () => commands.write(key, options),
     );
   }
 
