@@ -74,7 +74,6 @@ jobs:
           name: logs-${{ strategy.job-index }}
           path: |
             dist/logs
-            dist/operator
             dist/soak
             dist/kubernetes
 

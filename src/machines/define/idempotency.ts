@@ -268,7 +268,9 @@ export function findKeyLimit(
     ? [1 + RESERVE, 1 + RESERVE + QUOTA_RATIO]
     : [1, 1 + RESERVE / 2];
   const margin = quota(to) - Math.max(quota(from), stateBytes);
-  const share = Math.max(quota(1), evenShare) * QUOTA_RATIO;
+  // A full group must leave a part of the margin to the others.
+  const own = stateBytes < quota(1) ? quota(1) : 0;
+  const share = Math.max(own, evenShare) * QUOTA_RATIO;
   return idempotency.maxBytes ?? Math.floor(Math.max(share, margin));
 }
 

@@ -24,7 +24,11 @@ import {
   utf8Text,
   wholeNumber,
 } from "../../codec/options.ts";
-import type { Storage, StoredGroup } from "../../contracts/storage.ts";
+import {
+  newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../../contracts/storage.ts";
 import type {
   ConfChangeStep,
   Entry,
@@ -523,13 +527,16 @@ function takeoverEntries(
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;
+  // After a repair, the newest configuration may come from entries that are lost.
+  const newest = newestConf(stored);
+  const { conf } = newest.index > lastIndex ? stored.snapshot : newest;
+  const remaining = removed.filter((id) => !conf.removed.includes(id));
   const steps: ConfChangeStep[] = [
     { type: "addVoter", id, address },
     { type: "register", id, storageId },
     // Removing a member bans its address. Reassign the addresses first, so that
-    // the lost servers can rejoin with empty disks. Include the ids that were
-    // removed before, because a repair may have lost those entries.
-    ...removed.flatMap((id): ConfChangeStep[] => [
+    // the lost servers can rejoin with empty disks.
+    ...remaining.flatMap((id): ConfChangeStep[] => [
       { type: "update", id, address },
       { type: "remove", id },
     ]),

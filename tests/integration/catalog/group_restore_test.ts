@@ -27,6 +27,7 @@ import {
   withHosts,
 } from "../../support/catalog/hosts.ts";
 import { startTenants } from "../../support/catalog/tenants.ts";
+import { faultyMachine } from "../../support/catalog/faulty_machines.ts";
 import { present } from "../../support/present.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
@@ -185,7 +186,7 @@ describe("catalog.create() with a backup", () => {
       }));
       const bytes = await backUpWithKey(await catalog.create("a"), "key");
       for (const { host } of others) {
-        host.startGroup = () => Promise.reject(new Error("Cannot start"));
+        host.startGroup = () => new Promise<never>(noop);
       }
       await assertCode(
         catalog.create("b", { backup: stream(bytes), timeoutMs: 20_000 }),
@@ -193,6 +194,30 @@ describe("catalog.create() with a backup", () => {
       );
       assertEquals(await catalog.open("b"), undefined);
     }));
+
+  for (const delayMs of [0, 30, 500]) {
+    it(`keeps the old group if the other hosts fail to load the backup after ${delayMs} ms`, () =>
+      withHosts(3, async (hosts) => {
+        let isBroken = false;
+        const fail = async () => {
+          await sleep(delayMs);
+          throw new Error("Cannot restore");
+        };
+        const [{ catalog }] = await hosts.startAll((id) => ({
+          newMachine: () =>
+            faultyMachine(isBroken && id > 1 ? "restore" : undefined, fail),
+        }));
+        const old = await catalog.create("a");
+        const backup = stream(await backUpWithKey(old, "key"));
+        isBroken = true;
+        await assertCode(
+          catalog.create("a", { backup, replace: true }),
+          "machineFailed",
+        );
+        await put(old, "later");
+        assertEquals(await catalog.open("a"), old);
+      }));
+  }
 
   it("does not show an empty member on a host that was down", () =>
     withHosts(3, async (hosts) => {
@@ -233,23 +258,22 @@ describe("catalog.create() with a backup", () => {
       const warnings: string[] = [];
       const warn = (line: string) => void warnings.push(line);
       const log = { info: noop, warn, error: warn };
+      const started = await Promise.all(
+        hosts.ids.map((id) => hosts.startHost(id, { log })),
+      );
       const [first] = await Promise.all(
-        hosts.ids.map(async (id) =>
-          startCatalog(await hosts.startHost(id, { log }), {
+        started.map((host) =>
+          startCatalog(host, {
             members: hosts.ids.map(addressOf),
-            newMachine(name) {
-              assert(
-                id === 1 || name === "a",
-                "keeps the draft from a majority",
-              );
-              return newShop();
-            },
+            newMachine: () => newShop(),
             onStart: ({ member }) => void member.work({ charge: noop }),
           })
         ),
       );
       const catalog = present(first);
       const backup = await (await catalog.create("a")).backup({ final: true });
+      // This keeps the draft from a majority.
+      present(started[1]).startGroup = () => new Promise<never>(noop);
       await assertCode(
         catalog.create("b", { backup, timeoutMs: 15_000 }),
         "timeout",

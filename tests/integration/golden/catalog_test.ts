@@ -70,7 +70,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       assertObjectMatch(present(entries.receiptOf(keyed)), receipt[RECEIPT]);
 
       const group = 1_000_001;
-      const kept = { ...receipt, "issued/1000001": null };
+      const kept = receipt;
       await step(commands.attempt(entry(), members), {
         ...kept,
         "names/a": { stage: "bootstrapping", group, members },
@@ -81,7 +81,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         ...active,
         "deletions/a": { isForced: false },
       }, { a: "deleting" });
-      const ended = { ...receipt, "issued/1000001": "deleted" };
+      const ended = { ...receipt, "fates/1000001": "deleted" };
       await step(commands.abandonment(entry()), {
         ...active,
         ...ended,
@@ -98,14 +98,13 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         const stage = { stage: "restoring", builder: 1, group } as const;
         return step(commands.drafting("a", undefined, stage), {
           ...kept,
-          [`issued/${group}`]: null,
           "names/\0a": stage,
           "names/a": { stage: "reserved" },
         }, { "\0a": "restoring", a: "reserved" });
       };
       await step(commands.nextRevision([]), { serial: null }, {});
       await draft(1_000_001, { serial: null });
-      const canceled = { serial: null, "issued/1000001": "abandoned" };
+      const canceled = { serial: null, "fates/1000001": "abandoned" };
       await step(
         commands.cancellation(entry("\0a"), "abandoned"),
         canceled,
@@ -113,7 +112,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       );
 
       await draft(group, canceled);
-      const kept = { ...canceled, "issued/1000002": null };
+      const kept = canceled;
       const [call, source] = ['restore ["a","a"]', "7@other"];
       const keyed = { ...KEYED, call };
       const receipt = { key: PREFIX + RECEIPT, call, source };
@@ -153,7 +152,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       const group = await host.startGroup({ ...MEMBER, group: 1, machine });
       for (const fate of ["deleted", "replaced", "canceled", "abandoned"]) {
         const value = encodeCbor(fate);
-        await group.propose({ type: "put", key: `${PREFIX}issued/7`, value });
+        await group.propose({ type: "put", key: `${PREFIX}fates/7`, value });
         assertEquals(new commands.Entries(machine).fateOf(7), fate);
       }
     }));

@@ -11,6 +11,7 @@ const SEARCHES = [
   ["simulator", `--workers ${CORES} --seeds 1..${CI_SEEDS}`],
   ["simulator", "--workers 1 --seeds 1..6 --machine kv --ticks 400"],
   ["simulator", "--workers 1 --seeds 1..3 --scenario sqlite"],
+  ["simulator", "--workers 1 --seeds 1..15 --scenario moves"],
   ["crash", "--seed 1 --states 2000"],
 ] as const;
 

@@ -202,12 +202,6 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [seedRange(seed, 1_000)],
   }),
   campaign({
-    name: "operator",
-    description: "Operate and kill members of the job queue at random",
-    program: "tests/verify/examples/job_queue/main.ts",
-    runs: (seed) => [seedRange(seed, 10)],
-  }),
-  campaign({
     name: "rolling",
     description: "Restart every member under load without a failed request",
     program: "tests/verify/chaos/rolling_main.ts",

@@ -49,7 +49,7 @@ describe("the catalogue of mutants (H140)", () => {
         assertMatch(file, parts, mutant.id);
       }
       const tests = selectTests(mutant);
-      assert(tests.length > 0, mutant.id);
+      assert(tests.length > 0 || mutant.scenario, mutant.id);
       for (const test of tests) assert(existsSync(test), test);
     }
   });
@@ -119,7 +119,7 @@ describe("planChecks()", () => {
   it("credits the CI tier only with the tests and scenarios that it runs", () => {
     const tests = ["tests/verify/a_test.ts"];
     assertEquals(plan("src/catalog/a.ts", { tests })[0], [
-      "simulator catalog 1 60 10",
+      "simulator moves 1 60 10",
     ]);
     assertEquals(plan("src/rsm/a.ts", { tests, scenario: "sqlite" })[0], []);
   });

@@ -75,9 +75,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a forced cluster keeps a member whose removal a repair has lost",
     patches: [{
       file: "src/recovery/force/force_new_cluster.ts",
-      find: `...removed.flatMap(`,
-      replace:
-        `...removed.filter((id) => !stored.conf?.conf.removed.includes(id)).flatMap(`,
+      find: `newest.index > lastIndex ? stored.snapshot : newest`,
+      replace: `newest`,
     }],
   },
   {

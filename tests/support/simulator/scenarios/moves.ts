@@ -155,7 +155,9 @@ export class MovesScenario implements Scenario, World {
       );
       await this.#converge(() => present(east).churn.useAll(), ...useAll);
     }
-    site.cluster.checks.checkHistories();
+    for (const { checks } of [...site.lost, site.cluster]) {
+      checks.checkHistories();
+    }
   }
 
   async #runUntilIdle(findObstacle = (): string | null => null): Promise<void> {

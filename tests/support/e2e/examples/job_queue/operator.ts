@@ -23,12 +23,8 @@ export type Placed = MembersBody["members"][number] & {
 
 /** Each operation resolves when the cluster is healthy again. */
 export class Operator {
-  /** Runs right after servers without data were started, and may kill some. */
-  disturb: (empty: readonly Server[]) => Promise<void> = () =>
-    Promise.resolve();
   readonly #servers: Servers;
   readonly #clients: Clients;
-  readonly #removed = new Set<Server>();
   #restores = 0;
 
   constructor(servers: Servers, clients: Clients) {
@@ -41,23 +37,6 @@ export class Operator {
     const servers = this.#servers;
     servers.members = [...servers.members, ...added];
     for (const server of added) servers.start(server);
-    for (const server of added.filter((it) => this.#removed.delete(it))) {
-      await this.#change(["add", server.address], server, true);
-    }
-    await this.disturb(added);
-    await this.settle();
-  }
-
-  /** Removes a member, which has to stop by itself, and empties its disk. */
-  async remove(server: Server): Promise<void> {
-    const servers = this.#servers;
-    const { code } = await servers.end(server.id, () => {
-      servers.members = servers.members.filter((it) => it !== server);
-      return this.#change(["remove", server.address], server, false);
-    });
-    if (code !== 3) throw new Error(`A removed member has ended with ${code}`);
-    rmSync(server.data, { recursive: true });
-    this.#removed.add(server);
     await this.settle();
   }
 
@@ -66,7 +45,6 @@ export class Operator {
     await this.#servers.kill([server.id]);
     rmSync(server.data, { recursive: true });
     this.#servers.start(server);
-    await this.disturb([server]);
     await this.settle();
   }
 
@@ -88,18 +66,8 @@ export class Operator {
     return order.map(({ server }) => server);
   }
 
-  /** Makes `from` the leader if it is not, and then `to`. */
-  async transfer(from: Server, to: Server): Promise<void> {
-    await this.lead(from);
-    await this.lead(to);
-  }
-
   async lead(server: Server): Promise<void> {
     await this.#insist(["transfer", server.address]);
-  }
-
-  async snapshot(server: Server): Promise<void> {
-    await this.#insist(["snapshot"], [server]);
   }
 
   async purge(): Promise<void> {
@@ -132,7 +100,6 @@ export class Operator {
   async restore(file: string, deployment: string): Promise<void> {
     const servers = this.#servers;
     servers.deployment = deployment;
-    this.#removed.clear();
     const members = servers.members.map(({ address }) => address).join();
     for (const server of servers.members) {
       rmSync(server.data, { recursive: true, force: true });
@@ -187,19 +154,6 @@ export class Operator {
     const { history, violations } = this.#clients;
     const found = [...violations, ...history.check(dead)];
     if (found.length > 0) throw new Error(found.join("\n"));
-  }
-
-  /** Changes the members. A command that has failed may still have taken effect. */
-  async #change(
-    args: string[],
-    { address }: Server,
-    isMember: boolean,
-  ): Promise<void> {
-    await this.#servers.until(args.join(" "), async () => {
-      if ((await this.#servers.balsa(args)).code === 0) return true;
-      const members = await this.members();
-      return members.some((it) => it.address === address) === isMember;
-    });
   }
 
   /** Repeats a command until it succeeds, because an election can make it fail. */

@@ -143,8 +143,9 @@ export class Churn {
     const invokedAt = this.#world.deployment.time.now;
     const put = { type: "put", key, value: new Uint8Array() } as const;
     const wait = { timeoutMs: CALL_MS };
-    const { type } = await this.#run(server, () => member.propose(put, wait));
-    if (type !== "ok") return false;
+    const outcome = await this.#run(server, () => member.propose(put, wait));
+    if (outcome.type !== "ok") return false;
+    if (outcome.value.result.type === "full") return true;
     this.#cluster.checks.wrote(member.group, key, invokedAt);
     return true;
   }

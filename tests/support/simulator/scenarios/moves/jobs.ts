@@ -275,7 +275,13 @@ export class Jobs {
     const result = await site.retry({ ...expected, isExcused }, call);
     await deployment.sleep(1);
     const isSame = epoch === site.epoch;
-    if (isRaftError(result, "unsupportedFormat") && !backup.isUpgraded) {
+    // A class may rise once all hosts allow it, even if one is rolled back later.
+    const mayRise = backup.isUpgraded ||
+      !isShop(name) && this.#world.has("rollBack");
+    if (
+      !mayRise && isRaftError(result) &&
+      result.message.includes("The backup has version")
+    ) {
       fail("catalog", `The version of a draft has risen: ${result.message}`);
     }
     if (isRaftError(result)) {

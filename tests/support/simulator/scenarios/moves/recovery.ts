@@ -63,6 +63,8 @@ export class Recovery {
   readonly #site: Site;
   readonly #jobs: readonly Jobs[];
   readonly #random: SimRandom;
+  /** The groups whose final fence has survived the latest loss. */
+  readonly #fenced = new Set<GroupId>();
   #attempts = 0;
 
   constructor(world: World, site: Site, jobs: readonly Jobs[]) {
@@ -162,6 +164,7 @@ export class Recovery {
   #loseCluster(size: number): Cluster {
     const site = this.#site;
     this.isOffline = true;
+    this.#fenced.clear();
     for (const server of site.servers) {
       server.isRetired = true;
       server.crash();
@@ -199,6 +202,8 @@ export class Recovery {
       }
       const writes = inspectWrites(copy.name, machine);
       const found = [...copy.keys].filter((key) => writes?.has(key));
+      // The new group gets the longest log, which then has the fence too.
+      if (runner.fence === "final" && copy.hasEnded) this.#fenced.add(group);
       survived.set(group, [...survived.get(group) ?? [], ...found]);
     }
   }
@@ -210,10 +215,12 @@ export class Recovery {
   ): Promise<void> {
     const [site, random, world] = [this.#site, this.#random, this.#world];
     site.cluster.isLost = true;
-    site.cluster.checks.checkHistories();
+    site.lost.push(site.cluster);
     site.cluster = next;
-    site.epoch++;
     site.copies.recover(survived, copies);
+    for (const group of this.#fenced) {
+      present(site.copies.all.get(group)).hasEnded = true;
+    }
     for (const jobs of this.#jobs) jobs.onRecovery(site);
     site.missing = new Set(world.tenants.keys());
     site.onChange();

@@ -102,8 +102,8 @@ export class Site implements ClusterProgram {
   readonly pairs: PairTracker;
   readonly maxGroupBytes: number;
   cluster: Cluster;
-  /** The number of recoveries so far. */
-  epoch = 0;
+  /** The clusters that recoveries have replaced. */
+  readonly lost: Cluster[] = [];
   /** The number of members that a planted bug has stopped. */
   failureCount = 0;
   /** The version that a server runs, unless `versions` has another. */
@@ -145,6 +145,11 @@ export class Site implements ClusterProgram {
       mayHaveWitness,
       program: this,
     });
+  }
+
+  /** The number of recoveries so far. */
+  get epoch(): number {
+    return this.lost.length;
   }
 
   get #now(): number {
