@@ -41,6 +41,8 @@ const MAX_COUNTER = 2 ** 48;
 
 /** Interval of the requests to a host that has no vote in the draft yet. */
 const ASK_MS = 1_000;
+/** A host retries a failed start several times within this time. */
+const FAILING_MS = 3_000;
 /** How much longer than other hosts one with an earlier release may take. */
 const EARLIER_RELEASE_MS = 15_000;
 
@@ -65,6 +67,8 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   readonly #startedAt: number;
   /** When to stop waiting for the hosts beyond a majority. */
   #proceedAt: number | undefined;
+  #failingSince: number | undefined;
+  #hasEffects = false;
   /** The latest response of each host to `LOADED`, by member id. */
   readonly #loaded = new Map<number, unknown>();
   /** When each host was last asked. `Infinity` while it has not responded. */
@@ -120,15 +124,21 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     }
     if (problem !== undefined) throw new RaftError("machineFailed", problem);
     if (checkedPercent !== undefined) return "the release check is running";
-    if (!status.ready) return "its member on this host is not ready";
-    this.#groups.reconcileMembersOf(group);
-    return this.#findMissingHosts(status);
-  }
-
-  #findMissingHosts({ members, role, versions }: GroupStatus): string | null {
     const voters = this.#groups.options.catalog.status().members.filter(
       hasVote,
     );
+    // The draft is not ready if the hosts that have failed were its quorum.
+    const failure = this.#findFailure(voters, status);
+    if (failure !== undefined) return failure;
+    if (!status.ready) return "its member on this host is not ready";
+    this.#groups.reconcileMembersOf(group);
+    return this.#findMissingHosts(voters, status);
+  }
+
+  #findMissingHosts(
+    voters: readonly MemberStatus[],
+    { members, role, versions }: GroupStatus,
+  ): string | null {
     const replicas = members.filter(({ id }) =>
       voters.some((voter) => voter.id === id)
     );
@@ -143,18 +153,6 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       );
     }
     const voting = replicas.filter(hasVote);
-    for (const voter of voters) {
-      this.#ask(voter, voting.some(({ id }) => id === voter.id) ? 0 : ASK_MS);
-    }
-    const failed = voters.filter(({ id }) => this.#loaded.get(id) === "failed");
-    if (failed.length >= voters.length / 2) {
-      throw new RaftError(
-        "machineFailed",
-        `Member ${
-          failed[0]?.id
-        } cannot load the backup. Its log has the reason`,
-      );
-    }
     // A voter has stored all the data, but its machine may still fail on it. A
     // witness has a vote before it has ever responded. So a silent witness counts
     // only once all hosts have a vote, when every quorum of the group is a
@@ -179,9 +177,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       !hasVote(one) &&
       (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
     );
-    // Only a voter can keep the group from migrating during a rolling upgrade.
+    // Only a voter can keep a defined machine from migrating during a rolling upgrade.
     const earlier = joining.find(({ version }) => (version ?? own) < own);
-    if (earlier !== undefined) {
+    if (earlier !== undefined && this.#hasEffects) {
       const reason =
         `member ${earlier.id} runs an earlier release, and is still catching up`;
       if (now < this.#proceedAt + EARLIER_RELEASE_MS) return reason;
@@ -190,8 +188,30 @@ export class DraftBuilder<C, R, Q, A, E, M> {
         `The group would migrate too early: ${reason}. Upgrade or stop that member`,
       );
     }
-    const isJoining = replicas.length < voters.length || joining.length > 0;
+    const isJoining = replicas.length < voters.length || joining.length > 0 ||
+      voting.some(({ id, role }) => role === "voter" && !this.#loaded.get(id));
     return isJoining && now < this.#proceedAt ? "a host is catching up" : null;
+  }
+
+  /** @throws {RaftError} If half of the hosts with data keep failing to load it. */
+  #findFailure(
+    voters: readonly MemberStatus[],
+    { conf }: GroupStatus,
+  ): string | undefined {
+    const now = this.#host.clock.now();
+    const hosts = voters.filter(({ role }) => role === "voter");
+    for (const host of hosts) {
+      this.#ask(host, conf.voters.includes(host.id) ? 0 : ASK_MS);
+    }
+    const failed = hosts.filter(({ id }) => this.#loaded.get(id) === "failed");
+    if (failed.length < hosts.length / 2) return this.#failingSince = undefined;
+    this.#failingSince ??= now;
+    const reason = `member ${failed[0]?.id} cannot load the backup`;
+    if (now - this.#failingSince < FAILING_MS) return reason;
+    throw new RaftError(
+      "machineFailed",
+      `The machine of ${reason}. Its log has the reason`,
+    );
   }
 
   #ask({ address, id }: MemberStatus, pauseMs: number): void {
@@ -201,9 +221,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       return;
     }
     this.#askedAt.set(id, Infinity);
-    void this.#host.request(address, LOADED, this.#request.group, {
-      timeoutMs: ASK_MS,
-    })
+    void this.#host.request(address, LOADED, this.#request.group)
       .then((response) => this.#loaded.set(id, response), noop)
       .then(() => this.#askedAt.set(id, clock.now()));
   }
@@ -219,6 +237,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks(), name);
     this.#checkTimers(section);
+    this.#hasEffects = section.hasEffects;
     const skips = this.#countSkips(manifest.term, section);
     this.firstTerm = manifest.term + skips * TERM_SKIP;
     const target = {

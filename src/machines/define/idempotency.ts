@@ -79,7 +79,7 @@ export function runOnce(
   store: Tables,
   { release, maxKeyBytes }: {
     release: Release;
-    maxKeyBytes(isDeletion: boolean): number;
+    maxKeyBytes(writes: readonly Write[]): number;
   },
   call: NamedCall,
   handle: () => Effect,
@@ -108,9 +108,7 @@ export function runOnce(
   if (reply.error?.isBug) return effect;
 
   const { retentionMs } = release.idempotency;
-  const maxBytes = maxKeyBytes(
-    effect.writes.some(({ type }) => type !== "put"),
-  );
+  const maxBytes = maxKeyBytes(effect.writes);
   const { time, wallTime, used, largest } = advanceClock(store, release);
   const encoded = encodeCbor(reply);
   const bytes = measureKey(caller) + encoded.length;

@@ -27,6 +27,7 @@ import {
   withHosts,
 } from "../../support/catalog/hosts.ts";
 import { startTenants } from "../../support/catalog/tenants.ts";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { faultyMachine } from "../../support/catalog/faulty_machines.ts";
 import { present } from "../../support/present.ts";
 import { sleep, until } from "../../support/waiting.ts";
@@ -195,7 +196,31 @@ describe("catalog.create() with a backup", () => {
       assertEquals(await catalog.open("b"), undefined);
     }));
 
-  for (const delayMs of [0, 30, 500]) {
+  it("outlasts a start that fails once on the other hosts", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll((id) => {
+        let attempts = 0;
+        const newMachine = (name: string) => {
+          assert(id === 1 || name === "a" || attempts++ > 0, "fails once");
+          return new KvMachine();
+        };
+        return { newMachine };
+      });
+      const backup = stream(
+        await backUpWithKey(await catalog.create("a"), "key"),
+      );
+      assertEquals(
+        await has(await catalog.create("b", { backup }), "key"),
+        true,
+      );
+    }));
+
+  for (
+    const [delayMs, members] of [[0, {}], [30, {}], [500, {}], [
+      400,
+      WITH_WITNESS,
+    ]] as const
+  ) {
     it(`keeps the old group if the other hosts fail to load the backup after ${delayMs} ms`, () =>
       withHosts(3, async (hosts) => {
         let isBroken = false;
@@ -204,6 +229,7 @@ describe("catalog.create() with a backup", () => {
           throw new Error("Cannot restore");
         };
         const [{ catalog }] = await hosts.startAll((id) => ({
+          ...members,
           newMachine: () =>
             faultyMachine(isBroken && id > 1 ? "restore" : undefined, fail),
         }));
