@@ -30,7 +30,7 @@ export function describePending(entry: CatalogEntry): string | undefined {
 export function describeUnclaimed(
   { name, owner }: CatalogEntry & { readonly stage: "unclaimed" },
 ): string {
-  return `A recovery found data of group ${
+  return `A recovery found a copy of group ${
     JSON.stringify(owner)
-  } that the catalog did not list, and kept it as ${name}. Restore or delete it, as docs/runbooks/lost-quorum.md describes`;
+  } that the catalog did not list, and kept it as ${name}. It is not served. See docs/runbooks/lost-quorum.md to restore or delete it`;
 }

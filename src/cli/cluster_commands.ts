@@ -7,6 +7,7 @@
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { NUMBER_PREFIX } from "../util/group_selector.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -284,7 +285,10 @@ export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   const [group = ""] = call.args;
   const query = call.flags.has("force") ? "?force=yes" : "";
   const path = `/groups/${encodeURIComponent(group)}${query}`;
-  const done: Describe = () => `deleted group ${group} and its data`;
+  const done: Describe = () =>
+    group.startsWith(NUMBER_PREFIX)
+      ? `deleted ${group}, an unfinished restore or an unclaimed copy. No served group has changed`
+      : `deleted group ${group} and its data`;
   return await call.send(path, done, { method: "DELETE" });
 }
 

@@ -30,6 +30,7 @@ import {
   type StoredGroup,
 } from "../../contracts/storage.ts";
 import type {
+  ConfChange,
   ConfChangeStep,
   Entry,
   GroupId,
@@ -303,9 +304,13 @@ export function createGroupWriter(
       return log && stored ? { forced, storage: log.storage, stored } : [];
     });
     const names = await GroupNames.ofLogs(sources);
+    const usedIds = [...new Set(plan.groups.flatMap(({ removed }) => removed))];
     for (const source of sources) {
       const { forced: { group, ...forced }, stored } = source;
-      const more = takeoverEntries({ ...forced, storageId }, stored);
+      // The named groups follow the catalog's members, so it must not give a new
+      // host an id that one of them has used.
+      const banned = names.isCatalog(group) ? usedIds : [];
+      const more = takeoverEntries({ ...forced, banned, storageId }, stored);
       const end = () => more.at(-1) as Entry;
       if (names.isCatalog(group)) more.push(...names.rescueAfter(end()));
       more.push(skipEntry(end(), names.countSkip(group, plan.skipRevisions)));
@@ -515,13 +520,13 @@ async function planGroup(
 }
 
 /**
- * Returns the three entries that replace all members with the new one: leave any
+ * Returns the entries that replace all members with the new one: leave any
  * current joint configuration, enter one with the new member, and leave it.
  */
 function takeoverEntries(
-  { id, address, removed, storageId }:
+  { id, address, banned, removed, storageId }:
     & Pick<ForcedGroupPlan, "id" | "address" | "removed">
-    & { readonly storageId: string },
+    & { readonly banned: readonly MemberId[]; readonly storageId: string },
   stored: StoredGroup,
 ): Entry[] {
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
@@ -542,7 +547,20 @@ function takeoverEntries(
     ]),
   ];
   const leave = { transition: "auto", steps: [] } as const;
-  const changes = [leave, { transition: "explicit", steps } as const, leave];
+  const changes: ConfChange[] = [
+    leave,
+    { transition: "explicit", steps },
+    leave,
+  ];
+  // Only the removal of a member bans its id.
+  const bans = banned.filter((id) => !conf.removed.includes(id))
+    .flatMap((
+      id,
+    ): ConfChangeStep[] => [{ type: "addLearner", id }, {
+      type: "remove",
+      id,
+    }]);
+  if (bans.length > 0) changes.push({ transition: "simple", steps: bans });
   return changes.map((change, i): Entry => ({
     type: "confChange",
     term,

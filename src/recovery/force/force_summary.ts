@@ -68,17 +68,22 @@ function* describeExceptions(
     leftOut,
     `no data has survived. If the cluster lists such a group without a leader, delete it with: ${program} groups delete NAME --force`,
   ], [
-    unclaimed,
-    `the catalog does not list this data, so it is kept but not served. After the start, \`${program} groups\` shows it`,
-  ], [
     groups.filter(({ isDiverged }) => isDiverged),
     "the state has diverged, so the member starts only with recovery.recheck",
   ]] as const;
+  for (const { group, name } of unclaimed) {
+    yield `warning: group ${group}, an unlisted copy of ${
+      JSON.stringify(name)
+    }, is kept but not served. After the start, \`${program} groups\` shows it`;
+  }
   for (const [affected, text] of warnings) {
     if (affected.length === 0) continue;
     yield `warning: ${describeGroups(affected, Infinity)}: ${text}`;
   }
-  if (!groups.some(({ hasQuorum }) => hasQuorum)) return;
-  const lost = describeGroups(groups.filter(({ hasQuorum }) => !hasQuorum));
+  const served = groups.filter(({ group }) =>
+    !unclaimed.some((one) => one.group === group)
+  );
+  if (!served.some(({ hasQuorum }) => hasQuorum)) return;
+  const lost = describeGroups(served.filter(({ hasQuorum }) => !hasQuorum));
   yield `warning: the survivors lack a quorum only in ${lost}. The other groups could start without this command`;
 }

@@ -213,7 +213,7 @@ describe("the offline commands with a catalog", () => {
         assert(await has(host.member(group) as KvGroup, `of ${name}`));
         assertMatch(
           await operate(catalog, "groups"),
-          new RegExp(`^${selector} .*found data of group "${name}"`, "m"),
+          new RegExp(`^${selector} .*found a copy of group "${name}"`, "m"),
         );
         await operate(catalog, "groups", "delete", selector);
         await until(() => !host.groups().includes(group));

@@ -63,7 +63,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       const { entries, entry, step } = await startList(host);
       const keyed = { ...KEYED, call: "create a" };
       const receipt = { [RECEIPT]: { call: "create a", succeeded: true } };
-      await step(commands.once(keyed, commands.request("a", []), []), {
+      await step(commands.once(keyed, commands.request("a", undefined), []), {
         ...receipt,
         "names/a": { stage: "requested" },
       }, { a: "requested" });

@@ -41,7 +41,7 @@ async function follow(hosts: Hosts, history: number) {
     updates,
     /** Moves a name to its next stage that a witness can see. */
     advance(name: string): void {
-      if (!list.all.has(name)) apply(request(name, []));
+      if (!list.all.has(name)) apply(request(name, undefined));
       const entry = list.all.get(name);
       assert(entry);
       if (entry.stage === "requested") apply(attempt(entry, []));

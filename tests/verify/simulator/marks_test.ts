@@ -5,8 +5,8 @@ import { reachMarks } from "../../support/simulator/fixtures.ts";
 import {
   addMarks,
   ALL_MARKS,
+  DISCOVERY_MARKS,
   noMarks,
-  SCENARIO_MARKS,
 } from "../../support/simulator/marks.ts";
 import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
@@ -22,7 +22,7 @@ describe("simulate()", () => {
       reached = addMarks(reached, marks);
     }
     const count = ALL_MARKS.filter((mark) => reached[mark] > 0).length;
-    const reachable = ALL_MARKS.length - SCENARIO_MARKS.length;
+    const reachable = ALL_MARKS.length - DISCOVERY_MARKS.length;
     assert(count > 0.5 * reachable, `${count} of ${reachable} marks`);
   });
 });

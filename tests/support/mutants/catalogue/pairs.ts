@@ -89,6 +89,15 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     }],
   },
   {
+    id: "catalog-reuses-a-member-id",
+    what: "a forced catalog gives a new host an id that a named group refuses",
+    patches: [{
+      file: "src/recovery/force/force_new_cluster.ts",
+      find: `? usedIds : []`,
+      replace: `? [] : []`,
+    }],
+  },
+  {
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
     patches: [{

@@ -165,13 +165,10 @@ export class Recovery {
     const site = this.#site;
     this.isOffline = true;
     this.#fenced.clear();
-    for (const server of site.servers) {
-      server.isRetired = true;
-      server.crash();
-    }
+    retire(site.servers);
     const name = `${site.name}-${++this.#attempts}`;
     const next = site.newCluster({ name, size, firstId: 100 * this.#attempts });
-    for (const server of next.servers) server.isRetired = true;
+    retire(next.servers);
     return next;
   }
 
@@ -214,6 +211,8 @@ export class Recovery {
     copies: ReadonlyMap<GroupId, Copy>,
   ): Promise<void> {
     const [site, random, world] = [this.#site, this.#random, this.#world];
+    // An operator may have added a server since the loss.
+    retire(site.servers);
     site.cluster.isLost = true;
     site.lost.push(site.cluster);
     site.cluster = next;
@@ -284,6 +283,13 @@ export class Recovery {
         (catalog) => catalog.delete(name, WAIT),
       );
     }
+  }
+}
+
+function retire(servers: readonly Server[]): void {
+  for (const server of servers) {
+    server.isRetired = true;
+    server.crash();
   }
 }
 
