@@ -132,7 +132,10 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     if (failure !== undefined) return failure;
     if (!status.ready) return "its member on this host is not ready";
     this.#groups.reconcileMembersOf(group);
-    return this.#findMissingHosts(voters, status);
+    const obstacle = this.#findMissingHosts(voters, status);
+    // The drafts of other hosts may have taken the room in the meantime.
+    if (obstacle === null) this.#checkQuota(status.stateBytes ?? 0);
+    return obstacle;
   }
 
   #findMissingHosts(

@@ -98,6 +98,15 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     }],
   },
   {
+    id: "restores-share-the-same-room",
+    what: "restores through different hosts together exceed the quota",
+    patches: [{
+      file: "src/catalog/draft_builder.ts",
+      find: `if (obstacle === null) this`,
+      replace: `if (obstacle === "") this`,
+    }],
+  },
+  {
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
     patches: [{
