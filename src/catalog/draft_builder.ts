@@ -65,6 +65,8 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   readonly #request: DraftRequest;
   readonly #host: LocalHost;
   readonly #startedAt: number;
+  /** When a majority had loaded the draft. */
+  #majorityAt: number | undefined;
   /** When to stop waiting for the hosts beyond a majority. */
   #proceedAt: number | undefined;
   #failingSince: number | undefined;
@@ -176,9 +178,12 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       now - this.#startedAt + SILENT_MS,
       (this.#request.deadline - now) / 2,
     );
+    // A host that has yet to respond may run the release that prevents a migration.
+    this.#majorityAt ??= now;
+    const unheardMs = own > stored ? now - this.#majorityAt : Infinity;
     const joining = replicas.filter((one) =>
       !hasVote(one) &&
-      (role !== "leader" || (one.lastContactMs ?? Infinity) < SILENT_MS)
+      (role !== "leader" || (one.lastContactMs ?? unheardMs) < SILENT_MS)
     );
     // Only a voter can keep a defined machine from migrating during a rolling upgrade.
     const earlier = joining.find(({ version }) => (version ?? own) < own);

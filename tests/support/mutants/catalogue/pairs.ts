@@ -183,6 +183,15 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     }],
   },
   {
+    id: "restore-overlooks-a-slow-host",
+    what: "a restored group migrates before an old host has responded",
+    patches: [{
+      file: "src/catalog/draft_builder.ts",
+      find: `one.lastContactMs ?? unheardMs`,
+      replace: `one.lastContactMs ?? Infinity`,
+    }],
+  },
+  {
     id: "clones-share-task-keys",
     what: "the tasks of two clones have the same keys",
     patches: [{
