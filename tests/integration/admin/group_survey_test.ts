@@ -63,7 +63,7 @@ it("a busy and a large tenant stand out among many", () =>
     );
     assertMatch(
       await runCli(app, "status"),
-      /^catalog quota .*\nall groups +9\d\d.*\nhost quota/m,
+      /^catalog quota .*\nall groups +89\d.*\nhost quota/m,
     );
     await untilShown(app, new RegExp(`"stateBytes":${total},`));
 

@@ -58,6 +58,11 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       file: ENTRIES,
       find: `entry?.stage === "orphaned" ? undefined : numberOf(entry)`,
       replace: `numberOf(entry)`,
+    }, {
+      file: "src/recovery/groups/group_names.ts",
+      find: `.filter(isEnding);`,
+      replace:
+        `.filter((one) => isEnding(one) || /^(accepted|restoring)$/.test(one.stage));`,
     }],
   },
   {

@@ -288,6 +288,10 @@ export class Jobs {
       // The restore of a failed tenant must not strike once that is repaired.
       const hasStayedFailed = failed !== undefined &&
         failed === this.#findFailed(site);
+      const draft = site.cluster.entries.all.get(draftOf(name));
+      if (hasStayedFailed && isAlone && draft?.stage === "accepted") {
+        fail("catalog", `A restore waits to replace the failed "${name}"`);
+      }
       if (result.outcome === "notAppended" || hasStayedFailed) release();
       if (result.code === "groupDeleted") {
         deployment.marks.hit("restoreDeleted");

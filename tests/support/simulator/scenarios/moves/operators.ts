@@ -21,7 +21,7 @@ import {
 import type { Operation } from "./operations.ts";
 import { type ClusterBackup, Recovery } from "./recovery.ts";
 import type { Site, World } from "./site.ts";
-import { WAIT } from "./tenant.ts";
+import { type Tenant, WAIT } from "./tenant.ts";
 import type { Server } from "../deployment.ts";
 
 const MAX_RECOVERIES = 3;
@@ -289,11 +289,25 @@ export class Operators {
         async (catalog) =>
           await (catalog.get(tenant.name) as KvGroup)?.propose(put, WAIT),
       );
-      await this.#wait(this.#random.pick([3_000, 15_000, 35_000]));
+      await this.#wait(3_000);
+      this.#restoreInVain(tenant);
+      await this.#wait(this.#random.pick([0, 12_000, 32_000]));
       bugs.fixed = Math.max(bugs.fixed, bug);
       await this.#world.deployFix();
       return site.failureCount > stops;
     });
+  }
+
+  /** An operator's first idea for a failed tenant is often its last backup. */
+  #restoreInVain(tenant: Tenant): void {
+    const jobs = this.#jobs.find((one) => one.tenant === tenant);
+    const backup = this.#backups.findLast(({ name }) => name === tenant.name);
+    const isTried = this.#world.has("replace") && this.#random.chance(0.7);
+    if (!jobs || !backup || !isTried) return;
+    const plan = { replace: true, end: "abandon" } as const;
+    this.#world.deployment.spawnUser(() =>
+      jobs.run((site) => jobs.restore(site, backup, plan))
+    );
   }
 
   /** Lets one tenant use up a quota, and then its reserve. */
