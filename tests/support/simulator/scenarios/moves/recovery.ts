@@ -244,6 +244,11 @@ export class Recovery {
     await site.retry(what, (catalog) => catalog.open("none", WAIT));
     if (cluster.isLost) return;
     await world.deployment.sleep(1);
+    // The cluster shows its list only once a host has reported that it is ready.
+    while (cluster.entries.revision === 0) {
+      await world.deployment.sleep(100);
+      if (cluster.isLost) return;
+    }
     const { all, revision } = cluster.entries;
     const lost = [...all.values()].filter((entry) => {
       const group = groupOf(entry) ?? Infinity;
