@@ -295,7 +295,7 @@ async function copyAll(
       conf: {
         // Use an index after the end of the log, so that `force-new-cluster`
         // ignores this configuration.
-        index: Math.max(newest.index, lastIndex + 1),
+        index: Math.max(newest.index, lastIndex + more.length + 1),
         conf: { ...newest.conf, storageIds },
       },
     }]);

@@ -66,6 +66,15 @@ describe("the offline commands with a catalog", () => {
     });
   }
 
+  /** Confirms the plan with the flags that a first run prints. */
+  async function forceNewCluster(name: string, ...options: string[]) {
+    const force = ["force-new-cluster", path(name), ...options];
+    const { out } = await balsa(...force);
+    const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
+    const { code, err } = await balsa(...force, ...flags.split(" "));
+    assertEquals(code, 0, err);
+  }
+
   /** Damages the record that contains a text. */
   function damage(directory: string, text: string): void {
     const file = present(filesWith(directory, text)[0]);
@@ -170,14 +179,45 @@ describe("the offline commands with a catalog", () => {
         lastIssued = (await present(second).catalog.create(name)).group;
       }
     }, REAL_IO);
-    const force = [
-      ...["force-new-cluster", path("behind"), "--id=9", "--deployment=new"],
+    await forceNewCluster(
+      "behind",
+      "--id=9",
+      "--deployment=new",
       "--skip-revisions=1",
-    ];
-    const { out } = await balsa(...force);
-    const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
-    assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);
+    );
     await withRecovered("behind", async ({ catalog }) => {
+      const { group } = await catalog.create("next");
+      assert(group > lastIssued, `${group} after ${lastIssued}`);
+    });
+  });
+
+  it("force-new-cluster reuses no group number after a repair has lost an earlier skip", async () => {
+    await withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll((id) => ({
+        host: id === 1 ? { storage: onDisk("twice") } : {},
+      }));
+      await put(await catalog.create("kept"), "key");
+      // A recovery copies the log in batches, and the first must stay intact.
+      for (const key of "abcdef") {
+        const value = new Uint8Array(900_000);
+        await catalog.member.propose({ type: "put", key, value });
+      }
+      await put(catalog.member, "before the skip");
+    }, REAL_IO);
+    await forceNewCluster("twice", "--id=8", "--deployment=between");
+    let lastIssued = 0;
+    await withHosts(1, async (hosts) => {
+      const storage = onDisk("twice");
+      const host = { address: addressOf(1), deployment: "between", storage };
+      const { catalog } = await hosts.start(8, { host });
+      for (const name of "abcde") {
+        lastIssued = (await catalog.create(name)).group;
+      }
+    }, REAL_IO);
+    damage(path("twice"), "before the skip");
+    await balsa("repair", path("twice"), "--yes");
+    await forceNewCluster("twice", "--id=9", "--deployment=new");
+    await withRecovered("twice", async ({ catalog }) => {
       const { group } = await catalog.create("next");
       assert(group > lastIssued, `${group} after ${lastIssued}`);
     });
