@@ -106,17 +106,30 @@ async function listSurvivors(log: Source): Promise<Survivor[]> {
   const { opened, owner: { storageId } } = log;
   // The new cluster does not need the list of destroyed members.
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
-  return groups.map((stored: StoredGroup) => {
+  const survivors = [];
+  for (const stored of groups) {
     const { group, lastIndex, id, prevTerm, termRuns } = stored;
     const { conf } = newestConf(stored);
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
-    const isWitness = conf.witnesses.includes(id);
+    const isWitness = conf.witnesses.includes(id) ||
+      conf.removed.includes(id) && await hasEmptySnapshot(log, stored);
     const isDiverged = Boolean(
       records.findLast((record) => record.group === group)?.divergence.message,
     );
     const data = { log, stored, storageId, lastTerm, lastIndex };
-    return { ...data, group, id, conf, isWitness, isDiverged };
-  });
+    survivors.push({ ...data, group, id, conf, isWitness, isDiverged });
+  }
+  return survivors;
+}
+
+/** A removed witness has left the configuration, so only its snapshot shows its role. */
+async function hasEmptySnapshot(
+  { storage }: Source,
+  { group }: StoredGroup,
+): Promise<boolean> {
+  const reader = await storage.snapshotReader(group);
+  reader?.release?.();
+  return reader?.bytes === 0;
 }
 
 export function requireIdle({ directory, heldBy }: Source): void {

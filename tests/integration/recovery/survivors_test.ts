@@ -19,6 +19,7 @@ import {
   type ForceOptions,
   planForceNewCluster,
 } from "../../../src/recovery/force/force_new_cluster.ts";
+import { installSnapshot } from "../../../src/rsm/restore_group.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import {
   addressOf,
@@ -122,7 +123,17 @@ describe("force-new-cluster", () => {
       const omitted: Entry = { type: "omitted", term: 1, index: 4 };
       const entries = [...noops(3), omitted];
       await write(site, "was one", { id: 3, entries });
-      for (const name of ["3", "was one"]) {
+      await write(site, "removed", { id: 3, entries: noops(3), conf });
+      const storage = new WalStorage({ directory: site.path("removed") });
+      await storage.open({ deployment: OLD });
+      const without = { ...FIVE, voters: [1, 2, 4, 5], removed: [3] };
+      await installSnapshot(storage, {
+        group: 1,
+        meta: { index: 5, term: 1, conf: without },
+        chunks: (async function* () {})(),
+      });
+      await storage.close();
+      for (const name of ["3", "was one", "removed"]) {
         assertMatch(
           await refusal(site, optionsFor(site, name)),
           /member 3 of group 1 .*witness/,

@@ -260,6 +260,8 @@ export class Operators {
 
   async #deploy(server: Server, version?: Release["version"]): Promise<void> {
     const { deployment } = this.#world;
+    // A version may have risen since the last check, while it was still allowed to.
+    this.#site.checkVersions();
     if (version !== undefined) this.#site.versions.set(server, version);
     if (!server.isUp) return;
     if (this.#random.chance(0.5)) {

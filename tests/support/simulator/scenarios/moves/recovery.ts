@@ -191,8 +191,12 @@ export class Recovery {
       const runner = new MachineRunner(machine);
       await runner.open();
       const snapshot = await storage.snapshotReader(group);
-      if (snapshot) await runner.restore(snapshot.meta, snapshot.chunks());
+      const wasWitness = snapshot?.bytes === 0;
+      if (snapshot && !wasWitness) {
+        await runner.restore(snapshot.meta, snapshot.chunks());
+      }
       snapshot?.release?.();
+      if (wasWitness) continue;
       const from = runner.appliedIndex + 1;
       for await (const entry of streamEntries(storage, stored, { from })) {
         await runner.apply([entry]);

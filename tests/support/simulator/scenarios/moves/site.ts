@@ -333,10 +333,10 @@ export class Site implements ClusterProgram {
       this.#endWitness?.();
       this.#endWitness = undefined;
     }
+    this.checkVersions();
     for (const server of this.servers) {
       const running = this.#running.get(server.process);
       if (!server.isUp || running === undefined) continue;
-      this.#checkVersions(running);
       const { conf, id, ready } = running.catalog.member.status();
       const hasList = ready && !conf.witnesses.includes(id);
       if (!hasList || !this.isSteadySince(this.#now)) continue;
@@ -361,7 +361,14 @@ export class Site implements ClusterProgram {
   }
 
   /** No version rises while an old voter runs. */
-  #checkVersions({ catalog }: Running): void {
+  checkVersions(): void {
+    for (const server of this.servers) {
+      const running = this.#running.get(server.process);
+      if (server.isUp && running) this.#checkVersionsOn(running);
+    }
+  }
+
+  #checkVersionsOn({ catalog }: Running): void {
     for (const { group, name } of catalog.list()) {
       const copy = this.copies.all.get(group);
       if (copy === undefined || copy.isUpgraded) continue;
