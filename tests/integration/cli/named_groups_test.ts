@@ -204,7 +204,12 @@ describe("the offline commands with a catalog", () => {
       }
       await put(catalog.member, "before the skip");
     }, REAL_IO);
-    await forceNewCluster("twice", "--id=8", "--deployment=between");
+    await forceNewCluster(
+      "twice",
+      "--id=8",
+      "--deployment=between",
+      "--skip-revisions=5000000000",
+    );
     let lastIssued = 0;
     await withHosts(1, async (hosts) => {
       const storage = onDisk("twice");
