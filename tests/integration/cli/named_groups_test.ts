@@ -208,7 +208,7 @@ describe("the offline commands with a catalog", () => {
       "twice",
       "--id=8",
       "--deployment=between",
-      "--skip-revisions=5000000000",
+      "--skip-revisions=5000000000000",
     );
     let lastIssued = 0;
     await withHosts(1, async (hosts) => {
