@@ -102,9 +102,9 @@ export async function requireQuorum(
 ): Promise<void> {
   await member.barrier({ timeoutMs }).catch((cause) => {
     if (!isRaftError(cause)) throw cause;
-    // `groupFenced` also confirms the quorum, because a fenced group rejects a
+    // `groupMoving` also confirms the quorum, because a fenced group rejects a
     // read only after its quorum has responded.
-    if (cause.code === "groupFenced") return;
+    if (cause.code === "groupMoving") return;
     const message = cause.message.replace("read", action);
     throw new RaftError(cause.code, message, { outcome: "notAppended", cause });
   });

@@ -49,7 +49,7 @@ export const statusSchema = z.object({
   maxStateBytes: z.number().optional(),
   /** True if the state is a catalog's list of groups, and otherwise absent. */
   isCatalog: z.boolean().optional(),
-  /** True after a final backup, and otherwise absent. */
+  /** True while a move has fenced the group, and otherwise absent. */
   fenced: z.boolean().optional(),
   /** The size and quota of all the host's states, if it has several groups. */
   host: z.object({ stateBytes: z.number(), maxStateBytes: z.number() })
@@ -149,6 +149,8 @@ export type ExplanationBody = z.infer<typeof explanationSchema>;
 
 /** Response of `GET /groups`. */
 export const groupsSchema = z.object({
+  /** Absent if the host has no catalog. */
+  deployment: z.string().optional(),
   groups: z.array(z.object({
     group: z.int(),
     /** The catalog name. Absent if the group is not in a catalog. */
@@ -168,7 +170,7 @@ export const groupsSchema = z.object({
     /** What is wrong with the group on any host. */
     problems: z.array(z.string()),
   })),
-  /** The creations, restores and deletions under way, and how to end each. */
+  /** The creations, restores, moves and deletions under way, and how to end each. */
   pending: z.array(z.string()),
 });
 export type GroupsBody = z.infer<typeof groupsSchema>;

@@ -51,7 +51,7 @@ export class Uploads {
     throw new HttpError(
       404,
       "noSuchUpload",
-      "Cannot continue the restore: this member does not know the upload. The upload has stalled, the member has restarted, or a load balancer has chosen another member",
+      "Cannot continue the restore: this member does not know the upload. The upload has stalled, the member has restarted, or a load balancer keeps choosing other members",
       { details: { outcome: "unknown" } },
     );
   }
@@ -65,7 +65,8 @@ export class Uploads {
 class Upload {
   readonly id: string = crypto.randomUUID();
   isRunning = true;
-  readonly #bytes: number;
+  /** The size of the backup, or an upper limit until the last part has arrived. */
+  #bytes: number;
   readonly #onEnd: (id: string) => void;
   readonly #ending = new AbortController();
   readonly #restored: Promise<number>;
@@ -92,7 +93,11 @@ class Upload {
    *
    * @throws The error of the restore.
    */
-  async append(at: number, part: readonly Uint8Array[]): Promise<UploadBody> {
+  async append(
+    at: number,
+    part: readonly Uint8Array[],
+    isLast = false,
+  ): Promise<UploadBody> {
     const end = part.reduce((sum, { length }) => sum + length, at);
     if (end > this.#bytes) {
       throw new HttpError(
@@ -109,6 +114,7 @@ class Upload {
       this.#deliver = undefined;
       this.#idle = withResolvers();
       this.#offset = end;
+      if (isLast) this.#bytes = end;
     }
     return { upload: this.id, offset: this.#offset, group };
   }

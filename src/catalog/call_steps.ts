@@ -18,11 +18,13 @@ import type {
 import { sleep } from "../util/timers.ts";
 import type { QueuedCall } from "./change_queue.ts";
 import {
+  type CatalogEntry,
   type CatalogReceipt,
   type Entries,
   type KeyedCall,
   once,
 } from "./entries.ts";
+import { describeMove } from "./pending.ts";
 import type { CatalogChangeOptions } from "./types.ts";
 
 export const POLL_MS = 25;
@@ -149,6 +151,32 @@ export class CallSteps {
 export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
   const message = `${action}: it exists already${hint}`;
   return new RaftError("groupExists", message, { outcome: "notAppended" });
+}
+
+/** @throws {RaftError} `groupMoving` if a move needs the name's group. */
+export function refuseMoving(
+  { action }: CatalogWait,
+  entry: CatalogEntry | undefined,
+): void {
+  if (entry?.stage !== "active" || !entry.move || entry.isCanceled) return;
+  const message = `${action}: ${describeMove(entry.name, entry.move)}`;
+  throw new RaftError("groupMoving", message, { outcome: "notAppended" });
+}
+
+/** @throws {RaftError} `groupMoved` if a name has moved to another cluster. */
+export function refuseMoved(
+  { action }: CatalogWait,
+  movedTo: string | undefined,
+  hint = ". To use the name here too, use --force or the option `force`",
+): void {
+  if (movedTo === undefined) return;
+  const message = `${action}: it has moved to ${
+    JSON.stringify(movedTo)
+  }${hint}`;
+  throw new RaftError("groupMoved", message, {
+    movedTo,
+    outcome: "notAppended",
+  });
 }
 
 /** Rethrows a step's error with the action and outcome of the whole call. */

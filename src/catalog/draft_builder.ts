@@ -25,9 +25,9 @@ import { formatBytes } from "../util/format_bytes.ts";
 import { noop } from "../util/tasks.ts";
 import { SILENT_MS } from "./bootstrap.ts";
 import { LOADED } from "./drafts.ts";
-import { draftOf, holdsCatalog } from "./entries.ts";
+import { draftOf, holdsCatalog, type MovePlan } from "./entries.ts";
 import { readNamedGroup } from "./group_backup.ts";
-import type { LocalGroups } from "./local_groups.ts";
+import type { LocalGroups, LocalGroupsOptions } from "./local_groups.ts";
 import { hasVote } from "./members.ts";
 import type { CreateGroupOptions } from "./types.ts";
 
@@ -54,13 +54,13 @@ interface DraftRequest
   readonly name: string;
   readonly group: GroupId;
   readonly deadline: number;
+  /** Set if the backup must be that of this move's fenced group. */
+  readonly move?: MovePlan | undefined;
 }
 
 export class DraftBuilder<C, R, Q, A, E, M> {
   /** The term in which the draft begins. Set by `load`. */
   firstTerm: Term = 0;
-  /** Identifies the group that the backup was taken from. Set by `load`. */
-  source = "";
   readonly #groups: LocalGroups<C, R, Q, A, E, M>;
   readonly #request: DraftRequest;
   readonly #host: LocalHost;
@@ -91,7 +91,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { action, from, group, name, replace } = this.#request;
     const machine = this.#groups.options.newMachine(name, group);
     const { stateBytes } = internalsOf(machine);
-    this.source = await readNamedGroup(
+    await readNamedGroup(
       backup,
       { action, from, name, replace },
       (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
@@ -240,10 +240,13 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   ): Promise<void> {
     const { manifest } = reader;
     const { address, clock, memory, storageId } = this.#host;
-    const { group, name, timers } = this.#request;
+    const { action, group, move, name, timers } = this.#request;
     const { id } = this.#groups.options.catalog;
     checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks(), name);
+    if (move && (section.fence !== "move" || manifest.group !== move.group)) {
+      throw new RangeError(`${action}: the move has not fenced its source`);
+    }
     this.#checkTimers(section);
     this.#hasEffects = section.hasEffects;
     const skips = this.#countSkips(manifest.term, section);
@@ -277,9 +280,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     );
   }
 
-  #checkTimers({ fence, hasEffects }: SessionSection): void {
+  #checkTimers({ hasEffects }: SessionSection): void {
     const { action, timers } = this.#request;
-    if (hasEffects && fence !== "final" && timers === undefined) {
+    if (hasEffects && timers === undefined) {
       throw new TypeError(
         `${action}: the backup may contain timers and tasks that the original group runs too. Set --timers or the option \`timers\` to "keep" or "drop"`,
       );
@@ -317,23 +320,37 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { name } = this.#request;
     const freedBytes = this.#statusOf(name)?.stateBytes ?? 0;
     // Always allow a state that is no larger than the one it replaces, so that
-    // a move can be undone even on a full host.
+    // a move can be canceled even on a full host.
     if (bytes <= freedBytes) return;
-    const { maxStateBytes = Infinity } =
-      this.#groups.options.groupOptions?.(name).limits ?? {};
-    // A full group may have used its reserve, and must still be able to move.
-    if (bytes > maxStateBytes * (1 + RESERVE)) {
-      throw overQuota(bytes, "group", maxStateBytes);
-    }
-    const { maxBytes, usedBytes } = this.#host.memory;
-    const room = maxBytes - (usedBytes - bytes - freedBytes);
-    if (bytes > room) throw overQuota(bytes, "host", Math.max(0, room));
+    const usedBytes = this.#host.memory.usedBytes - bytes - freedBytes;
+    checkRoom(this.#groups.options, { name, bytes, usedBytes });
   }
 
   #statusOf(name: string): GroupStatus | undefined {
     const groups = this.#groups;
     return groups.findMember(groups.entries.all.get(name))?.status();
   }
+}
+
+/** @throws {RaftError} Unless a state fits beside the `usedBytes` of other groups. */
+export function checkRoom(
+  { groupOptions, host }: Pick<
+    LocalGroupsOptions<never, never, never, never, never, never>,
+    "groupOptions" | "host"
+  >,
+  { bytes, name, usedBytes }: {
+    readonly name: string;
+    readonly bytes: number;
+    readonly usedBytes: number;
+  },
+): void {
+  const { maxStateBytes = Infinity } = groupOptions?.(name).limits ?? {};
+  // A full group may have used its reserve, and must still be able to move.
+  if (bytes > maxStateBytes * (1 + RESERVE)) {
+    throw overQuota(bytes, "group", maxStateBytes);
+  }
+  const room = host.memory.maxBytes - usedBytes;
+  if (bytes > room) throw overQuota(bytes, "host", Math.max(0, room));
 }
 
 function checkManifest({ conf, index, term }: BackupReader["manifest"]): void {

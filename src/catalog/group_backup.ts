@@ -4,7 +4,7 @@
  * @module
  */
 import type { BackupReader } from "../codec/backup_format.ts";
-import { readBackup, readFirstGroup } from "../codec/backup_set.ts";
+import { readBackup } from "../codec/backup_set.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
@@ -30,11 +30,9 @@ export function isBackup(value: unknown): value is Backup {
 export class BackupStream {
   readonly #source: AsyncIterator<Uint8Array>;
   readonly #first: Promise<IteratorResult<Uint8Array>>;
-  readonly #manifest: GroupBackup["manifest"] | undefined;
   readonly #closing = new AbortController();
 
   constructor(backup: Backup) {
-    if ("manifest" in backup) this.#manifest = backup.manifest;
     const bytes = Symbol.asyncIterator in backup ? backup : backup.chunks();
     this.#source = bytes[Symbol.asyncIterator]();
     // Read at once: the error of an unread Node stream ends the process, and a
@@ -63,33 +61,11 @@ export class BackupStream {
     }
   }
 
-  /**
-   * Identifies the group that the backup was taken from. This may consume the
-   * stream, so do not call `chunks` afterwards.
-   */
-  async readSource(): Promise<string> {
-    return sourceOf(
-      this.#manifest ??
-        await readFirstGroup(
-          this.#slices(),
-          ({ manifest }) => Promise.resolve(manifest),
-        ),
-    );
-  }
-
   close(): void {
     if (this.#closing.signal.aborted) return;
     this.#closing.abort();
     Promise.resolve(this.#source.return?.()).catch(noop);
   }
-}
-
-/**
- * Identifies a backup's group. The index is omitted, because a retry may come
- * with a newer backup of the same group.
- */
-function sourceOf({ deployment, group }: GroupBackup["manifest"]): string {
-  return `${group}@${deployment}`;
 }
 
 /** Reads the groups with data, by name, from the backup of a catalog's own group. */
@@ -109,7 +85,6 @@ export async function readGroupNumbers(
  * Verifies a whole backup, and passes one group to `visit`: the only one, or
  * the one that the backup's catalog calls `from`, which defaults to `name`.
  *
- * @returns The same as {@linkcode BackupStream.readSource}.
  * @throws {RangeError} If the backup lacks that group. Unless `from` or `replace`
  * is given, the only group may have any name.
  */
@@ -122,10 +97,10 @@ export async function readNamedGroup(
     readonly replace: boolean | undefined;
   },
   visit: (reader: BackupReader) => Promise<void>,
-): Promise<string> {
+): Promise<void> {
   let wanted: GroupId | undefined;
   let isFound = false;
-  const { manifest } = await readBackup(backup, async (reader, groupCount) => {
+  await readBackup(backup, async (reader, groupCount) => {
     const { group, name: found } = reader.manifest;
     // The wrong file would destroy one tenant's data, and expose another's.
     if (groupCount === 1 && (replace || from !== undefined)) {
@@ -138,7 +113,7 @@ export async function readNamedGroup(
       wanted = (await readGroupNumbers(reader)).get(from ?? name);
     } else for await (const _ of reader.chunks());
   });
-  if (isFound) return sourceOf(manifest);
+  if (isFound) return;
   throw new RangeError(
     `${action}: the backup has no group ${
       JSON.stringify(from ?? name)

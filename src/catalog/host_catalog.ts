@@ -10,11 +10,13 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { type GroupManager, LocalHost } from "../host/raft_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Entries } from "./entries.ts";
+import type { MoveSteps } from "./moves.ts";
 import type { Catalog } from "./types.ts";
 
 /** The value of `LocalHost.catalog`. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
+  readonly moves: MoveSteps;
   readonly groups: GroupManager & {
     readonly entries: Entries;
     /**

@@ -5,7 +5,7 @@
  */
 import { NUMBER_PREFIX } from "../util/group_selector.ts";
 import { quoteWords } from "../util/quote_words.ts";
-import { type CatalogEntry, ownerOf } from "./entries.ts";
+import { type CatalogEntry, type MovePlan, ownerOf } from "./entries.ts";
 
 /** Returns `undefined` unless the entry stands for a change that is under way. */
 export function describePending(entry: CatalogEntry): string | undefined {
@@ -13,6 +13,11 @@ export function describePending(entry: CatalogEntry): string | undefined {
   const group = `Group ${JSON.stringify(name)}`;
   const remove = `balsa groups delete ${quoteWords([name])}`;
   switch (entry.stage) {
+    case "active":
+      if (entry.move === undefined) return;
+      return entry.isCanceled
+        ? `${group} is returning from a canceled move, which needs its quorum. To give it up, run: ${remove} --force`
+        : describeMove(name, entry.move);
     case "requested":
     case "bootstrapping":
       return `${group} is being created, which needs a majority of the hosts. To cancel, run: ${remove}`;
@@ -25,6 +30,14 @@ export function describePending(entry: CatalogEntry): string | undefined {
     case "abandoned":
       return `${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run: ${remove} --force`;
   }
+}
+
+export function describeMove(name: string, { to }: MovePlan): string {
+  return `Group ${JSON.stringify(name)} is moving to ${
+    JSON.stringify(to)
+  }, and refuses all calls. Unless the move is still running, finish it with: balsa groups move ${
+    quoteWords([name])
+  } --to URL. To undo it, add --cancel`;
 }
 
 export function describeUnclaimed(

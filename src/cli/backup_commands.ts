@@ -5,13 +5,15 @@
  */
 import fs from "node:fs";
 import process from "node:process";
+import { moveGroup } from "../admin/move/move_group.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
+import { uploadBackup } from "../admin/upload_client.ts";
 import { readFirstGroup } from "../codec/backup_set.ts";
-import { messageOf } from "../contracts/errors.ts";
+import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { MemberAddress } from "../core/types.ts";
 import { databaseStorage } from "../recovery/files/database_file.ts";
 import { exportSqlite } from "../recovery/backup/export_sqlite.ts";
-import { downloadBackup } from "../recovery/backup/fetch_backup.ts";
+import { fetchBackup } from "../recovery/backup/fetch_backup.ts";
 import { rememberOwner } from "../recovery/files/file_owner.ts";
 import {
   findInBackup,
@@ -24,6 +26,7 @@ import {
   restore,
   verifyBackup,
 } from "../recovery/restore/restore.ts";
+import { REVIVAL_WARNING } from "../recovery/force/force_summary.ts";
 import { ToolError } from "../recovery/tool_error.ts";
 import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { formatBytes } from "../util/format_bytes.ts";
@@ -33,7 +36,7 @@ import { progressBar, showProgress, withBar } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
 
 /** HTTP statuses that mean that a restore has certainly not taken effect. */
-const REFUSAL_STATUSES = [400, 409, 422, 507];
+const REFUSAL_STATUSES = [400, 404, 409, 410, 422, 507];
 
 /** `backup FILE` */
 export function runBackup(call: Invocation): Promise<CliExitCode> {
@@ -52,41 +55,24 @@ async function backUp(
   file: string,
 ): Promise<CliExitCode> {
   const { flags, io, servers } = call;
-  const [consistency, isFinal] = [flags.get("consistency"), flags.has("final")];
-  if (isFinal && consistency === "stale") {
-    throw usage(
-      "Cannot use --final with --consistency stale: the fence needs a quorum",
-    );
-  }
+  const consistency = flags.get("consistency");
   if (file === "-") {
     throw usage(
       "Cannot back up to standard output: the backup must be verified before use. Pass the path of a file",
     );
   }
   // Check the token with a small request first, because the errors of
-  // `downloadBackup` contain no advice.
+  // `fetchBackup` contain no advice.
   const check = await servers.call(`${prefix}/explain`);
   if (!check.ok) return await call.fail(check);
   await check.arrayBuffer();
   const query = consistency === undefined ? "" : `?consistency=${consistency}`;
-  const [method, path] = isFinal
-    ? ["POST", "/final-backup"] as const
-    : ["GET", `/backup${query}`] as const;
-  const url = await servers.resolveUrl(prefix + path);
-  const { headers, tls } = servers;
+  const address = await servers.resolveAddress(`${prefix}/backup${query}`);
   const checked = await untilInterrupted((signal) =>
     withBar(
       io,
       { what: "backup" },
-      (progress) =>
-        downloadBackup(method, {
-          url,
-          headers,
-          ...tls,
-          file,
-          progress,
-          signal,
-        }),
+      (progress) => fetchBackup({ ...address, file, progress, signal }),
     )
   );
   const { bytes, groups, manifest } = checked;
@@ -97,7 +83,6 @@ async function backUp(
     `wrote and verified ${file}: ${
       formatBytes(bytes)
     } of "${manifest.deployment}", ${extent}`,
-    ...isFinal ? ["the group is fenced, and refuses all calls"] : [],
   ]);
   return EXIT.ok;
 }
@@ -118,67 +103,71 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
     from,
     timers,
     replace: flags.has("replace"),
+    force: flags.has("force"),
   });
-  let { group, offset, upload } = await servers.read(
+  const begun = await servers.read(
     `/groups/${encodeURIComponent(name)}/restore`,
     uploadSchema,
     { ...begin, headers: { ...begin.headers, "idempotency-key": key } },
   );
   servers.pin();
-  const send = async (signal: AbortSignal) => {
-    // The connection can be reused here, because it is harmless if the runtime
-    // silently sends a part twice.
-    const init = { method: "PUT", headers: { connection: "keep-alive" } };
-    while (group === undefined) {
-      const body = readPart(file, offset, bytes);
-      const path = `/uploads/${upload}?offset=${offset}`;
-      ({ group, offset } = await servers.read(path, uploadSchema, {
-        ...init,
-        body,
-      }));
-      if (group === undefined) signal.throwIfAborted();
-    }
-  };
+  let offset = 0;
+  const send = (signal: AbortSignal) =>
+    uploadBackup(begun, readFile(file), {
+      // The connection can be reused here, because it is harmless if the runtime
+      // silently sends a part twice.
+      send: (path, init) =>
+        servers.call(path, { ...init, headers: { connection: "keep-alive" } }),
+      read: (response) => servers.parse(response, uploadSchema),
+      progress(sentBytes) {
+        offset = sentBytes;
+        signal.throwIfAborted();
+      },
+    });
   const describe = () =>
     offset < bytes
       ? `upload ${progressBar(offset, bytes)}`
       : "checking the data and copying it to the other members";
-  await showProgress(io, describe, untilInterrupted(send)).catch((error) => {
-    const isRefused = error instanceof ResponseError &&
-      REFUSAL_STATUSES.includes(error.status);
-    if (isRefused || offset + MAX_PART_BYTES < bytes) throw error;
-    throw new ExitError(
-      EXIT.failed,
-      `${
-        messageOf(error)
-      }. The restore may still finish. To retry it safely, use --idempotency-key ${key}`,
-    );
-  });
+  const group = await showProgress(io, describe, untilInterrupted(send)).catch(
+    (error) => {
+      const isRefused = error instanceof ResponseError &&
+        REFUSAL_STATUSES.includes(error.status) &&
+        error.code !== "noSuchUpload";
+      if (isRefused || offset + MAX_PART_BYTES < bytes) throw error;
+      throw new ExitError(
+        EXIT.failed,
+        `${
+          messageOf(error)
+        }. The restore may still finish. To retry it safely, use --idempotency-key ${key}`,
+      );
+    },
+  );
   call.print({ name, group }, [`restored group ${name} from ${file}`]);
   return EXIT.ok;
 }
 
-/**
- * Reads the next part of an upload. At the end of the file, the part is empty,
- * and sending it polls for the result of the restore.
- */
-function readPart(
-  file: string,
-  offset: number,
-  size: number,
-): Uint8Array<ArrayBuffer> {
-  const part = new Uint8Array(Math.min(MAX_PART_BYTES, size - offset));
-  const handle = fs.openSync(file, "r");
-  try {
-    if (fs.readSync(handle, part, 0, part.length, offset) === part.length) {
-      return part;
-    }
-    throw new ToolError(
-      `Cannot restore "${file}": the file changed while it was being read`,
-    );
-  } finally {
-    fs.closeSync(handle);
-  }
+/** `groups move NAME` */
+export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
+  const { args: [name = ""], flags, io } = call;
+  const [cancel, force] = [flags.has("cancel"), flags.has("force")];
+  const [source, destination] = [call.servers, call.destination];
+  const from = await source.resolveAddress("");
+  // A forced cancellation must work while no host of the destination responds.
+  const to = await destination.resolveAddress("", { mayBeDown: true });
+  let text = "";
+  const progress = (step: string) => text = step;
+  const moving = untilInterrupted((signal) =>
+    moveGroup(name, { from, to, cancel, force, progress, signal })
+  );
+  const deployment = await showProgress(io, () => text, moving);
+  call.print(
+    { name, deployment },
+    cancel ? [`group ${name} is not moving, and "${deployment}" serves it`] : [
+      `moved group ${name} to "${deployment}"`,
+      "Earlier backups of the source still contain it. If you restore the whole source from one, delete the group there before clients connect",
+    ],
+  );
+  return EXIT.ok;
 }
 
 /** `verify-backup FILE` */
@@ -304,6 +293,7 @@ export async function runRestore(call: Invocation): Promise<CliExitCode> {
     `restored to ${path}, a ${kind} storage, for member ${id} at ${address}, voters ${
       outcome.conf.voters.join(",")
     }`,
+    ...named.groups.some(({ name }) => name) ? [REVIVAL_WARNING] : [],
     `start every server with deployment "${options.deployment}" and the join option, so that a wrong path cannot bootstrap an empty cluster`,
   ]);
   return EXIT.ok;
@@ -384,7 +374,8 @@ async function untilInterrupted<T>(
   try {
     return await work(controller.signal);
   } catch (error) {
-    controller.signal.throwIfAborted();
+    // An unfinished move explains what the interruption has left behind.
+    if (!isRaftError(error, "groupMoving")) controller.signal.throwIfAborted();
     throw error;
   } finally {
     for (const name of names) process.off(name, stop);

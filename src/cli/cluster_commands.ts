@@ -8,6 +8,7 @@ import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../util/group_selector.ts";
+import { parseOrNull } from "../util/parse_json.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -24,13 +25,7 @@ import { inParallel } from "../util/tasks.ts";
 import { type Describe, formatter, type Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
-import {
-  formatMs,
-  formatTable,
-  parseOrNull,
-  progressBar,
-  showProgress,
-} from "./output.ts";
+import { formatMs, formatTable, progressBar, showProgress } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
 
 /** Polling interval of `ready --wait`. */
@@ -276,13 +271,15 @@ function summarizeGroups(groups: readonly GroupBody[]): string[] {
 /** `groups create` */
 export async function createGroup(call: Invocation): Promise<CliExitCode> {
   const [group = ""] = call.args;
+  const force = call.flags.has("force");
   const done: Describe = () => `created group ${group}`;
-  return await call.send("/groups", done, jsonPost({ group }));
+  return await call.send("/groups", done, jsonPost({ group, force }));
 }
 
 /** `groups delete` */
 export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   const [group = ""] = call.args;
+  if (!call.flags.has("yes")) return await showDeletion(call, group);
   const query = call.flags.has("force") ? "?force=yes" : "";
   const path = `/groups/${encodeURIComponent(group)}${query}`;
   const done: Describe = () =>
@@ -292,6 +289,36 @@ export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   return await call.send(path, done, { method: "DELETE" });
 }
 
+async function showDeletion(
+  call: Invocation,
+  name: string,
+): Promise<CliExitCode> {
+  const { deployment = "", groups, pending } = await call.servers
+    .read("/groups", groupsSchema);
+  const group = groups.find(({ selector }) => selector === name);
+  const changes = pending.filter((text) =>
+    text.startsWith(`Group ${JSON.stringify(name)} `) ||
+    text.endsWith(` ${name}`)
+  );
+  if (group === undefined && changes.length === 0) {
+    const message =
+      `Cannot delete group "${name}": "${deployment}" has no group with this name`;
+    throw new ResponseError(404, "noSuchGroup", message);
+  }
+  const { bytes = null, writesPerSecond = null } = group ?? {};
+  call.print({ deployment, group, pending: changes }, [
+    `would delete group ${name} and its data in the cluster "${deployment}"`,
+    ...bytes === null ? [] : [
+      `  it has ${formatBytes(bytes)}, and gets ${
+        writesPerSecond ?? 0
+      } writes per second`,
+    ],
+    ...changes.map((text) => `  ${text}`),
+    "Nothing was changed. Run the command with --yes to delete it.",
+  ]);
+  return EXIT.data;
+}
+
 /** `status` */
 export const formatStatus: Describe = formatter(
   statusSchema,
@@ -299,7 +326,7 @@ export const formatStatus: Describe = formatter(
     formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
-      ...status.fenced ? [["fenced", "by a final backup"]] : [],
+      ...status.fenced ? [["fenced", "by a move"]] : [],
       ["term", `${status.term}`],
       ["leader", `${status.leader ?? "none"}`],
       ["log", `entries ${status.firstIndex} to ${status.lastIndex}`],

@@ -107,6 +107,10 @@ const CONSISTENCY: FlagSpec = {
   help:
     "how recent the data must be; a stale backup works without a quorum (linearizable)",
 };
+const FORCE_NAME: FlagSpec = {
+  name: "force",
+  help: "use the name although its group has moved to another cluster",
+};
 const YES: FlagSpec = {
   name: "yes",
   help:
@@ -280,66 +284,100 @@ const GROUP_COMMANDS: Commands = {
   "groups create": {
     takes: "NAME",
     help: "create a group in the application's catalog",
-    flags: HOST_FLAGS,
+    flags: [FORCE_NAME, ...HOST_FLAGS],
     examples: ["acme"],
     run: createGroup,
   },
   "groups delete": {
     takes: "NAME",
     help: "delete a group and its data, or cancel a restore",
-    flags: [{
-      name: "force",
-      help:
-        "delete a group that has lost its quorum; shut down all removed servers first",
-    }, ...HOST_FLAGS],
-    examples: ["acme", "acme --force", "number:1000007"],
+    flags: [
+      {
+        name: "force",
+        help:
+          "delete a group that has lost its quorum; shut down all removed servers first",
+      },
+      YES,
+      ...HOST_FLAGS,
+    ],
+    examples: [
+      "acme",
+      "acme --yes",
+      "acme --force --yes",
+      "number:1000007 --yes",
+    ],
     run: deleteGroup,
   },
   "groups backup": {
     takes: "NAME FILE",
     help: "back up one group and verify the backup",
-    flags: [
-      {
-        name: "final",
-        help:
-          "first fence the group for good, so that it can move to another cluster",
-      },
-      CONSISTENCY,
-      ...HOST_FLAGS,
-    ],
-    examples: ["acme acme.backup", "acme acme.backup --final"],
-    notes:
-      `With --final, even a command that fails may have fenced the group. It is safe to
-repeat with a new FILE. To undo it, restore the latest final backup with --replace.`,
+    flags: [CONSISTENCY, ...HOST_FLAGS],
+    examples: ["acme acme.backup"],
     run: tool("groupBackup"),
   },
   "groups restore": {
     takes: "NAME FILE",
     help: "create a group from a backup of one group or of a cluster",
-    flags: [{
-      name: "from",
-      value: "NAME",
-      help: "name of the group in the backup (the new group's name)",
-    }, {
-      name: "replace",
-      help:
-        "replace an existing group, and lose all writes that the backup lacks",
-    }, {
-      name: "timers",
-      value: "keep|drop",
-      help:
-        "whether to run the backup's timers and tasks; required for a defined machine, unless the backup is final",
-    }, {
-      name: "idempotency-key",
-      value: "KEY",
-      help:
-        "do nothing if a restore with this key has succeeded in the last 24 hours (a random key)",
-    }, ...HOST_FLAGS],
+    flags: [
+      {
+        name: "from",
+        value: "NAME",
+        help: "name of the group in the backup (the new group's name)",
+      },
+      {
+        name: "replace",
+        help:
+          "replace an existing group, and lose all writes that the backup lacks",
+      },
+      {
+        name: "timers",
+        value: "keep|drop",
+        help:
+          "whether to run the backup's timers and tasks; required for a defined machine",
+      },
+      {
+        name: "idempotency-key",
+        value: "KEY",
+        help:
+          "do nothing if a restore with this key has succeeded in the last 24 hours (a random key)",
+      },
+      FORCE_NAME,
+      ...HOST_FLAGS,
+    ],
     examples: [
       "acme monday.backup --replace --timers keep",
       "acme-copy monday.backup --from acme --timers drop",
     ],
     run: tool("groupRestore"),
+  },
+  "groups move": {
+    takes: "NAME",
+    help: "move a group to another cluster, or finish an interrupted move",
+    flags: [{
+      name: "to",
+      value: "URL,…",
+      help: "admin app URLs of the destination",
+    }, {
+      name: "to-token-file",
+      value: "FILE",
+      help:
+        "file that contains the destination's token (BALSA_TO_TOKEN_FILE, or the source's token)",
+    }, {
+      name: "cancel",
+      help:
+        "undo an unfinished move, so that the source serves the group again",
+    }, {
+      name: "force",
+      help:
+        "end the move although the destination is lost for good, or was recovered",
+    }, ...HOST_FLAGS],
+    examples: [
+      "acme --to https://west:8000/admin",
+      "acme --to https://west:8000/admin --cancel",
+    ],
+    notes: `--endpoint is the source. The TLS flags apply to both clusters.
+The group refuses all calls until the move is finished or canceled.`,
+    run: tool("groupMove"),
   },
 };
 

@@ -34,15 +34,6 @@ export function toJsonLine(json: string): string {
   return json.replace(/[\t\n\r]/g, "");
 }
 
-/** Parses JSON. Returns `null` if the text is not JSON. */
-export function parseOrNull(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return null;
-  }
-}
-
 export function formatMs(ms: number): string {
   if (ms < 1_000) return `${Math.round(ms)} ms`;
   return ms < 120_000

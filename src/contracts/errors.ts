@@ -135,10 +135,7 @@ export type RaftErrorCode =
    * no effect. Run it again.
    */
   | "writeConflict"
-  /**
-   * The catalog behind `rpcApp` has no group with this name. Correct the name, or
-   * call the cluster to which the group has moved.
-   */
+  /** The catalog has no group with this name. Correct the name. */
   | "unknownGroup"
   /** The name is taken. Open that group, or restore it if it is unclaimed. */
   | "groupExists"
@@ -148,10 +145,12 @@ export type RaftErrorCode =
    */
   | "groupDeleted"
   /**
-   * A final backup has fenced the group, usually because it is moving to
-   * another cluster. Retry the call there, with the same idempotency key.
+   * The group is moving to another cluster, and refuses all calls. Retry until the
+   * move is finished or canceled.
    */
-  | "groupFenced"
+  | "groupMoving"
+  /** The group has moved. Call the cluster named in `movedTo`. */
+  | "groupMoved"
   // Lifecycle of members and hosts.
   /** The application has stopped the member or its host. Ask another member. */
   | "stopped"
@@ -289,6 +288,8 @@ export interface RaftErrorOptions {
   readonly index?: LogIndex | undefined;
   /** What is wrong with the input, see {@linkcode RaftError.issues}. */
   readonly issues?: readonly InputIssue[] | undefined;
+  /** The deployment to which a group has moved. */
+  readonly movedTo?: string | undefined;
   /** The original error. */
   readonly cause?: unknown;
 }
@@ -321,6 +322,8 @@ export class RaftError extends Error {
    * list is cut at about 8 kB.
    */
   readonly issues: readonly InputIssue[] | undefined;
+  /** For `groupMoved`, the deployment name of the group's new cluster. */
+  readonly movedTo: string | undefined;
 
   /** Creates an error with a code and a message. */
   constructor(
@@ -340,6 +343,7 @@ export class RaftError extends Error {
     this.offset = options.offset;
     this.index = options.index;
     this.issues = options.issues;
+    this.movedTo = options.movedTo;
   }
 
   /**
@@ -373,6 +377,12 @@ export class RaftError extends Error {
     return httpStatusOf(this.code);
   }
 }
+
+/**
+ * A group reports `groupMoved` only after it has been fenced for this long. So if
+ * that error arrives sooner, no copy of the request can have preceded the fence.
+ */
+export const MIN_FENCE_MS = 1_000;
 
 export function httpStatusOf(code: RaftErrorCode): RaftError["httpStatus"] {
   return HTTP_STATUS[code];
@@ -417,7 +427,8 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   unknownGroup: 404,
   groupExists: 409,
   groupDeleted: 409,
-  groupFenced: 410,
+  groupMoving: 503,
+  groupMoved: 410,
   stopped: 503,
   stranded: 503,
   groupRunning: 409,

@@ -143,8 +143,8 @@ export interface GroupStatus {
   /** True after `drain` of this member or of its host was called. */
   readonly draining: boolean;
   /**
-   * Present once a final backup has fenced the group. The member is then never
-   * `ready`, and calls fail with `groupFenced`.
+   * Present once a move has fenced the group. The member is then never
+   * `ready`, and calls fail with `groupMoving`.
    */
   readonly fenced?: true;
   /**

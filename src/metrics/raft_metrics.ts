@@ -148,7 +148,7 @@ const GAUGES: readonly Gauge[] = [
     "ready",
     "1 if the member has caught up and knows a leader.",
     // A fenced group is never ready. Count it as ready here, because the
-    // problem `groupFenced` already reports it.
+    // problem `groupMoving` already reports it.
     ({ fenced, leader, ready }) => ready || fenced && leader !== null ? 1 : 0,
   ],
   [

@@ -289,8 +289,8 @@ export function toFailure(
   isFromMember = false,
 ): Failure<RaftError> {
   const code = error?.code as RaftErrorCode;
-  const { issues, message, outcome } = error ?? {};
-  const sent = new RaftError(code, `${message}`, { issues, outcome });
+  const { issues, message, movedTo, outcome } = error ?? {};
+  const sent = new RaftError(code, `${message}`, { issues, movedTo, outcome });
   // If a later release refuses a whole request with a new code, it sets this
   // outcome.
   isFromMember ||= outcome === "notAppended";

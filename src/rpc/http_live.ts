@@ -318,11 +318,11 @@ class SharedStream {
 }
 
 function toError(result: Result): unknown {
-  const { code, issues, message = "" } = result.error ?? {};
+  const { code, issues, message = "", movedTo } = result.error ?? {};
   try {
     if (isReply(result)) unwrapReply(toReply(result));
   } catch (error) {
     return error;
   }
-  return new RaftError(code as RaftErrorCode, message, { issues });
+  return new RaftError(code as RaftErrorCode, message, { issues, movedTo });
 }

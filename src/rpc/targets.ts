@@ -75,6 +75,7 @@ export class NamedTargets {
     // Ask a quorum before failing for good: this host may have missed the
     // creation of the group, or the replacement of a fenced group.
     const member = await catalog.open(name, { timeoutMs }).catch((error) => {
+      if (isRaftError(error, "groupMoved")) throw error;
       if (isRaftError(error)) throw asRetryable(error);
       if (isInstance(error, RangeError)) return undefined; // an invalid name
       throw error;

@@ -73,8 +73,8 @@ export interface SkipEntry {
   readonly dropsTimers?: boolean | undefined;
 }
 
-/** Why a group has ended: the catalog deletes it, or it took a final backup. */
-export type Fence = "deletion" | "final";
+/** Why a group has ended: the catalog deletes it, or moves it to another cluster. */
+export type Fence = "deletion" | "move";
 
 /**
  * Ends the group: members stop applying commands and answering queries.
@@ -98,10 +98,10 @@ export function fenceError(
   action: string,
   outcome?: ProposalOutcome,
 ): RaftError {
-  // `stopped` is retryable, because a new group may soon replace this one under
+  // Both codes are retryable, because a new group may soon replace this one under
   // the same name.
-  const [code, reason] = fence === "final"
-    ? ["groupFenced", "a final backup has fenced the group"] as const
+  const [code, reason] = fence === "move"
+    ? ["groupMoving", "the group is moving to another cluster"] as const
     : ["stopped", "the group is being deleted or replaced"] as const;
   return new RaftError(code, `Cannot ${action}: ${reason}`, { outcome });
 }
@@ -216,7 +216,7 @@ const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
 const skip = z.union([count, z.tuple([count, z.literal(true)])]);
-export const FENCE: z.ZodMiniType<Fence> = z.enum(["deletion", "final"]);
+export const FENCE: z.ZodMiniType<Fence> = z.enum(["deletion", "move"]);
 const nothing = z.null();
 const refusal = z.tuple([z.enum(REFUSAL_CODES), z.string()]);
 

@@ -10,7 +10,7 @@
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
  * [2, [[sequence, digest, index]…]]    the commands of these clients, in order
  * [3, [[index, result]…]]              oldest first
- * [5, "deletion" or "final"]           only if the group is fenced
+ * [5, "deletion" or "move"]           only if the group is fenced
  * [6, name]                            only if a catalog has named the group
  * [4, checksum of the table, number of results]
  * ```

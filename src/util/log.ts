@@ -104,6 +104,8 @@ export class Log {
    * the group is still being restored, is unclaimed, or was replaced or deleted.
    */
   isHidden: ((group: number) => boolean) | undefined;
+  /** Returns where a group is moving, and how to end that move. */
+  describeMove: ((group: number) => string | undefined) | undefined;
   /**
    * True if the host has a catalog. Operators then write numbers as "number:7".
    */

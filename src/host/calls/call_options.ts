@@ -49,5 +49,4 @@ export const READ_OPTIONS: CallShape<ReadOptions> = {
 export const BACKUP_OPTIONS: CallShape<BackupOptions> = {
   ...WAIT_OPTIONS,
   consistency: z.enum(["linearizable", "stale"]),
-  final: z.boolean(),
 };

@@ -54,7 +54,7 @@ export async function whileLeading(
       // it may come from another group.
       if (lost.aborted || end.signal.aborted) return;
       const isRefused = isRaftError(error, "stopped") ||
-        isRaftError(error, "groupFenced");
+        isRaftError(error, "groupMoving");
       if (isRefused && await group.isStopping()) return;
       errors = [error];
       failed.abort();

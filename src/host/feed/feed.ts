@@ -243,7 +243,7 @@ export class Feed implements FeedObserver {
   /** Wakes blocked readers, if anything has happened that concerns them. */
   wake(): void {
     if (this.#readers.size === 0) return;
-    this.#hasNews ||= this.#context.runner.fence === "final";
+    this.#hasNews ||= this.#context.runner.fence === "move";
     if (!this.#hasNews && this.#findReadError() === undefined) return;
     this.#hasNews = false;
     for (const reader of this.#readers) reader.wake();
@@ -279,7 +279,7 @@ export class Feed implements FeedObserver {
       const entry = this.#history.after(this.#position(reader));
       if (entry === undefined) {
         const { fence, pending } = this.#context.runner;
-        if (fence !== "final" || pending !== undefined) return false;
+        if (fence !== "move" || pending !== undefined) return false;
         // The reader gets all events before it learns that no more will come.
         if (bytes > 0) return true;
         throw fenceError(fence, "watch");

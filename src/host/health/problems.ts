@@ -49,17 +49,18 @@ export function findProblems(
   problems.push(...quota?.problems() ?? [], ...snapshots.problems());
   // A witness never uses its machine, so it needs no worker for tasks either.
   if (isWitness(core.conf, id)) return problems;
-  if (runner.fence === "final") {
+  // The application cannot reach a draft, or a group that has lost its name, so
+  // it could not fix any of the remaining problems.
+  if (engine.log.isHidden?.(group)) return problems;
+  if (runner.fence === "move") {
     add(
-      "groupFenced",
-      "a final backup has fenced the group, so it refuses all calls. Delete it once it has moved, or restore that backup in its place",
+      "groupMoving",
+      engine.log.describeMove?.(group) ??
+        "a move has fenced the group, but the catalog has no record of that move. See docs/runbooks/move-tenant.md#after-a-recovery",
     );
     // The timers and tasks of a fenced group never run, which is not a problem.
     return problems;
   }
-  // The application cannot reach a draft, or a group that has lost its name, so
-  // it could not fix any of the remaining problems.
-  if (engine.log.isHidden?.(group)) return problems;
   // A replay of the log passes through states whose problems ended long ago.
   const isCurrent = ({ code }: Problem) =>
     hasCaughtUp || CALL_PROBLEMS.includes(code);

@@ -46,13 +46,13 @@ export function withOutcome(
   outcome: "notAppended" | "unknown",
 ): RaftError {
   if (error.outcome === outcome) return error;
-  const { code, issues, leader, message } = error;
+  const { code, issues, leader, message, movedTo } = error;
   return new RaftError(
     code,
     outcome === "unknown"
       ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${message}`
       : message,
-    { outcome, issues, leader, cause: error },
+    { outcome, issues, leader, movedTo, cause: error },
   );
 }
 

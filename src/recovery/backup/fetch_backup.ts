@@ -20,12 +20,12 @@ import { within } from "../../util/timers.ts";
 import { writeBackup } from "./backup_directory.ts";
 import type { ProgressListener } from "../groups/copy_group.ts";
 import { createFile } from "../files/create_file.ts";
-import { fetchWithCa } from "./fetch_with_ca.ts";
+import { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
 import type { CheckedBackup } from "../restore/restore.ts";
 
-/** Options of {@linkcode fetchBackup}. */
-export interface FetchBackupOptions {
-  /** URL of the backup. The admin app serves it at `/backup`. */
+/** Where an admin app is, and the credentials that it needs. */
+export interface AdminAddress {
+  /** The URL at which the admin app is mounted. */
   readonly url: string | URL;
   /** Headers of the request, for example `authorization`. @default {none} */
   readonly headers?: Readonly<Record<string, string>> | undefined;
@@ -41,6 +41,12 @@ export interface FetchBackupOptions {
   readonly cert?: string | undefined;
   /** The private key of `cert`, in PEM. @default {none} */
   readonly key?: string | undefined;
+}
+
+/** Options of {@linkcode fetchBackup}. */
+export interface FetchBackupOptions extends AdminAddress {
+  /** URL of the backup. The admin app serves it at `/backup`. */
+  readonly url: string | URL;
   /** Path of the file to create. It must not exist. */
   readonly file: string;
   /** Receives the number of downloaded bytes. */
@@ -57,15 +63,19 @@ const IDLE_TIMEOUT_MS = 60_000;
 
 const ERROR_BODY = z.object({ error: z.object({ message: z.string() }) });
 
+export const ADMIN_ADDRESS = {
+  url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
+  headers: z.optional(
+    z.record(z.string(), z.string(), { error: "a plain object" }),
+  ),
+  ca: z.optional(z.string()),
+  cert: z.optional(z.string()),
+  key: z.optional(z.string()),
+};
+
 const OPTIONS = z.strictObject(
   {
-    url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
-    headers: z.optional(
-      z.record(z.string(), z.string(), { error: "a plain object" }),
-    ),
-    ca: z.optional(z.string()),
-    cert: z.optional(z.string()),
-    key: z.optional(z.string()),
+    ...ADMIN_ADDRESS,
     file: text(),
     progress: z.optional(callback<ProgressListener>()),
     signal: z.optional(abortSignal()),
@@ -82,51 +92,32 @@ const OPTIONS = z.strictObject(
  *   backup or the connection breaks; `corrupt` if the backup is incomplete or
  *   damaged.
  */
-export function fetchBackup(
-  options: FetchBackupOptions,
-): Promise<CheckedBackup> {
-  return downloadBackup("GET", options);
-}
-
-/**
- * Like {@linkcode fetchBackup}, but with a choice of method. A POST fences the
- * group, so the request is sent only after the file has been opened.
- */
-export async function downloadBackup(
-  method: "GET" | "POST",
+export async function fetchBackup(
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
   const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
   const checked = await createFile(
     file,
-    (part) => writeBackup(readChunks(method, options), part),
+    (part) => writeBackup(readChunks(options), part),
   );
   return { file, ...checked };
 }
 
-async function requestBackup(
-  method: string,
-  { ca, cert, headers, key, signal, url }: FetchBackupOptions,
-): Promise<ReadableStream<Uint8Array>> {
-  for (const [name, value] of Object.entries(headers ?? {})) {
-    checkHeaderValue(`Cannot fetch a backup: the header ${name}`, value);
-  }
+/** Resolves with any response, and rejects with `unreachable` if there is none. */
+export async function requestAdmin(
+  { ca, cert, headers, key, signal, url }: Omit<FetchBackupOptions, "file">,
+  init?: Pick<FetchWithCaOptions, "body" | "method">,
+): Promise<Response> {
   const shown = redactUrls(`${url}`);
   if (!URL.canParse(url)) {
-    throw new TypeError(`Cannot fetch a backup from ${shown}: it is not a URL`);
+    throw new TypeError(`Cannot send a request to ${shown}: it is not a URL`);
   }
-  const hint = proxyHint(url);
-  let response: Response;
+  for (const [name, value] of Object.entries(headers ?? {})) {
+    checkHeaderValue(`Cannot send a request: the header ${name}`, value);
+  }
   try {
-    const request = fetchWithCa(url, {
-      ca,
-      cert,
-      headers,
-      key,
-      method,
-      signal,
-    });
-    response = await within(request, IDLE_TIMEOUT_MS);
+    const options = { ...init, ca, cert, headers, key, signal };
+    return await within(fetchWithCa(url, options), IDLE_TIMEOUT_MS);
   } catch (cause) {
     signal?.throwIfAborted();
     if (isLocalError(cause)) throw cause;
@@ -134,8 +125,15 @@ async function requestBackup(
     // and in the errors' causes.
     const inner = unwrapFetchError(cause);
     const safe = shown === `${url}` ? inner : redactUrls(messageOf(inner));
-    throw unreachable(`Cannot reach ${shown}`, safe, hint);
+    throw unreachable(`Cannot reach ${shown}`, safe, proxyHint(url));
   }
+}
+
+async function requestBackup(
+  options: FetchBackupOptions,
+): Promise<ReadableStream<Uint8Array>> {
+  const response = await requestAdmin(options);
+  const [shown, hint] = [redactUrls(`${options.url}`), proxyHint(options.url)];
   if (
     response.ok && response.headers.get("content-type")?.startsWith("text/html")
   ) {
@@ -166,12 +164,16 @@ function readReason(body: string): string {
   }
 }
 
-async function* readChunks(
-  method: string,
-  options: FetchBackupOptions,
+async function* readChunks(options: FetchBackupOptions) {
+  yield* readBody(await requestBackup(options), options);
+}
+
+/** Yields a backup's bytes, and fails if its connection breaks or goes silent. */
+export async function* readBody(
+  body: ReadableStream<Uint8Array>,
+  { progress, signal }: Pick<FetchBackupOptions, "progress" | "signal">,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const { progress, signal } = options;
-  const reader = (await requestBackup(method, options)).getReader();
+  const reader = body.getReader();
   // On Deno, an aborted request does not always end a read of its body.
   const cancel = () => reader.cancel().catch(() => {});
   signal?.addEventListener("abort", cancel);

@@ -8,6 +8,9 @@
 import { describeGroups } from "../../util/describe_groups.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
 
+export const REVIVAL_WARNING =
+  "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect, see docs/runbooks/move-tenant.md";
+
 /** @param program The name of the CLI program, for the suggested commands. */
 export function* describeForce(
   plan: ForcePlan,
@@ -80,6 +83,7 @@ function* describeExceptions(
     if (affected.length === 0) continue;
     yield `warning: ${describeGroups(affected, Infinity)}: ${text}`;
   }
+  if (groups.some(({ name }) => name !== undefined)) yield REVIVAL_WARNING;
   const served = groups.filter(({ group }) =>
     !unclaimed.some((one) => one.group === group)
   );

@@ -1,0 +1,208 @@
+/**
+ * Moves a group between two clusters. `catalog/moves.ts` describes the protocol.
+ * The mover keeps no state, so any number of them can run, die and run again.
+ *
+ * @module
+ */
+import type { MovePlan } from "../../catalog/entries.ts";
+import type { MoveStep, StepInput, StepOutput } from "../../catalog/moves.ts";
+import {
+  isRaftError,
+  messageOf,
+  MIN_FENCE_MS,
+  RaftError,
+} from "../../contracts/errors.ts";
+
+const POLL_MS = 250;
+/** How long the mover waits for the source to serve again after a cancellation. */
+const REVIVE_MS = 600_000;
+
+/** Runs a step for the moving group on some host of a cluster. */
+export type RunStep = <S extends MoveStep>(
+  step: S,
+  input: StepInput<S>,
+) => Promise<StepOutput<S>>;
+
+export interface MoverOptions {
+  readonly name: string;
+  /** The id of the plan, if this mover begins one. */
+  readonly id: string;
+  readonly source: RunStep;
+  readonly destination: RunStep;
+  readonly cancel: boolean;
+  readonly force: boolean;
+  /** Streams the fenced group's backup into a restore at the destination. */
+  readonly copy: (plan: MovePlan) => Promise<void>;
+  readonly sleep: (ms: number) => Promise<void>;
+  readonly progress: (text: string) => void;
+}
+
+/** Returns the deployment that serves the group. See `moveGroup` for the errors. */
+export function runMover(options: MoverOptions): Promise<string> {
+  return new Mover(options).run();
+}
+
+class Mover {
+  readonly #options: MoverOptions;
+  readonly #action: string;
+  /** Resolves once the fence is old enough for `groupMoved`. */
+  #fenceAged: Promise<void> | undefined;
+
+  constructor(options: MoverOptions) {
+    const verb = options.cancel ? "cancel the move of" : "move";
+    this.#options = options;
+    this.#action = `Cannot ${verb} group ${JSON.stringify(options.name)}`;
+  }
+
+  async run(): Promise<string> {
+    const { cancel, force, progress, source } = this.#options;
+    progress("checking both clusters");
+    const found = await source("describe", null);
+    const planned = found.plan ?? await this.#prepare(found);
+    if (typeof planned === "string") return planned;
+    const plan = found.plan ?? await source("begin", planned).catch((error) => {
+      const isRefused = isRaftError(error) && error.outcome === "notAppended";
+      throw isRefused ? error : this.#unfinished(error);
+    });
+    const isForced = force && plan === found.plan;
+    const { failure, to } = await this.#decide(plan, isForced).catch(
+      (error) => {
+        throw this.#unfinished(error);
+      },
+    );
+    await (to ? this.#finish({ ...plan, to }) : this.#cancel(plan)).catch(
+      (error) => {
+        throw isRaftError(error, "conflict") ? error : this.#unfinished(error);
+      },
+    );
+    if (to || cancel) return to ?? found.deployment;
+    throw new RaftError(
+      isRaftError(failure) && failure.code !== "groupMoving"
+        ? failure.code
+        : "conflict",
+      `${this.#action}, so the move is canceled, and "${found.deployment}" serves it again: ${
+        messageOf(failure ?? "An earlier command has canceled it")
+      }`,
+      { cause: failure, outcome: "notAppended" },
+    );
+  }
+
+  /** Returns a new plan, or the group's deployment if there is nothing to do. */
+  async #prepare(
+    { deployment, movedTo, state }: StepOutput<"describe">,
+  ): Promise<MovePlan | string> {
+    const { cancel, destination, id } = this.#options;
+    const refuse = (code: RaftError["code"], reason: string) =>
+      new RaftError(code, `${this.#action}: ${reason}`, {
+        movedTo,
+        outcome: "notAppended",
+      });
+    if (state === undefined && movedTo === undefined) {
+      throw refuse(
+        "unknownGroup",
+        `"${deployment}" has no group with this name`,
+      );
+    }
+    if (state && cancel) return deployment;
+    const { clusterId, deployment: to } = await destination("describe", null);
+    if (state === undefined) {
+      if (to === movedTo && !cancel) return to;
+      throw refuse("groupMoved", `it has already moved to "${movedTo}"`);
+    }
+    if (to === deployment) {
+      throw refuse(
+        "identityMismatch",
+        `the source and the destination both have the deployment name "${to}"`,
+      );
+    }
+    await destination("admit", state);
+    return { id, group: state.group, to, clusterId };
+  }
+
+  /**
+   * Returns the destination's deployment if the group has arrived there, and
+   * otherwise why it never will.
+   */
+  async #decide(
+    plan: MovePlan,
+    isForced: boolean,
+  ): Promise<{ to?: string; failure?: unknown }> {
+    const { cancel } = this.#options;
+    // Cancel after any failure, because that is the fastest way to serve again.
+    const failure = cancel
+      ? undefined
+      : await this.#copy(plan).catch((error) => error);
+    const arrival = await this.#ask("decide", plan).catch((error) => {
+      if (!(cancel && isForced && isRaftError(error, "unreachable"))) {
+        throw error;
+      }
+    });
+    if (!arrival || arrival.verdict === "refused") return { failure };
+    const { deployment: to, hasName, verdict } = arrival;
+    if (verdict === "arrived" && !cancel) return { to };
+    if (verdict === "arrived") {
+      throw new Error(`"${to}" serves the group, so the move can only finish`);
+    }
+    if (isForced && hasName !== cancel) return cancel ? {} : { to };
+    throw new Error(
+      `"${to}" cannot confirm whether the group has arrived in "${plan.to}". Check the destination's URL. If it is right, that cluster was recovered or has deleted the group, and ${
+        hasName
+          ? "has a group with this name. If that is the moved group, finish with --force"
+          : "has no group with this name. To serve the source's copy again, use --cancel --force"
+      }`,
+    );
+  }
+
+  async #copy(plan: MovePlan): Promise<void> {
+    const { copy, progress, sleep, source } = this.#options;
+    while ((await this.#ask("inspect", plan)).verdict === "awaited") {
+      progress("fencing the group");
+      await source("fence", plan);
+      this.#fenceAged ??= sleep(MIN_FENCE_MS);
+      try {
+        return await copy(plan);
+      } catch (error) {
+        // A host runs only a few backups and restores at a time.
+        if (!isRaftError(error, "overloaded")) throw error;
+        await sleep(POLL_MS);
+      }
+    }
+  }
+
+  /** Waits for a restore of the name, which may be another mover's or a dead one's. */
+  async #ask(step: "decide" | "inspect", plan: MovePlan) {
+    const { destination, progress, sleep } = this.#options;
+    for (;; await sleep(POLL_MS)) {
+      const arrival = await destination(step, plan);
+      if (arrival.verdict !== "restoring") return arrival;
+      progress("waiting for an earlier upload to end");
+    }
+  }
+
+  async #finish(plan: MovePlan): Promise<void> {
+    const { progress, sleep, source } = this.#options;
+    progress("deleting the source's copy");
+    await (this.#fenceAged ?? sleep(MIN_FENCE_MS));
+    await source("finish", plan);
+  }
+
+  async #cancel(plan: MovePlan): Promise<void> {
+    const { progress, sleep, source } = this.#options;
+    progress("canceling, and restoring the group in the source");
+    await source("cancel", plan);
+    for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
+      if ((await source("describe", null)).plan?.id !== plan.id) return;
+      await sleep(POLL_MS);
+    }
+    throw new Error("The source cannot unfence it. `balsa explain` says why");
+  }
+
+  #unfinished(cause: unknown): RaftError {
+    const reason = messageOf(cause).replace(/^Cannot move group ".*?": /, "");
+    return new RaftError(
+      "groupMoving",
+      `${this.#action}: ${reason}. The move is unfinished, and the source refuses all calls to the group. Run the command again to finish it, or with --cancel to undo it`,
+      { cause, outcome: "unknown" },
+    );
+  }
+}
