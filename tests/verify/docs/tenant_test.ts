@@ -1,46 +1,101 @@
-/** Runs the runbook for one tenant on the key-value example. */
-import { TENANT_PAGE } from "../../support/e2e/docs/runbooks.ts";
-import { describePages } from "../../support/e2e/docs/shell_pages.ts";
+/** Runs the runbooks for one tenant on the key-value example. */
+import {
+  findBlock,
+  MOVE_PAGE,
+  RESTORE,
+  RESTORE_PAGE,
+  TENANT_PAGE,
+} from "../../support/e2e/docs/runbooks.ts";
+import {
+  describePages,
+  shellCommandOf,
+} from "../../support/e2e/docs/shell_pages.ts";
 import { kvOnStorage } from "./kv_service.ts";
 
-const { adapt, prelude } = kvOnStorage("wal");
-const SITUATIONS = {
-  "Restore earlier data": `
-    cluster
-    balsa backup orders.backup
-    fetch -X PUT "127.0.0.1:8001/cluster/2?key=order&value=wrong"`,
-  "Clone a tenant": "",
-  "Move a tenant": `
-    echo MEMBERS=127.0.0.1:9004 DEPLOYMENT=other >server-4.env
-    ssh server-4 systemctl start orders`,
-  "Undo a move": `
-    balsa groups restore acme acme.backup
-    rm acme.backup
-    balsa groups backup acme acme.backup --final
-    curl --silent "127.0.0.1:8001/cluster/2?key=order" | grep groupFenced
-    balsa ready --wait 1m
-    balsa restart-plan 2 --wait 1m
-    ssh server-2 systemctl restart orders
-    grep '^exit code 0' logs/*`,
-};
+const kv = kvOnStorage("wal");
+/** The example's tenants have numbers as their names. */
+const adapt = (code: string) =>
+  kv.adapt(code).replaceAll("acme-copy", "9").replaceAll("acme", "2")
+    .replaceAll("globex", "3");
+const prelude = `${kv.prelude}
+  west() {
+    printf "MEMBERS=127.0.0.1:9004\\nDEPLOYMENT=$1\\n" >server-4.env
+    ssh server-4 systemctl start orders
+  }
+  in_west() { balsa "$@" --endpoint http://127.0.0.1:8004; }
+  interrupt_move() {
+    ${shellCommandOf("tests/verify/docs/interrupted_move.ts")} \\
+      "$1" http://127.0.0.1:8001 http://127.0.0.1:8004 "$2"
+  }
+  # The third argument is the tenant that got the order, if it is another one.
+  has_order() {
+    test "$(fetch "127.0.0.1:800$1/cluster/$2?key=order")" = "completed:coffee-\${3:-$2}"
+  }
+  refuses() { curl --silent "127.0.0.1:800$1/cluster/$2?key=order" | grep "$3"; }`;
+const MOVE = findBlock(MOVE_PAGE, "balsa groups move");
 
-function hasOrder(server: number, name: number): string {
-  const url = `127.0.0.1:800${server}/cluster/${name}?key=order`;
-  return `test "$(fetch "${url}")" = completed:coffee-2`;
-}
-
-describePages("the runbook for one tenant", {
-  pages: [TENANT_PAGE],
+describePages("the runbooks for one tenant", {
+  pages: [TENANT_PAGE, MOVE_PAGE],
   prelude,
-  // The example's tenants have numbers as their names.
-  adapt: (code) =>
-    adapt(code).replaceAll("acme-copy", "9").replaceAll("acme", "2"),
-  situations: SITUATIONS,
-  shared: Object.keys(SITUATIONS),
+  adapt,
+  situations: {
+    "Restore earlier data": `
+      cluster
+      balsa backup orders.backup
+      fetch -X PUT "127.0.0.1:8001/cluster/2?key=order&value=wrong"`,
+    "Clone a tenant": "",
+    "Move a tenant": "west west",
+    "Finish or cancel a move": `
+      in_west groups move acme --to http://127.0.0.1:8001
+      interrupt_move acme copying
+      refuses 1 acme groupMoving
+      balsa ready --wait 1m
+      balsa restart-plan 2 --wait 1m
+      ssh server-2 systemctl restart orders
+      grep '^exit code 0' logs/*`,
+    // The catalog and acme are from before the moves, and globex is from after its fence.
+    "After a recovery": `
+      cluster; west west
+      balsa groups backup number:1 orders.backup
+      balsa groups backup acme acme.backup
+      ${MOVE}
+      interrupt_move globex copying
+      balsa groups backup globex fenced.backup
+      lose 1 2 3
+      ${RESTORE} --other acme.backup --other fenced.backup
+      ${findBlock(RESTORE_PAGE, "systemctl start")}
+      has_order 1 acme; has_order 4 acme
+      balsa explain --group globex | grep "the catalog has no record of that move"
+      if balsa groups delete acme; then exit 1; fi
+      has_order 1 acme`,
+    "If the destination is lost": `
+      cluster; west west
+      interrupt_move globex deleting
+      in_west groups backup globex globex.backup
+      interrupt_move acme copying
+      lose 4; west west-2
+      in_west groups restore globex globex.backup
+      ${MOVE} --cancel 2>&1 | grep "use --cancel --force"
+      ${MOVE.replace("acme", "globex")} 2>&1 | grep "finish with --force"`,
+  },
+  shared: [
+    "Restore earlier data",
+    "Clone a tenant",
+    "Move a tenant",
+    "Finish or cancel a move",
+  ],
   outcomes: {
     "Restore earlier data": "has_data 1 2 3",
-    "Clone a tenant": hasOrder(2, 9),
-    "Move a tenant": hasOrder(4, 2),
-    "Undo a move": "has_data 1 2 3",
+    "Clone a tenant": "has_order 2 9 2",
+    "Move a tenant": "has_order 4 2; refuses 1 2 groupMoved",
+    "Finish or cancel a move": adapt(`
+      has_data 1 2 3; refuses 4 acme groupMoved
+      interrupt_move acme deleting
+      ${MOVE} --cancel 2>&1 | grep "can only finish"
+      ${MOVE}
+      has_order 4 acme; refuses 1 acme groupMoved`),
+    "After a recovery": "refuses 1 2 noSuchGroup; has_order 4 2; has_order 1 3",
+    "If the destination is lost":
+      "has_order 1 2; has_order 4 3; refuses 1 3 groupMoved",
   },
 });

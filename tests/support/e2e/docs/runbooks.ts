@@ -11,6 +11,7 @@ export type StorageKind = typeof STORAGES[number];
 
 export const RESTORE_PAGE = "docs/runbooks/restore.md";
 export const TENANT_PAGE = "docs/runbooks/restore-tenant.md";
+export const MOVE_PAGE = "docs/runbooks/move-tenant.md";
 export const LOST_QUORUM_PAGE = "docs/runbooks/lost-quorum.md";
 
 /** Returns the first code block of a page that contains `text`. */
