@@ -65,11 +65,12 @@ class Mover {
       throw isRefused ? error : this.#unfinished(error);
     });
     const isForced = force && plan === found.plan;
-    const { failure, to } = await this.#decide(plan, isForced).catch(
-      (error) => {
-        throw this.#unfinished(error);
-      },
-    );
+    const { failure, to } = await this.#decide(plan, found.deployment, isForced)
+      .catch(
+        (error) => {
+          throw this.#unfinished(error);
+        },
+      );
     await (to ? this.#finish({ ...plan, to }) : this.#cancel(plan)).catch(
       (error) => {
         throw isRaftError(error, "conflict") ? error : this.#unfinished(error);
@@ -125,6 +126,7 @@ class Mover {
    */
   async #decide(
     plan: MovePlan,
+    from: string,
     isForced: boolean,
   ): Promise<{ to?: string; failure?: unknown }> {
     const { cancel } = this.#options;
@@ -142,6 +144,9 @@ class Mover {
     if (verdict === "arrived" && !cancel) return { to };
     if (verdict === "arrived") {
       throw new Error(`"${to}" serves the group, so the move can only finish`);
+    }
+    if (to === from) {
+      throw new Error("The destination's URL leads to the source");
     }
     if (isForced && hasName !== cancel) return cancel ? {} : { to };
     throw new Error(

@@ -414,6 +414,7 @@ const MOVE_STAGES = [
   "accepted",
   "switching",
   "promoted",
+  "decided",
   "deleting",
 ] as const;
 
@@ -432,6 +433,12 @@ export const MOVES_MARKS = [
   "catalogServerLost",
   "catalogUnclaimed",
   "restoreDeleted",
+  "moveFinished",
+  "moveCanceled",
+  "moveForced:finish",
+  "moveForced:cancel",
+  "moveFollowed",
+  "movePlanLost",
   ...MOVE_STAGES.flatMap((stage) =>
     [
       `hostCrashed:${stage}`,

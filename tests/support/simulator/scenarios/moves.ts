@@ -14,6 +14,7 @@ import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import type { SimParts } from "../../../../src/simulator/world/context.ts";
 import { present } from "../../present.ts";
 import { Deployment, type Server } from "./deployment.ts";
+import type { Move } from "./moves/copies.ts";
 import { type Backup, Jobs } from "./moves/jobs.ts";
 import { isShop, type Shop } from "./moves/machines.ts";
 import { type Operation, OPERATIONS } from "./moves/operations.ts";
@@ -42,6 +43,7 @@ export class MovesScenario implements Scenario, World {
   readonly hasFaults: boolean;
   readonly sites: readonly Site[];
   readonly tenants = new Map<string, Tenant>();
+  readonly moves = new Map<string, Move>();
   readonly bugs = { triggered: 0, fixed: 0 };
   readonly #enabled: readonly Operation[];
   readonly #jobs: readonly Jobs[];
@@ -123,6 +125,9 @@ export class MovesScenario implements Scenario, World {
       deployment.spawnUser(() => tenant.runClient());
       if (isShop(tenant.name) && this.has("readRemotely")) {
         deployment.spawn(() => tenant.streams.readRemotely(() => tenant.home));
+        if (this.has("move")) {
+          deployment.spawnUser(() => tenant.streams.writeRemotely(tenant.home));
+        }
       }
     }
     deployment.spawnUser(() => this.#startJobs(deployment.random.fork("jobs")));
@@ -225,11 +230,9 @@ export class MovesScenario implements Scenario, World {
   ): Promise<void> {
     const { name, home } = jobs.tenant;
     if (kind === "move") {
-      if (jobs.isBusy) return;
-      const isUndone = random.chance(0.25);
-      return await jobs.runAlone(async () => {
+      return await jobs.run(async (site) => {
         const ends = this.sites.map(({ pairs }) => pairs.begin("move"));
-        const hasMoved = await jobs.move({ isUndone });
+        const hasMoved = await jobs.movers.move(site);
         for (const end of ends) end(hasMoved);
       });
     }
@@ -268,8 +271,16 @@ export class MovesScenario implements Scenario, World {
       ? random.pick(["cancel", "cancel", "abandon"] as const)
       : undefined;
     await jobs.run((site) =>
-      jobs.restore(site, backup, { end, replace: kind !== "restore" })
+      jobs.restore(site, backup, {
+        end,
+        replace: kind !== "restore" && this.#mayReplace(site, name),
+      })
     );
+  }
+
+  /** The list may be stale, so some restores find nothing to replace. */
+  #mayReplace({ cluster }: Site, name: string): boolean {
+    return cluster.entries.all.has(name);
   }
 
   /** Clones a template several times. Each clone schedules tasks for one instant. */
@@ -278,7 +289,9 @@ export class MovesScenario implements Scenario, World {
     await Promise.all(clones.map((jobs) =>
       jobs.run(async (site) => {
         const { tenant } = jobs;
-        const isCloned = await jobs.restore(site, backup, { replace: true });
+        const isCloned = await jobs.restore(site, backup, {
+          replace: this.#mayReplace(site, tenant.name),
+        });
         if (!isCloned || !isShop(tenant.name) || !this.has("runTask")) return;
         await site.attempt(
           tenant.expect(site, "Scheduling a task of"),

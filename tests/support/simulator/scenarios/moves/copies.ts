@@ -5,8 +5,11 @@
  * @module
  */
 import {
+  type CatalogEntry,
   type Entries,
   isEnding,
+  moveOf,
+  type MovePlan,
   numberOf,
 } from "../../../../../src/catalog/entries.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
@@ -26,7 +29,9 @@ export class Copy {
   listedAs: string | undefined;
   /** True once an operator's deletion or replacement has begun to take effect. */
   isDiscarded = false;
-  /** True once it has a final backup, or has lost its name. */
+  /** The copies that a move has made of it, which must have all of its writes. */
+  readonly successors: Copy[] = [];
+  /** True once a move has copied it, or it has lost its name. */
   hasEnded = false;
   /** True once its state has the second version of its machine. */
   isUpgraded = false;
@@ -44,6 +49,18 @@ export class Copy {
     this.name = name;
     this.group = group;
     this.label = `group ${group} ("${name}" in ${site})`;
+  }
+
+  acknowledge(key: string): void {
+    this.keys.add(key);
+    for (const copy of this.successors) copy.acknowledge(key);
+  }
+
+  /** Called when `next` begins to serve. */
+  continueIn(next: Copy): void {
+    this.hasEnded = true;
+    this.successors.push(next);
+    next.restoredFrom(this.keys);
   }
 
   restoredFrom(keys: Iterable<string>): void {
@@ -80,16 +97,50 @@ export class Copy {
   }
 }
 
+/** One plan, from when a mover proposes it. */
+export class Move {
+  readonly plan: MovePlan;
+  readonly source: Copy | undefined;
+  /** The copy in the destination. */
+  arrived: Copy | undefined;
+  /** True once an operator has taken the responsibility for its end. */
+  isForced = false;
+  #reported: string | undefined;
+
+  constructor(plan: MovePlan, source: Copy | undefined) {
+    this.plan = plan;
+    this.source = source;
+  }
+
+  /** Called when a command succeeds. */
+  report(result: "canceled" | "finished"): void {
+    this.#reported ??= result;
+    if (this.#reported === result || this.isForced) return;
+    fail("catalog", `The move ${this.plan.id} was both finished and canceled`);
+  }
+}
+
 export class Copies {
+  /** The names that an operator has forced, although they may have moved. */
+  readonly forced = new Set<string>();
   /** Counts the restored groups of each name. */
   readonly promotions = new Map<string, number>();
   readonly #site: string;
   readonly #isTenant: (name: string) => boolean;
   /** The calls that may discard a name's group, or may still take effect. */
   readonly #permits = new Map<string, number>();
+  readonly #moves: ReadonlyMap<string, Move>;
+  /** The latest move of each group that the list has shown. */
+  #leaving = new Map<GroupId, Move>();
+  #movedAway = new Set<string>();
   #all = new Map<GroupId, Copy>();
 
-  constructor(site: string, isTenant: (name: string) => boolean) {
+  constructor(
+    site: string,
+    isTenant: (name: string) => boolean,
+    moves: ReadonlyMap<string, Move>,
+  ) {
+    this.#moves = moves;
     this.#site = site;
     this.#isTenant = isTenant;
   }
@@ -114,6 +165,8 @@ export class Copies {
     known: ReadonlyMap<GroupId, Copy>,
   ): void {
     this.#all = new Map();
+    this.#leaving = new Map();
+    this.#movedAway = new Set();
     for (const [group, keys] of survived) {
       const old = known.get(group);
       if (old === undefined) continue;
@@ -132,8 +185,10 @@ export class Copies {
       copy.listedAs ??= list.all.has(selector) ? selector : copy.name;
       const entry = list.all.get(copy.listedAs);
       const isListed = numberOf(entry) === group;
+      if (isListed) this.#observeMove(copy, entry);
       if (isListed && !isEnding(entry)) continue;
-      const isPermitted = this.#permits.has(copy.listedAs);
+      const isPermitted = !copy.isDiscarded && this.#checkEnd(copy, list) ||
+        this.#permits.has(copy.listedAs);
       if (!copy.isDiscarded && !isPermitted && copy.keys.size > 0) {
         fail(
           "acknowledgedDurable",
@@ -154,6 +209,7 @@ export class Copies {
       );
       const copy = this.#add(name, entry.group);
       copy.listedAs = name;
+      this.#checkStart(copy, last, list);
       if (entry.isRestored) {
         addCount(this.promotions, name, 1);
         if (last && list.fateOf(last.group) === "replaced") {
@@ -166,6 +222,57 @@ export class Copies {
         );
       }
     }
+  }
+
+  #observeMove(copy: Copy, entry: CatalogEntry | undefined): void {
+    const move = this.#moves.get(moveOf(entry)?.id ?? "");
+    if (move === undefined) return;
+    this.#leaving.set(copy.group, move);
+    // A recovery that keeps the plan must not let the source accept writes.
+    copy.hasEnded ||= move.arrived !== undefined;
+  }
+
+  /** Returns true if a move accounts for the end of a copy. */
+  #checkEnd(copy: Copy, list: Entries): boolean {
+    const move = this.#leaving.get(copy.group);
+    const hasMoved = list.fateOf(copy.group) === "moved";
+    if (move === undefined) return hasMoved && copy.isRecovered;
+    if (hasMoved) {
+      this.#movedAway.add(copy.name);
+      this.forced.delete(copy.name);
+    }
+    if (move.isForced || hasMoved === (move.arrived !== undefined)) {
+      return hasMoved || list.fateOf(copy.group) === "replaced";
+    }
+    fail(
+      hasMoved ? "acknowledgedDurable" : "catalog",
+      hasMoved
+        ? `${copy.label} is deleted, although it has never arrived`
+        : `${copy.label} is deleted or replaced, although it has arrived elsewhere`,
+    );
+  }
+
+  /** Links a new copy to the one that a move has copied. */
+  #checkStart(copy: Copy, last: Copy | undefined, list: Entries): void {
+    const { group, label, name } = copy;
+    const hasMovedAway = this.#movedAway.delete(name);
+    const move = [...this.#moves.values()]
+      .find(({ plan }) => list.arrivalOf(plan) === group);
+    if (move !== undefined) {
+      if (move.arrived !== undefined) return;
+      move.arrived = copy;
+      if (move.source?.successors.length && !move.isForced) {
+        fail("catalog", `${label} is a second copy of ${move.source.label}`);
+      }
+      return move.source?.continueIn(copy);
+    }
+    if (hasMovedAway && !this.forced.has(name)) {
+      fail("catalog", `${label} has taken a name that has moved`);
+    }
+    const isRevived = last && this.#leaving.has(last.group) &&
+      list.fateOf(last.group) === "replaced" && !this.#permits.has(name) &&
+      last.successors.length === 0;
+    if (isRevived) last.continueIn(copy);
   }
 
   /** Called when a host deletes the data of a group. */

@@ -14,10 +14,10 @@ import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { joinSignals } from "../../../../../src/util/aborts.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
-import { present } from "../../../present.ts";
 import type { Server } from "../deployment.ts";
 import { AimedFaults } from "./aimed_faults.ts";
 import { isShop } from "./machines.ts";
+import { Movers } from "./movers.ts";
 import type { Call, Site, World } from "./site.ts";
 import { type Tenant, WAIT } from "./tenant.ts";
 
@@ -27,13 +27,13 @@ export interface Backup {
   readonly chunks: readonly Uint8Array[];
   /** The acknowledged writes that it must contain. */
   readonly keys: Iterable<string>;
-  readonly isFinal?: boolean;
   /** True if its state may have the second version of the machine. */
   readonly isUpgraded: boolean;
 }
 
 export interface RestorePlan {
   readonly replace: boolean;
+  readonly force?: boolean;
   /** How the operator ends the call early, if at all. */
   readonly end?: "abandon" | "cancel" | undefined;
 }
@@ -44,9 +44,10 @@ const REFUSALS = [
   "groupExists",
   "keyReused",
   "machineFailed",
+  "unknownGroup",
   "unsupportedFormat",
 ] as const;
-const RESTORE_MS = 25_000;
+export const RESTORE_MS = 25_000;
 const ABANDONED = new RaftError("groupDeleted", "The operator has given up", {
   outcome: "unknown",
 });
@@ -66,6 +67,7 @@ export async function* toStream(
 export class Jobs {
   readonly tenant: Tenant;
   readonly faults: AimedFaults;
+  readonly movers: Movers;
   readonly #world: World;
   readonly #name: string;
   readonly #random: SimRandom;
@@ -76,6 +78,7 @@ export class Jobs {
   constructor(world: World, tenant: Tenant) {
     this.tenant = tenant;
     this.faults = new AimedFaults(world, tenant);
+    this.movers = new Movers(world, this);
     this.#world = world;
     this.#name = tenant.name;
     this.#random = world.deployment.random.fork(`jobs of ${tenant.name}`);
@@ -95,15 +98,18 @@ export class Jobs {
     return this.#runningCount > 0;
   }
 
-  /** Runs a job beside others, unless the tenant is moving. */
+  /** Runs a job beside others. Now and then, it goes to the wrong cluster. */
   async run(job: (site: Site) => Promise<unknown>): Promise<void> {
     if (this.#isExclusive) return;
     this.#runningCount++;
-    await job(this.tenant.home);
+    const isMistaken = this.#world.has("move") && this.#random.chance(0.1);
+    await job(
+      isMistaken ? this.#random.pick(this.#world.sites) : this.tenant.home,
+    );
     this.#end();
   }
 
-  /** Runs a job that concerns both sites, once all others have ended. */
+  /** Runs a job once all others have ended. */
   async runAlone(job: () => Promise<unknown>): Promise<void> {
     const { deployment } = this.#world;
     while (this.#isExclusive) await deployment.sleep(200);
@@ -120,6 +126,7 @@ export class Jobs {
       ...WAIT,
       idempotencyKey: this.#world.newKey("create"),
       ifMissing: this.#random.chance(0.5),
+      force: this.#drawForce(site),
     };
     const expected = this.tenant.expect(
       site,
@@ -166,7 +173,8 @@ export class Jobs {
       const remains = this.#listGroups(site).some((one) =>
         doomed.includes(one)
       );
-      if (isDeleted && remains && name === this.#name && epoch === site.epoch) {
+      const isOwn = name === this.#name && epoch === site.epoch;
+      if (isDeleted === true && remains && isOwn) {
         fail("catalog", `A group of "${name}" has survived a deletion`);
       }
       return isDeleted === true;
@@ -176,11 +184,11 @@ export class Jobs {
   /** Returns `undefined` if the tenant does not exist. */
   async backUp(
     site: Site,
-    { final = false, group }: { final?: boolean; group?: GroupId } = {},
+    { group }: { group?: GroupId } = {},
   ): Promise<Backup | undefined> {
     const name = this.#name;
     const expected = this.tenant.expect(site, "Backing up");
-    return await site.retry(expected, async (catalog, server) => {
+    const result = await site.retry(expected, async (catalog, server) => {
       const listed = await catalog.open(group ? "none" : name, WAIT);
       if (group && !site.viewOf(server).unclaimed().has(group)) return;
       const member: AnyGroup | undefined = group
@@ -193,23 +201,12 @@ export class Jobs {
       const copy = site.copies.all.get(member.group);
       const before = [...copy?.keys ?? []];
       this.faults.called.set(site, server);
-      if (final) this.faults.inject("fencing", site);
       const { signal } = this.faults;
-      const backup = await member.backup({ ...WAIT, final, signal });
-      if (copy && final) copy.hasEnded = true;
-      const chunks = await readChunks(backup);
+      const chunks = await readChunks(await member.backup({ ...WAIT, signal }));
       const isUpgraded = member.status().versions?.stored === 2;
-      if (!final) return { name, chunks, isUpgraded, keys: before };
-      if (this.#random.chance(0.5)) await member.snapshot();
-      this.faults.inject("fenced", site);
-      return {
-        name,
-        chunks,
-        isUpgraded,
-        keys: copy?.keys ?? [],
-        isFinal: true,
-      };
-    }) as Backup | undefined;
+      return { name, chunks, isUpgraded, keys: before };
+    });
+    return isRaftError(result) ? undefined : result;
   }
 
   /** Returns true if the restore has succeeded. */
@@ -226,7 +223,7 @@ export class Jobs {
   async #restore(
     site: Site,
     backup: Backup,
-    { end, replace }: RestorePlan,
+    { end, force, replace }: RestorePlan,
   ): Promise<boolean> {
     const [name, random, { deployment }] = [
       this.#name,
@@ -234,11 +231,12 @@ export class Jobs {
       this.#world,
     ];
     const { copies, epoch } = site;
-    const needsTimers = isShop(name) && !backup.isFinal;
+    const needsTimers = isShop(name);
     const options = {
       from: backup.name === name ? undefined : backup.name,
       idempotencyKey: this.#world.newKey("restore"),
       replace,
+      force: this.#drawForce(site, force),
       timeoutMs: RESTORE_MS,
       timers: needsTimers ? random.pick(["keep", "drop"] as const) : undefined,
     };
@@ -249,7 +247,7 @@ export class Jobs {
         leaving.signal,
         this.faults.signal,
       );
-      const stream = this.#stream(backup, site, server);
+      const stream = this.stream(backup.chunks, site, server);
       return catalog.create(name, { ...options, backup: stream, signal })
         .finally(release);
     };
@@ -327,30 +325,19 @@ export class Jobs {
     });
   }
 
-  /** Moves the tenant as the runbook says. With `isUndone`, only fences it. */
-  async move({ isUndone }: { isUndone: boolean }): Promise<boolean> {
-    const from = this.tenant.home;
-    const to = present(this.#world.sites.find((site) => site !== from));
-    await this.tidy();
-    if (this.tenant.home !== from) return false;
-    const backup = await this.backUp(from, { final: true });
-    if (backup === undefined) return false;
-    await this.#world.pause(this.#random, 1_000);
-    if (!isUndone) await this.restore(to, backup, { replace: false });
-    await this.tidy();
-    return this.tenant.home === to;
-  }
-
   /**
-   * Leaves at most one copy, and that one without a fence. This ends a move, and
-   * also follows a recovery, which may have revived or lost a copy.
+   * Leaves at most one copy, and that one without a fence, as the runbook says. A
+   * recovery may have revived a copy, or lost the plan of its move.
    */
   async tidy(): Promise<void> {
     const { sites } = this.#world;
     for (;;) {
       const found = [];
+      for (const site of sites) await this.movers.settle(site);
       for (const site of sites) found.push(await this.#look(site));
-      const copies = found.filter(({ state }) => state !== "missing");
+      const copies = found.filter(({ state }) =>
+        state === "serving" || state === "fenced"
+      );
       const serving = copies.filter(({ state }) => state === "serving");
       const best = serving.find(({ site }) => site === this.tenant.home) ??
         serving[0] ?? copies[0];
@@ -361,8 +348,10 @@ export class Jobs {
         if (other !== best) await this.delete(other.site);
       }
       if (state === "serving") return;
-      const backup = await this.backUp(site, { final: true });
-      if (backup && await this.restore(site, backup, { replace: true })) return;
+      this.#world.deployment.marks.hit("movePlanLost");
+      const backup = await this.backUp(site);
+      const plan = { force: true, replace: true };
+      if (backup && await this.restore(site, backup, plan)) return;
       await this.#world.deployment.sleep(2_000);
     }
   }
@@ -377,7 +366,7 @@ export class Jobs {
         }
         if (member === undefined) return "missing";
         return await member.barrier(WAIT).then(() => "serving", (error) => {
-          if (isRaftError(error, "groupFenced")) return "fenced";
+          if (isRaftError(error, "groupMoving")) return "fenced";
           throw error;
         });
       });
@@ -427,8 +416,13 @@ export class Jobs {
     };
   }
 
-  async *#stream(
-    { chunks }: Backup,
+  #drawForce(site: Site, force = this.#random.chance(0.15)): boolean {
+    if (force) site.copies.forced.add(this.#name);
+    return force;
+  }
+
+  async *stream(
+    chunks: Backup["chunks"],
     site: Site,
     { process }: Server,
   ): AsyncGenerator<Uint8Array> {

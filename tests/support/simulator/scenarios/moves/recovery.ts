@@ -63,7 +63,7 @@ export class Recovery {
   readonly #site: Site;
   readonly #jobs: readonly Jobs[];
   readonly #random: SimRandom;
-  /** The groups whose final fence has survived the latest loss. */
+  /** The groups whose move's fence has survived the latest loss. */
   readonly #fenced = new Set<GroupId>();
   #attempts = 0;
 
@@ -204,7 +204,7 @@ export class Recovery {
       const writes = inspectWrites(copy.name, machine);
       const found = [...copy.keys].filter((key) => writes?.has(key));
       // The new group gets the longest log, which then has the fence too.
-      if (runner.fence === "final" && copy.hasEnded) this.#fenced.add(group);
+      if (runner.fence === "move" && copy.hasEnded) this.#fenced.add(group);
       survived.set(group, [...survived.get(group) ?? [], ...found]);
     }
   }
@@ -262,6 +262,8 @@ export class Recovery {
     site.missing = new Set(lost);
     await world.pause(random, 8_000);
     for (const name of lost) {
+      const jobs = this.#jobs.find(({ tenant }) => tenant.name === name);
+      await jobs?.movers.settle(site, { waits: false });
       const release = site.copies.permit(name);
       const options = {
         ...WAIT,
@@ -282,7 +284,9 @@ export class Recovery {
       const backup = random.chance(0.7) && await jobs?.backUp(site, { group });
       if (jobs && backup) {
         await jobs.runAlone(() =>
-          jobs.restore(site, backup, { replace: true })
+          jobs.restore(site, backup, {
+            replace: site.cluster.entries.all.has(owner),
+          })
         );
       }
       const name = NUMBER_PREFIX + group;

@@ -8,6 +8,7 @@ import { HostView } from "../../../../../src/admin/host_view.ts";
 import {
   CATALOG_GROUP,
   type CatalogEntry,
+  groupOf,
   ownerOf,
 } from "../../../../../src/catalog/entries.ts";
 import type {
@@ -34,7 +35,7 @@ import {
   type ClusterOptions,
   type ClusterProgram,
 } from "./cluster.ts";
-import { Copies } from "./copies.ts";
+import { Copies, type Move } from "./copies.ts";
 import { newMachine, PlantedBug, type Release } from "./machines.ts";
 import { type Operation, PairTracker } from "./operations.ts";
 
@@ -55,6 +56,8 @@ export interface World {
   readonly hasFaults: boolean;
   readonly sites: readonly Site[];
   readonly tenants: ReadonlyMap<string, TenantProgram>;
+  /** The plans that movers have proposed, by id. */
+  readonly moves: Map<string, Move>;
   /** The number of the latest bug that was triggered, and of the latest fix. */
   readonly bugs: { triggered: number; fixed: number };
   /** Returns true if this seed draws the operation. */
@@ -92,7 +95,7 @@ const RETRY_MS = 400;
 /** A cluster recovers from a restart or a change of its hosts within this time. */
 const SETTLE_MS = 5_000;
 /** An undisturbed call fails at most this often, for example if it loses a race. */
-const MAX_FAILURES = 3;
+export const MAX_FAILURES = 3;
 /** Work that takes longer must be listed as a problem. */
 const PROBLEM_MS = 20_000;
 
@@ -129,7 +132,11 @@ export class Site implements ClusterProgram {
     this.name = name;
     this.#world = world;
     this.#random = random.fork(name);
-    this.copies = new Copies(name, (name) => world.tenants.has(name));
+    this.copies = new Copies(
+      name,
+      (name) => world.tenants.has(name),
+      world.moves,
+    );
     this.pairs = new PairTracker(marks);
     const isLimited = world.has("fill") && this.#random.chance(0.3);
     this.maxGroupBytes = isLimited ? 200_000 : 2 ** 40;
@@ -416,7 +423,7 @@ export class Site implements ClusterProgram {
     entry: CatalogEntry,
   ): void {
     const { name, revision, stage } = entry;
-    if (stage === "active" || stage === "reserved") return;
+    if (stage === "active" && !entry.move || stage === "reserved") return;
     const key =
       `${server.number} ${server.process.generation} ${name} ${revision}`;
     const since = this.#pendingSince.get(key) ?? this.#now;
@@ -431,7 +438,9 @@ export class Site implements ClusterProgram {
     );
     const needsProblem = isUnclaimed ||
       stage !== "restoring" && ageMs > PROBLEM_MS;
-    const problems = catalog.member.problems().map(({ message }) => message);
+    const problems = [catalog.member, view.find(groupOf(entry))]
+      .flatMap((member) => member?.problems() ?? [])
+      .map(({ message }) => message);
     if (isShown && (!needsProblem || isIn(problems))) return;
     fail(
       "catalog",

@@ -15,6 +15,7 @@ import {
   SimClock,
   SimProcess,
 } from "../../../../../src/simulator/platform/process.ts";
+import { present } from "../../../present.ts";
 import { openPipe, sized } from "../../workloads/http_network.ts";
 import type { Server } from "../deployment.ts";
 import { newShop, type Shop } from "./machines.ts";
@@ -38,6 +39,8 @@ interface OpenStream {
 const servers = new WeakMap<LocalHost, RpcServer>();
 
 export class Streams {
+  /** The remote writes that a move has refused with the outcome `notAppended`. */
+  readonly refused = new Set<string>();
   readonly #world: World;
   readonly #name: string;
   readonly #random: SimRandom;
@@ -74,32 +77,61 @@ export class Streams {
 
   /** Reopens its stream after each error, until the faults have ended. */
   async readRemotely(findSite: () => Site): Promise<void> {
-    const { deployment } = this.#world;
-    const random = this.#random;
+    for (;;) {
+      await this.#world.pause(this.#random, 6_000);
+      if (this.#world.deployment.isCalm) return;
+      const site = findSite();
+      const owner = { site, isStopped: () => false };
+      const kind = this.#random.pick(KINDS);
+      await this.#read("readRemotely", kind, this.#connect(site), owner);
+    }
+  }
+
+  /** Follows moves as the guide's client does, without idempotency keys. */
+  async writeRemotely(site: Site): Promise<void> {
+    const { deployment, sites } = this.#world;
+    const maxPauseMs = this.#random.pick([300, 3_000]);
+    for (let client = this.#connect(site); !deployment.isCalm;) {
+      await this.#world.pause(this.#random, maxPauseMs);
+      const key = this.#world.newKey("remote");
+      await client.commands.write(key).catch((error) => {
+        if (!isRaftError(error)) throw error;
+        const { code, movedTo = "", outcome } = error;
+        if (outcome === "notAppended") this.refused.add(key);
+        if (code !== "groupMoved") return;
+        if (outcome === "notAppended") deployment.marks.hit("moveFollowed");
+        client = this.#connect(
+          present(sites.find(({ name }) => movedTo.startsWith(name))),
+        );
+      });
+    }
+  }
+
+  #connect(site: Site): ClientFor<typeof newShop> {
     const clock = new SimProcess({
       host: 0,
       generation: 0,
-      time: deployment.time,
+      time: this.#world.deployment.time,
       clock: new SimClock(1),
-      random: random.fork("clock"),
+      random: this.#random.fork(this.#world.newKey("clock")),
       turnMs: 0,
       jitterMs: 0,
       roundsDown: false,
     });
-    for (;;) {
-      await this.#world.pause(random, 6_000);
-      if (deployment.isCalm) return;
-      const site = findSite();
-      const client = createHttpClient({
-        addresses: ["http://balancer"],
-        clock,
-        fetch: (url, init) => this.#fetch(site, url, init),
-        headers: undefined,
-        sharing: "task",
-      }) as unknown as Source;
-      const owner = { site, isStopped: () => false };
-      await this.#read("readRemotely", random.pick(KINDS), client, owner);
-    }
+    return createHttpClient({
+      addresses: ["http://balancer"],
+      clock,
+      fetch: async (url, init) => {
+        // A proxy may repeat a request without the client's knowledge.
+        if (`${init.body}`.includes('"nonce"') && this.#random.chance(0.2)) {
+          await this.#fetch(site, url, init);
+          await this.#world.pause(this.#random, 2_900);
+        }
+        return await this.#fetch(site, url, init);
+      },
+      headers: undefined,
+      sharing: "task",
+    }) as never;
   }
 
   async #read(
@@ -156,7 +188,7 @@ export class Streams {
       const server = servers.get(host as LocalHost) ??
         new RpcServer(host as LocalHost, {
           newMachine: newShop,
-          expose: ["writes", "$watch"],
+          expose: ["write", "writes", "$watch"],
           authorize: () => "user",
         } as never);
       servers.set(host as LocalHost, server);

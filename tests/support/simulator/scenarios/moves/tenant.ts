@@ -76,6 +76,7 @@ export class Tenant {
       this.check();
       return (this.#unwellAt.get(site) ?? -Infinity) >= since - CALL_MS;
     };
+    final = [...final, "groupMoved", "groupMoving"];
     return { what: `${verb} "${this.name}"`, final, isExcused };
   }
 
@@ -210,13 +211,13 @@ export class Tenant {
     counts.unknown--;
     counts.ok++;
     if (revision === "full" || copy === undefined) return key;
-    copy.keys.add(key);
+    copy.acknowledge(key);
     // A retry may get the result of an earlier attempt.
     if (isRetry) return key;
     if (hasEnded) {
       fail(
         "catalog",
-        `${copy.label} accepts writes after its final backup, deletion or replacement`,
+        `${copy.label} accepts writes after its move, deletion or replacement`,
       );
     }
     // A catalog cannot know how far the recoveries of another cluster have skipped.
@@ -257,6 +258,8 @@ export class Tenant {
       ...WAIT,
       consistency,
     });
+    const ran = [...this.streams.refused].find((key) => writes.has(key));
+    if (ran) fail("exactlyOnce", `${ran} has run, although it was notAppended`);
     if (consistency === "stale") copy?.checkStale(writes);
     else copy?.check(writes, expected);
   }
