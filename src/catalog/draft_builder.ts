@@ -178,9 +178,10 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       now - this.#startedAt + SILENT_MS,
       (this.#request.deadline - now) / 2,
     );
-    // A host that has yet to respond may run the release that prevents a migration.
+    // A host that has yet to respond may run a release that is too old for the
+    // backup, or that prevents its migration.
     this.#majorityAt ??= now;
-    const unheardMs = own > stored ? now - this.#majorityAt : Infinity;
+    const unheardMs = own > 1 ? now - this.#majorityAt : Infinity;
     const joining = replicas.filter((one) =>
       !hasVote(one) &&
       (role !== "leader" || (one.lastContactMs ?? unheardMs) < SILENT_MS)

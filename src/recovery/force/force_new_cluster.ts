@@ -57,7 +57,7 @@ import {
   type WriteGroups,
 } from "../groups/write_storage.ts";
 import { FrozenFileSystem } from "../files/frozen_file_system.ts";
-import { GroupNames } from "../groups/group_names.ts";
+import { GroupNames, termAfterSkip } from "../groups/group_names.ts";
 import {
   replaceDirectory,
   type Replacement,
@@ -318,7 +318,11 @@ export function createGroupWriter(
         storage,
         group: plan.asGroup ?? group,
         id: forced.id,
-        hardState: { term: end().term, vote: null, commit: end().index },
+        hardState: {
+          term: termAfterSkip(group, end().term),
+          vote: null,
+          commit: end().index,
+        },
         more,
       }, progress);
     }

@@ -18,11 +18,11 @@ import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
 import { isRaftError } from "../../contracts/errors.ts";
-import type { Entry, GroupId } from "../../core/types.ts";
+import type { Entry, GroupId, Term } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
-import { SKIP_STEP } from "../../rsm/restore_group.ts";
+import { SKIP_STEP, TERM_SKIP } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
@@ -42,6 +42,14 @@ const MAX_PROBED_BYTES = 16 * 1024 * 1024;
 /** Returns true if a group number is in the range that a catalog issues. */
 export function isIssued(group: GroupId): boolean {
   return group > ISSUED_ABOVE && group !== TOMBSTONE_GROUP;
+}
+
+/**
+ * Returns the term of a group after a recovery has skipped its revisions. A restore
+ * counts the skips of a named group by its term, because the catalog may lose its own.
+ */
+export function termAfterSkip(group: GroupId, term: Term): Term {
+  return isIssued(group) ? term + TERM_SKIP : term;
 }
 
 /** Returns true for a catalog's own group and for its named groups. */

@@ -32,7 +32,7 @@ import {
 } from "../groups/copy_group.ts";
 import { findLockHolder } from "../files/data_directory.ts";
 import { recordRelease } from "../groups/write_storage.ts";
-import { GroupNames } from "../groups/group_names.ts";
+import { GroupNames, termAfterSkip } from "../groups/group_names.ts";
 import {
   replaceDirectory,
   type Replacement,
@@ -269,7 +269,6 @@ async function copyAll(
     // A group that never held an election is in term 0, but entries need a term
     // of at least 1.
     const term = Math.max(1, source.stored.hardState.term);
-    const hardState = { ...source.stored.hardState, term };
     // If no peer can hold the dropped entries, they are lost for good, and
     // their revisions must not be reused.
     const isOnlyMember = saved.others.length === 0 &&
@@ -279,6 +278,10 @@ async function copyAll(
     const count = catalog.countSkip(group, DEFAULT_SKIP);
     const skip = skipEntry(rescued.at(-1) ?? last, count);
     const more = isOnlyMember ? [...rescued, skip] : [];
+    const hardState = {
+      ...source.stored.hardState,
+      term: isOnlyMember ? termAfterSkip(group, term) : term,
+    };
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
