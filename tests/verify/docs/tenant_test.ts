@@ -56,13 +56,12 @@ describePages("the runbooks for one tenant", {
     // The catalog and acme are from before the moves, and globex is from after its fence.
     "After a recovery": `
       cluster; west west
-      balsa groups backup number:1 orders.backup
-      balsa groups backup acme acme.backup
+      balsa backup orders.backup
       ${MOVE}
       interrupt_move globex copying
       balsa groups backup globex fenced.backup
       lose 1 2 3
-      ${RESTORE} --other acme.backup --other fenced.backup
+      ${RESTORE.replace("orders.backup", "fenced.backup --other $&")}
       ${findBlock(RESTORE_PAGE, "systemctl start")}
       has_order 1 acme; has_order 4 acme
       balsa explain --group globex | grep "the catalog has no record of that move"
@@ -90,6 +89,7 @@ describePages("the runbooks for one tenant", {
     "Move a tenant": "has_order 4 2; refuses 1 2 groupMoved",
     "Finish or cancel a move": adapt(`
       has_data 1 2 3; refuses 4 acme groupMoved
+      while in_west groups | grep "being restored"; do sleep 1; done
       interrupt_move acme deleting
       ${MOVE} --cancel 2>&1 | grep "can only finish"
       ${MOVE}
