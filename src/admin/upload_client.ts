@@ -40,7 +40,10 @@ export async function uploadBackup(
     progress(offset, isLast);
     for (let misses = 0;; misses++) {
       const response = await send(path, { method: "PUT", body });
-      if (response.status !== 404 || misses === MAX_MISSES) {
+      // The restore itself can fail with 404 too, and reports that only once.
+      const isMiss = response.status === 404 &&
+        (await response.clone().text()).includes('"noSuchUpload"');
+      if (!isMiss || misses === MAX_MISSES) {
         return await read(response);
       }
       await response.arrayBuffer();

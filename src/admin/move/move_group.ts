@@ -83,14 +83,30 @@ const MAX_EXCERPT_LENGTH = 200;
  * `groupExists`, `storeFull` or `unsupportedFormat`, the move was refused or canceled.
  *
  * @example Move a tenant
- * ```ts ignore
- * import { moveGroup } from "@balsa/raft/admin";
+ * ```ts
+ * import { RaftHost } from "@balsa/raft";
+ * import { adminApp, moveGroup } from "@balsa/raft/admin";
+ * import { startCatalog } from "@balsa/raft/catalog";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
  *
- * const headers = { authorization: `Bearer ${token}` };
- * await moveGroup("acme", {
- *   from: { url: "https://east.internal/admin", headers },
- *   to: { url: "https://west.internal/admin", headers },
- * });
+ * await using stack = new AsyncDisposableStack();
+ * const token = crypto.randomUUID();
+ * async function start(deployment: string) {
+ *   const storage = new MemoryStorage();
+ *   const transport = new MemoryNetwork().transport();
+ *   const options = { deployment, address: "a:1", storage, transport };
+ *   const host = stack.use(await RaftHost.start(options));
+ *   const newMachine = () => new KvMachine();
+ *   const catalog = await startCatalog(host, { members: ["a:1"], newMachine });
+ *   const { fetch } = adminApp(host, { token });
+ *   const { addr } = stack.use(Deno.serve({ port: 0 }, fetch));
+ *   const headers = { authorization: `Bearer ${token}` };
+ *   return { admin: { url: `http://127.0.0.1:${addr.port}`, headers }, catalog };
+ * }
+ * const [east, west] = [await start("east"), await start("west")];
+ * await east.catalog.create("acme");
+ * await moveGroup("acme", { from: east.admin, to: west.admin }); // "west"
  * ```
  */
 export async function moveGroup(
