@@ -2,6 +2,7 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { adminApp, type AdminOptions } from "@balsa/raft/admin";
+import { MOVE_STEPS } from "../../../src/catalog/moves.ts";
 import { assertMentions } from "../../support/messages.ts";
 import {
   assertRefused,
@@ -36,9 +37,9 @@ const OPERATE = [
   "POST /sql",
   "POST /groups",
   "DELETE /groups/:name",
-  "POST /groups/1/final-backup",
   "POST /groups/:name/restore",
   "PUT /uploads/:upload",
+  ...Object.keys(MOVE_STEPS).map((step) => `POST /groups/:name/move/${step}`),
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 

@@ -14,6 +14,7 @@ import {
   put,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { sleep, until } from "../../support/waiting.ts";
@@ -36,7 +37,11 @@ async function start(hosts: Hosts) {
 
 /** Returns a function that sends a range of the backup. */
 async function begin(app: Hono, name: string, backup: ArrayBuffer) {
-  const options = { bytes: backup.byteLength, from: "a", replace: true };
+  const options = {
+    bytes: backup.byteLength,
+    from: "a",
+    replace: name === "a",
+  };
   const { json } = await call(app, `POST /groups/${name}/restore`, options);
   return async (from: number, to?: number) => {
     const init = { method: "PUT", body: backup.slice(from, to) };
@@ -142,7 +147,7 @@ describe("The views of an operator", () => {
       const [, command = ""] =
         /^Group "a" is being restored by member 1\. To cancel, run: balsa (groups delete number:\d+)$/m
           .exec(await runCli(app, "groups")) ?? [];
-      await runCli(app, ...command.split(" "));
+      await runCli(app, ...command.split(" "), "--yes");
       await sleep(1_000);
       for (const { host } of all) assertEquals(host.groups(), stored);
       assertEquals(catalog.list(), listed);
@@ -160,37 +165,38 @@ describe("The views of an operator", () => {
           state: { count: 0 },
           commands: { add: { run: (state) => ++state.count } },
         });
-        return await startCatalog(await hosts.startHost(1), {
+        const host = await hosts.startHost(1);
+        const catalog = await startCatalog(host, {
           members: [addressOf(1)],
           newMachine: () => newMachine(),
         });
+        return { catalog, host };
       };
-      const tenant = await (await deploy(1)).create("a");
-      await tenant.commands.add();
-      (await tenant.backup({ final: true })).release();
-      const app = adminApp(await deploy(2), { insecure: true });
+      const { catalog, host } = await deploy(1);
+      await (await catalog.create("a")).commands.add();
+      await holdMove(host, "a");
+      const app = adminApp((await deploy(2)).catalog, { insecure: true });
       await runCli(app, "ready", "--wait=10s");
       // The group will never migrate, so waiting for that would not help.
-      assertMentions((await call(app, "POST /groups/a/purge")).text, "fenced");
+      assertMentions((await call(app, "POST /groups/a/purge")).text, "moving");
     }));
 
   it("show a fenced group, which blocks nothing", () =>
     withHosts(3, async (hosts) => {
       const started = await start(hosts);
-      const { app } = started;
-      assertRefused(await call(app, "POST /final-backup"), 501, "unsupported");
-      await call(app, "POST /groups/a/final-backup");
+      const { app, host } = started;
+      await holdMove(host, "a");
       await sleep(1_000);
       await assertOperable(started);
       for (const command of ["groups", "explain", "metrics"]) {
-        assertMentions(await runCli(app, command), "groupFenced");
+        assertMentions(await runCli(app, command), "groupMoving");
       }
-      assertMentions(await readDashboard(app), "groupFenced");
+      assertMentions(await readDashboard(app), "groupMoving");
       assertMentions(await runCli(app, "status", "--group=a"), "fenced");
       assertRefused(
         await call(app, "GET /groups/a/readyz"),
         503,
-        "groupFenced",
+        "groupMoving",
       );
       assertMentions(await runCli(app, "purge"), "group a on members 1, 2, 3");
       await runCli(app, "transfer", "--group=a");

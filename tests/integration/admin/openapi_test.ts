@@ -4,6 +4,7 @@ import { after, before, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import type { Hono } from "hono";
 import * as z from "zod";
+import { MOVE_STEPS } from "../../../src/catalog/moves.ts";
 import { Hosts } from "../../support/catalog/hosts.ts";
 import { startVirtualTime } from "../../support/host/virtual_time.ts";
 import { until } from "../../support/waiting.ts";
@@ -60,6 +61,10 @@ describe("GET /openapi.json", () => {
     );
     // Only the page of the dashboard uses this route.
     routes.delete("GET /dashboard/stream");
+    // Only the mover uses these routes.
+    for (const step of Object.keys(MOVE_STEPS)) {
+      routes.delete(`POST /groups/{name}/move/${step}`);
+    }
     // "GET /" again, for an app that is mounted at a path.
     routes.delete("GET /{empty}?");
     assertEquals(documented().sort(), [...routes].sort());

@@ -23,6 +23,7 @@ import {
   TcpTransport,
   type TcpTransportOptions,
 } from "../../../transports/tcp/mod.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import { behind } from "../../support/host/behind.ts";
 import { Journal } from "../../support/host/machines.ts";
@@ -394,14 +395,14 @@ const SCENARIOS: Record<Code, Scenario> = {
     read = fail;
     return member;
   }),
-  groupFenced: onHosts(async (start) => {
+  groupMoving: onHosts(async (start) => {
     const host = await start();
     const catalog = await startCatalog(host, {
       members: [host.address],
       newMachine: () => new Journal(),
     });
     const member = await catalog.create("shop");
-    (await member.backup({ final: true })).release();
+    await holdMove(host, "shop");
     return member;
   }),
   catalogBlocked: onHosts(async (start) => {

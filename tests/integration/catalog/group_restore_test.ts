@@ -26,6 +26,7 @@ import {
   WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 import { startTenants } from "../../support/catalog/tenants.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { faultyMachine } from "../../support/catalog/faulty_machines.ts";
@@ -113,7 +114,7 @@ async function startShop(hosts: Hosts, id: number) {
         },
       }),
   });
-  return { catalog, charges };
+  return { catalog, charges, host };
 }
 
 describe("catalog.create() with a backup", () => {
@@ -297,11 +298,11 @@ describe("catalog.create() with a backup", () => {
         ),
       );
       const catalog = present(first);
-      const backup = await (await catalog.create("a")).backup({ final: true });
+      const backup = await (await catalog.create("a")).backup();
       // This keeps the draft from a majority.
       present(started[1]).startGroup = () => new Promise<never>(noop);
       await assertCode(
-        catalog.create("b", { backup, timeoutMs: 15_000 }),
+        catalog.create("b", { backup, timers: "keep", timeoutMs: 15_000 }),
         "timeout",
       );
       assertEquals(warnings.filter((it) => it.includes("noTaskWorker")), []);
@@ -354,9 +355,10 @@ describe("catalog.create() with a backup", () => {
       };
       for (const [round, at] of [0, 0, 2, 0, 1, 5, 0, 0].entries()) {
         const before = await measure();
-        if (round % 2 === 1) await catalog.delete("a");
+        const replace = round % 2 === 0;
+        if (!replace) await catalog.delete("a");
         const backup = stream(present(backups[at]));
-        group = await catalog.create("a", { backup, replace: true });
+        group = await catalog.create("a", { backup, replace });
         const after = await measure();
         assert(after.revision > before.revision + 1e11, `round ${round}`);
         assert(
@@ -474,7 +476,8 @@ describe("catalog.create() with a backup", () => {
         await catalog.create(name, {
           backup: await old.backup(),
           from: "tenant-0",
-          ...RESTORE,
+          replace: name === "tenant-0",
+          timers: "keep",
         });
       await assertCode(restore("clone"), "storeFull");
       assertEquals(await (await restore("tenant-0")).queries.size(1), 300_000);
@@ -567,7 +570,11 @@ describe("catalog.create() with a backup", () => {
         );
         const backup = stream(bytes, new Promise(noop));
         const failed = assertCode(
-          catalog.create(name, { backup, from: "existing", replace: true }),
+          catalog.create(name, {
+            backup,
+            from: "existing",
+            replace: name === "existing",
+          }),
           "groupDeleted",
         );
         await sleep(500);
@@ -593,8 +600,7 @@ describe("catalog.create() with a backup", () => {
         catalog.create("b", {
           backup: stream(bytes, promise),
           from: "a",
-          idempotencyKey: "move",
-          replace: true,
+          idempotencyKey: "clone",
         });
       const failed = assertCode(restore(first), "stopped");
       await sleep(500);
@@ -635,90 +641,68 @@ describe("catalog.create() with a backup", () => {
     }));
 });
 
-describe("a final backup", () => {
-  it("moves tasks and idempotency keys, and tells callers what happened", () =>
-    withHosts(2, async (hosts) => {
-      const [from, to] = [await startShop(hosts, 1), await startShop(hosts, 2)];
-      const old = await from.catalog.create("a");
+describe("a group that a move has fenced", () => {
+  it("ends its readers, jobs, timers and tasks, and tells callers why", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, charges, host } = await startShop(hosts, 1);
+      const old = await catalog.create("a");
       const seen: unknown[] = [];
       const follow = async (items: AsyncIterable<unknown>) => {
         for await (const item of items) seen.push(item);
       };
       const readers = [old.watch(), old.live.reminders()]
-        .map((items) => assertCode(follow(items), "groupFenced"));
+        .map((items) => assertCode(follow(items), "groupMoving"));
       const job = old.whileLeading(noop);
-      await old.commands.order(1, { idempotencyKey: "first" });
-      await until(() => from.charges.length === 1);
+      await old.commands.order(1);
+      await until(() => charges.length === 1);
 
-      const backup = await old.backup({ final: true });
+      await holdMove(host, "a");
       await Promise.all([...readers, job]);
       assertEquals(seen.length, 2);
-      await until(() => present(from.charges[0]).signal.aborted);
+      await until(() => present(charges[0]).signal.aborted);
       await assertCode(
         old.commands.order(2, { idempotencyKey: "second" }),
-        "groupFenced",
+        "groupMoving",
       );
-      await assertCode(old.barrier(), "groupFenced");
+      await assertCode(old.barrier(), "groupMoving");
       const { fenced, ready } = old.status();
       assertEquals([fenced, ready, old.explain().serving], [
         true,
         false,
         false,
       ]);
-      assertEquals(old.problems().map(({ code }) => code), ["groupFenced"]);
-
-      const moved = await to.catalog.create("b", { backup });
-      await moved.commands.order(1, { idempotencyKey: "first" });
-      await moved.commands.order(2, { idempotencyKey: "second" });
+      assertEquals(old.problems().map(({ code }) => code), ["groupMoving"]);
       await sleep(5_000);
-      assertEquals(await moved.queries.reminders(), 2);
-      assertEquals(to.charges.length, 2);
-      assert(to.charges.some(({ key }) => key === from.charges[0]?.key));
-      assertEquals([from.charges.length, old.status().quiesced], [1, true]);
+      assertEquals([charges.length, old.status().quiesced], [1, true]);
     }));
 
-  it("is refused by a host that has missed its undoing", () =>
+  it("gives no backup on a host that has missed the cancellation", () =>
     withHosts(3, async (hosts) => {
-      const [{ catalog }, , third] = await hosts.startAll();
+      const [{ catalog, host }, , third] = await hosts.startAll();
       await catalog.create("a");
       const old = present(await third?.catalog.open("a"));
-      const backup = await old.backup({ final: true });
+      const move = await holdMove(host, "a");
+      await until(() => old.status().fenced);
       hosts.network.partition([1, 2].map(addressOf), [addressOf(3)]);
-      await put(await catalog.create("a", { backup, replace: true }), "key");
-      await assertRejects(() => old.backup({ final: true }), RaftError);
+      await move.cancel();
+      await put(present(await catalog.open("a")), "key");
+      await assertRejects(() => old.backup(), RaftError);
     }));
 
-  it("does not mistake a later move for a retry with the same key", () =>
-    withHosts(2, async (hosts) => {
-      const [a, b] = [await startShop(hosts, 1), await startShop(hosts, 2)];
-      await a.catalog.create("a");
-      const move = async (from: typeof a, to: typeof a) => {
-        const group = present(await from.catalog.open("a"));
-        return await to.catalog.create("a", {
-          backup: (await group.backup({ final: true })).chunks(),
-          idempotencyKey: "move",
-          replace: true,
-        });
-      };
-      assertEquals((await move(a, b)).group, (await move(a, b)).group);
-      await (await move(b, a)).commands.order(1);
-      await assertCode(move(a, b), "keyReused");
-    }));
-
-  it("outlasts snapshots and restarts, until `replace` undoes it", () =>
+  it("outlasts snapshots and restarts, until the move is canceled", () =>
     withHosts(1, async (hosts) => {
-      const group = await (await hosts.start(1)).catalog.create("a");
+      const first = await hosts.start(1);
+      const group = await first.catalog.create("a");
       await put(group, "key");
-      (await group.backup({ final: true })).release();
+      await holdMove(first.host, "a");
       await group.snapshot();
       await hosts.stop();
-      const { catalog } = await hosts.start(1);
+      const { catalog, host } = await hosts.start(1);
       const fenced = present(await catalog.open("a"));
-      await assertCode(put(fenced, "late"), "groupFenced");
-      const backup = await fenced.backup({ final: true });
-      const restored = await catalog.create("a", { backup, replace: true });
+      await assertCode(put(fenced, "late"), "groupMoving");
+      await (await holdMove(host, "a")).cancel();
+      const restored = present(await catalog.open("a"));
       await put(restored, "late");
       assertEquals(await has(restored, "key"), true);
-      await assertCode(catalog.member.backup({ final: true }), "unsupported");
     }));
 });

@@ -76,20 +76,6 @@ describe("balsa groups backup and restore", () => {
       assert(await has(catalog.get(NAME), "z"));
     }));
 
-  it("fence only once the file is open, and can undo it", () =>
-    withTenant(async ({ catalog, file, groups, log }) => {
-      const fence = (path: string) => groups("backup", NAME, path, "--final");
-      assertMentions(await fence(join(file, "missing")), "ENOENT");
-      assertMentions(await fence(temporaryDirectory()), "exists already");
-      assert(await has(catalog.get(NAME), "z"));
-      for (const path of [file, `${file}2`]) {
-        assertMentions(await fence(path), "is fenced");
-      }
-      assertMentions(log.problems.join(), "take a final backup: done");
-      await groups("restore", NAME, file, "--replace");
-      assert(await has(catalog.get(NAME), "z"));
-    }));
-
   it("print the key for a retry if the outcome is unknown", async () => {
     const file = join(temporaryDirectory(), "backup");
     writeFileSync(file, "data");

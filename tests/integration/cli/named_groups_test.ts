@@ -131,6 +131,7 @@ describe("the offline commands with a catalog", () => {
     const { out } = await balsa(...force);
     assertMatch(out, /"acme".* which has the best copy/);
     assert(out.split("\n").length <= 9, out);
+    assertMentions(out, "has moved", "move-tenant.md");
     const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
     assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);
     await assertKeys("forced", { acme: "newer", late: "of late", t0: "of t0" });
@@ -260,7 +261,7 @@ describe("the offline commands with a catalog", () => {
           await operate(catalog, "groups"),
           new RegExp(`^${selector} .*found a copy of group "${name}"`, "m"),
         );
-        await operate(catalog, "groups", "delete", selector);
+        await operate(catalog, "groups", "delete", selector, "--yes");
         await until(() => !host.groups().includes(group));
         assertEquals(await has(await create(), `of ${name}`), false);
       }
@@ -290,6 +291,7 @@ describe("the offline commands with a catalog", () => {
       ],
     );
     assertEquals([code, out.includes("lacks")], [0, false], err);
+    assertMentions(out, "has moved", "move-tenant.md");
     await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
   });
 

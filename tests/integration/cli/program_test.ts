@@ -100,7 +100,7 @@ testProgram(BALSA, ".");
 describe("The completion in bash", () => {
   const cases: readonly (readonly [line: string, words: string])[] = [
     ["rest", "restart-plan restore"],
-    ["groups ", "create delete backup restore"],
+    ["groups ", "create delete backup restore move"],
     ["ready --w", "--wait"],
     ["backup a --consistency ", "linearizable stale"],
     ["repair --", "--yes --json"],

@@ -28,6 +28,7 @@ const PREFIX = "\udc00groups/";
 const KEYED = { key: "key", now: Date.UTC(2027, 0, 2) };
 const RECEIPT = "receipts/2027-01-02/Hx5oSbAcrIFvcbuWr0PaT5";
 const TERM = "terms/lhtt0+3jy47LqsvWjeBAzX";
+const MOVED = "moved/lhtt0+3jy47LqsvWjeBAzX";
 const { members } = MEMBER;
 
 /** A list without the hosts that would advance its entries. */
@@ -38,6 +39,7 @@ async function startList(host: RaftHost) {
   return {
     entries,
     entry: (name = "a") => present(entries.all.get(name)) as never,
+    propose: (command: KvCommand) => group.propose(command),
     /** Checks all stored values, and the stage that is read from them. */
     async step(
       command: KvCommand,
@@ -113,11 +115,11 @@ describe("A catalog has the keys and values of 0.1.0", () => {
 
       await draft(group, canceled);
       const kept = canceled;
-      const [call, source] = ['restore ["a","a"]', "7@other"];
+      const call = 'restore ["a","a"]';
       const keyed = { ...KEYED, call };
-      const receipt = { key: PREFIX + RECEIPT, call, source };
+      const receipt = { key: PREFIX + RECEIPT, call };
       await step(
-        commands.acceptance(entry("\0a"), { firstTerm, source }, keyed),
+        commands.acceptance(entry("\0a"), firstTerm, { keyed }),
         {
           ...kept,
           "names/\0a": { stage: "accepted", group, firstTerm, receipt },
@@ -128,12 +130,49 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       await step(commands.promotion(entry("\0a"), entry()), {
         ...kept,
         "names/a": { stage: "active", group, isRestored: true },
-        [RECEIPT]: { call, source, succeeded: true },
+        [RECEIPT]: { call, succeeded: true },
         [TERM]: firstTerm,
       }, { a: "active" });
       assertObjectMatch(entry(), { group, isRestored: true });
-      assertObjectMatch(present(entries.receiptOf(keyed)), { call, source });
+      assertObjectMatch(present(entries.receiptOf(keyed)), { call });
       assertEquals(entries.restoredTerm("a"), firstTerm);
+    }));
+
+  for (const end of ["finishes", "cancels"]) {
+    it(`while it ${end} a move`, () =>
+      withPeer(async (host) => {
+        const { entry, propose, step } = await startList(host);
+        const group = 1_000_001;
+        await propose(commands.request("a", undefined));
+        await propose(commands.activation(entry(), group));
+        const move = { id: "m", group, to: "west", clusterId: 7 };
+        const moving = { stage: "active", group, isRestored: undefined, move };
+        await step(commands.departure(entry(), move), {
+          "moving/a": true,
+          "names/a": moving,
+        }, { a: "active" });
+        if (end === "finishes") {
+          const moved = { "fates/1000001": "moved", [MOVED]: "west" };
+          return await step(commands.completion(entry(), "west"), moved, {});
+        }
+        const canceled = { ...moving, isCanceled: true };
+        await step(commands.recall(entry()), { "names/a": canceled }, {
+          a: "active",
+        });
+        assertObjectMatch(entry(), canceled);
+      }));
+  }
+
+  it("while it decides on moves from another cluster", () =>
+    withPeer(async (host) => {
+      const { entries, step } = await startList(host);
+      const stored: Record<string, unknown> = {};
+      for (const [id, group] of [["m", 1_000_002], ["n", null]] as const) {
+        const move = { id, group: 1_000_001, to: "golden", clusterId: 7 };
+        stored[`arrivals/${id}`] = group;
+        await step(commands.decision(move, group), stored, {});
+        assertEquals(entries.arrivalOf(move), group);
+      }
     }));
 
   it("while it keeps an unclaimed group", () =>
@@ -150,7 +189,9 @@ describe("A catalog has the keys and values of 0.1.0", () => {
     withPeer(async (host) => {
       const machine = new KvMachine();
       const group = await host.startGroup({ ...MEMBER, group: 1, machine });
-      for (const fate of ["deleted", "replaced", "canceled", "abandoned"]) {
+      for (
+        const fate of ["deleted", "replaced", "moved", "canceled", "abandoned"]
+      ) {
         const value = encodeCbor(fate);
         await group.propose({ type: "put", key: `${PREFIX}fates/7`, value });
         assertEquals(new commands.Entries(machine).fateOf(7), fate);
@@ -176,11 +217,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         .map(({ value }) => decodeCbor(value));
       assertEquals(receipts, [
         { call: "create a", succeeded: true },
-        {
-          call: 'restore ["b","b"]',
-          source: "1000001@golden",
-          succeeded: true,
-        },
+        { call: 'restore ["b","b"]', succeeded: true },
         { call: "delete c", succeeded: false },
       ]);
     }));
@@ -220,8 +257,7 @@ for (const { folder, version } of findFrozen(MOVES.name)) {
     );
     const cases = {
       "group.backup": { from: "restored-2", timers: "keep" },
-      // Only a backup that is recognized as final needs no `timers`.
-      "final.backup": { from: "fenced-2" },
+      "fenced.backup": { from: "fenced-2", timers: "keep" },
       backup: { from: "restored-2", timers: "keep" },
     } as const;
     for (const [file, options] of Object.entries(cases)) {
@@ -234,7 +270,7 @@ for (const { folder, version } of findFrozen(MOVES.name)) {
           const backup = createReadStream(join(folder, file));
           const group = await catalog.create("copy", { ...options, backup });
           // The original was fenced before its copy got this write.
-          if (file === "final.backup") await group.commands.add(200);
+          if (file === "fenced.backup") await group.commands.add(200);
           assertEquals(toPlain(await group.queries.rows()), rows);
           assertEquals(await group.commands.cancel(null), true, "lost timer");
         }));

@@ -64,6 +64,7 @@ describe("A host responds to the requests of 0.1.0", () => {
       assertEquals(await ask("balsa.catalog.followed", "orders"), 3);
       assertEquals(await ask("balsa.catalog.startFailed", group), false);
       assertEquals(await ask("balsa.catalog.building", group), false);
+      assertEquals(await ask("balsa.catalog.release", "orders"), 1);
     }));
 
   it("for the list of groups that a witness follows", () =>

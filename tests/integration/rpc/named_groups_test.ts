@@ -1,6 +1,12 @@
 /** `rpcApp` and `checkRelease` with the named groups of a catalog. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
 import {
   combineBackups,
   defineMachine,
@@ -21,6 +27,7 @@ import {
   WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 import { present } from "../../support/present.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
@@ -175,16 +182,19 @@ describe("rpcApp() with a catalog", () => {
 
   it("gives no final error on a host that has missed a change", () =>
     withHosts(3, async (hosts) => {
-      const { apps, catalog } = await start(hosts);
-      const backup = await (await catalog.create("a")).backup({ final: true });
+      const { apps, catalog, host } = await start(hosts);
+      await catalog.create("a");
+      const move = await holdMove(host, "a");
       await sleep(500);
       hosts.network.partition([1, 2].map(addressOf), [addressOf(3)]);
       await sleep(3_000);
-      await catalog.create("a", { backup, replace: true });
+      await move.cancel();
       await catalog.create("b");
       for (const name of ["a", "b"]) {
         const body = { name: "total", timeoutMs: 500 };
-        assertEquals((await post(present(apps[2]), name, body)).status, 503);
+        const { error, status } = await post(present(apps[2]), name, body);
+        assertEquals(status, 503);
+        assertNotEquals(error.code, "groupMoving");
       }
     }));
 
@@ -237,36 +247,18 @@ describe("rpcApp() with a catalog", () => {
       await evict();
       assertEquals((await send()).error.code, "sessionExpired");
     }));
-
-  it("ends the calls and streams of a fenced group", () =>
-    withHosts(3, async (hosts) => {
-      const { apps, catalog } = await start(hosts);
-      const member = await catalog.create("a");
-      const clients = apps.map((app) => connectTo("a", [app]));
-      const open = () =>
-        clients.flatMap((it) => [follow(it.live.total()), follow(it.watch())]);
-      const streams = open();
-      await sleep(2_000);
-      (await member.backup({ final: true })).release();
-      for (const { commands, queries } of clients) {
-        assertEquals((await failureOf(commands.add(1))).code, "groupFenced");
-        assertEquals((await failureOf(queries.total())).code, "groupFenced");
-      }
-      for (const { code } of [...streams, ...open()]) {
-        assertEquals(await code, "groupFenced");
-      }
-    }));
 });
 
 describe("checkRelease() with a catalog's backup", () => {
   it("names each group that fails, and notices damage", () =>
     withHosts(1, async (hosts) => {
-      const { catalog } = await start(hosts);
+      const { catalog, host } = await start(hosts);
       const backups = [];
       for (const [name, total] of Object.entries({ a: 9, b: 1, c: 9 })) {
         const member = await catalog.create(name);
         await member.commands.add(total);
-        backups.push(await member.backup({ final: name === "c" }));
+        if (name === "c") await holdMove(host, name);
+        backups.push(await member.backup());
       }
       const backup = combineBackups([
         await catalog.member.backup(),

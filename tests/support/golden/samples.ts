@@ -15,6 +15,7 @@ import {
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { rpcApp } from "@balsa/raft/rpc";
+import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { unwrapReply } from "../../../src/contracts/named_calls.ts";
 import {
   SCAN_TABLE,
@@ -23,6 +24,7 @@ import {
 import { toBounds } from "../../../src/machines/define/store/keys.ts";
 import { TIMERS } from "../../../src/machines/define/timers/timer_table.ts";
 import type { ResponseBody } from "../../../src/rpc/protocol.ts";
+import { holdMove } from "../catalog/moves.ts";
 import { present } from "../present.ts";
 import { until } from "../waiting.ts";
 import { MEMBER, type Sample } from "./sample.ts";
@@ -385,7 +387,7 @@ export function readGroups(
     catalog.list().map(async ({ group, name }) => {
       const rows = await present(await catalog.open(name)).queries.rows()
         .catch((error) => {
-          if (isRaftError(error, "groupFenced")) return "fenced";
+          if (isRaftError(error, "groupMoving")) return "fenced";
           throw error;
         });
       return { name, group, rows };
@@ -393,7 +395,10 @@ export function readGroups(
   );
 }
 
-/** Groups that were cloned, replaced or fenced, and the backups of single groups. */
+/**
+ * Groups that were cloned or replaced, are moving, have moved or have arrived, and
+ * the backups of single groups.
+ */
 export const MOVES: Sample = {
   name: "moves",
   async start(host) {
@@ -406,6 +411,7 @@ export const MOVES: Sample = {
     });
     await catalog.ready;
     const open = async (name: string) => present(await catalog.open(name));
+    const { moves } = present(findCatalog(host));
     return {
       async write(round) {
         const [name, clone] = [`fenced-${round}`, `restored-${round}`];
@@ -417,19 +423,44 @@ export const MOVES: Sample = {
         });
         await original.commands.add(10 * round);
         const { group } = await open(clone);
-        const moved = await catalog.create(clone, {
-          backup: await original.backup({ final: true }),
+        // The cluster is its own destination, so that one sample has both sides.
+        const { plan } = await holdMove(host, name, {
+          to: moves.deployment,
+          clusterId: catalog.member.status().conf.clusterId,
+        });
+        const restored = await catalog.create(clone, {
+          backup: await original.backup(),
           from: name,
           replace: true,
+          timers: "keep",
           idempotencyKey: clone,
         });
-        await until(() => host.member(group) === undefined);
-        await moved.commands.add(100 * round);
+        await restored.commands.add(100 * round);
+        await moves.create(`arrived-${round}`, {
+          backup: await original.backup(),
+          move: plan,
+          timers: "keep",
+        });
+        const moved = await catalog.create(`moved-${round}`);
+        await (await holdMove(host, `moved-${round}`)).finish();
+        await until(() =>
+          !host.groups().some((id) => id === group || id === moved.group)
+        );
       },
       read: () => readGroups(catalog),
+      history: () =>
+        Promise.all([1, 2].map(async (round) => {
+          const { plan } = await moves.describe(`fenced-${round}`, null);
+          const { movedTo } = await moves.describe(`moved-${round}`, null);
+          const arrival = await moves.inspect(
+            `arrived-${round}`,
+            present(plan),
+          );
+          return { plan, movedTo, arrival };
+        })),
       backups: async () => ({
         "group.backup": await (await open("restored-2")).backup(),
-        "final.backup": await (await open("fenced-2")).backup({ final: true }),
+        "fenced.backup": await (await open("fenced-2")).backup(),
       }),
       checksum: () => machine.checksum(),
     };

@@ -16,6 +16,7 @@ import {
   untilMembers,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 
 const SOON = { timeoutMs: 2_000 };
 
@@ -147,19 +148,20 @@ describe("a deletion", () => {
 });
 
 describe("a fenced group", () => {
-  it("refuses writes, reads and final backups, also after a snapshot and a restart", () =>
+  it("refuses writes, reads and moves, also after a snapshot and a restart", () =>
     withHosts(1, async (hosts) => {
       const group = await (await hosts.start(1)).catalog.create("a");
       assert(group instanceof LocalGroup);
       await group.fence();
       await group.snapshot();
       await hosts.stop();
-      const again = await (await hosts.start(1)).catalog.open("a");
+      const { catalog, host } = await hosts.start(1);
+      const again = await catalog.open("a");
       assert(again !== undefined);
       const calls = [
+        () => holdMove(host, "a"),
         () => put(again, "a"),
         () => has(again, "a"),
-        () => again.backup({ final: true }),
       ];
       for (const call of calls) {
         await assertRejects(call, RaftError, "is being deleted");

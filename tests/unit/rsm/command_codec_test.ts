@@ -135,7 +135,7 @@ describe("CommandCodec.encode()", () => {
       ],
       [{ type: "clear", client: "c" }, "8206" + "6163"],
       [{ type: "deferred" }, "8207" + "f6"],
-      [{ type: "fence", fence: "final" }, "8209" + "6566696e616c"],
+      [{ type: "fence", fence: "move" }, "8209" + "646d6f7665"],
       [{ type: "skip", count: 1, dropsTimers: true }, "8203" + "8201f5"],
       [{ type: "purge" }, "820b" + "f6"],
       [{ type: "forget", through: 5 }, "820c" + "05"],

@@ -323,13 +323,13 @@ describe("MachineRunner snapshots", () => {
     const original = start();
     original.apply([
       commandEntry(1, encodeControlEntry({ type: "name", name: "acme" })),
-      commandEntry(2, encodeControlEntry({ type: "fence", fence: "final" })),
+      commandEntry(2, encodeControlEntry({ type: "fence", fence: "move" })),
     ]);
     const copy = start();
     await copy.restore(metaAt(2), inChunks(await snapshotOf(original)));
     const frames = new SnapshotFrameReader(inChunks(await snapshotOf(copy)));
     await frames.next();
-    assertEquals(await frames.next(), [5, "final"]);
+    assertEquals(await frames.next(), [5, "move"]);
     assertEquals(await frames.next(), [6, "acme"]);
   });
 

@@ -252,11 +252,11 @@ async function keepsUnclaimed(storage: string, lost: string, hasOld: boolean) {
     const isListed = replaced.includes(name);
     await hosts.balsa(n, `groups backup number:${number} ${name}.new`);
     if (isListed && !hasOld) {
-      await hosts.balsa(n, `groups delete ${name} --force`);
+      await hosts.balsa(n, `groups delete ${name} --force --yes`);
     }
     const flags = isListed && hasOld ? " --replace" : "";
     await hosts.balsa(n, `groups restore ${name} ${name}.new${flags}`);
-    await hosts.balsa(n, `groups delete number:${number}`);
+    await hosts.balsa(n, `groups delete number:${number} --yes`);
     if (n !== 3) continue;
     await hosts.start(1, 2);
     await hosts.untilAll(3, "voters", present(numbers.get("later")));
@@ -356,10 +356,10 @@ async function freesSpace(storage: string) {
   await hosts.kill([3]);
   const cancel = `groups delete number:${draft}`;
   assertMatch(await hosts.balsa(2, "groups"), new RegExp(`"kept".*${cancel}`));
-  await hosts.balsa(1, cancel);
+  await hosts.balsa(1, `${cancel} --yes`);
   await hosts.call(1, "release");
   assertMatch(await restoring, /canceled/);
-  await hosts.balsa(1, "groups delete gone");
+  await hosts.balsa(1, "groups delete gone --yes");
   await hosts.untilAll([1, kept], "stored");
   await hosts.start(3);
   await hosts.untilAll([1, kept], "stored");

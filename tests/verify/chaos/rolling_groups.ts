@@ -30,7 +30,7 @@ export class NamedGroups {
   }
 
   /**
-   * Creates, clones, replaces, moves and deletes groups through both members. The
+   * Creates, clones, replaces and deletes groups through both members. The
    * backups come from `from`, because an old release need not read a newer one's.
    */
   async change(upgraded: number, from: number): Promise<void> {
@@ -39,11 +39,9 @@ export class NamedGroups {
       const created = await this.#create(to);
       await this.#copy({ from, to, source: older, target: ++this.#count });
       const replace = { from, to, source: older, target: created };
-      await this.#copy(replace, { restore: ["--replace", `--from=${older}`] });
+      await this.#copy(replace, "--replace", `--from=${older}`);
       await this.#write(from, older);
-      const move = { from, to, source: older, target: ++this.#count };
-      await this.#copy(move, { backup: ["--final"] });
-      await this.#run(to, "delete", `${older}`);
+      await this.#run(to, "delete", `${older}`, "--yes");
       this.#values.delete(older);
       this.#deleted.push(older);
     }
@@ -88,11 +86,11 @@ export class NamedGroups {
       "from" | "to" | "source" | "target",
       number
     >,
-    { backup = [], restore = [] }: Record<string, readonly string[]> = {},
+    ...flags: string[]
   ): Promise<void> {
     const file = join(this.#cluster.directory, `${target}.backup`);
-    await this.#run(from, "backup", `${source}`, file, ...backup);
-    await this.#run(to, "restore", `${target}`, file, ...restore);
+    await this.#run(from, "backup", `${source}`, file);
+    await this.#run(to, "restore", `${target}`, file, ...flags);
     this.#values.set(target, this.#values.get(source) ?? "");
   }
 

@@ -218,7 +218,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a creation replaces the group that has the name",
     patches: [{
       file: ENTRIES,
-      find: `if: names.map((name) => ({ key: NAMES + name, exists: false })),`,
+      find: `...names.map((name) => ({ key: NAMES + name, exists: false })),`,
       replace: ``,
     }],
   },
@@ -469,8 +469,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a retried restore discards the writes since the first",
     patches: [{
       file: "src/catalog/restore.ts",
-      find: `if (receipt !== undefined) {`,
-      replace: `if (receipt?.revision === -1) {`,
+      find: `if (receipt !== undefined) return`,
+      replace: `if (receipt?.revision === -1) return`,
     }],
   },
   {

@@ -130,6 +130,7 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
       "delete",
       "7",
       "--force",
+      "--yes",
       ...endpoint,
     );
     assertEquals(deleted.code, 0, deleted.err);

@@ -1,0 +1,591 @@
+/** Moves a tenant between two clusters, each behind a round-robin proxy. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import process from "node:process";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { defineMachine, RaftError, Table } from "@balsa/raft";
+import { adminApp, moveGroup, type MoveGroupOptions } from "@balsa/raft/admin";
+import { type NamedGroupOptions, startCatalog } from "@balsa/raft/catalog";
+import { connect } from "@balsa/raft/client";
+import { rpcApp } from "@balsa/raft/rpc";
+import { getRequestListener } from "@hono/node-server";
+import { Hono } from "hono";
+import * as z from "zod/mini";
+import {
+  addressOf,
+  type Hosts,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+import { balsa, withServer } from "../../support/cli/run.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { sleep, until } from "../../support/waiting.ts";
+
+const NAME = "acme";
+const TOTAL = 22;
+const BAD_GATEWAY =
+  "<html>\r\n<body><center><h1>502 Bad Gateway</h1></center>nginx</body></html>";
+
+const defineShop = (version: number) =>
+  defineMachine({
+    version,
+    migrations: version === 2 ? { 2: {} } : {},
+    state: { total: 0, files: new Table({ key: z.int(), row: z.string() }) },
+    tasks: { charge: {} },
+    event: z.int(),
+    commands: {
+      add: {
+        input: z.int(),
+        run(state, amount, ctx) {
+          ctx.emit(amount);
+          return state.total += amount;
+        },
+      },
+      order: {
+        run(_, __, ctx) {
+          ctx.after(0, "charge");
+          ctx.after(5_000, "add", 100);
+        },
+      },
+      upload: {
+        input: z.int(),
+        run: ({ files }, key) => void files.set(key, "x".repeat(500_000)),
+      },
+    },
+    queries: {
+      total: (state) => state.total,
+      files: ({ files }) => files.size,
+    },
+  });
+const [newShop, newOldShop] = [defineShop(2), defineShop(1)];
+
+type Forward = () => Promise<Response>;
+type Cluster = Awaited<ReturnType<typeof startCluster>>;
+
+interface ClusterOptions {
+  readonly groupOptions?: NamedGroupOptions;
+  readonly maxStateBytes?: number;
+  /** The second voter runs an older release. */
+  readonly isMixed?: boolean;
+}
+
+async function startCluster(
+  hosts: Hosts,
+  deployment: string,
+  ids: readonly number[],
+  { groupOptions = {}, isMixed, maxStateBytes }: ClusterOptions = {},
+) {
+  const token = deployment.repeat(8);
+  const tokenFile = join(temporaryDirectory(), "token");
+  writeFileSync(tokenFile, token);
+  /** The keys of the tasks that have started. They never finish. */
+  const charges: string[] = [];
+  const servers = await Promise.all(ids.map(async (id, at) => {
+    const limits = { maxStateBytes };
+    const host = await hosts.startHost(id, { deployment, limits });
+    const catalog = await startCatalog(host, {
+      members: ids.map(addressOf),
+      newMachine: () => isMixed && at === 1 ? newOldShop() : newShop(),
+      groupOptions: () => groupOptions,
+      onStart: ({ member }) =>
+        void member.work({
+          charge(_, { key, signal }) {
+            charges.push(key);
+            return new Promise((resolve) => signal.onabort = resolve);
+          },
+        }),
+    });
+    const rpc = rpcApp(host, {
+      newMachine: newShop,
+      expose: ["add", "total", "$watch"],
+      authorize: ({ request }) => !request.headers.has("x-stranger") && "ada",
+    });
+    const app = new Hono().route("/tenants", rpc)
+      .route("/admin", adminApp(catalog, { token }));
+    return { app, catalog };
+  }));
+  const { catalog } = present(servers[0]);
+  await catalog.ready;
+  let turn = 0;
+  const cluster = {
+    catalog,
+    charges,
+    tokenFile,
+    origin: `http://127.0.0.1:${ids[0]}`,
+    get url() {
+      return `${cluster.origin}/admin`;
+    },
+    headers: { authorization: `Bearer ${token}` },
+    /** Tests replace this to lose, hold or repeat requests. */
+    proxy: (_: Request, forward: Forward) => forward(),
+    fetch: (request: Request): Promise<Response> =>
+      cluster.proxy(request, async () => {
+        const { app } = present(servers[turn++ % servers.length]);
+        return await app.fetch(request.clone());
+      }),
+    open: async () => present(await catalog.open(NAME)),
+    groups: (...args: string[]) => cluster.run("groups", ...args),
+    run: (...args: string[]) =>
+      balsa(...args, `--endpoint=${cluster.url}`, `--token-file=${tokenFile}`),
+    connect: () => connect<typeof newShop>(`${cluster.origin}/tenants/${NAME}`),
+  };
+  return cluster;
+}
+
+/** The tenant starts in the east. Unless `realIo` is set, no socket is used. */
+function withClusters(
+  test: (east: Cluster, west: Cluster, hosts: Hosts) => Promise<void>,
+  { realIo, ...ofWest }: ClusterOptions & { realIo?: boolean } = {},
+): Promise<void> {
+  return withHosts(0, async (hosts) => {
+    const [east, west] = await Promise.all([
+      startCluster(hosts, "east", [1, 2]),
+      startCluster(hosts, "west", [3, 4], ofWest),
+    ]);
+    await (await east.catalog.create(NAME)).commands.add(TOTAL);
+    if (!realIo) await withFetch([east, west], () => test(east, west, hosts));
+    else await listen(east, () => listen(west, () => test(east, west, hosts)));
+  }, { realIo });
+}
+
+async function withFetch(clusters: Cluster[], test: () => Promise<void>) {
+  const { fetch } = globalThis;
+  globalThis.fetch = async (url, init) => {
+    const request = new Request(url, init);
+    request.signal.throwIfAborted();
+    const { origin } = new URL(request.url);
+    const cluster = clusters.find((one) => one.origin === origin);
+    return await (cluster?.fetch(request) ?? fetch(request));
+  };
+  await test().finally(() => globalThis.fetch = fetch);
+}
+
+function listen(cluster: Cluster, test: () => Promise<void>): Promise<void> {
+  const options = { overrideGlobalObjects: false };
+  return withServer(getRequestListener(cluster.fetch, options), (address) => {
+    cluster.origin = `http://${address}`;
+    return test();
+  });
+}
+
+/** Handles the next request whose URL matches. */
+function intercept(
+  cluster: Cluster,
+  pattern: RegExp,
+  handle: (forward: Forward) => Promise<Response>,
+): void {
+  const { proxy } = cluster;
+  cluster.proxy = (request, forward) => {
+    if (!pattern.test(request.url)) return proxy(request, forward);
+    cluster.proxy = proxy;
+    return handle(forward);
+  };
+}
+
+function takeDown(cluster: Cluster): void {
+  const init = { status: 502, headers: { "content-type": "text/html" } };
+  cluster.proxy = () => Promise.resolve(new Response(BAD_GATEWAY, init));
+}
+
+function move(from: Cluster, to: Cluster, options?: Partial<MoveGroupOptions>) {
+  return moveGroup(NAME, {
+    from: { url: from.url, headers: from.headers },
+    to: { url: to.url, headers: to.headers },
+    ...options,
+  });
+}
+
+function moveByCli(from: Cluster, to: Cluster, ...flags: string[]) {
+  flags.push(`--to=${to.url}`, `--to-token-file=${to.tokenFile}`);
+  return from.groups("move", NAME, ...flags);
+}
+
+const BEFORE = { copy: /\/backup$/, upload: /last=yes/, finish: /\/finish$/ };
+
+/** Kills a mover just before the copy, the end of the upload, or the last step. */
+async function interrupt(
+  from: Cluster,
+  to: Cluster,
+  step: keyof typeof BEFORE = "copy",
+): Promise<void> {
+  const controller = new AbortController();
+  intercept(step === "upload" ? to : from, BEFORE[step], () => {
+    controller.abort();
+    return Promise.reject(controller.signal.reason);
+  });
+  await failure(move(from, to, { signal: controller.signal }), "groupMoving");
+}
+
+async function failure(call: Promise<unknown>, code: string) {
+  const error = await assertRejects(() => call, RaftError);
+  assertEquals(error.code, code, error.message);
+  return error;
+}
+
+async function assertMoved(call: Promise<unknown>, outcome?: string) {
+  const error = await failure(call, "groupMoved");
+  assertEquals(error.movedTo, "west");
+  if (outcome) assertEquals(error.outcome, outcome);
+}
+
+/** Asserts that exactly one of the clusters has the tenant, and accepts writes. */
+async function assertHome(home: Cluster, other: Cluster, total = TOTAL) {
+  assertEquals(await (await home.open()).commands.add(0), total);
+  await other.catalog.member.barrier();
+  assertEquals(other.catalog.list(), []);
+}
+
+async function assertFenced({ open }: Cluster): Promise<void> {
+  await failure((await open()).commands.add(1), "groupMoving");
+}
+
+async function backUp(cluster: Cluster): Promise<string> {
+  const file = join(temporaryDirectory(), "backup");
+  assertEquals((await cluster.groups("backup", NAME, file)).err, "");
+  return file;
+}
+
+describe("A move", () => {
+  it("uploads in parts over sockets, as a restore does", () =>
+    withClusters(async (east, west) => {
+      const tenant = await east.open();
+      for (let key = 0; key < 5; key++) await tenant.commands.upload(key);
+      const file = await backUp(east);
+      const { code, err, out } = await moveByCli(east, west);
+      assertEquals(code, 0, err);
+      assertMentions(out, '"west"', "Earlier backups");
+      await assertHome(west, east);
+      const restored = await west.groups("restore", "b", file, "--timers=drop");
+      assertEquals(restored.code, 0, restored.err);
+      for (const name of [NAME, "b"]) {
+        assertEquals(await (await west.catalog.open(name))?.queries.files(), 5);
+      }
+    }, { realIo: true }));
+
+  it("keeps timers, tasks and idempotency keys", () =>
+    withClusters(async (east, west) => {
+      const once = { idempotencyKey: "once" };
+      await east.connect().commands.add(1, once);
+      await (await east.open()).commands.order();
+      await until(() => east.charges.length > 0);
+      assertEquals(await move(east, west), "west");
+      assertEquals(await west.connect().commands.add(1, once), TOTAL + 1);
+      await assertHome(west, east, TOTAL + 1);
+      await sleep(6_000);
+      await assertHome(west, east, TOTAL + 101);
+      assertEquals([east.charges.length, west.charges], [1, east.charges]);
+    }));
+
+  it("is remembered, so that only moving back or force reuses the name", () =>
+    withClusters(async (east, west) => {
+      const file = await backUp(east);
+      const restore = (...flags: string[]) =>
+        east.groups("restore", NAME, file, "--timers=keep", ...flags);
+      await move(east, west);
+      assertEquals(await move(east, west), "west");
+      await assertMoved(move(east, west, { cancel: true }));
+      await assertMoved(east.catalog.open(NAME));
+      await assertMoved(east.catalog.create(NAME, { ifMissing: true }));
+      for (const run of [restore, () => restore("--replace")]) {
+        assertMentions((await run()).err, 'moved to "west"', "--force");
+      }
+      assertMentions((await east.groups("create", NAME)).err, "--force");
+      assertMentions(
+        (await restore("--replace", "--force")).err,
+        "nothing to replace",
+      );
+      await assertHome(west, east);
+
+      assertEquals(await move(west, east), "east");
+      await assertHome(east, west);
+      assertEquals((await west.groups("create", NAME, "--force")).err, "");
+      await west.catalog.delete(NAME);
+      assertEquals(await west.catalog.open(NAME), undefined);
+      await move(east, west);
+      assertEquals((await restore("--force")).err, "");
+      assertEquals(await (await east.open()).queries.total(), TOTAL);
+    }));
+
+  it("survives `groups delete` at the wrong cluster, which only shows the loss", () =>
+    withClusters(async (east, west) => {
+      await move(east, west);
+      for (const flags of [[], ["--force"]]) {
+        const { code, out } = await west.groups("delete", NAME, ...flags);
+        assertEquals(code, 3);
+        assertMentions(out, NAME, '"west"', /it has \d/, "--yes");
+      }
+      assertMentions((await east.groups("delete", NAME)).err, "no group");
+      await assertHome(west, east);
+      assertEquals((await west.groups("delete", NAME, "--yes")).code, 0);
+      assertEquals(await west.catalog.open(NAME), undefined);
+    }));
+
+  it("is canceled if the destination refuses the copy", () =>
+    withClusters(async (east, west) => {
+      intercept(east, /\/begin$/, async (forward) => {
+        await (await east.open()).commands.upload(1);
+        return await forward();
+      });
+      const { message } = await failure(move(east, west), "storeFull");
+      assertMentions(message, "canceled", '"east" serves');
+      await assertHome(east, west);
+    }, { maxStateBytes: 100_000 }));
+});
+
+describe("A move is refused before the fence", () => {
+  type Attempt = (east: Cluster, west: Cluster) => Promise<unknown>;
+  const quota = { maxStateBytes: 100_000 };
+  const cases: [string, string, ClusterOptions, Attempt?][] = [
+    [
+      "a wrong token",
+      "forbidden",
+      {},
+      (east, west) => move(east, { ...west, headers: east.headers }),
+    ],
+    ["the same cluster", "identityMismatch", {}, (east) => move(east, east)],
+    ["swapped clusters", "unknownGroup", {}, (east, west) => move(west, east)],
+    ["a name that is taken", "groupExists", {}, async (east, west) => {
+      await west.catalog.create(NAME);
+      await move(east, west);
+    }],
+    ["a destination that is down", "unreachable", {}, (east, west) => {
+      takeDown(west);
+      return move(east, west);
+    }],
+    ["an older release on one voter", "unsupportedFormat", { isMixed: true }],
+    ["a host without room", "storeFull", quota],
+    ["a smaller quota", "storeFull", { groupOptions: { limits: quota } }],
+  ];
+  for (const [what, code, options, attempt = move] of cases) {
+    it(`for ${what}`, () =>
+      withClusters(async (east, west) => {
+        const tenant = await east.open();
+        await tenant.commands.upload(1);
+        // Each host of the destination gets to run the checks.
+        await failure(attempt(east, west), code);
+        await west.run("status");
+        await west.catalog.delete(NAME);
+        await failure(attempt(east, west), code);
+        // A fence is permanent, so even a canceled move would have ended this member.
+        assertEquals(await tenant.commands.add(0), TOTAL);
+      }, options));
+  }
+});
+
+describe("An unfinished move", () => {
+  it("is reported by the command and by the source, which keeps the tenant", () =>
+    withClusters(async (east, west) => {
+      const file = await backUp(east);
+      intercept(east, BEFORE.copy, (forward) => {
+        process.emit("SIGINT");
+        return forward();
+      });
+      const { code, err } = await moveByCli(east, west);
+      assert(code !== 0);
+      assertMentions(err, "unfinished", "refuses all calls", "--cancel");
+      const advice = ['"west"', `balsa groups move ${NAME} --to`, "--cancel"];
+      for (const command of ["explain", "groups"]) {
+        assertMentions((await east.run(command)).out, "groupMoving", ...advice);
+      }
+      const replace = ["restore", NAME, file, "--replace", "--timers=keep"];
+      for (const args of [["delete", NAME, "--yes"], replace]) {
+        for (const flags of [[], ["--force"]]) {
+          assertMentions((await east.groups(...args, ...flags)).err, ...advice);
+        }
+      }
+      await assertFenced(east);
+      assertEquals((await moveByCli(east, west, "--cancel")).err, "");
+      await assertHome(east, west);
+      assertEquals((await east.run("explain")).out, "this member can serve");
+    }));
+
+  for (const step of ["copy", "upload", "finish"] as const) {
+    it(`is finished by a rerun after a kill before the ${step}`, () =>
+      withClusters(async (east, west) => {
+        await interrupt(east, west, step);
+        await assertFenced(east);
+        assertEquals(await move(east, west), "west");
+        await assertHome(west, east);
+      }));
+  }
+
+  it("cannot be canceled or deleted once the tenant has arrived", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west, "finish");
+      for (const force of [false, true]) {
+        const canceling = move(east, west, { cancel: true, force });
+        const { message } = await failure(canceling, "groupMoving");
+        assertMentions(message, "can only finish");
+        await failure(east.catalog.delete(NAME, { force }), "groupMoving");
+      }
+      await assertFenced(east);
+      assertEquals(await (await west.open()).commands.add(0), TOTAL);
+    }));
+
+  it("cannot arrive once it is canceled", () =>
+    withClusters(async (east, west) => {
+      intercept(west, /\/restore$/, async (forward) => {
+        assertEquals(await move(east, west, { cancel: true }), "east");
+        return await forward();
+      });
+      const { message } = await assertRejects(
+        () => move(east, west),
+        RaftError,
+      );
+      assertMentions(message, "canceled", '"east" serves');
+      await assertHome(east, west);
+    }));
+
+  it("needs force to be canceled while the destination is down", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west);
+      takeDown(west);
+      for (const flags of [[], ["--force"], ["--cancel"]]) {
+        const { err } = await moveByCli(east, west, ...flags);
+        assertMentions(err, "502 Bad Gateway", west.url, "unfinished");
+        await assertFenced(east);
+      }
+      const { err, out } = await moveByCli(east, west, "--cancel", "--force");
+      assertMentions(err || out, '"east" serves');
+      await assertHome(east, west);
+    }));
+
+  it("is neither finished nor canceled by a rerun with the wrong destination", () =>
+    withClusters(async (east, west, hosts) => {
+      const north = await startCluster(hosts, "north", [5]);
+      await interrupt(east, west, "finish");
+      await withFetch([north], async () => {
+        for (const wrong of [north, east]) {
+          for (const cancel of [false, true]) {
+            const rerun = move(east, wrong, { cancel });
+            const { message } = await failure(rerun, "groupMoving");
+            assertMentions(message, "destination's URL");
+          }
+        }
+      });
+      await assertFenced(east);
+      await move(east, west);
+      await assertHome(west, north);
+    }));
+});
+
+describe("A client of a moving tenant", () => {
+  const RPC = /\/tenants\//;
+
+  it("can repeat each command that the move has stopped, without a key", () =>
+    withClusters(async (east, west) => {
+      let total = TOTAL;
+      const writers = [1, 2, 3].map(async (amount) => {
+        const { commands } = east.connect();
+        const write = async () => {
+          for (;; total += amount) await commands.add(amount);
+        };
+        await assertMoved(write(), "notAppended");
+      });
+      await until(() => total > TOTAL + 20);
+      await Promise.all([move(east, west), ...writers]);
+      await assertHome(west, east, total);
+    }));
+
+  it("learns that a command sent during or after the move has not run", () =>
+    withClusters(async (east, west) => {
+      const { commands, queries } = east.connect();
+      await commands.add(0);
+      await interrupt(east, west);
+      await failure(commands.add(1, { timeoutMs: 500 }), "groupMoving");
+      await Promise.all([
+        assertMoved(commands.add(1), "notAppended"),
+        assertMoved(east.connect().commands.add(1), "notAppended"),
+        assertMoved(commands.add(1, { idempotencyKey: "key" }), "unknown"),
+        assertMoved(queries.total()),
+        sleep(500).then(() => move(east, west)),
+      ]);
+      await assertMoved(commands.add(1), "notAppended");
+      await assertMoved(east.connect().commands.add(1), "notAppended");
+      await assertHome(west, east);
+    }));
+
+  const faults = {
+    "loses its response": () => Promise.reject(new TypeError("It is lost")),
+    "silently resends it": (forward: Forward) => forward(),
+  };
+  for (const [fault, respond] of Object.entries(faults)) {
+    for (const when of ["during", "after"]) {
+      it(`is not told that a command has not run if a proxy ${fault} ${when} the move`, () =>
+        withClusters(async (east, west) => {
+          const { commands } = east.connect();
+          await commands.add(0);
+          let moving: Promise<unknown> | undefined;
+          intercept(east, RPC, async (forward) => {
+            await (await forward()).text();
+            await (when === "during" ? interrupt : move)(east, west);
+            moving = sleep(500).then(() => move(east, west));
+            return await respond(forward);
+          });
+          await assertMoved(commands.add(1), "unknown");
+          await present(moving);
+          await assertHome(west, east, TOTAL + 1);
+        }));
+    }
+  }
+
+  it("rides through a canceled move, and runs each command once", () =>
+    withClusters(async (east, west) => {
+      const { commands } = east.connect();
+      await commands.add(0);
+      let during: Promise<unknown> | undefined;
+      intercept(east, RPC, async (forward) => {
+        await (await forward()).text();
+        await interrupt(east, west);
+        during = Promise.all([
+          east.connect().commands.add(10),
+          sleep(500).then(() => move(east, west, { cancel: true })),
+        ]);
+        throw new TypeError("The response is lost");
+      });
+      assertEquals(await commands.add(1), TOTAL + 1);
+      await present(during);
+      await assertHome(east, west, TOTAL + 11);
+    }));
+
+  it("sees its live queries and feeds end with the destination", () =>
+    withClusters(async (east, west) => {
+      const seen: unknown[] = [];
+      const follow = async (items: AsyncIterable<unknown>) => {
+        for await (const item of items) seen.push(item);
+      };
+      const open = () => {
+        const client = east.connect();
+        return [client.live.total(), client.watch()]
+          .map((items) => assertMoved(follow(items)));
+      };
+      const before = open();
+      await sleep(500);
+      await east.connect().commands.add(1);
+      await until(() => seen.length === 3);
+      await interrupt(east, west);
+      await Promise.all([...before, ...open(), move(east, west)]);
+      await Promise.all(open());
+    }));
+
+  it("does not learn the destination unless it is authorized", () =>
+    withClusters(async (east, west) => {
+      await move(east, west);
+      const ask = async (headers: Record<string, string>) => {
+        const response = await fetch(`${east.origin}/tenants/${NAME}/v1`, {
+          method: "POST",
+          headers: { ...headers, "content-type": "application/json" },
+          body: JSON.stringify({ name: "total" }),
+        });
+        return [response.status, (await response.text()).includes("west")];
+      };
+      assertEquals(await ask({}), [410, true]);
+      assertEquals(await ask({ "x-stranger": "yes" }), [403, false]);
+      await failure(
+        move({ ...east, headers: west.headers }, west),
+        "forbidden",
+      );
+    }));
+});
