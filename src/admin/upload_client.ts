@@ -33,7 +33,10 @@ export async function uploadBackup(
 ): Promise<number> {
   const startedAt = performance.now();
   let offset = 0;
-  const put = async (body: Uint8Array<ArrayBuffer>, isLast = false) => {
+  const put = async (
+    body: Uint8Array<ArrayBuffer>,
+    { isLast = false } = {},
+  ) => {
     const path = `/uploads/${upload}?offset=${offset}${
       isLast ? "&last=yes" : ""
     }`;
@@ -58,7 +61,7 @@ export async function uploadBackup(
   }
   const deadline = 2 * performance.now() - startedAt + RESTORE_MS;
   while (performance.now() < deadline) {
-    const { group } = await put(new Uint8Array(), true);
+    const { group } = await put(new Uint8Array(), { isLast: true });
     if (group !== undefined) return group;
   }
   throw new RaftError("timeout", "The restore has not finished in time");

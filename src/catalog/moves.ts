@@ -37,7 +37,7 @@ import {
 } from "./entries.ts";
 import type { LocalGroups } from "./local_groups.ts";
 import { describePending, describeUnclaimed } from "./pending.ts";
-import type { RestoreOptions } from "./restore.ts";
+import type { GroupRestoreOptions } from "./restore.ts";
 
 /** Asks a host which version of a name's machine it runs. */
 export const RELEASE = "balsa.catalog.release";
@@ -96,7 +96,7 @@ export type MoveSteps =
     /** Like `Catalog.create`, but accepts the option `move`. */
     readonly create: (
       name: string,
-      options: RestoreOptions,
+      options: GroupRestoreOptions,
     ) => Promise<AnyGroup>;
   };
 
@@ -150,7 +150,10 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
   // The destination.
 
   /** Checks the name, the room and the release, before the source is fenced. */
-  async admit(name: string, { bytes, version }: StepInput<"admit">) {
+  async admit(
+    name: string,
+    { bytes, version }: StepInput<"admit">,
+  ): Promise<null> {
     const wait = await this.#catchUp(name);
     const { entries, options } = this.#groups;
     const unclaimed = entries.unclaimed().find(({ owner }) => owner === name);
@@ -183,7 +186,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     return null;
   }
 
-  async create(name: string, options: RestoreOptions): Promise<AnyGroup> {
+  async create(name: string, options: GroupRestoreOptions): Promise<AnyGroup> {
     // A recovery may have lost this cluster's refusal of the plan.
     if (options.move && !this.#isDestination(options.move)) {
       throw refusal(this.#calls.beginCall(name), "this is not its destination");
@@ -253,7 +256,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     throw refusal(wait, "another call is restoring, deleting or moving it");
   }
 
-  async fence(name: string, plan: MovePlan) {
+  async fence(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
     if (entry === undefined) throw refusal(wait, "its move has ended");
@@ -263,7 +266,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
   }
 
   /** @param plan Has the destination's current name, which a recovery changes. */
-  async finish(name: string, plan: MovePlan) {
+  async finish(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
     if (entry) await this.#steps.transact(completion(entry, plan.to), wait);
@@ -275,7 +278,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
   }
 
   /** The hosts then call {@linkcode revive}. */
-  async cancel(name: string, plan: MovePlan) {
+  async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
     if (entry) await this.#steps.transact(recall(entry), wait);

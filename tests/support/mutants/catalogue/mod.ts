@@ -26,6 +26,7 @@ import { LOST_FILE_BUGS } from "./lost_files.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
+import { MOVE_BUGS } from "./moves.ts";
 import { PAIR_BUGS } from "./pairs.ts";
 import { QUOTAS } from "./quotas.ts";
 import { RECOVERY_BUGS } from "./recovery.ts";
@@ -65,6 +66,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...HOSTS,
   ...CATALOG_BUGS,
   ...PAIR_BUGS,
+  ...MOVE_BUGS,
   ...SQLITE_BUGS,
   ...LINKS,
   ...LOGS,

@@ -9,17 +9,17 @@ import { draftOf, groupOf } from "../../../../../src/catalog/entries.ts";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
-import type { GroupBackup } from "../../../../../src/host/snapshots/backup.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { joinSignals } from "../../../../../src/util/aborts.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
 import type { Server } from "../deployment.ts";
 import { AimedFaults } from "./aimed_faults.ts";
+import { readChunks } from "./chunks.ts";
 import { isShop } from "./machines.ts";
 import { Movers } from "./movers.ts";
 import type { Call, Site, World } from "./site.ts";
-import { type Tenant, WAIT } from "./tenant.ts";
+import { RESTORE_MS, type Tenant, WAIT } from "./tenant.ts";
 
 /** The backup of a tenant, or that of a cluster which has the tenant. */
 export interface Backup {
@@ -47,22 +47,9 @@ const REFUSALS = [
   "unknownGroup",
   "unsupportedFormat",
 ] as const;
-export const RESTORE_MS = 25_000;
 const ABANDONED = new RaftError("groupDeleted", "The operator has given up", {
   outcome: "unknown",
 });
-
-export async function readChunks(backup: GroupBackup): Promise<Uint8Array[]> {
-  const chunks = [];
-  for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
-  return chunks;
-}
-
-export async function* toStream(
-  chunks: readonly Uint8Array[],
-): AsyncGenerator<Uint8Array> {
-  for (const chunk of chunks) yield chunk.slice();
-}
 
 export class Jobs {
   readonly tenant: Tenant;

@@ -11,10 +11,23 @@ import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { isInstance } from "../../../../../src/util/realm.ts";
 import { present } from "../../../present.ts";
+import type { Server } from "../deployment.ts";
+import type { AimedFaults } from "./aimed_faults.ts";
+import { readChunks } from "./chunks.ts";
 import { Move } from "./copies.ts";
-import { type Jobs, readChunks, RESTORE_MS } from "./jobs.ts";
 import { type Call, MAX_FAILURES, type Site, type World } from "./site.ts";
-import { WAIT } from "./tenant.ts";
+import { RESTORE_MS, type Tenant, WAIT } from "./tenant.ts";
+
+/** What the movers share with the other jobs of their tenant. */
+interface Jobs {
+  readonly tenant: Tenant;
+  readonly faults: AimedFaults;
+  stream(
+    chunks: readonly Uint8Array[],
+    site: Site,
+    server: Server,
+  ): AsyncIterable<Uint8Array>;
+}
 
 interface Command {
   readonly from: Site;

@@ -8,9 +8,10 @@ import { backUpGroups } from "../../../../../src/admin/group_backup.ts";
 import { readBackup } from "../../../../../src/codec/backup_set.ts";
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
+import { readChunks, toStream } from "./chunks.ts";
 import { Churn } from "./churn.ts";
 import { ClusterLost } from "./cluster.ts";
-import { type Backup, type Jobs, readChunks, toStream } from "./jobs.ts";
+import type { Backup, Jobs } from "./jobs.ts";
 import {
   BUG_PREFIX,
   isShop,

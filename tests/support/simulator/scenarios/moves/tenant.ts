@@ -22,6 +22,7 @@ import type { Expectation, Site, World } from "./site.ts";
 import { Streams } from "./streams.ts";
 
 export const WAIT = { timeoutMs: CALL_MS };
+export const RESTORE_MS = 25_000;
 const THINK_MS = 1_500;
 /** Tasks are due at multiples of this time, like jobs on a calendar. */
 const CALENDAR_MS = 5_000;
