@@ -7,22 +7,34 @@
 import { existsSync, writeSync } from "node:fs";
 import { join } from "node:path";
 
-/** In the order of a move. */
-export const STEPS = [
-  "unfenced",
-  "fenced",
-  "streaming",
+/** The steps of a restore after its upload. */
+export const RESTORING = [
   "loaded",
   "replicating",
   "accepted",
   // The old group, if any, is fenced, but the draft has not taken its name yet.
   "switching",
   "promoted",
-  "undeleted",
-  "deleting",
+] as const;
+export const MOVING = [
+  "checked",
+  "planned",
+  "fenced",
+  "streaming",
+  ...RESTORING,
+  "arrived",
+  "finished",
   "erasing",
 ] as const;
-export type Step = typeof STEPS[number];
+/** The source undoes its fence by restoring the group in place. */
+export const CANCELING = [
+  "undecided",
+  "refused",
+  "canceled",
+  ...RESTORING,
+  "erasing",
+] as const;
+export type Step = typeof MOVING[number] | typeof CANCELING[number];
 
 export class Breakpoints {
   readonly #directory: string;

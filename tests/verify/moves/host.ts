@@ -1,20 +1,16 @@
 /**
- * A host with a catalog and the default timing. The mover uses its HTTP routes. The
+ * A host with a catalog and the default timing. The mover uses its admin app. The
  * test calls it through its standard input, which also works during a partition.
  *
  * @module
  */
 import { randomFillSync } from "node:crypto";
-import {
-  createServer,
-  type IncomingMessage,
-  type ServerResponse,
-} from "node:http";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import process from "node:process";
-import { pipeline } from "node:stream/promises";
 import { crc32 } from "node:zlib";
 import { isRaftError, RaftHost } from "../../../mod.ts";
+import { adminApp } from "../../../src/admin/mod.ts";
+import { MAX_PART_BYTES } from "../../../src/admin/schemas.ts";
 import { Entries, isDraft } from "../../../src/catalog/entries.ts";
 import { startCatalog } from "../../../src/catalog/mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
@@ -27,15 +23,17 @@ import {
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { notify, serveCalls } from "../../support/e2e/rpc.ts";
+import { serveNatively } from "../../support/native_server.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
 import { measureTurns } from "../overload/meter.ts";
-import { Breakpoints } from "./breakpoints.ts";
+import { Breakpoints, type Step } from "./breakpoints.ts";
 import { BLOCK_BYTES, type Summary } from "./ledgers.ts";
 import { kindOf } from "./machines.ts";
 
 export interface HostOptions {
   readonly deployment: string;
+  readonly token: string;
   readonly address: string;
   readonly members: readonly string[];
   readonly storage: "wal" | "sqlite" | "deno-kv";
@@ -54,7 +52,7 @@ export interface Sighting {
 export type Calls = typeof calls;
 
 const options: HostOptions = JSON.parse(present(process.argv[2]));
-const { address, deployment, directory, members } = options;
+const { address, deployment, directory, members, token } = options;
 const breakpoints = new Breakpoints(options.breakpoints);
 const list = new KvMachine();
 const entries = new Entries(list);
@@ -105,9 +103,12 @@ const apply = list.apply.bind(list);
 list.apply = (commands) => {
   const results = apply(commands);
   for (const entry of entries.all.values()) {
-    const { stage } = entry;
-    if (stage === "accepted" || stage === "deleting") breakpoints.reach(stage);
-    if (stage === "active" && entry.isRestored) breakpoints.reach("promoted");
+    if (entry.stage === "accepted") breakpoints.reach("accepted");
+    if (entry.stage !== "active") continue;
+    if (entry.move) {
+      breakpoints.reach(entry.isCanceled ? "canceled" : "planned");
+    }
+    if (entry.isRestored) breakpoints.reach("promoted");
   }
   return results;
 };
@@ -170,60 +171,46 @@ setInterval(() => {
 }, 1_000);
 
 /**
- * Streams a backup, and stops at the breakpoint. Otherwise the remaining chunks would
+ * Stops a backup at the breakpoint. Otherwise the remaining chunks would
  * fit in the sockets' buffers, and arrive despite the fault.
  */
-async function* send(chunks: AsyncIterable<Uint8Array>) {
+function holdBack(body: ReadableStream<Uint8Array>) {
   let bytes = 0;
-  for await (const chunk of chunks) {
-    yield chunk.slice();
-    bytes += chunk.length;
-    if (bytes > 2 * BLOCK_BYTES) {
-      await until(() => !breakpoints.isSet("streaming"));
-    }
-  }
+  return body.pipeThrough(
+    new TransformStream({
+      async transform(chunk, controller) {
+        controller.enqueue(chunk);
+        bytes += chunk.length;
+        if (bytes > MAX_PART_BYTES) {
+          await until(() => !breakpoints.isSet("streaming"));
+        }
+      },
+    }),
+  );
 }
 
-async function* receive(chunks: AsyncIterable<Uint8Array>) {
-  let bytes = 0;
-  for await (const chunk of chunks) {
-    yield chunk;
-    bytes += chunk.length;
-    if (bytes > BLOCK_BYTES) breakpoints.reach("streaming");
-  }
-}
+/** The step that a request proves complete, by the end of its path. */
+const STEP_BEFORE: Readonly<Record<string, Step>> = {
+  begin: "checked",
+  backup: "fenced",
+  finish: "arrived",
+  decide: "undecided",
+  cancel: "refused",
+};
 
-async function route(request: IncomingMessage, response: ServerResponse) {
-  const [, name, detail] = present(request.url).split("/");
-  if (!name) return;
-  const timeoutMs = Number(request.headers["timeout-ms"]);
-  if (request.method === "PUT") {
-    await catalog.create(name, {
-      backup: receive(request),
-      replace: detail === "replace",
-      idempotencyKey: name,
-      timeoutMs,
-    });
-  } else if (request.method === "DELETE") {
-    breakpoints.reach("undeleted");
-    await catalog.delete(name, { timeoutMs });
-  } else {
-    const member = await catalog.open(name, { timeoutMs });
-    // A retry must not fence the group that has replaced the original.
-    if (member?.group !== Number(detail)) return void response.writeHead(410);
-    breakpoints.reach("unfenced");
-    const backup = await member.backup({ final: true, timeoutMs });
-    breakpoints.reach("fenced");
-    await pipeline(send(backup.chunks()), response);
-  }
-}
-
-createServer((request, response) => {
-  route(request, response).catch((error) => {
-    console.error(`${request.method} failed: ${error}`);
-    response.statusCode = 503;
-  }).finally(() => response.end());
-}).listen(80, "0.0.0.0");
+const admin = adminApp(catalog, { token });
+await serveNatively("0.0.0.0:80", {
+  async fetch(request, env) {
+    const route = basename(new URL(request.url).pathname);
+    if (STEP_BEFORE[route]) breakpoints.reach(STEP_BEFORE[route]);
+    const response = await admin.fetch(request, env);
+    if (request.method === "PUT") breakpoints.reach("streaming");
+    if (route === "finish") breakpoints.reach("finished");
+    return response.body && route === "backup" && breakpoints.isSet("streaming")
+      ? new Response(holdBack(response.body), response)
+      : response;
+  },
+});
 
 const calls = {
   ready: () => catalog.ready,

@@ -44,9 +44,9 @@ function isSelected({ words }: Case): boolean {
 /** Runs a case, prints its result, and returns whether it passed. */
 async function runCase(site: Site, one: Case): Promise<boolean> {
   site.log.length = 0;
-  using trial = new Trial(site, one);
+  await using trial = new Trial(site, one);
   const error = await trial.run().catch((error) => `${error}`);
-  const title = `${one.words}`.padEnd(42);
+  const title = `${one.words}`.padEnd(44);
   console.log(error ? "FAILED" : "ok    ", title, trial.figures.join("  "));
   if (error) console.log(`  violation: ${error}`);
   if (error || log) { for (const line of site.log) console.log(`    ${line}`); }
@@ -62,7 +62,7 @@ async function main(): Promise<number> {
   // The sandbox cannot download what the build needs.
   const commands = buildCommands();
   if (!isSandboxed) {
-    if (requires("namespaces").skip) return 1;
+    if (requires("namespaces", "nginx").skip) return 1;
     return await runInSandbox(["run", "-A", ...process.argv.slice(1)]);
   }
   // The servers and their namespaces end with this process.
@@ -82,12 +82,12 @@ async function main(): Promise<number> {
       if (one) failed.push(`--only ${one.words}`);
     }
   };
-  const faulty = cases.filter(({ fault }) => fault);
+  const faulty = cases.filter(({ isMeasured }) => !isMeasured);
   await Promise.all(
     Array.from({ length: CONCURRENT_SITES }, (_, slot) => drain(faulty, slot)),
   );
   // Measurements need idle cores, and processes that have no memory to reuse.
-  for (const one of cases.filter(({ fault }) => !fault)) await drain([one]);
+  for (const one of cases.filter((it) => it.isMeasured)) await drain([one]);
   if (failed.length === 0) return 0;
   console.error(`These cases failed: --seed ${seed} ${failed.join(" ")}`);
   return 1;

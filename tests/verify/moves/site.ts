@@ -4,24 +4,18 @@
  * @module
  */
 import { EventEmitter } from "node:events";
-import {
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { bundleOf } from "../../../tools/programs.ts";
 import type { Network } from "../../support/e2e/network.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import { RpcClient } from "../../support/e2e/rpc.ts";
-import { commandFor } from "../../support/e2e/runtimes.ts";
+import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { Breakpoints } from "./breakpoints.ts";
 import type { Calls, HostOptions, Sighting } from "./host.ts";
-import type { Move } from "./mover.ts";
+import { Mover, readPeakBytes } from "./mover.ts";
 
 const SETUPS = [
   ["deno", "deno-kv"],
@@ -35,23 +29,24 @@ export const SITE_SIZE = SETUPS.length + 1;
 /** A tenant in each cluster that stays where it is. */
 export const NEIGHBOR = "kv-neighbor";
 
-type AllCalls = Calls & { move(move: Move): void };
-type Result<Name extends keyof AllCalls> = Promise<
-  Awaited<ReturnType<AllCalls[Name]>>
+type Result<Name extends keyof Calls> = Promise<
+  Awaited<ReturnType<Calls[Name]>>
 >;
 
-/** Returns the commands of the hosts, and then the mover's. */
+/** Returns the commands of the hosts, and then `balsa` on each runtime. */
 export function buildCommands(): Command[] {
   const host = bundleOf("tests/verify/moves/host.ts");
   return [
     ...SETUPS.map(([runtime]) =>
       commandFor(runtime, ...runtime === "deno" ? ["--unstable-kv"] : [], host)
     ),
-    commandFor("node", bundleOf("tests/verify/moves/mover.ts")),
+    ...RUNTIMES.map((runtime) =>
+      commandFor(runtime, bundleOf("src/cli/main.ts"))
+    ),
   ];
 }
 
-/** A host or the mover, across its restarts. */
+/** A host, across its restarts. */
 export class Server {
   readonly id: number;
   readonly label: string;
@@ -67,8 +62,12 @@ export class Server {
     this.start();
   }
 
-  get url(): string {
-    return `http://${this.#site.network.host(this.id)}`;
+  get address(): string {
+    return `${this.#site.network.host(this.id)}:80`;
+  }
+
+  get tokenFile(): string {
+    return join(this.#site.directory, `${this.id}`, "token");
   }
 
   get sightings(): Sighting[] {
@@ -81,7 +80,7 @@ export class Server {
 
   start(): void {
     const child = new TestProcess(this.#command);
-    child.onLine("err", (line) => this.#site.record(this.label, line));
+    child.onLine("err", (line) => this.#site.record(this, line));
     this.#lives.push({ child, rpc: new RpcClient(child) });
   }
 
@@ -89,9 +88,9 @@ export class Server {
     await this.#life.child.signal("SIGKILL");
   }
 
-  call<Name extends keyof AllCalls>(
+  call<Name extends keyof Calls>(
     name: Name,
-    ...args: Parameters<AllCalls[Name]>
+    ...args: Parameters<Calls[Name]>
   ): Result<Name> {
     return this.#life.rpc.request(name, args) as Result<Name>;
   }
@@ -103,31 +102,26 @@ export class Server {
 
   /** Returns a function that tells how far the resident memory has peaked above now. */
   measureMemory(): () => number {
-    const path = `/proc/${this.#life.child.pid}`;
-    const readPeak = () =>
-      1024 *
-      Number(
-        /VmHWM:\s*(\d+)/.exec(readFileSync(`${path}/status`, "utf8"))?.[1],
-      );
-    writeFileSync(`${path}/clear_refs`, "5");
-    const before = readPeak();
-    return () => readPeak() - before;
+    const { child } = this.#life;
+    writeFileSync(`/proc/${child.pid}/clear_refs`, "5");
+    const before = readPeakBytes(child);
+    return () => readPeakBytes(child) - before;
   }
 }
 
 /** Shared by all sites, because `network.lose` replaces all earlier rules. */
-const isolated = new Map<Site, Server>();
+const isolated = new Map<Site, Server | Mover>();
 
 export class Site {
   readonly directory = temporaryDirectory();
   readonly breakpoints = new Breakpoints(this.directory);
-  /** Emits each line that a process logs, as the name of an event. */
+  /** Emits each line that a process logs, as an event with that process. */
   readonly lines = new EventEmitter();
   readonly log: string[] = [];
   readonly network: Network;
   readonly hosts: readonly Server[];
   readonly clusters: readonly (readonly Server[])[];
-  readonly mover: Server;
+  readonly mover: Mover;
 
   constructor(network: Network, firstId: number, commands: readonly Command[]) {
     this.network = network;
@@ -138,6 +132,7 @@ export class Site {
       const first = at - at % 3;
       const options: HostOptions = {
         deployment: `cluster-${first}`,
+        token: `token-of-${first}`,
         address: present(addresses[at]),
         members: addresses.slice(first, first + 3),
         storage,
@@ -145,12 +140,13 @@ export class Site {
         breakpoints: this.directory,
       };
       mkdirSync(options.directory);
+      writeFileSync(join(options.directory, "token"), options.token);
       const command = [...present(commands[at]), JSON.stringify(options)];
       return new Server(this, firstId + at, `${runtime}/${storage}`, command);
     });
     this.clusters = [this.hosts.slice(0, 3), this.hosts.slice(3)];
     const moverId = firstId + SETUPS.length;
-    this.mover = new Server(this, moverId, "mover", present(commands.at(-1)));
+    this.mover = new Mover(this, moverId, commands.slice(SETUPS.length));
   }
 
   async open(): Promise<void> {
@@ -164,13 +160,15 @@ export class Site {
     rmSync(this.directory, { recursive: true });
   }
 
-  record(label: string, line: string): void {
-    this.log.push(`${performance.now().toFixed(0)} ms, ${label}: ${line}`);
-    this.lines.emit(line);
+  record(server: Server | Mover, line: string): void {
+    this.log.push(
+      `${performance.now().toFixed(0)} ms, ${server.label}: ${line}`,
+    );
+    this.lines.emit(line, server);
   }
 
   /** Drops all packets from and to a server. `undefined` heals this site. */
-  isolate(server: Server | undefined): void {
+  isolate(server: Server | Mover | undefined): void {
     if (server) isolated.set(this, server);
     else isolated.delete(this);
     this.network.lose(

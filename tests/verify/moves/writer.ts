@@ -9,9 +9,10 @@ import { present } from "../../support/present.ts";
 import { sleep } from "../../support/waiting.ts";
 import type { Server } from "./site.ts";
 
-const RETRYABLE = [
+export const RETRYABLE = [
   "groupDeleted",
-  "groupFenced",
+  "groupMoved",
+  "groupMoving",
   "killed",
   "leadershipLost",
   "noLeader",
@@ -32,12 +33,14 @@ export interface Ack {
 
 export class Writer {
   readonly id: string = crypto.randomUUID().slice(0, 8);
+  readonly name: string;
   readonly acks: Ack[] = [];
   readonly violations = new Set<string>();
   readonly #done: Promise<void>;
   #state: "running" | "finishing" | "stopped" = "running";
 
   constructor(name: string, routes: readonly Route[], everyMs: number) {
+    this.name = name;
     this.#done = this.#run(name, routes, everyMs);
   }
 
