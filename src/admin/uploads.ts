@@ -96,7 +96,7 @@ class Upload {
   async append(
     at: number,
     part: readonly Uint8Array[],
-    isLast = false,
+    { isLast = false } = {},
   ): Promise<UploadBody> {
     const end = part.reduce((sum, { length }) => sum + length, at);
     if (end > this.#bytes) {

@@ -153,7 +153,7 @@ export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
   return new RaftError("groupExists", message, { outcome: "notAppended" });
 }
 
-/** @throws {RaftError} `groupMoving` if a move needs the name's group. */
+/** @throws {RaftError} `groupMoving` if the group is moving. */
 export function refuseMoving(
   { action }: CatalogWait,
   entry: CatalogEntry | undefined,

@@ -246,7 +246,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks(), name);
     if (move && (section.fence !== "move" || manifest.group !== move.group)) {
-      throw new RangeError(`${action}: the move has not fenced its source`);
+      throw new RangeError(
+        `${action}: the backup is not of the group that this move has fenced`,
+      );
     }
     this.#checkTimers(section);
     this.#hasEffects = section.hasEffects;

@@ -12,6 +12,7 @@
 import * as z from "zod/mini";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
+import { LOST_PLAN } from "../host/health/problems.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
@@ -24,16 +25,16 @@ import {
 import { checkRoom } from "./draft_builder.ts";
 import {
   type ActiveEntry,
+  beginMove,
+  cancelMove,
   type CatalogEntry,
-  completion,
   decision,
-  departure,
   draftOf,
+  finishMove,
   groupOf,
   MOVE_PLAN,
   moveOf,
   type MovePlan,
-  recall,
 } from "./entries.ts";
 import type { LocalGroups } from "./local_groups.ts";
 import { describePending, describeUnclaimed } from "./pending.ts";
@@ -41,7 +42,7 @@ import type { GroupRestoreOptions } from "./restore.ts";
 
 /** Asks a host which version of a name's machine it runs. */
 export const RELEASE = "balsa.catalog.release";
-/** A host that is silent for this long cannot hold up a restore either. */
+/** A restore does not wait much longer for a silent host either. */
 const RELEASE_MS = 1_000;
 
 const GROUP_STATE = z.object({
@@ -129,10 +130,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     const { fenced, stateBytes, versions } = member?.status() ?? {};
     const plan = moveOf(this.#findEntry(name));
     if (fenced && plan === undefined && entry === this.#findEntry(name)) {
-      const problem = member?.problems().find((one) =>
-        one.code === "groupMoving"
-      );
-      throw refusal(wait, `${problem?.message}`);
+      throw refusal(wait, LOST_PLAN);
     }
     return {
       deployment: this.deployment,
@@ -239,14 +237,14 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
 
   // The source.
 
-  /** Records a plan. Returns that of another mover if it has come first. */
+  /** Records a plan, or returns the one that another mover recorded first. */
   async begin(name: string, plan: MovePlan): Promise<MovePlan> {
     const wait = await this.#catchUp(name);
     const entry = this.#findEntry(name);
     if (
       entry?.stage === "active" && entry.group === plan.group && !entry.move
     ) {
-      const command = departure(entry, plan);
+      const command = beginMove(entry, plan);
       const { succeeded } = await this.#steps
         .transact(command, { ...wait, outcome: "unknown" });
       if (succeeded) return plan;
@@ -265,11 +263,11 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     return null;
   }
 
-  /** @param plan Has the destination's current name, which a recovery changes. */
+  /** `plan.to` is the destination's current name, which a recovery may have changed. */
   async finish(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
-    if (entry) await this.#steps.transact(completion(entry, plan.to), wait);
+    if (entry) await this.#steps.transact(finishMove(entry, plan.to), wait);
     if (this.#groups.entries.fateOf(plan.group) === "moved") return null;
     throw refusal(
       wait,
@@ -277,11 +275,11 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     );
   }
 
-  /** The hosts then call {@linkcode revive}. */
+  /** Marks the move as canceled. The hosts then call {@linkcode revive}. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
-    if (entry) await this.#steps.transact(recall(entry), wait);
+    if (entry) await this.#steps.transact(cancelMove(entry), wait);
     if (this.#groups.entries.fateOf(plan.group) !== "moved") return null;
     throw refusal(wait, "another call has finished the move");
   }

@@ -109,7 +109,7 @@ const CONSISTENCY: FlagSpec = {
 };
 const FORCE_NAME: FlagSpec = {
   name: "force",
-  help: "use the name although its group has moved to another cluster",
+  help: "use the name although its group may have moved to another cluster",
 };
 const YES: FlagSpec = {
   name: "yes",

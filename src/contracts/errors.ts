@@ -380,7 +380,8 @@ export class RaftError extends Error {
 
 /**
  * A group reports `groupMoved` only after it has been fenced for this long. So if
- * that error arrives sooner, no copy of the request can have preceded the fence.
+ * that error arrives within this time of sending, no duplicate of the request can
+ * have run before the fence.
  */
 export const MIN_FENCE_MS = 1_000;
 

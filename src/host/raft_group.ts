@@ -329,8 +329,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * @throws {RaftError} `noLeader` or `timeout` if no leader confirms the read
    * (see `consistency`), `overloaded`, `noState` on a witness,
-   * `machineFailed`, or the code with which the member stopped. With `final`,
-   * the codes of {@linkcode propose}, and `unsupported` outside a catalog.
+   * `machineFailed`, or the code with which the member stopped.
    */
   backup(options?: BackupOptions): Promise<GroupBackup>;
 

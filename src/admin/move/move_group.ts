@@ -9,7 +9,6 @@ import { MOVE_STEPS } from "../../catalog/moves.ts";
 import { abortSignal, callback, parseOptions } from "../../codec/options.ts";
 import {
   httpStatusOf,
-  messageOf,
   RaftError,
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
@@ -18,6 +17,7 @@ import {
   ADMIN_ADDRESS,
   type AdminAddress,
   readBody,
+  readResponse,
   requestAdmin,
 } from "../../recovery/backup/fetch_backup.ts";
 import type { FetchWithCaOptions } from "../../recovery/backup/fetch_with_ca.ts";
@@ -25,7 +25,7 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
 import { parseOrNull } from "../../util/parse_json.ts";
 import { redactUrls } from "../../util/redact.ts";
-import { sleep, within } from "../../util/timers.ts";
+import { sleep } from "../../util/timers.ts";
 import { errorSchema, uploadSchema } from "../schemas.ts";
 import { uploadBackup } from "../upload_client.ts";
 import { runMover, type RunStep } from "./mover.ts";
@@ -62,8 +62,6 @@ const OPTIONS = z.strictObject({
   signal: z.optional(abortSignal()),
 });
 
-/** Timeout for the body of a response other than a backup. */
-const BODY_MS = 60_000;
 const MAX_EXCERPT_LENGTH = 200;
 
 /**
@@ -126,7 +124,9 @@ export async function moveGroup(
     // By number, so that a late request cannot get a later group with this name.
     const path = `/groups/${NUMBER_PREFIX}${move.group}/backup`;
     const response = await source.send(path, {});
-    if (!response.ok || !response.body) return await source.fail(response);
+    if (!response.ok || !response.body) {
+      return await source.read(response, z.never());
+    }
     try {
       const body = JSON.stringify({ move });
       const begun = await destination.post("restore", body, uploadSchema);
@@ -157,10 +157,6 @@ export async function moveGroup(
   });
 }
 
-interface Schema<T> {
-  safeParse(json: unknown): { success: true; data: T } | { success: false };
-}
-
 class AdminClient {
   readonly #address: AdminAddress;
   readonly #base: string;
@@ -184,10 +180,14 @@ class AdminClient {
     this.post(
       `move/${step}`,
       JSON.stringify({ input }),
-      MOVE_STEPS[step][1] as Schema<never>,
+      MOVE_STEPS[step][1] as never,
     );
 
-  async post<T>(route: string, body: string, schema: Schema<T>): Promise<T> {
+  async post<T>(
+    route: string,
+    body: string,
+    schema: z.core.$ZodType<T>,
+  ): Promise<T> {
     const path = `/groups/${encodeURIComponent(this.#name)}/${route}`;
     const response = await this.send(path, { method: "POST", body });
     return await this.read(response, schema);
@@ -201,49 +201,34 @@ class AdminClient {
     return requestAdmin({ ...this.#address, url, signal: this.#signal }, init);
   }
 
-  async read<T>(response: Response, schema: Schema<T>): Promise<T> {
-    if (!response.ok) return await this.fail(response);
-    const text = await this.#readText(response);
-    const parsed = schema.safeParse(parseOrNull(text));
-    if (parsed.success) return parsed.data;
-    throw this.#toError(response.status, text);
+  async read<T>(response: Response, schema: z.core.$ZodType<T>): Promise<T> {
+    const { ok, status } = response;
+    const context = `Got status ${status} from ${this.#label}`;
+    const text = await readResponse(response, context);
+    const parsed = z.safeParse(schema, parseOrNull(text));
+    if (ok && parsed.success) return parsed.data;
+    throw toError(status, text, context);
   }
+}
 
-  async fail(response: Response): Promise<never> {
-    throw this.#toError(response.status, await this.#readText(response));
+function toError(status: number, text: string, context: string): RaftError {
+  const { error } = errorSchema.safeParse(parseOrNull(text)).data ?? {};
+  const options = { outcome: error?.outcome };
+  const code = error?.code as RaftErrorCode;
+  if (error && typeof httpStatusOf(code) === "number") {
+    return new RaftError(code, error.message, options);
   }
-
-  #readText(response: Response): Promise<string> {
-    return within(response.text(), BODY_MS).catch((cause) => {
-      this.#signal?.throwIfAborted();
-      const message = `The connection to ${this.#label} broke: ${
-        messageOf(cause)
-      }`;
-      throw new RaftError("unreachable", message, { cause });
-    });
-  }
-
-  #toError(status: number, text: string): RaftError {
-    const { error } = errorSchema.safeParse(parseOrNull(text)).data ?? {};
-    const code = error?.code as RaftErrorCode;
-    if (error && httpStatusOf(code)) {
-      return new RaftError(code, error.message, { outcome: error.outcome });
-    }
-    const excerpt = text.replace(/<.*?>/gs, " ").replace(/\s+/g, " ").trim();
-    const reason = error?.message ??
-      `"${
-        excerpt.slice(0, MAX_EXCERPT_LENGTH)
-      }", which does not come from a member. Check the URL, and any proxy in between`;
-    return new RaftError(
-      status === 401
-        ? "forbidden"
-        : status < 500
-        ? "unsupported"
-        : error
-        ? "noLeader"
-        : "unreachable",
-      `Got status ${status} from ${this.#label}: ${reason}`,
-      { outcome: error?.outcome },
-    );
-  }
+  const page = text.replace(/<[^<>]*>/g, " ").replace(/\s+/g, " ").trim();
+  const reason = error?.message ??
+    `"${
+      page.slice(0, MAX_EXCERPT_LENGTH)
+    }", which does not come from a member. Check the URL, and any proxy in between`;
+  // Only a proxy's error shows that no member responds.
+  const outage = error ? "noLeader" : "unreachable";
+  const refusal = status === 401 ? "forbidden" : "unsupported";
+  return new RaftError(
+    status < 500 ? refusal : outage,
+    `${context}: ${reason}`,
+    options,
+  );
 }

@@ -82,7 +82,7 @@ class Mover {
         ? failure.code
         : "conflict",
       `${this.#action}, so the move is canceled, and "${found.deployment}" serves it again: ${
-        messageOf(failure ?? "An earlier command has canceled it")
+        messageOf(failure ?? "An earlier command canceled it")
       }`,
       { cause: failure, outcome: "notAppended" },
     );
@@ -199,7 +199,9 @@ class Mover {
       if ((await source("describe", null)).plan?.id !== plan.id) return;
       await sleep(POLL_MS);
     }
-    throw new Error("The source cannot unfence it. `balsa explain` says why");
+    throw new Error(
+      "The group is still fenced in the source. Run `balsa explain` to see why",
+    );
   }
 
   #unfinished(cause: unknown): RaftError {

@@ -8,6 +8,9 @@ import { isWitness } from "../../core/tracker.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { StatusSources } from "./status.ts";
 
+export const LOST_PLAN =
+  "a move has fenced the group, but the catalog has no record of that move. See docs/runbooks/move-tenant.md#after-a-recovery";
+
 /** The problems of a machine that do not derive from its state. */
 const CALL_PROBLEMS = ["handlerBug", "callNearLimit", "callOverLimit"];
 
@@ -55,8 +58,7 @@ export function findProblems(
   if (runner.fence === "move") {
     add(
       "groupMoving",
-      engine.log.describeMove?.(group) ??
-        "a move has fenced the group, but the catalog has no record of that move. See docs/runbooks/move-tenant.md#after-a-recovery",
+      engine.log.describeMove?.(group) ?? LOST_PLAN,
     );
     // The timers and tasks of a fenced group never run, which is not a problem.
     return problems;

@@ -11,9 +11,9 @@ import {
   parseOptions,
   text,
 } from "../../codec/options.ts";
-import { parseWith } from "../../codec/parse.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { isLocalError, unwrapFetchError } from "../../util/fetch_errors.ts";
+import { parseOrNull } from "../../util/parse_json.ts";
 import { proxyHint } from "../../util/proxy.ts";
 import { checkHeaderValue, redactUrls } from "../../util/redact.ts";
 import { within } from "../../util/timers.ts";
@@ -146,22 +146,22 @@ async function requestBackup(
   if (response.ok && response.body !== null) return response.body;
   const problem =
     `Cannot get a backup from ${shown}: the server responded with ${response.status}`;
-  const text = await within(response.text(), IDLE_TIMEOUT_MS).catch((cause) => {
-    throw unreachable(`${problem}, but the connection broke`, cause);
-  });
+  const text = await readResponse(response, problem);
+  const reason = ERROR_BODY.safeParse(parseOrNull(text)).data?.error.message;
   throw new RaftError(
     "unreachable",
-    `${problem}: ${readReason(text).slice(0, 1_000)}${hint}`,
+    `${problem}: ${(reason ?? text).slice(0, 1_000)}${hint}`,
   );
 }
 
-/** Returns the message of an admin app's error, or any other body as it is. */
-function readReason(body: string): string {
-  try {
-    return parseWith(ERROR_BODY, JSON.parse(body)).error.message;
-  } catch {
-    return body;
-  }
+/** @param context Begins the message if the connection breaks. */
+export function readResponse(
+  response: Response,
+  context: string,
+): Promise<string> {
+  return within(response.text(), IDLE_TIMEOUT_MS).catch((cause) => {
+    throw unreachable(`${context}, but the connection broke`, cause);
+  });
 }
 
 async function* readChunks(options: FetchBackupOptions) {

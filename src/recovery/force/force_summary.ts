@@ -9,7 +9,7 @@ import { describeGroups } from "../../util/describe_groups.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
 
 export const REVIVAL_WARNING =
-  "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect, see docs/runbooks/move-tenant.md";
+  "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/move-tenant.md";
 
 /** @param program The name of the CLI program, for the suggested commands. */
 export function* describeForce(

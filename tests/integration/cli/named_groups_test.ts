@@ -1,6 +1,6 @@
 /** Tests the offline commands on the data of a catalog. */
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, createReadStream, readFileSync, writeFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
@@ -192,12 +192,19 @@ describe("the offline commands with a catalog", () => {
     });
   });
 
-  it("force-new-cluster reuses no group number after a repair has lost an earlier skip", async () => {
+  /** Forces a cluster, runs it, and recovers it again without the catalog's first skip. */
+  async function loseSkip(
+    name: string,
+    flags: readonly string[],
+    between: (of: TestHost) => Promise<void>,
+  ) {
     await withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll((id) => ({
-        host: id === 1 ? { storage: onDisk("twice") } : {},
+        host: id === 1 ? { storage: onDisk(name) } : {},
       }));
-      await put(await catalog.create("kept"), "key");
+      const kept = await catalog.create("kept");
+      await put(kept, "key");
+      await backUp(`${name}.backup`, [kept]);
       // A recovery copies the log in batches, and the first must stay intact.
       for (const key of "abcdef") {
         const value = new Uint8Array(900_000);
@@ -205,27 +212,45 @@ describe("the offline commands with a catalog", () => {
       }
       await put(catalog.member, "before the skip");
     }, REAL_IO);
-    await forceNewCluster(
-      "twice",
-      "--id=8",
-      "--deployment=between",
-      "--skip-revisions=5000000000000",
-    );
-    let lastIssued = 0;
+    await forceNewCluster(name, "--id=8", "--deployment=between", ...flags);
     await withHosts(1, async (hosts) => {
-      const storage = onDisk("twice");
+      const storage = onDisk(name);
       const host = { address: addressOf(1), deployment: "between", storage };
-      const { catalog } = await hosts.start(8, { host });
+      await between(await hosts.start(8, { host }));
+    }, REAL_IO);
+    damage(path(name), "before the skip");
+    await balsa("repair", path(name), "--yes");
+    await forceNewCluster(name, "--id=9", "--deployment=new");
+  }
+
+  it("force-new-cluster reuses no group number after a repair has lost an earlier skip", async () => {
+    let lastIssued = 0;
+    const flags = ["--skip-revisions=5000000000000"];
+    await loseSkip("twice", flags, async ({ catalog }) => {
       for (const name of "abcde") {
         lastIssued = (await catalog.create(name)).group;
       }
-    }, REAL_IO);
-    damage(path("twice"), "before the skip");
-    await balsa("repair", path("twice"), "--yes");
-    await forceNewCluster("twice", "--id=9", "--deployment=new");
+    });
     await withRecovered("twice", async ({ catalog }) => {
       const { group } = await catalog.create("next");
       assert(group > lastIssued, `${group} after ${lastIssued}`);
+    });
+  });
+
+  it("a restore reuses no revision after a repair has lost an earlier skip", async () => {
+    const write = async (group: KvGroup) => {
+      const value = new Uint8Array();
+      const { result } = await group.propose({ type: "put", key: "k", value });
+      return result.type === "put" ? result.revision : NaN;
+    };
+    await loseSkip("revisions", [], ({ catalog }) => catalog.ready);
+    await withRecovered("revisions", async ({ catalog }) => {
+      const before = await write(present(await catalog.open("kept")));
+      const backup = createReadStream(path("revisions.backup"));
+      const after = await write(
+        await catalog.create("kept", { backup, replace: true }),
+      );
+      assert(after > before, `${after} after ${before}`);
     });
   });
 

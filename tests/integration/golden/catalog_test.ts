@@ -147,16 +147,16 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         await propose(commands.activation(entry(), group));
         const move = { id: "m", group, to: "west", clusterId: 7 };
         const moving = { stage: "active", group, isRestored: undefined, move };
-        await step(commands.departure(entry(), move), {
-          "moving/a": true,
+        await step(commands.beginMove(entry(), move), {
+          "moving/a": null,
           "names/a": moving,
         }, { a: "active" });
         if (end === "finishes") {
           const moved = { "fates/1000001": "moved", [MOVED]: "west" };
-          return await step(commands.completion(entry(), "west"), moved, {});
+          return await step(commands.finishMove(entry(), "west"), moved, {});
         }
         const canceled = { ...moving, isCanceled: true };
-        await step(commands.recall(entry()), { "names/a": canceled }, {
+        await step(commands.cancelMove(entry()), { "names/a": canceled }, {
           a: "active",
         });
         assertObjectMatch(entry(), canceled);

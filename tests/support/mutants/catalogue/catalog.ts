@@ -249,10 +249,10 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a late attempt replaces an active group",
     patches: [{
       file: ENTRIES,
-      find: `return ifUnchanged(entry, [
-    ...recordFate(entry, "abandoned"),`,
-      replace: `return ((then) => ({ type: "txn", then }))([
-    ...recordFate(entry, "abandoned"),`,
+      find: `entry.revision;
+  return ifUnchanged(entry, [`,
+      replace: `entry.revision;
+  return ((then) => ({ type: "txn", then }))([`,
     }],
   },
   {

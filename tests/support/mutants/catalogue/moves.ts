@@ -86,7 +86,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a second host undoes a canceled move again, and discards new writes",
     patches: [{
       file: RESTORE,
-      find: `groupOf(old) !== (replace && move.group)`,
+      find: `!(replace && groupOf(old) === move.group)`,
       replace: `!replace`,
     }],
   },

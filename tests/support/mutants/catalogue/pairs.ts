@@ -221,6 +221,25 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     }],
   },
   {
+    id: "restore-misses-a-lost-skip",
+    what: "a restore repeats revisions after the catalog has lost a recovery",
+    tests: ["tests/integration/cli/named_groups_test.ts"],
+    patches: [{
+      file: "src/recovery/groups/group_names.ts",
+      find: `isIssued(group) ? term + TERM_SKIP : term`,
+      replace: `term`,
+    }],
+  },
+  {
+    id: "creation-keeps-a-lost-number",
+    what: "a creation that began before a recovery reuses a group number",
+    patches: [{
+      file: GROUPS,
+      find: `command && this.entries.predatesRecovery(entry)`,
+      replace: `command === null`,
+    }],
+  },
+  {
     id: "clones-share-task-keys",
     what: "the tasks of two clones have the same keys",
     patches: [{

@@ -8,6 +8,7 @@ import {
   type CatalogEntry,
   type Entries,
   isEnding,
+  ISSUED_ABOVE,
   moveOf,
   type MovePlan,
   numberOf,
@@ -200,6 +201,12 @@ export class Copies {
     }
     for (const entry of list.all.values()) {
       const { name } = entry;
+      if (entry.stage === "bootstrapping" && !list.predatesRecovery(entry)) {
+        const revision = entry.group - ISSUED_ABOVE;
+        if (list.predatesRecovery({ revision })) {
+          fail("catalog", `A lost cluster may have used group ${entry.group}`);
+        }
+      }
       if (entry.stage !== "active" || !this.#isTenant(name)) continue;
       if (this.#all.has(entry.group)) continue;
       const others = [...this.#all.values()].filter((one) => one.name === name);
