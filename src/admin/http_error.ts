@@ -68,8 +68,12 @@ export function unavailable(
   return new HttpError(503, code, message, { details, headers });
 }
 
-export function noSuchGroup(group: number | string): HttpError {
-  return new HttpError(404, "noSuchGroup", `Group ${group} does not exist`);
+export function noSuchGroup(
+  group: number | string,
+  movedTo?: string,
+): HttpError {
+  const state = movedTo ? `has moved to "${movedTo}"` : "does not exist";
+  return new HttpError(404, "noSuchGroup", `Group ${group} ${state}`);
 }
 
 /**

@@ -167,7 +167,8 @@ export function refuseMoving(
 export function refuseMoved(
   { action }: CatalogWait,
   movedTo: string | undefined,
-  hint = ". To use the name here too, use --force or the option `force`",
+  hint =
+    ". With --force or the option `force`, both clusters would serve a group with this name",
 ): void {
   if (movedTo === undefined) return;
   const message = `${action}: it has moved to ${

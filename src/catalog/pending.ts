@@ -37,7 +37,7 @@ export function describeMove(name: string, { to }: MovePlan): string {
     JSON.stringify(to)
   }, and refuses all calls. Unless the move is still running, finish it with: balsa groups move ${
     quoteWords([name])
-  } --to URL. To undo it, add --cancel`;
+  } --to URL. Until the destination serves it, --cancel undoes the move`;
 }
 
 export function describeUnclaimed(

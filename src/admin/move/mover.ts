@@ -42,6 +42,9 @@ export function runMover(options: MoverOptions): Promise<string> {
   return new Mover(options).run();
 }
 
+/** Repeating the same command would not help. The message says what does. */
+class Undecided extends Error {}
+
 class Mover {
   readonly #options: MoverOptions;
   readonly #action: string;
@@ -66,16 +69,11 @@ class Mover {
     });
     const isForced = force && plan === found.plan;
     const { failure, to } = await this.#decide(plan, found.deployment, isForced)
-      .catch(
-        (error) => {
-          throw this.#unfinished(error);
-        },
-      );
-    await (to ? this.#finish({ ...plan, to }) : this.#cancel(plan)).catch(
-      (error) => {
-        throw isRaftError(error, "conflict") ? error : this.#unfinished(error);
-      },
-    );
+      .catch((error) => Promise.reject(this.#unfinished(error)));
+    const ending = to ? this.#finish({ ...plan, to }) : this.#cancel(plan);
+    await ending.catch((error) => {
+      throw isRaftError(error, "conflict") ? error : this.#unfinished(error);
+    });
     if (to || cancel) return to ?? found.deployment;
     throw new RaftError(
       isRaftError(failure) && failure.code !== "groupMoving"
@@ -105,10 +103,19 @@ class Mover {
       );
     }
     if (state && cancel) return deployment;
-    const { clusterId, deployment: to } = await destination("describe", null);
+    const there = await destination("describe", null);
+    const { clusterId, deployment: to } = there;
     if (state === undefined) {
-      if (to === movedTo && !cancel) return to;
-      throw refuse("groupMoved", `it has already moved to "${movedTo}"`);
+      if (to === movedTo && there.state && !there.plan && !cancel) return to;
+      const sequel = there.plan
+        ? `. "${to}" has an unfinished move of it to "${there.plan.to}", so use "${to}" as the source`
+        : to === movedTo && !there.state
+        ? ", which no longer has it"
+        : "";
+      throw refuse(
+        "groupMoved",
+        `it has already moved to "${movedTo}"${sequel}`,
+      );
     }
     if (to === deployment) {
       throw refuse(
@@ -143,18 +150,19 @@ class Mover {
     const { deployment: to, hasName, verdict } = arrival;
     if (verdict === "arrived" && !cancel) return { to };
     if (verdict === "arrived") {
-      throw new Error(`"${to}" serves the group, so the move can only finish`);
+      throw new Undecided(
+        `"${to}" already serves it. Finish the move without --cancel, and then move it back`,
+      );
     }
     if (to === from) {
-      throw new Error("The destination's URL leads to the source");
+      throw new Undecided("the destination's URL leads to the source");
     }
     if (isForced && hasName !== cancel) return cancel ? {} : { to };
-    throw new Error(
-      `"${to}" cannot confirm whether the group has arrived in "${plan.to}". Check the destination's URL. If it is right, that cluster was recovered or has deleted the group, and ${
-        hasName
-          ? "has a group with this name. If that is the moved group, finish with --force"
-          : "has no group with this name. To serve the source's copy again, use --cancel --force"
-      }`,
+    const advice = hasName
+      ? "It has a group with this name. If that is the moved group, finish with --force, which deletes the source's copy"
+      : "It has no group with this name. --cancel --force serves the source's copy again, without any writes that the destination has accepted";
+    throw new Undecided(
+      `"${to}" cannot confirm whether it has arrived in "${plan.to}". Check the destination's URL. If that is right, the cluster was recovered or has deleted the group. ${advice}`,
     );
   }
 
@@ -206,9 +214,14 @@ class Mover {
 
   #unfinished(cause: unknown): RaftError {
     const reason = messageOf(cause).replace(/^Cannot move group ".*?": /, "");
+    const advice = cause instanceof Undecided
+      ? ""
+      : this.#options.cancel
+      ? ". Run the command again"
+      : ". Run the command again to finish it, or with --cancel to undo it";
     return new RaftError(
       "groupMoving",
-      `${this.#action}: ${reason}. The move is unfinished, and the source refuses all calls to the group. Run the command again to finish it, or with --cancel to undo it`,
+      `${this.#action}: ${reason}. The move is unfinished, and the source refuses all calls to the group${advice}`,
       { cause, outcome: "unknown" },
     );
   }

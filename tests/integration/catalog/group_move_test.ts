@@ -417,11 +417,21 @@ describe("An unfinished move", () => {
       for (const force of [false, true]) {
         const canceling = move(east, west, { cancel: true, force });
         const { message } = await failure(canceling, "groupMoving");
-        assertMentions(message, "can only finish");
+        assertMentions(message, "without --cancel");
         await failure(east.catalog.delete(NAME, { force }), "groupMoving");
       }
       await assertFenced(east);
       assertEquals(await (await west.open()).commands.add(0), TOTAL);
+    }));
+
+  it("is pointed out by a rerun of the earlier move in the other direction", () =>
+    withClusters(async (east, west) => {
+      await move(east, west);
+      await interrupt(west, east);
+      for (const cancel of [false, true]) {
+        const error = await failure(move(east, west, { cancel }), "groupMoved");
+        assertMentions(error.message, '"west" has an unfinished move');
+      }
     }));
 
   it("cannot arrive once it is canceled", () =>
@@ -494,7 +504,10 @@ describe("A client of a moving tenant", () => {
       const { commands, queries } = east.connect();
       await commands.add(0);
       await interrupt(east, west);
-      await failure(commands.add(1, { timeoutMs: 500 }), "groupMoving");
+      const timeOut = () =>
+        failure(commands.add(1, { timeoutMs: 500 }), "groupMoving");
+      await timeOut();
+      assertEquals((await timeOut()).outcome, "notAppended");
       await Promise.all([
         assertMoved(commands.add(1), "notAppended"),
         assertMoved(east.connect().commands.add(1), "notAppended"),
