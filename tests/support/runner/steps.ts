@@ -236,7 +236,7 @@ export const STEPS: readonly Step[] = [
   campaign({
     name: "moves",
     description: "Move tenants, with a kill or a partition at each step",
-    requires: ["namespaces"],
+    requires: ["namespaces", "nginx"],
     program: "tests/verify/moves/main.ts",
     runs: (seed) => [`--seed ${seed}`],
   }),
