@@ -151,7 +151,9 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const outdated = replicas.find(({ version }) =>
       (version ?? stored) < stored
     );
-    if (outdated !== undefined) {
+    // A canceled move only brings back the state that these hosts already had.
+    const { move, replace } = this.#request;
+    if (outdated !== undefined && !(move && replace)) {
       throw new RaftError(
         "unsupportedFormat",
         `The backup has version ${stored} of the machine, but member ${outdated.id} runs version ${outdated.version}`,

@@ -65,7 +65,9 @@ const ARRIVAL = z.object({
    * decision, or that the group has been deleted since it arrived.
    */
   verdict: z.enum(["awaited", "restoring", "arrived", "refused", "unknown"]),
-  hasName: z.boolean(),
+  /** True if the name's group came from a backup, and so may be the moving one. */
+  hasCopy: z.boolean(),
+  isRecovered: z.boolean(),
 });
 
 /** The input and the output of each step. */
@@ -162,7 +164,12 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
         : describePending(this.#findEntry(draftOf(name)) ?? entry);
       throw groupExists(wait, ` in the destination${hint ? `. ${hint}` : ""}`);
     }
-    const { catalog, host } = options;
+    const { catalog, host, machine } = options;
+    if (machine.isFull || bytes > host.freeBytes) {
+      const what = machine.isFull ? "catalog" : "disk";
+      const message = `${wait.action}: the destination's ${what} is too full`;
+      throw new RaftError("storeFull", message, { outcome: "notAppended" });
+    }
     const voters = catalog.status().members.filter((one) =>
       one.role === "voter"
     );
@@ -202,11 +209,12 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     const wait = await this.#catchUp(name);
     const verdict = this.#findVerdict(name, plan);
     const entry = this.#findEntry(name);
-    const hasName = entry?.stage === "active";
+    const hasCopy = entry?.stage === "active" && entry.isRestored === true;
     // A recovery may have kept the entry and lost the data. The source would then
     // delete the only copy.
-    if (hasName && verdict === "arrived") await this.#confirm(entry, wait);
-    return { deployment: this.deployment, verdict, hasName };
+    if (hasCopy && verdict === "arrived") await this.#confirm(entry, wait);
+    const isRecovered = this.#groups.entries.predatesRecovery({ revision: 0 });
+    return { deployment: this.deployment, verdict, hasCopy, isRecovered };
   }
 
   /** Refuses a plan for good, unless its group has been accepted. */

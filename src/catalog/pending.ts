@@ -16,7 +16,7 @@ export function describePending(entry: CatalogEntry): string | undefined {
     case "active":
       if (entry.move === undefined) return;
       return entry.isCanceled
-        ? `${group} is being restored after a canceled move, which needs its quorum`
+        ? `${group} is being restored after a canceled move`
         : describeMove(name, entry.move);
     case "requested":
     case "bootstrapping":

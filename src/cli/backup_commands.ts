@@ -151,18 +151,36 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
   const { args: [name = ""], flags, io } = call;
   const [cancel, force] = [flags.has("cancel"), flags.has("force")];
   const [source, destination] = [call.servers, call.destination];
-  const from = await source.resolveAddress("");
-  // A forced cancellation must work while no host of the destination responds.
-  const to = await destination.resolveAddress("", { mayBeDown: true });
   let text = "";
   const progress = (step: string) => text = step;
-  const moving = untilInterrupted((signal) =>
-    moveGroup(name, { from, to, cancel, force, progress, signal })
-  );
-  const deployment = await showProgress(io, () => text, moving);
+  const tried = new Set<string>();
+  const move = async (
+    signal: AbortSignal,
+    failure?: unknown,
+  ): Promise<string> => {
+    const from = await source.resolveAddress("", { mayBeDown: true });
+    const to = await destination.resolveAddress("", { mayBeDown: true });
+    if (tried.has(`${from.url} ${to.url}`)) throw failure;
+    tried.add(`${from.url} ${to.url}`);
+    const options = { from, to, cancel, force, progress, signal };
+    return await moveGroup(name, options).catch((error) => {
+      // If a host has died, continue with another one.
+      if (!isRaftError(error, "groupMoving") || signal.aborted) throw error;
+      return move(signal, error);
+    });
+  };
+  const deployment = await showProgress(io, () => text, untilInterrupted(move));
+  const canceled = [
+    `group ${name} is not moving, and "${deployment}" serves it`,
+    ...force
+      ? [
+        "If the destination has a copy and ever runs again, delete the group there before clients connect",
+      ]
+      : [],
+  ];
   call.print(
     { name, deployment },
-    cancel ? [`group ${name} is not moving, and "${deployment}" serves it`] : [
+    cancel ? canceled : [
       `moved group ${name} to "${deployment}"`,
       "Earlier backups of the source still contain it. If you restore the whole source from one, delete the group there before clients connect",
     ],

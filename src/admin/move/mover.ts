@@ -16,6 +16,9 @@ import {
 const POLL_MS = 250;
 /** How long the mover waits for the source to serve again after a cancellation. */
 const REVIVE_MS = 600_000;
+/** The group is down while the mover runs, so a step outlasts an election. */
+const MAX_ATTEMPTS = 4;
+const RETRY_MS = 1_000;
 
 /** Runs a step for the moving group on some host of a cluster. */
 export type RunStep = <S extends MoveStep>(
@@ -63,10 +66,7 @@ class Mover {
     const found = await source("describe", null);
     const planned = found.plan ?? await this.#prepare(found);
     if (typeof planned === "string") return planned;
-    const plan = found.plan ?? await source("begin", planned).catch((error) => {
-      const isRefused = isRaftError(error) && error.outcome === "notAppended";
-      throw isRefused ? error : this.#unfinished(error);
-    });
+    const plan = found.plan ?? await this.#begin(planned);
     const isForced = force && plan === found.plan;
     const { failure, to } = await this.#decide(plan, found.deployment, isForced)
       .catch((error) => Promise.reject(this.#unfinished(error)));
@@ -127,6 +127,17 @@ class Mover {
     return { id, group: state.group, to, clusterId };
   }
 
+  #begin(plan: MovePlan): Promise<MovePlan> {
+    const { source } = this.#options;
+    return source("begin", plan).catch((error) => {
+      if (isRaftError(error) && error.outcome === "notAppended") throw error;
+      // The plan may be recorded, and then the group is down.
+      return this.#retry(source, "begin", plan).catch((error) => {
+        throw this.#unfinished(error);
+      });
+    });
+  }
+
   /**
    * Returns the destination's deployment if the group has arrived there, and
    * otherwise why it never will.
@@ -146,31 +157,39 @@ class Mover {
         throw error;
       }
     });
-    if (!arrival || arrival.verdict === "refused") return { failure };
-    const { deployment: to, hasName, verdict } = arrival;
-    if (verdict === "arrived" && !cancel) return { to };
+    if (arrival === undefined) return {};
+    const { deployment: to, hasCopy, isRecovered, verdict } = arrival;
     if (verdict === "arrived") {
+      if (!cancel) return { to };
       throw new Undecided(
         `"${to}" already serves it. Finish the move without --cancel, and then move it back`,
       );
     }
-    if (to === from) {
-      throw new Undecided("the destination's URL leads to the source");
+    if (verdict === "refused") {
+      if (!hasCopy || cancel && isForced) return { failure };
+    } else if (to === from || to !== plan.to && !isRecovered) {
+      throw new Undecided(
+        `it is moving to "${plan.to}", but the destination's URL leads to "${to}"`,
+      );
     }
-    if (isForced && hasName !== cancel) return cancel ? {} : { to };
-    const advice = hasName
-      ? "It has a group with this name. If that is the moved group, finish with --force, which deletes the source's copy"
-      : "It has no group with this name. --cancel --force serves the source's copy again, without any writes that the destination has accepted";
-    throw new Undecided(
-      `"${to}" cannot confirm whether it has arrived in "${plan.to}". Check the destination's URL. If that is right, the cluster was recovered or has deleted the group. ${advice}`,
-    );
+    if (isForced && hasCopy !== cancel) return cancel ? {} : { to };
+    const doubt = verdict === "refused"
+      ? `"${to}" has refused this move`
+      : `"${to}" was recovered or has deleted the group, and cannot confirm whether it has arrived in "${plan.to}". Check the destination's URL`;
+    const advice = hasCopy
+      ? "It serves a restored group with this name. If that is the same tenant, finish with --force, which deletes the source's copy"
+      : "It has no copy of the group. --cancel --force serves the source's copy again, without any writes that the destination has accepted";
+    const sequel = verdict === "refused"
+      ? ". Otherwise, use --cancel --force"
+      : "";
+    throw new Undecided(`${doubt}. ${advice}${sequel}`);
   }
 
   async #copy(plan: MovePlan): Promise<void> {
     const { copy, progress, sleep, source } = this.#options;
     while ((await this.#ask("inspect", plan)).verdict === "awaited") {
       progress("fencing the group");
-      await source("fence", plan);
+      await this.#retry(source, "fence", plan);
       this.#fenceAged ??= sleep(MIN_FENCE_MS);
       try {
         return await copy(plan);
@@ -186,7 +205,7 @@ class Mover {
   async #ask(step: "decide" | "inspect", plan: MovePlan) {
     const { destination, progress, sleep } = this.#options;
     for (;; await sleep(POLL_MS)) {
-      const arrival = await destination(step, plan);
+      const arrival = await this.#retry(destination, step, plan);
       if (arrival.verdict !== "restoring") return arrival;
       progress("waiting for an earlier upload to end");
     }
@@ -196,20 +215,39 @@ class Mover {
     const { progress, sleep, source } = this.#options;
     progress("deleting the source's copy");
     await (this.#fenceAged ?? sleep(MIN_FENCE_MS));
-    await source("finish", plan);
+    await this.#retry(source, "finish", plan);
   }
 
   async #cancel(plan: MovePlan): Promise<void> {
     const { progress, sleep, source } = this.#options;
-    progress("canceling, and restoring the group in the source");
-    await source("cancel", plan);
+    progress(
+      "restoring the group in the source; `balsa explain` shows any failure",
+    );
+    await this.#retry(source, "cancel", plan);
     for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
-      if ((await source("describe", null)).plan?.id !== plan.id) return;
+      const found = await this.#retry(source, "describe", null);
+      if (found.plan?.id !== plan.id) return;
       await sleep(POLL_MS);
     }
     throw new Error(
       "The group is still fenced in the source. Run `balsa explain` to see why",
     );
+  }
+
+  async #retry<S extends MoveStep>(
+    run: RunStep,
+    step: S,
+    input: StepInput<S>,
+  ): Promise<StepOutput<S>> {
+    for (let attempt = 1;; attempt++) {
+      try {
+        return await run(step, input);
+      } catch (error) {
+        const isTransient = isRaftError(error) && error.retryable;
+        if (!isTransient || attempt === MAX_ATTEMPTS) throw error;
+        await this.#options.sleep(RETRY_MS);
+      }
+    }
   }
 
   #unfinished(cause: unknown): RaftError {

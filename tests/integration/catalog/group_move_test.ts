@@ -462,14 +462,48 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
+  it("is not canceled while the destination serves a copy from another way", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west);
+      const backup = await (await east.open()).backup();
+      await west.catalog.create(NAME, { backup, timers: "keep" });
+      for (const cancel of [false, true]) {
+        const error = await failure(
+          move(east, west, { cancel }),
+          "groupMoving",
+        );
+        assertMentions(error.message, "finish with --force");
+        await assertFenced(east);
+      }
+      await move(east, west, { force: true });
+      await assertHome(west, east);
+    }));
+
+  for (const step of ["begin", "fence", "decide", "finish"]) {
+    it(`does not result from one lost response to ${step}`, () =>
+      withClusters(async (east, west) => {
+        const cluster = step === "decide" ? west : east;
+        intercept(cluster, new RegExp(`/${step}$`), async (forward) => {
+          await forward();
+          return new Response("Bad Gateway", { status: 502 });
+        });
+        await move(east, west);
+        await assertHome(west, east);
+      }));
+  }
+
   it("is neither finished nor canceled by a rerun with the wrong destination", () =>
     withClusters(async (east, west, hosts) => {
       const north = await startCluster(hosts, "north", [5]);
       await interrupt(east, west, "finish");
       await withFetch([north], async () => {
         for (const wrong of [north, east]) {
-          for (const cancel of [false, true]) {
-            const rerun = move(east, wrong, { cancel });
+          for (
+            const options of [{}, { cancel: true }].flatMap((
+              one,
+            ) => [one, { ...one, force: true }])
+          ) {
+            const rerun = move(east, wrong, options);
             const { message } = await failure(rerun, "groupMoving");
             assertMentions(message, "destination's URL");
           }

@@ -29,8 +29,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       replace: `await this.#ask("inspect", plan)`,
     }, {
       file: MOVER,
-      find: `arrival.verdict === "refused"`,
-      replace: `["refused", "awaited"].includes(arrival.verdict)`,
+      find: `if (verdict === "refused") {`,
+      replace: `if (verdict === "refused" || verdict === "awaited") {`,
     }, {
       file: MOVER,
       find: `if (arrival.verdict !== "restoring") return arrival;`,
@@ -65,7 +65,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "the destination gets a backup that misses the last writes",
     patches: [{
       file: MOVER,
-      find: `await source("fence", plan);`,
+      find: `await this.#retry(source, "fence", plan);`,
       replace: ``,
     }, {
       file: "src/catalog/draft_builder.ts",

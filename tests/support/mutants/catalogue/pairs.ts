@@ -207,8 +207,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     what: "a backup is restored although a host cannot read it",
     patches: [{
       file: "src/catalog/draft_builder.ts",
-      find: `if (outdated !== undefined) {`,
-      replace: `if (outdated === null) {`,
+      find: `if (outdated !== undefined &&`,
+      replace: `if (outdated === null &&`,
     }],
   },
   {

@@ -107,7 +107,8 @@ export class Movers {
       const { message } = result;
       from.waiting.set(expected, message);
       advice = {
-        cancel: message.includes("--cancel --force"),
+        cancel: message.includes("--cancel --force") &&
+          (!message.includes("finish with") || this.#random.chance(0.5)),
         force: message.includes("--force"),
       };
       const isSteady = sites.every((one) => one.isSteadySince(startedAt));
@@ -128,7 +129,7 @@ export class Movers {
     let move: Move | undefined;
     const send = async <T>(site: Site, call: Call<T>): Promise<T> => {
       signal.throwIfAborted();
-      if (callsLeft-- <= 0) throw new RaftError("stopped", "Ctrl-C");
+      if (callsLeft-- <= 0) throw new RaftError("forbidden", "Ctrl-C");
       await this.#world.pause(this.#random, faults.draw() ? 5_000 : 30);
       const result = await site.attempt(this.#expect(), (catalog, server) => {
         faults.called.set(site, server);
