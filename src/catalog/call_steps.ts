@@ -114,7 +114,8 @@ export class CallSteps {
       this.remaining(wait),
     );
     if (result.type !== "full") return result;
-    const message = `${wait.action}: the catalog is full`;
+    const message =
+      `${wait.action}: the catalog is full in "${this.#host.deployment}"`;
     throw new RaftError("storeFull", message, { outcome: "notAppended" });
   }
 

@@ -65,7 +65,8 @@ const ARRIVAL = z.object({
    * decision, or that the group has been deleted since it arrived.
    */
   verdict: z.enum(["awaited", "restoring", "arrived", "refused", "unknown"]),
-  /** True if the name's group came from a backup, and so may be the moving one. */
+  hasName: z.boolean(),
+  /** True if the name has got a group from a backup, which may be the moving one. */
   hasCopy: z.boolean(),
   isRecovered: z.boolean(),
 });
@@ -209,12 +210,19 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     const wait = await this.#catchUp(name);
     const verdict = this.#findVerdict(name, plan);
     const entry = this.#findEntry(name);
-    const hasCopy = entry?.stage === "active" && entry.isRestored === true;
+    const { entries } = this.#groups;
+    const hasName = entry?.stage === "active";
     // A recovery may have kept the entry and lost the data. The source would then
     // delete the only copy.
-    if (hasCopy && verdict === "arrived") await this.#confirm(entry, wait);
-    const isRecovered = this.#groups.entries.predatesRecovery({ revision: 0 });
-    return { deployment: this.deployment, verdict, hasCopy, isRecovered };
+    if (hasName && verdict === "arrived") await this.#confirm(entry, wait);
+    return {
+      deployment: this.deployment,
+      verdict,
+      hasName,
+      hasCopy: hasName && entry.isRestored === true ||
+        entries.hasMovedSince(name, plan),
+      isRecovered: entries.predatesRecovery({ revision: 0 }),
+    };
   }
 
   /** Refuses a plan for good, unless its group has been accepted. */

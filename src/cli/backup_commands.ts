@@ -165,8 +165,13 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     const options = { from, to, cancel, force, progress, signal };
     return await moveGroup(name, options).catch((error) => {
       // If a host has died, continue with another one.
-      if (!isRaftError(error, "groupMoving") || signal.aborted) throw error;
-      return move(signal, error);
+      if (isRaftError(error, "groupMoving") && !signal.aborted) {
+        return move(signal, error);
+      }
+      // A retry that could not start must not hide that the move is unfinished.
+      const hasEnded = isRaftError(error) && error.outcome === "notAppended" &&
+        !error.retryable;
+      throw hasEnded ? error : failure ?? error;
     });
   };
   const deployment = await showProgress(io, () => text, untilInterrupted(move));

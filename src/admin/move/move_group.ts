@@ -87,6 +87,8 @@ const MAX_EXCERPT_LENGTH = 200;
  * import { startCatalog } from "@balsa/raft/catalog";
  * import { KvMachine } from "@balsa/raft/machines/kv";
  * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ * import { serve } from "@hono/node-server";
+ * import { once } from "node:events";
  *
  * await using stack = new AsyncDisposableStack();
  * const token = crypto.randomUUID();
@@ -98,9 +100,11 @@ const MAX_EXCERPT_LENGTH = 200;
  *   const newMachine = () => new KvMachine();
  *   const catalog = await startCatalog(host, { members: ["a:1"], newMachine });
  *   const { fetch } = adminApp(host, { token });
- *   const { addr } = stack.use(Deno.serve({ port: 0 }, fetch));
+ *   const server = stack.use(serve({ fetch, port: 0 }));
+ *   await once(server, "listening");
+ *   const { port } = server.address() as { port: number };
  *   const headers = { authorization: `Bearer ${token}` };
- *   return { admin: { url: `http://127.0.0.1:${addr.port}`, headers }, catalog };
+ *   return { admin: { url: `http://127.0.0.1:${port}`, headers }, catalog };
  * }
  * const [east, west] = [await start("east"), await start("west")];
  * await east.catalog.create("acme");

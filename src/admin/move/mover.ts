@@ -158,7 +158,7 @@ class Mover {
       }
     });
     if (arrival === undefined) return {};
-    const { deployment: to, hasCopy, isRecovered, verdict } = arrival;
+    const { deployment: to, hasCopy, hasName, isRecovered, verdict } = arrival;
     if (verdict === "arrived") {
       if (!cancel) return { to };
       throw new Undecided(
@@ -172,17 +172,9 @@ class Mover {
         `it is moving to "${plan.to}", but the destination's URL leads to "${to}"`,
       );
     }
-    if (isForced && hasCopy !== cancel) return cancel ? {} : { to };
-    const doubt = verdict === "refused"
-      ? `"${to}" has refused this move`
-      : `"${to}" was recovered or has deleted the group, and cannot confirm whether it has arrived in "${plan.to}". Check the destination's URL`;
-    const advice = hasCopy
-      ? "It serves a restored group with this name. If that is the same tenant, finish with --force, which deletes the source's copy"
-      : "It has no copy of the group. --cancel --force serves the source's copy again, without any writes that the destination has accepted";
-    const sequel = verdict === "refused"
-      ? ". Otherwise, use --cancel --force"
-      : "";
-    throw new Undecided(`${doubt}. ${advice}${sequel}`);
+    if (isForced && cancel && !hasName) return {};
+    if (isForced && !cancel && hasCopy) return { to };
+    throw new Undecided(advise(arrival, plan));
   }
 
   async #copy(plan: MovePlan): Promise<void> {
@@ -263,4 +255,24 @@ class Mover {
       { cause, outcome: "unknown" },
     );
   }
+}
+
+/** Explains the choices of an operator whom the destination leaves in doubt. */
+function advise(
+  { deployment, hasCopy, hasName, verdict }: StepOutput<"decide">,
+  { to }: MovePlan,
+): string {
+  const finish =
+    "If that copy has all of the source's writes, finish with --force, which deletes the source's copy";
+  if (verdict === "refused") {
+    return `"${deployment}" has refused this move, but got a group with this name in another way. ${finish}. If it is unrelated, use --cancel --force`;
+  }
+  return [
+    `"${deployment}" was recovered or has deleted the group, and cannot confirm whether it has arrived in "${to}". Check the destination's URL`,
+    ...hasName ? ["It serves a group with this name, which may be older"] : [],
+    ...hasCopy ? [finish] : [],
+    `To serve the source's copy again, without any writes that the destination has accepted, ${
+      hasName ? "delete it there, and " : ""
+    }use --cancel --force`,
+  ].join(". ");
 }

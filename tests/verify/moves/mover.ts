@@ -4,6 +4,7 @@
  * @module
  */
 import { readFileSync } from "node:fs";
+import type { Network } from "../../support/e2e/network.ts";
 import {
   type Command,
   type Ended,
@@ -11,7 +12,12 @@ import {
 } from "../../support/e2e/process.ts";
 import { RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { present } from "../../support/present.ts";
-import type { Site } from "./site.ts";
+
+/** What the mover needs of its site. */
+interface Site {
+  readonly network: Network;
+  record(mover: Mover, line: string): void;
+}
 
 /** Returns the peak of the resident memory. */
 export function readPeakBytes({ pid }: TestProcess): number {

@@ -29,8 +29,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       replace: `await this.#ask("inspect", plan)`,
     }, {
       file: MOVER,
-      find: `if (verdict === "refused") {`,
-      replace: `if (verdict === "refused" || verdict === "awaited") {`,
+      find: `if (verdict === "arrived") {`,
+      replace: `if (verdict === "awaited") return { failure };
+    if (verdict === "arrived") {`,
     }, {
       file: MOVER,
       find: `if (arrival.verdict !== "restoring") return arrival;`,

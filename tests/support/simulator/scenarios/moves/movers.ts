@@ -22,6 +22,7 @@ import { RESTORE_MS, type Tenant, WAIT } from "./tenant.ts";
 interface Jobs {
   readonly tenant: Tenant;
   readonly faults: AimedFaults;
+  delete(site: Site): Promise<boolean>;
   stream(
     chunks: readonly Uint8Array[],
     site: Site,
@@ -106,11 +107,15 @@ export class Movers {
       if (!isRaftError(result, "groupMoving")) continue;
       const { message } = result;
       from.waiting.set(expected, message);
-      advice = {
-        cancel: message.includes("--cancel --force") &&
-          (!message.includes("finish with") || this.#random.chance(0.5)),
-        force: message.includes("--force"),
-      };
+      // The operator cannot tell which copy is better, so either may stay.
+      const mayFinish = message.includes("finish with --force");
+      const cancel = mayFinish
+        ? this.#random.chance(0.5)
+        : message.includes("--cancel --force");
+      advice = { cancel, force: message.includes("--force") };
+      if (cancel && message.includes("delete it there")) {
+        await this.#jobs.delete(to);
+      }
       const isSteady = sites.every((one) => one.isSteadySince(startedAt));
       if (!isSteady || isExcused(startedAt)) continue;
       if (++failures > MAX_FAILURES) fail("progress", message);
@@ -141,7 +146,7 @@ export class Movers {
     };
     const stepsOf = (site: Site): RunStep => async (step, input) => {
       const plan = input as MovePlan;
-      if (step === "begin") {
+      if (step === "begin" && !moves.has(plan.id)) {
         moves.set(plan.id, new Move(plan, from.copies.all.get(plan.group)));
       } else if (step !== "admit" && step !== "describe") {
         move = present(moves.get(plan.id));
