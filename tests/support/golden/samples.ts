@@ -452,11 +452,11 @@ export const MOVES: Sample = {
         Promise.all([1, 2].map(async (round) => {
           const { plan } = await moves.describe(`fenced-${round}`, null);
           const { movedTo } = await moves.describe(`moved-${round}`, null);
-          const arrival = await moves.inspect(
+          const { verdict } = await moves.inspect(
             `arrived-${round}`,
             present(plan),
           );
-          return { plan, movedTo, arrival };
+          return { plan, movedTo, verdict };
         })),
       backups: async () => ({
         "group.backup": await (await open("restored-2")).backup(),
