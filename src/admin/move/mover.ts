@@ -169,7 +169,7 @@ class Mover {
       if (!hasCopy || cancel && isForced) return { failure };
     } else if (to === from || to !== plan.to && !isRecovered) {
       throw new Undecided(
-        `it is moving to "${plan.to}", but the destination's URL leads to "${to}"`,
+        `it is moving to "${plan.to}", but the destination's URL leads to "${to}". If "${plan.to}" is lost for good, use --cancel --force with a URL at which nothing responds`,
       );
     }
     if (isForced && cancel && !hasName) return {};

@@ -69,10 +69,13 @@ describePages("the runbooks for one tenant", {
       has_order 1 acme`,
     "If the destination is lost": `
       cluster; west west
+      in_west ready --wait 1m; in_west backup west.backup
       interrupt_move globex deleting
       in_west groups backup globex globex.backup
       interrupt_move acme copying
-      lose 4; west west-2
+      lose 4
+      balsa restore west.backup --data data/server-4 --deployment west-2 --address 127.0.0.1:9004
+      west west-2
       in_west groups restore globex globex.backup
       ${MOVE} --cancel 2>&1 | grep "use --cancel --force"
       ${MOVE.replace("acme", "globex")} 2>&1 | grep "finish with --force"`,
@@ -91,7 +94,7 @@ describePages("the runbooks for one tenant", {
       has_data 1 2 3; refuses 4 acme groupMoved
       while in_west groups | grep "being restored"; do sleep 1; done
       interrupt_move acme deleting
-      ${MOVE} --cancel 2>&1 | grep "can only finish"
+      ${MOVE} --cancel 2>&1 | grep "without --cancel"
       ${MOVE}
       has_order 4 acme; refuses 1 acme groupMoved`),
     "After a recovery": "refuses 1 2 noSuchGroup; has_order 4 2; has_order 1 3",
