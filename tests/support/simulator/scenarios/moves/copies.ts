@@ -122,7 +122,7 @@ export class Move {
 }
 
 export class Copies {
-  /** The names that an operator has forced, although they may have moved. */
+  /** The names that an operator has forced, with calls that may come late. */
   readonly forced = new Set<string>();
   /** Counts the restored groups of each name. */
   readonly promotions = new Map<string, number>();
@@ -244,10 +244,7 @@ export class Copies {
     const move = this.#leaving.get(copy.group);
     const hasMoved = list.fateOf(copy.group) === "moved";
     if (move === undefined) return hasMoved && copy.isRecovered;
-    if (hasMoved) {
-      this.#movedAway.add(copy.name);
-      this.forced.delete(copy.name);
-    }
+    if (hasMoved) this.#movedAway.add(copy.name);
     if (move.isForced || hasMoved === (move.arrived !== undefined)) {
       return hasMoved || list.fateOf(copy.group) === "replaced";
     }

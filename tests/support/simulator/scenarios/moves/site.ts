@@ -356,7 +356,11 @@ export class Site implements ClusterProgram {
 
   #noteDisturbance(): void {
     const { deployment, hasFaults } = this.#world;
+    // A recovered cluster has no members until its slow replay has ended.
+    const { appliedIndex = 0, commitIndex = 0 } =
+      this.cluster.entries.revision === 0 && this.cluster.status || {};
     const isDisturbed = hasFaults && !deployment.isCalm ||
+      appliedIndex < commitIndex ||
       this.servers.length === 0 ||
       this.servers.some(({ isStopping, isUp, process }) =>
         !isUp || isStopping || !this.#running.has(process)
