@@ -46,6 +46,7 @@ export interface MemberAccess {
   >;
   readonly hooks: Pick<MachineInternals, "names" | "sqlAccess" | "tasks">;
   readonly feed: Pick<Feed, "budget" | "read">;
+  readonly electionMs: number;
   /** Resolves when the member has stopped. */
   readonly ended: Promise<void>;
   isHealthy(status: GroupStatus): boolean;
@@ -78,6 +79,7 @@ export function accessOf(group: object): MemberAccess | undefined {
     lifecycle: context.announcer,
     hooks: runner.internals,
     feed,
+    electionMs: context.electionMs,
     ended,
     isHealthy: (status) => member.isHealthy(status),
     isAlive: (id) => context.isAlive(id),
@@ -86,6 +88,19 @@ export function accessOf(group: object): MemberAccess | undefined {
     probeIdleLinks: () => context.idleLinks.probe(),
     flushCommitNotice: (to) => notices.flush(to),
   };
+}
+
+/** The key under which a group in a worker thread has its election timeout. */
+export const ELECTION_MS: unique symbol = Symbol("electionMs");
+
+/**
+ * Stretches a time limit that suits the default election timeout of a second, if
+ * that of `group` is longer.
+ */
+export function scaleToElections(limitMs: number, group: object): number {
+  const electionMs = accessOf(group)?.electionMs ??
+    Reflect.get(group, ELECTION_MS) ?? 0;
+  return Math.max(limitMs, limitMs * electionMs / 1_000);
 }
 
 /** What `rpcApp` needs to serve the named groups of a host. */

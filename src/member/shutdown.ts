@@ -22,7 +22,7 @@ import {
 } from "../codec/options.ts";
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { StopReason } from "../contracts/status.ts";
-import { accessOf } from "../host/access.ts";
+import { accessOf, scaleToElections } from "../host/access.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -119,7 +119,10 @@ const MAX_HANDOVERS = 16;
 const PACING_MS = 4_000;
 /** How long a former leader keeps answering forwarded writes. */
 const LATE_WRITES_MS = 500;
-/** How long the transfer and the stop may take together. */
+/**
+ * How long the transfer and the stop may take together. It grows with the
+ * election timeout, because a stopping member waits for up to three of them.
+ */
 const STOP_MS = 10_000;
 /** How long requests interrupted by the stop get to send their responses. */
 const LAST_RESPONSES_MS = 1_000;
@@ -157,7 +160,7 @@ type Settings = z.output<typeof OPTIONS>;
  * 1. `status().ready` turns false, but calls keep working for `drainMs`.
  * 2. The server closes, and running requests and tasks get `graceMs` to finish.
  * 3. A leader transfers its leadership, the member stops, and the process exits,
- *    all within 12 s.
+ *    all within 12 s, or 12 election timeouts if that is longer.
  *
  * A second signal ends the process immediately. If your program calls `stop()`
  * itself, only the server closes and the process keeps running.
@@ -260,8 +263,12 @@ class Shutdown {
       ? []
       : listMembers(this.#target).map(drainTasks);
     await this.#within(graceMs, Promise.all([closing, ...tasks]));
-    if (!await this.#within(STOP_MS, this.#stop())) {
-      this.#report(`cannot stop within ${STOP_MS} ms`);
+    const stopMs = listMembers(this.#target).reduce(
+      (most, member) => Math.max(most, scaleToElections(STOP_MS, member)),
+      STOP_MS,
+    );
+    if (!await this.#within(Math.min(stopMs, MAX_MS), this.#stop())) {
+      this.#report(`cannot stop within ${stopMs} ms`);
     }
     if (!await this.#within(LAST_RESPONSES_MS, closing)) {
       const line = `${this.#log.subject} no longer waits for running requests`;

@@ -194,6 +194,7 @@ export class GroupThread {
           number,
           clock: this.#viewClock,
           log: this.#log.ofMember(view.status.group, view.status.id),
+          electionMs: electionTicks * this.#tickMs,
           limits: options.limits,
           host: this,
           purgeDestroyed,

@@ -21,6 +21,7 @@ import {
   RaftError,
 } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
+import { ELECTION_MS } from "../host/access.ts";
 import type { Admission, Newcomer } from "../host/membership/admission.ts";
 import type {
   MembershipChange,
@@ -104,6 +105,7 @@ export interface RemoteGroupOptions {
   readonly number: number;
   readonly clock: ViewClock;
   readonly log: Log;
+  readonly electionMs: number;
   readonly limits: WorkerGroupSettings["limits"];
   readonly host: { readonly isDraining: boolean };
   /** Erases the destroyed groups of all workers, even of those without a group. */
@@ -132,6 +134,7 @@ export class RemoteGroup<C, R, Q, A, E>
   readonly [PROBLEMS]: ProblemList;
   readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };
   readonly [LOG]: Log;
+  readonly [ELECTION_MS]: number;
   /** The latest state of the member that this thread knows. */
   #view: ServedState;
   /** As of the latest reply, which can be newer than the view. */
@@ -150,6 +153,7 @@ export class RemoteGroup<C, R, Q, A, E>
   constructor(options: RemoteGroupOptions, view: ServedState) {
     this.#options = options;
     this[LOG] = options.log;
+    this[ELECTION_MS] = options.electionMs;
     this[PROBLEMS] = new ProblemList(options.log);
     this.#view = view;
     this.commands = bindCommands(this, view.names);

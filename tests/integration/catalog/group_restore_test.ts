@@ -246,6 +246,20 @@ describe("catalog.create() with a backup", () => {
       }));
   }
 
+  it("waits for the old group to elect a leader if the election timeout is long", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll(() => ({
+        host: { tuning: { tickMs: 600 } },
+      }));
+      const old = await catalog.create("a");
+      const backup = stream(await backUpWithKey(old, "key"));
+      await catalog.member.transferLeadership(1);
+      await old.transferLeadership(3);
+      hosts.network.partition([addressOf(1), addressOf(2)], [addressOf(3)]);
+      const restored = await catalog.create("a", { backup, replace: true });
+      assertEquals(await has(restored, "key"), true);
+    }));
+
   it("does not show an empty member on a host that was down", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }, , third] = await hosts.startAll();

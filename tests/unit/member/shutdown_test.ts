@@ -65,6 +65,40 @@ describe("shutDownOnSignal()", () => {
       ]);
     }));
 
+  it("stops a leader cleanly without its followers if the election timeout is long", () =>
+    withHosts(3, async (hosts) => {
+      const log = new RecordingLogger();
+      const all = await hosts.startAll(() => ({
+        host: { log, tuning: { tickMs: 500 } },
+      }));
+      await put(all[0].catalog.member, "a");
+      const { catalog, host } = await until(() =>
+        all.find(({ catalog }) => catalog.member.status().role === "leader")
+      );
+      hosts.network.partition(...hosts.ids.map((id) => [addressOf(id)]));
+      // A member waits for a pending write before it tries to hand over.
+      const write = put(catalog.member, "b").catch(() => {});
+      const signal = AbortSignal.abort();
+      const code = await shutDownOnSignal(host, { ...QUICK, signal });
+      assertEquals(code, 0, log.lines.join("\n"));
+      await write;
+    }));
+
+  it("gives up on a host that never stops", () =>
+    withHosts(1, async (hosts) => {
+      const log = new RecordingLogger();
+      const { host } = await hosts.start(1, {
+        host: { log, tuning: { tickMs: 75 } },
+      });
+      const stop = host.stop;
+      host.stop = () => new Promise(() => {});
+      const signal = AbortSignal.abort();
+      const code = await shutDownOnSignal(host, { ...QUICK, signal });
+      host.stop = stop;
+      assertEquals(code, 1);
+      assertMatch(log.lines.join("\n"), /cannot stop within 15000 ms/);
+    }));
+
   for (const [transferMs, most] of [[100, 16], [4_500, 20]] as const) {
     it(`transfers ${most} of 20 leaderships at a time if each takes ${transferMs} ms`, () =>
       withHosts(2, async (hosts) => {
