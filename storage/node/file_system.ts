@@ -162,8 +162,13 @@ function makeDirectory(path: string): readonly string[] {
 async function syncDirectory(path: string): Promise<void> {
   // POSIX, unlike Windows, refuses to open a directory for writing.
   const file = fs.openSync(path, process.platform === "win32" ? "r+" : "r");
-  await promised((done) => fs.fsync(file, done))
-    .finally(() => fs.closeSync(file));
+  await promised((done) => fs.fsync(file, done)).catch((cause) => {
+    if (errorCode(cause) !== "EINVAL") throw cause;
+    const message =
+      `the file system does not support fsync of the directory "${path}" (EINVAL), so a power failure could lose files. Use a local disk or a block volume instead of a shared or network folder`;
+    // `syncAncestors` needs the code.
+    throw Object.assign(new Error(message, { cause }), { code: "EINVAL" });
+  }).finally(() => fs.closeSync(file));
 }
 
 /** Renames a file or directory of the host, even if it is held for a moment. */

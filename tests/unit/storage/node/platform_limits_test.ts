@@ -2,10 +2,11 @@ import fs from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { seededRandom } from "../../../../src/util/random.ts";
 import { nodeFileSystem } from "../../../../storage/node/file_system.ts";
+import { WalStorage } from "../../../../storage/wal/wal.ts";
 import {
   append,
   command,
@@ -28,6 +29,25 @@ import {
   waitForIdle,
 } from "../../../support/storage/wal/steps.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+
+describe("A file system that cannot flush directories", () => {
+  it("is refused, with the reason and an alternative", async () => {
+    const directory = join(temporaryDirectory(), "data");
+    const storage = new WalStorage({ directory });
+    const fsync = mock.method(
+      fs,
+      "fsync",
+      (_: number, done: fs.NoParamCallback) =>
+        done(Object.assign(new Error("Invalid argument"), { code: "EINVAL" })),
+    );
+    const error = await assertRejects(
+      () => storage.open({ deployment: "tests" }),
+      RaftError,
+    ).finally(() => fsync.mock.restore());
+    assertEquals(error.code, "storageFailed");
+    assertMatch(error.message, /fsync.*EINVAL.*power failure.*local disk/);
+  });
+});
 
 describe("WalStorage on Windows", () => {
   it("flushes a directory through a handle that can write", async () => {
