@@ -210,6 +210,36 @@ describe("simulate() with a defined machine", () => {
     );
   });
 
+  for (const name of ["set", "ring"] as const) {
+    it(`names the command "${name}" if it breaks the invariant`, async () => {
+      const machine = defineMachine({
+        state: { last: "" },
+        commands: {
+          set: {
+            run(state, _, ctx) {
+              state.last = "set";
+              ctx.after(100, "ring", 7);
+            },
+          },
+          ring: { input: z.int(), run: (state) => state.last = "ring" },
+        },
+      });
+      const { failure } = await simulate({
+        seed: 1,
+        overrides: { ...overrides, clients: { count: 1, batchCount: 1 } },
+        machine,
+        next: () => ({ type: "command", command: { name: "set" } }),
+        invariant: ({ last }) => last !== name,
+      });
+      assertEquals(
+        failure?.message.match(/at entry \d+ (.*): it returned false$/)?.[1],
+        name === "set"
+          ? '{"name":"set"}'
+          : '{"name":"ring","input":7} from a timer',
+      );
+    });
+  }
+
   it("passes a class-based machine instance to the invariant", async () => {
     const error = new Error("too much");
     const { failure } = await simulate({
