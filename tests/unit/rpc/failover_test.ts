@@ -7,8 +7,9 @@ import {
   type ClientFor,
   connect,
   isRaftError,
-  type RaftError,
+  RaftError,
 } from "../../../src/rpc/client.ts";
+import { Failover } from "../../../src/rpc/failover.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { CBOR_TYPE } from "../../../src/rpc/protocol.ts";
 import { seededRandom } from "../../../src/util/random.ts";
@@ -281,6 +282,46 @@ describe("Giving up", () => {
     const world = new World([UNWELL.outdated, UNWELL.outdated, UNWELL.down]);
     const { end, ms } = await world.run(world.client.queries.total());
     assertEquals([end, ms > 9_000], ["unknownCommand", true]);
+  });
+
+  it("reports what the members said, although the last attempt runs out of time", async () => {
+    const refusing: Member = async ({ timeoutMs, wait }) => {
+      await wait(Math.min(timeoutMs, 300));
+      return refuse(timeoutMs > 300 ? "noState" : "timeout");
+    };
+    const world = new World(Array(3).fill(refusing));
+    for (const call of calls(world).slice(0, 2)) {
+      assertEquals((await world.run(call())).end, "noState");
+    }
+  });
+
+  it("keeps the outcome of a refused write, yet retries it until near its deadline", async () => {
+    // Only the client of Durable Objects trusts the outcome of each attempt.
+    const refusal = new RaftError("noState", "", { outcome: "notAppended" });
+    const timeout = new RaftError("timeout", "", { outcome: "unknown" });
+    for (const tookMs of [5, 60, 300]) {
+      for (const healsAt of [8_000, Infinity]) {
+        const world = new World([]);
+        const healedAt = world.clock.now() + healsAt;
+        const call = new Failover(["a", "b", "c"], world.clock).run({
+          kind: "write",
+          deadline: world.clock.now() + 10_000,
+          signal: undefined,
+          send: async ({ timeoutMs }) => {
+            await sleep(Math.min(tookMs, timeoutMs), world);
+            if (timeoutMs <= tookMs) return { error: timeout };
+            return world.clock.now() < healedAt
+              ? { error: refusal }
+              : { value: "ok" };
+          },
+        }).catch(({ code, outcome }) => `${code} ${outcome}`);
+        await world.run(call);
+        assertEquals(
+          await call,
+          healsAt < Infinity ? "ok" : "noState notAppended",
+        );
+      }
+    }
   });
 
   it("reports a wrong path rather than a member that is down", async () => {
