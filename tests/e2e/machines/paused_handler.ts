@@ -2,7 +2,7 @@
  * Calls a handler that pauses while it fills a module's `Map`, and prints the
  * result. With the argument `breakpoint`, it pauses in the debugger. With
  * `signal`, it stops its own process. Another thread computes meanwhile, which the
- * watchdog must not blame on the handler.
+ * watchdog and the time limit must not blame on the handler.
  *
  * @module
  */
@@ -20,6 +20,11 @@ import {
 const isDebugged = process.argv[2] === "breakpoint";
 const prices = new Map<number, number>();
 let startCount = 0;
+/**
+ * The watchdog would forgive a single pause. The time limit of a call forgives only
+ * one gap between uses of the state if it cannot tell the threads' CPU time apart.
+ */
+const PAUSES = isDebugged || "threadCpuUsage" in process ? [30, 60] : [30, 30];
 
 const newShop = defineMachine({
   state: { total: 0 },
@@ -31,11 +36,12 @@ const newShop = defineMachine({
         // The debugger reads this variable, so the bundler must not have to rename it.
         for (let priceId = 0; priceId < 100; priceId++) {
           prices.set(priceId, state.total++);
-          // The watchdog would forgive a single pause.
-          if (priceId !== 30 && priceId !== 60) continue;
-          // deno-lint-ignore no-debugger
-          if (isDebugged) debugger;
-          else process.kill(process.pid, "SIGSTOP");
+          for (const at of PAUSES) {
+            if (at !== priceId) continue;
+            // deno-lint-ignore no-debugger
+            if (isDebugged) debugger;
+            else process.kill(process.pid, "SIGSTOP");
+          }
         }
         return prices.size;
       },

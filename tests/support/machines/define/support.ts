@@ -213,13 +213,18 @@ export async function withNow(
   now: () => number,
   test: () => void | Promise<void>,
 ): Promise<void> {
-  const originals = [Date.now, performance.now, process.cpuUsage] as const;
+  const originals = [Date.now, performance.now] as const;
+  const { cpuUsage, threadCpuUsage } = process;
   Date.now = performance.now = now;
-  process.cpuUsage = () => ({ system: 0, user: 1_000 * now() });
+  process.cpuUsage = process.threadCpuUsage = () => ({
+    system: 0,
+    user: 1_000 * now(),
+  });
   try {
     await test();
   } finally {
-    [Date.now, performance.now, process.cpuUsage] = originals;
+    [Date.now, performance.now] = originals;
+    Object.assign(process, { cpuUsage, threadCpuUsage });
   }
 }
 
