@@ -14,7 +14,11 @@ import { isObject } from "../../../util/is_object.ts";
 import { runWatched } from "../../../util/running_call.ts";
 import { type Field, parseField } from "../state/field.ts";
 import { fingerprint } from "../state/fingerprint.ts";
-import { createValidator, type RowValidator } from "../state/row_schema.ts";
+import {
+  createValidator,
+  type RowValidator,
+  type TableSchemas,
+} from "../state/row_schema.ts";
 import { schemasOf, Table } from "../state/table.ts";
 import type { RowMigration } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
@@ -66,6 +70,8 @@ export interface Release {
   readonly fingerprint: () => string;
   readonly fields: ReadonlyMap<string, Field>;
   readonly tables: readonly string[];
+  /** The schemas of each table that has them. */
+  readonly tableSchemas: ReadonlyMap<string, TableSchemas>;
   /**
    * The validators of the fields, and of each table with schemas. They check a
    * row after all its migrations.
@@ -179,13 +185,16 @@ export function parseDefinition(given: unknown): Release {
   const { event, idempotency, version } = definition;
   const fields = new Map<string, Field>();
   const tables: string[] = [];
+  const tableSchemas = new Map<string, TableSchemas>();
   const validators = new Map<string, RowValidator>();
   for (const [name, value] of checkedEntries(definition.state)) {
     checkCopy(ACTION, value, `state.${name}`);
     if (value instanceof Table) {
       tables.push(name);
       const schemas = schemasOf(value);
-      if (schemas) validators.set(name, createValidator(name, schemas));
+      if (schemas === undefined) continue;
+      tableSchemas.set(name, schemas);
+      validators.set(name, createValidator(name, schemas));
     } else fields.set(name, parseField(name, value, version));
   }
   const byKey = new Map(
@@ -200,6 +209,7 @@ export function parseDefinition(given: unknown): Release {
       hash ??= fingerprint(listConstraints(definition, fields)),
     fields,
     tables,
+    tableSchemas,
     validators,
     indexes: parseIndexes(definition),
     tasks: parseTasks(definition),

@@ -63,6 +63,16 @@ export function createValidator(
   };
 }
 
+/** Returns true if a table with these schemas could store the key. */
+export function acceptsKey(schemas: TableSchemas, key: unknown): boolean {
+  try {
+    assertValid(toParser(schemas.key), key);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 /** Throws if a schema refuses a value, or would change it. */
 export function assertValid(
   parse: (value: unknown) => unknown,

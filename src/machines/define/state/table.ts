@@ -19,11 +19,12 @@ import {
   encodeStoredKey,
   isUnbounded,
   type KeyRange,
+  narrowBounds,
   type TableKey,
   toBounds,
 } from "../store/keys.ts";
 import type { Page } from "./page.ts";
-import type { TableSchemas } from "./row_schema.ts";
+import { acceptsKey, type TableSchemas } from "./row_schema.ts";
 import { hasMissingPart, readEntry, readRow, Selection } from "./selection.ts";
 import {
   type IndexDefinition,
@@ -40,7 +41,11 @@ type RowAccess = (access: "read" | "write") => Rows;
  */
 const bindings = new WeakMap<
   object,
-  { access: RowAccess; indexes: readonly Index[] }
+  {
+    access: RowAccess;
+    indexes: readonly Index[];
+    schemas: TableSchemas | undefined;
+  }
 >();
 
 /**
@@ -68,9 +73,10 @@ export function schemasOf(table: object): TableSchemas | undefined {
 export function boundTable(
   access: RowAccess,
   indexes: readonly Index[],
+  schemas: TableSchemas | undefined,
 ): Table {
   const table = new Table();
-  bindings.set(table, { access, indexes });
+  bindings.set(table, { access, indexes, schemas });
   return table;
 }
 
@@ -310,7 +316,7 @@ export class Table<
    * `next` discloses that key, even if your query leaves its row out.
    *
    * @throws {HandlerError} `invalidPosition` if `after` is not a key within the
-   * range, such as one of another tenant. Its row need not exist.
+   * range, such as one of another tenant or another type. Its row need not exist.
    * @throws {RangeError} If `limit` is 0.
    *
    * @example A query that lists all users, 50 at a time
@@ -336,7 +342,15 @@ export class Table<
       const { from, prefix, to }: AnyRange = range;
       return [toBounds({ from, prefix, to })];
     };
-    return new Selection(rows, range, encode, tryEncodeKey)
+    const resume = (after: unknown) => {
+      const key = tryEncodeKey(after);
+      if (key === undefined) return undefined;
+      const schemas = bindings.get(this)?.schemas;
+      const isValid = schemas && acceptsKey(schemas, after) ||
+        isLikeStoredKeys(rows(), key);
+      return isValid ? key : undefined;
+    };
+    return new Selection(rows, range, encode, resume)
       .page((key) => decodeKey(key) as Key);
   }
 
@@ -367,6 +381,17 @@ export class Table<
       "Cannot use the table: this object only declares it. Use the table from the handler's `state` argument",
     );
   }
+}
+
+/**
+ * Keys sort by type first, so a cursor of another type would silently return the
+ * first page or an empty one. The schema cannot decide alone: a table may have
+ * none, and `after` may be a mere bound, such as the start of a tuple.
+ */
+function isLikeStoredKeys(rows: Rows, sortKey: string): boolean {
+  const prefix = sortKey.slice(0, sortKey.startsWith("t") ? 2 : 1);
+  return rows.first(narrowBounds({ prefix })) !== undefined ||
+    rows.first(ALL) === undefined;
 }
 
 function tryEncodeKey(key: unknown): string | undefined {

@@ -315,6 +315,62 @@ describe("The cursor of an index", () => {
 });
 
 describe("The cursor of a table", () => {
+  function startTable(
+    schema: z.ZodType<TableKey> | undefined,
+    keys: TableKey[],
+  ) {
+    const leader = new Leader(defineMachine({
+      state: {
+        rows: schema
+          ? new Table({ key: schema, row: z.int() })
+          : new Table<TableKey, number>(),
+      },
+      commands: {
+        fill: { run: ({ rows }) => keys.forEach((key) => rows.set(key, 0)) },
+      },
+      queries: {
+        page: {
+          input: accepting<Scan>(),
+          run: ({ rows }, { range }) => rows.page(range),
+        },
+      },
+    }));
+    leader.call("fill");
+    return leader;
+  }
+
+  it("must have the type of the keys, with or without a schema", () => {
+    const types: [z.ZodType<TableKey>, key: TableKey, bound: TableKey][] = [
+      [z.int().positive(), 1, 0],
+      [z.string().min(1), "test", ""],
+      [z.tuple([z.string(), z.int()]), ["a", 1], ["a"]],
+      [z.tuple([z.int(), z.int()]), [1, 1], [1]],
+    ];
+    for (const [schema, key, bound] of types) {
+      for (const given of [schema, undefined]) {
+        const leader = startTable(given, [key]);
+        assert.equal(read(leader, { range: {} }, bound).entries.length, 1);
+        for (const [, after] of types.filter(([other]) => other !== schema)) {
+          for (const reverse of [false, true]) {
+            assert.throws(
+              () => read(leader, { range: { reverse } }, after),
+              INVALID,
+            );
+          }
+        }
+      }
+    }
+  });
+
+  it("outlives all keys of its type", () => {
+    const mixed = startTable(z.union([z.int(), z.string()]), ["a"]);
+    assert.deepEqual(read(mixed, { range: {} }, 1).entries, [["a", 0]]);
+    assert.deepEqual(
+      read(startTable(undefined, []), { range: {} }, 1).entries,
+      [],
+    );
+  });
+
   it("must be a key within the range", () => {
     const leader = startWith(ENTRIES);
     const wrong = [["acme", 1], ["crux", 1], '["bolt",1]', null, {}, [
