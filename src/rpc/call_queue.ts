@@ -61,7 +61,8 @@ export class CallQueue {
 
   #scheduleFlush(): void {
     const { clock, sharing } = this.#context.http;
-    if (sharing === "microtask") queueMicrotask(this.#flush);
+    // Jest fakes `queueMicrotask` too.
+    if (sharing === "microtask") void Promise.resolve().then(this.#flush);
     else if (this.#inFlightCount < BUSY_COUNT) clock.schedule(this.#flush);
     else this.#timer = clock.setTimer(this.#flush, MAX_WAIT_MS);
   }

@@ -33,7 +33,8 @@
 import * as z from "zod/mini";
 import { callback, parseOptions } from "../codec/options.ts";
 import type { MachineHooks, StateMachine } from "../contracts/state_machine.ts";
-import { systemClock } from "../util/clock.ts";
+import { SystemClock } from "../util/clock.ts";
+import { REAL_TIME, WERE_FAKE } from "../util/real_time.ts";
 import { getOrAdd } from "../util/maps.ts";
 import { bypassProxy } from "../util/proxy.ts";
 import type { ConnectOptions } from "./http.ts";
@@ -129,11 +130,14 @@ export function connect<NewMachine extends () => unknown>(
   const { fetch, headers } = options;
   // A Worker cancels the I/O of an incoming request when that request ends. So
   // only calls from the same incoming request may share an outgoing one.
-  const scope = "WebSocketPair" in globalThis ? "microtask" : "task";
+  // Without real timers, a later task might never come.
+  const scope = "WebSocketPair" in globalThis || WERE_FAKE
+    ? "microtask"
+    : "task";
   // The members check the calls at run time.
   return createHttpClient({
     addresses,
-    clock: systemClock(),
+    clock: new SystemClock(WERE_FAKE ? globalThis : REAL_TIME),
     fetch: fetch ?? createFetch(),
     findPools: () => findPools(addresses, fetch !== undefined),
     headers,

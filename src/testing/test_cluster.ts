@@ -28,7 +28,7 @@ import { describeFound } from "../util/describe_value.ts";
 import { DEFAULT_LOG } from "../util/log.ts";
 import { isInstance } from "../util/realm.ts";
 import { BACKUP, restoreInMemory } from "./backups.ts";
-import { getRealTime } from "./real_time.ts";
+import { getRealTime } from "../util/real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { getRealTime } from "../../testing/real_time.ts";
+import { getRealTime } from "../../util/real_time.ts";
 import { scheduler } from "../../util/scheduler.ts";
 import { fail } from "./violation.ts";
 import { bisect } from "../../util/search.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 import { setImmediate } from "node:timers";
-import { getRealTime } from "../../../src/testing/real_time.ts";
+import { getRealTime } from "../../../src/util/real_time.ts";
 import { ManualClock } from "./manual_clock.ts";
 
 /** Options of {@linkcode startVirtualTime}. */
@@ -89,7 +89,7 @@ function install(): () => void {
       clock.setTimer(() => controller.abort(reason), ms);
       return controller.signal;
     }),
-    // `startTestCluster` ignores fake timers by using its own copy of the globals.
+    // `connect` and `startTestCluster` ignore fake timers by using their own copy of the globals.
     ...Object.entries({
       Date: { now: Date.now },
       performance: { now: performance.now },

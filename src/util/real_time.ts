@@ -1,12 +1,12 @@
 /**
- * Saves the clocks and timers on import, so that clusters keep running when a test
- * installs fake timers.
+ * Saves the clocks and timers on import, so that clients and test clusters keep
+ * running when a test installs fake timers.
  *
  * @module
  */
-import type { TimeGlobals } from "../util/clock.ts";
+import type { TimeGlobals } from "./clock.ts";
 
-const SAVED: TimeGlobals = {
+export const REAL_TIME: TimeGlobals = {
   Date: { now: Date.now },
   performance: { now: performance.now.bind(performance) },
   setTimeout: setTimeout.bind(globalThis),
@@ -15,11 +15,11 @@ const SAVED: TimeGlobals = {
 };
 
 /** Vitest, Jest, Sinon and Bun mark their fake timers with this property. */
-const WERE_FAKE = Boolean(Reflect.get(setTimeout, "clock"));
+export const WERE_FAKE = Boolean(Reflect.get(setTimeout, "clock"));
 
 /** @throws {Error} If the timers were already fake on import. */
 export function getRealTime(): TimeGlobals {
-  if (!WERE_FAKE) return SAVED;
+  if (!WERE_FAKE) return REAL_TIME;
   throw new Error(
     "Cannot run a cluster: fake timers were installed before Balsa was imported, so no leader would be elected. Call useFakeTimers() later, for example in beforeEach()",
   );
