@@ -106,6 +106,7 @@ export class Sessions {
   #retiredAnchored = new FifoMap<string, ClientRecord>();
   /** Total length of all `commands`. */
   #commandCount = 0;
+  #automaticBytes = 0;
   /** Copy-on-write token: marks the records that this table may mutate. */
   #owner = Symbol();
   /**
@@ -129,7 +130,7 @@ export class Sessions {
       const { key, commands } = record;
       if (commands.length === 0) this.#retiredQueue(key).push(key, record);
       else this.#active.push(key, this.#ownCopy(record));
-      this.#commandCount += commands.length;
+      this.#count(key, 1, commands.length);
     }
   }
 
@@ -137,11 +138,9 @@ export class Sessions {
     return this.#limits;
   }
 
-  /** Approximate size in memory, without the results. */
-  get bytes(): number {
-    const clientCount = this.#active.size + this.#retiredPlain.size +
-      this.#retiredAnchored.size;
-    return clientCount * CLIENT_BYTES + this.#commandCount * COMMAND_BYTES;
+  /** Approximate memory that {@linkcode forget} can free, without the results. */
+  get automaticBytes(): number {
+    return this.#automaticBytes;
   }
 
   /** What the table knows about the clients without a record. */
@@ -166,6 +165,7 @@ export class Sessions {
     fork.#retiredPlain = new FifoMap(this.#retiredPlain);
     fork.#retiredAnchored = new FifoMap(this.#retiredAnchored);
     fork.#commandCount = this.#commandCount;
+    fork.#automaticBytes = this.#automaticBytes;
     this.#owner = Symbol();
     return fork;
   }
@@ -192,13 +192,14 @@ export class Sessions {
     const refusal = this.#refusal(ref, index, known);
     if (refusal !== undefined) return refusal;
 
+    const isKnown = active !== undefined || this.#retiredQueue(key).has(key);
     const record = this.#activate(known);
     const at = findPosition(record.commands, sequence);
     const command = { sequence, digest, index };
     if (at === record.commands.length) record.commands.push(command);
     else record.commands.splice(at, 0, command);
     record.lastIndex = index;
-    this.#commandCount += 1;
+    this.#count(key, isKnown ? 0 : 1, 1);
     const dropped: LogIndex[] = [];
     this.#trim(record, dropped);
     this.#evict(dropped);
@@ -275,9 +276,9 @@ export class Sessions {
       this.#active.delete(key);
       this.#retiredAnchored.delete(key);
       for (const command of commands) dropped.push(command.index);
+      this.#count(key, -1, -commands.length);
       index = Math.max(index, lastIndex);
     }
-    this.#commandCount -= dropped.length;
     this.#forgotten = { ...this.#forgotten, index };
     return dropped;
   }
@@ -386,6 +387,13 @@ export class Sessions {
     };
   }
 
+  /** Records a change in the number of clients and commands. */
+  #count(key: string, clients: number, commands: number): void {
+    this.#commandCount += commands;
+    if (!isAutomatic(key)) return;
+    this.#automaticBytes += clients * CLIENT_BYTES + commands * COMMAND_BYTES;
+  }
+
   /** Drops the lowest sequences of a client that has too many commands. */
   #trim(record: ActiveRecord, dropped: LogIndex[]): void {
     const maxCount = Math.min(
@@ -397,7 +405,7 @@ export class Sessions {
       if (lowest === undefined) return;
       record.lowWaterMark = lowest.sequence;
       dropped.push(lowest.index);
-      this.#commandCount -= 1;
+      this.#count(record.key, 0, -1);
     }
   }
 
@@ -409,7 +417,8 @@ export class Sessions {
       this.#retire(oldest, dropped);
     }
     while (this.#retiredAnchored.size > maxRetiredClients) {
-      const [, { lastIndex }] = this.#retiredAnchored.shift();
+      const [key, { lastIndex }] = this.#retiredAnchored.shift();
+      this.#count(key, -1, 0);
       const index = Math.max(this.#forgotten.index, lastIndex);
       this.#forgotten = { ...this.#forgotten, index };
     }
@@ -424,7 +433,7 @@ export class Sessions {
   #retire(record: ClientRecord, dropped: LogIndex[]): void {
     const { key, lastIndex, commands } = record;
     for (const { index } of commands) dropped.push(index);
-    this.#commandCount -= commands.length;
+    this.#count(key, 0, -commands.length);
     const lowWaterMark = commands.at(-1)?.sequence ?? record.lowWaterMark;
     this.#retiredQueue(key).push(key, {
       key,

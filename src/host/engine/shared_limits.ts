@@ -191,7 +191,7 @@ const LIMITS = {
   histories: 16 * MIB,
   /** Results that are kept for retries. */
   results: 0,
-  /** The session tables. */
+  /** The automatic sessions. Other sessions are limited only per group. */
   sessions: 32 * MIB,
   /** The logs on disk, beyond the size of each group's snapshot. */
   logs: 0,

@@ -35,7 +35,7 @@ export class SessionMemory {
         ),
     });
     context.share("sessions", {
-      measure: () => runner.sessions.bytes,
+      measure: () => runner.sessions.automaticBytes,
       shrink: () => this.#forgetOldClients(),
     });
   }

@@ -208,12 +208,27 @@ describe("the groups of a host", () => {
       await numbered("in time");
       await new Promise((resolve) => setTimeout(resolve, 41_000));
       await fill(busy);
-      await until(() => memberOf(idle).runner.sessions.bytes < 2_000);
-      assert(memberOf(busy).runner.sessions.bytes > 50_000);
+      await until(() => memberOf(idle).runner.sessions.automaticBytes < 2_000);
+      assert(memberOf(busy).runner.sessions.automaticBytes > 50_000);
       await session.propose(put);
       assertEquals((await numbered("known")).result, result);
       const error = await assertRejects(() => numbered("late"), RaftError);
       assertEquals(error.code, "sessionExpired");
+    }));
+
+  it("forget no session because of numbered ones, which they cannot free", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const group = await catalog.create("a");
+      memberOf(group).context.engine.limits.sessions.fix(10_000);
+      const put = { type: "put", key: "a", value: new Uint8Array() } as const;
+      await group.session().propose(put);
+      await new Promise((resolve) => setTimeout(resolve, 101_000));
+      // Forgetting the automatic session would invalidate this `afterIndex`.
+      for (let key = 0; key < 100; key++) {
+        await group.session(`${key}`)
+          .propose(put, { sequence: 0, afterIndex: 0 });
+      }
     }));
 });
 

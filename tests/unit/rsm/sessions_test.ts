@@ -207,6 +207,25 @@ describe("Sessions after evicting clients", () => {
   });
 });
 
+describe("Sessions.automaticBytes", () => {
+  it("is what forgetting frees, whatever happens to the table", () => {
+    const random = seededRandom(1);
+    let table = new Sessions(small);
+    for (let index = 1; index <= 2_000; index++) {
+      const client = `${below(random, 3)}`;
+      const nonce = below(random, 3);
+      const afterIndex = nonce + below(random, 2) === 0 ? null : index - 1;
+      table.admit({ client, nonce, sequence: index, afterIndex }, index, 1);
+      if (below(random, 50) === 0) table.clear(client);
+      if (below(random, 20) === 0) table.forget(index - below(random, 5));
+      if (below(random, 20) === 0) table = table.fork();
+      const copy = new Sessions(small, table.forgotten, table.records());
+      assertEquals(table.automaticBytes, copy.automaticBytes);
+      assertEquals(table.automaticBytes > 0, table.canForget(index));
+    }
+  });
+});
+
 describe("Sessions.setLimits()", () => {
   it("applies new limits immediately", () => {
     const table = new Sessions({ ...small, maxClients: 3, maxResults: 9 });
