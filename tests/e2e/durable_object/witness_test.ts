@@ -110,7 +110,7 @@ describe("two servers and a witness in a Durable Object", () => {
     const script = await bundleWorker(
       new URL("./witness_worker.ts", import.meta.url),
     );
-    witness = new Workerd(script, CLUSTER, witnessPort);
+    witness = new Workerd(script, CLUSTER, { port: witnessPort });
     deno.start();
     bun.start();
   });

@@ -1,9 +1,9 @@
 /** Runs a worker in workerd, configured by the wrangler file of an example. */
 import { assert } from "@std/assert";
-import { type Json, Miniflare } from "miniflare";
 import wrangler from "../../../examples/durable_objects/wrangler.json" with {
   type: "json",
 };
+import { type Miniflare, startMiniflare } from "../../support/e2e/miniflare.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import type { counts } from "./probe.ts";
@@ -11,23 +11,36 @@ import type { counts } from "./probe.ts";
 /** workerd unloads an object after 10 s without work. */
 const HIBERNATION_MS = 13_000;
 
+/** A compatibility date that turns `nodejs_compat` on, unlike the example's. */
+export const WITH_NODE = { compatibilityDate: "2026-12-01" };
+
+interface Options {
+  readonly port?: number;
+  readonly compatibilityDate?: string;
+  readonly r2Buckets?: string[];
+}
+
 /** A workerd process whose objects keep their data across restarts. */
 export class Workerd implements AsyncDisposable {
   /** Everything that the worker has logged. */
   output = "";
   readonly #script: string;
-  readonly #port: number;
+  readonly #options: Options;
   readonly #folder = temporaryDirectory();
   #process: Miniflare;
 
-  constructor(script: string, variables: Record<string, Json> = {}, port = 0) {
+  constructor(
+    script: string,
+    variables: object = {},
+    options: Options = {},
+  ) {
     this.#script = script;
-    this.#port = port;
+    this.#options = options;
     this.#process = this.#start(variables);
   }
 
   /** Kills the process, and starts another one. */
-  async restart(variables: Record<string, Json> = {}): Promise<void> {
+  async restart(variables: object = {}): Promise<void> {
     await this.#process.dispose();
     this.#process = this.#start(variables);
     await this.#process.ready;
@@ -81,29 +94,27 @@ export class Workerd implements AsyncDisposable {
     return this.#process.dispose();
   }
 
-  #start(bindings: Record<string, Json>): Miniflare {
+  #start(bindings: object): Miniflare {
     const objects = wrangler.durable_objects.bindings.map((it) => [it.name, {
       className: it.class_name,
       useSQLite: wrangler.migrations.some((one) =>
         one.new_sqlite_classes.includes(it.class_name)
       ),
     }]);
-    return new Miniflare({
+    return startMiniflare({
       modules: [{
         type: "ESModule",
         path: "worker.js",
         contents: this.#script,
       }],
       compatibilityDate: wrangler.compatibility_date,
+      ...this.#options,
       durableObjects: Object.fromEntries(objects),
-      durableObjectsPersist: this.#folder,
+      resourcePersistencePath: this.#folder,
       bindings,
-      port: this.#port,
       cf: false,
-      handleRuntimeStdio: (...streams: NodeJS.ReadableStream[]) => {
-        for (const stream of streams) {
-          stream.on("data", (text) => this.output += text);
-        }
+      handleStructuredLogs: ({ level, message }) => {
+        this.output += `${level}: ${message}\n`;
       },
     });
   }

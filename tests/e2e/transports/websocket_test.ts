@@ -1,8 +1,8 @@
 /** Tests the WebSocket transport in workerd. */
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { Miniflare } from "miniflare";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import { startMiniflare } from "../../support/e2e/miniflare.ts";
 
 const script = await bundleWorker(
   new URL("./websocket_worker.ts", import.meta.url),
@@ -19,7 +19,7 @@ const RUNS = [["2026-01-01", "/run?idle"], [
 
 for (const [compatibilityDate, path, ...compatibilityFlags] of RUNS) {
   it(`WebSocketTransport fulfils the contract in workerd: ${compatibilityDate}, ${path}`, async () => {
-    const miniflare = new Miniflare({
+    const miniflare = startMiniflare({
       modules: true,
       script,
       compatibilityDate,

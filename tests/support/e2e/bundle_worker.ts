@@ -1,7 +1,7 @@
 /** Bundles and runs workers for workerd. */
 import { assert } from "@std/assert";
-import { Miniflare } from "miniflare";
 import { run } from "../../../tools/programs.ts";
+import { startMiniflare } from "./miniflare.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 
 /** Returns the script of the worker in `module`, with all of its imports. */
@@ -26,12 +26,12 @@ export async function withDurableObject<T>(
   folder: string,
   action: (get: (path: string) => Promise<unknown>) => Promise<T>,
 ): Promise<T> {
-  const miniflare = new Miniflare({
+  const miniflare = startMiniflare({
     modules: true,
     script,
     compatibilityDate: "2026-01-01",
     durableObjects: { MEMBER: { className: "Member", useSQLite: true } },
-    durableObjectsPersist: `${folder}/objects`,
+    resourcePersistencePath: `${folder}/objects`,
   });
   try {
     return await action(async (path) => {

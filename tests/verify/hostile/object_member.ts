@@ -5,9 +5,9 @@
  */
 import { execFileSync } from "node:child_process";
 import process from "node:process";
-import { Miniflare } from "miniflare";
 import { freePorts } from "../../support/ports.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import { startMiniflare } from "../../support/e2e/miniflare.ts";
 import type { Witness } from "./hostile.ts";
 
 /** Starts a witness that waits until a cluster adds it. */
@@ -17,7 +17,7 @@ export async function startObject(
 ): Promise<Witness> {
   const [port = 0] = await freePorts(1);
   const address = `ws://127.0.0.1:${port}/raft`;
-  const miniflare = new Miniflare({
+  const miniflare = startMiniflare({
     modules: true,
     script: await bundleWorker(new URL("./object_worker.ts", import.meta.url)),
     compatibilityDate: "2026-01-01",
@@ -26,13 +26,7 @@ export async function startObject(
     bindings: { address, id, secret },
     durableObjects: { MEMBER: { className: "Member", useSQLite: true } },
     // workerd prints a stack trace for each broken connection.
-    handleRuntimeStdio(
-      out: NodeJS.ReadableStream,
-      errors: NodeJS.ReadableStream,
-    ) {
-      out.resume();
-      errors.resume();
-    },
+    handleStructuredLogs() {},
   });
   const url = await miniflare.ready;
   const number = (program: string, ...args: string[]) =>
