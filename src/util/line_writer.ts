@@ -7,6 +7,7 @@
 import { noop } from "./tasks.ts";
 import { sleep } from "./timers.ts";
 import { isInstance } from "./realm.ts";
+import { isWorkerd } from "./runtime.ts";
 
 /**
  * Writes bytes in the background. Rejects if the reader has closed the pipe.
@@ -132,6 +133,8 @@ interface NodeStream {
 
 /** Returns false in browsers and on most edge runtimes. */
 export function hasStandardError(): boolean {
+  // `nodejs_compat` imitates the stream, but logs its lines without their level.
+  if (isWorkerd()) return false;
   const runtime = Reflect.get(globalThis, "Deno") ??
     Reflect.get(globalThis, "process");
   return typeof runtime?.stderr?.write === "function";
