@@ -28,7 +28,13 @@ import {
   TICKET_HEADER,
   upgrade,
 } from "./platform.ts";
-import { register, registeredAddress, startRegistered } from "./registry.ts";
+import {
+  isRemoved,
+  markRemoved,
+  register,
+  registeredAddress,
+  startRegistered,
+} from "./registry.ts";
 import type { DurableSettings } from "./settings.ts";
 
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
@@ -156,6 +162,14 @@ export class MemberObject<Group> extends DurableObject
       `${objectAt(object)?.id}` === `${id}`
     );
     await this.#alarm;
+    // A removed member would ask the voters about its removal. Their response
+    // would start it once more, so the group would never hibernate.
+    if (await isRemoved(this.#state)) {
+      throw new RaftError(
+        "removed",
+        "Cannot start a member: this object was removed from its group. List a new name in `members` instead",
+      );
+    }
     const start = (changes: DurableSettings["member"] = {}) =>
       startCustomMember({
         ...member,
@@ -202,11 +216,16 @@ export class MemberObject<Group> extends DurableObject
       await member.stop();
     } catch (error) {
       if (isRaftError(error)) code ??= error.code;
-      this.#log.write("error", "stopped", messageOf(error));
+      // The member has already logged its removal.
+      if (code !== "removed") {
+        this.#log.write("error", "stopped", messageOf(error));
+      }
     }
     await run.transport.close();
     if (code === "removed" || code === "removedMember") {
       (await this.#alarm).cancel();
+      // If this fails, the next run is removed again and repeats it.
+      if (code === "removed") await markRemoved(this.#state).catch(noop);
     }
     run.expiresAt = this.#clock.now() + RETRY_MS;
   }
@@ -217,7 +236,11 @@ export class MemberObject<Group> extends DurableObject
    */
   async #wakeNewcomers(member: AnyGroup): Promise<void> {
     const { objectAt, objects } = this.#settings;
-    const known = member.status().members.map(({ address }) => address);
+    const { addresses, removedAddresses = [] } = member.status().conf;
+    const known = [
+      ...addresses.map(({ address }) => address),
+      ...removedAddresses,
+    ];
     await Promise.all(
       objects.filter((object) => !known.includes(object)).map((object) =>
         objectAt(object)?.stub().balsaWake()

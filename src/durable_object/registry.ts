@@ -6,10 +6,12 @@
  *
  * @module
  */
+import { TABLE } from "../../storage/kv/sql_table.ts";
 import type { ObjectState, Stub } from "./platform.ts";
 
 const ADDRESSES_KEY = "balsa:addresses";
 const REGISTERED_KEY = "balsa:registered";
+const REMOVED_KEY = "balsa:removed";
 
 /** Returns all addresses, after adding the given one. */
 export async function register(
@@ -29,6 +31,19 @@ export function registeredAddress(
   { storage }: ObjectState,
 ): Promise<string | undefined> {
   return storage.get(REGISTERED_KEY);
+}
+
+/**
+ * Replaces the rows of a removed member with a tombstone, without which the
+ * object could bootstrap an empty group.
+ */
+export async function markRemoved({ storage }: ObjectState): Promise<void> {
+  await storage.put(REMOVED_KEY, true);
+  storage.sql.exec(`DROP TABLE IF EXISTS ${TABLE}`);
+}
+
+export async function isRemoved({ storage }: ObjectState): Promise<boolean> {
+  return await storage.get(REMOVED_KEY) === true;
 }
 
 /**

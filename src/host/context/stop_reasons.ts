@@ -12,6 +12,7 @@ import {
 import type { StopReason } from "../../contracts/status.ts";
 import type { Removal } from "../../core/state/removal.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
+import { isWorkerd } from "../../util/runtime.ts";
 
 /** Returns the stop reason for an error that the member cannot recover from. */
 export function toStopReason(error: unknown): StopReason {
@@ -48,10 +49,14 @@ export function removalReason(
   group: string | GroupId,
   { reason, version }: Removal,
 ): StopReason {
+  // A Durable Object has no directory, and cannot return.
+  const advice = isWorkerd()
+    ? ""
+    : '. To use this server again, move its data aside, start a new member with an empty directory and run "balsa add ADDRESS"';
   return {
     code: reason,
     message: reason === "removed"
-      ? `It was removed from group ${group} by version ${version} of the configuration. To use this server again, move its data aside, start a new member with an empty directory and run "balsa add ADDRESS"`
+      ? `It was removed from group ${group} by version ${version} of the configuration${advice}`
       : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
   };
 }

@@ -102,6 +102,8 @@ export class Peers {
    * The addresses in `#moves` override those in all older configurations.
    */
   readonly #movesIndex: LogIndex;
+  /** The members of that configuration, until the replay has reached it. */
+  #newestIds: readonly MemberId[] | undefined;
   /** True if any member's current address differs from the configuration. */
   #hasMoved = false;
   /** All members that have an address in the configuration, by id. */
@@ -121,6 +123,7 @@ export class Peers {
     this.#core = core;
     this.#receivedRequests = receivedRequests;
     this.#movesIndex = index;
+    this.#newestIds = members.map(({ id }) => id);
     for (const { stored: configured, id, ...place } of members) {
       this.#moves.set(id, { ...place, configured, isFromOperator: true });
     }
@@ -134,6 +137,7 @@ export class Peers {
    * contact data of members that remain.
    */
   update(conf: ConfState, index: LogIndex): void {
+    if (index >= this.#movesIndex) this.#newestIds = undefined;
     const before = this.#peers;
     if (before.size === 0) this.#keepObservedAddresses(conf);
     const registered = new Map(
@@ -225,11 +229,14 @@ export class Peers {
     }
   }
 
-  /** The current addresses of the other members. */
+  /**
+   * The current addresses of the other members. A replay leaves out those that
+   * were removed later, so that a restart does not dial them.
+   */
   get addresses(): readonly string[] {
     const { id: own } = this.#core;
     return [...this.#peers].flatMap(([id, { address }]) =>
-      id === own ? [] : [address]
+      id === own || this.#newestIds?.includes(id) === false ? [] : [address]
     );
   }
 

@@ -1,4 +1,4 @@
-/** Runs groups of Durable Objects in workerd, without `nodejs_compat`. */
+/** Runs groups of Durable Objects in workerd, by default without `nodejs_compat`. */
 import { describe, it } from "node:test";
 import {
   assert,
@@ -12,7 +12,7 @@ import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { scaled } from "../../support/effort.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import type { NewCounter } from "./group_worker.ts";
-import { Workerd } from "./workerd.ts";
+import { WITH_NODE, Workerd } from "./workerd.ts";
 
 const NAMES = ["weur", "enam", "wnam"];
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
@@ -56,17 +56,20 @@ const untilNotes = (edge: Workerd, count: number) =>
   });
 
 describe("a group of Durable Objects", () => {
-  it("runs the example", async () => {
+  it("runs the example with and without nodejs_compat", async () => {
     const example = new URL(
       "../../../examples/durable_objects/worker.ts",
       import.meta.url,
     );
-    await using edge = new Workerd(await bundleWorker(example));
-    assertEquals([
-      await edge.json("/", {}),
-      await edge.json("/", {}),
-      await edge.json("/"),
-    ], [1, 2, 2]);
+    const bundle = await bundleWorker(example);
+    for (const options of [WITH_NODE, {}]) {
+      await using edge = new Workerd(bundle, {}, options);
+      assertEquals([
+        await edge.json("/", {}),
+        await edge.json("/", {}),
+        await edge.json("/"),
+      ], [1, 2, 2]);
+    }
   });
 
   const rounds = scaled(125);
@@ -227,6 +230,35 @@ const waitingCases: Record<string, () => Promise<void>> = {
       } messages`,
     );
     assertEquals(edge.output, "");
+  },
+
+  async "hibernates after an object is replaced, and never wakes that object"() {
+    await using edge = new Workerd(script);
+    await add(edge);
+    await edge.restart({ OPTIONS: { members: ["weur", "enam", "apac"] } });
+    await until(async () => {
+      const { conf } = await call<GroupStatus>(edge, "status", LONG_TIMEOUT);
+      return conf.voters.length === 4;
+    }, { everyMs: 100 });
+    await call(edge, "removeMember", "wnam", LONG_TIMEOUT);
+    await edge.untilQuiet();
+    assertEquals(edge.output.match(/was removed/g)?.length, 1, edge.output);
+    assert(!edge.output.includes("directory"), edge.output);
+
+    // Not even if it is listed again.
+    const members = ["weur", "enam", "apac", "wnam"];
+    await edge.restart({ OPTIONS: { members } });
+    await edge.json("/object/weur/state");
+    await edge.untilQuiet();
+    assertEquals((await edge.counts()).constructors, 3);
+    assertEquals(await edge.json("/object/wnam/tables"), []);
+
+    // Without its rows, it must not bootstrap an empty group.
+    await edge.restart({ OPTIONS: { members: ["wnam"] } });
+    await until(async () => {
+      const { message } = await failureOf(edge, "status", { timeoutMs: 1_000 });
+      return message.includes("was removed");
+    });
   },
 
   async "hibernates until a timer is due"() {

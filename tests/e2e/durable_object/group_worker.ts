@@ -160,6 +160,10 @@ export class Member extends group.Member {
       });
       return await this.#rpc.fetch(request) as Response;
     }
+    if (pathname === "/tables") {
+      const query = "SELECT name FROM sqlite_master WHERE name LIKE 'balsa%'";
+      return Response.json(this.#state.storage.sql.exec(query).toArray());
+    }
     if (pathname === "/state") {
       const member = await this.member();
       await member.barrier();

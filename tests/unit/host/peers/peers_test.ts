@@ -65,3 +65,31 @@ describe("the response of a voter that has moved", () => {
     assertEquals(view().admit(sender, { message }, 0), "wrongAddress");
   });
 });
+
+describe("a member that replays its log", () => {
+  it("dials new members, but none that a later entry has removed", () => {
+    const confOf = (...voters: number[]) => ({
+      ...EMPTY_CONF,
+      voters,
+      addresses: voters.map((id) => ({ id, address: `host:${id}` })),
+    });
+    const members = confOf(1, 2).addresses.map((member) => (
+      { ...member, stored: member.address }
+    ));
+    const peers = new Peers(
+      {
+        ...{ id: 1, conf: confOf(1, 2, 3), term: 5, leader: null },
+        ...{ lastIndex: 9, vote: null, isAlone: false },
+        termAt: () => 5,
+        uncommittedChanges: [],
+      },
+      { index: 9, members },
+      new ReceivedRequests(),
+    );
+    assertEquals(peers.addresses, ["host:2"]);
+    peers.update(confOf(1, 2, 4), 8);
+    assertEquals(peers.addresses, ["host:2"]);
+    peers.update(confOf(1, 2, 5), 10);
+    assertEquals(peers.addresses, ["host:2", "host:5"]);
+  });
+});
