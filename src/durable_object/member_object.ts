@@ -179,7 +179,7 @@ export class MemberObject<Group> extends DurableObject
         storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
         transport,
         clock: this.#clock,
-      });
+      }).catch(addAdvice);
     const stored = await registeredAddress(this.#state);
     if (stored !== undefined && stored !== address) {
       // The object is no longer listed, or `url` has changed, but it is still a
@@ -198,7 +198,9 @@ export class MemberObject<Group> extends DurableObject
       address,
       (registered) => {
         const isListed = registered.every((object) => objects.includes(object));
-        const members = [...new Set([...objects, ...registered])];
+        // Keep the servers: after a restore, only they have the group.
+        const listed = member.members as readonly string[]; // from `groupSettings`
+        const members = [...new Set([...listed, ...registered])];
         return start(isListed ? {} : { members, join: true });
       },
     );
@@ -265,4 +267,14 @@ export class MemberObject<Group> extends DurableObject
       }
     });
   }
+}
+
+/** An object cannot be emptied, so a restored group needs new ones. */
+function addAdvice(error: unknown): never {
+  if (!isRaftError(error, "identityMismatch")) throw error;
+  throw new RaftError(
+    error.code,
+    `${error.message}. Correct the options, or list a new name in \`members\` instead of this object`,
+    { cause: error },
+  );
 }
