@@ -3,6 +3,10 @@
  * cheaper than carrying it out, so under overload, changes would pile up in the
  * background until no call finishes in time.
  *
+ * Concurrent changes slow each other down, by an amount that depends on the
+ * servers and their load. So a burst begins with a few changes, and their
+ * duration decides how many may follow, as in TCP's slow start.
+ *
  * @module
  */
 import { RaftError } from "../contracts/errors.ts";
@@ -18,10 +22,18 @@ export const MAX_CHANGES = 32;
  */
 const MAX_CLUSTER_CHANGES = 3 * MAX_CHANGES;
 /**
- * Estimated time in which a busy cluster finishes `MAX_CLUSTER_CHANGES`
- * changes.
+ * Limits the length of the queue: a call may find one full set of slots ahead of
+ * it for each such part of its timeout.
  */
 const ROUND_MS = 4_000;
+/** Pessimistic time per concurrent change, until one has been measured. */
+const INITIAL_CHANGE_MS = 400;
+/** A change begins only if it may take this many times longer than expected. */
+const SAFETY_FACTOR = 2;
+/** Up to this many changes are no burst, so earlier measurements do not apply. */
+const FEW_CHANGES = 4;
+/** The part of its time that a call may spend in the queue. */
+const MAX_WAIT_RATIO = 0.9;
 /** A change that takes longer gives up its slot, so that it cannot block others. */
 const STUCK_MS = 10_000;
 
@@ -35,7 +47,9 @@ export interface QueuedCall {
 
 interface QueuedChange {
   readonly name: string;
+  readonly deadline: number;
   readonly begin: () => void;
+  readonly refuse: () => void;
 }
 
 /** Runs a few changes at a time, and queues only those that can finish in time. */
@@ -45,6 +59,8 @@ export class ChangeQueue {
   readonly #running = new Set<QueuedChange>();
   /** The changes that wait for a slot, oldest first. */
   readonly #waiting = new Set<QueuedChange>();
+  /** How long the latest change took, and how many ran when it began. */
+  #latest: { readonly ms: number; readonly count: number } | undefined;
 
   constructor(clock: Clock, countHosts: () => number) {
     this.#clock = clock;
@@ -53,7 +69,7 @@ export class ChangeQueue {
 
   /**
    * @throws {RaftError} `overloaded`, without calling `change`: at once if the
-   * queue is too long for the deadline, or later if the queue stalls.
+   * queue is too long for the deadline, or later if too little time is left.
    */
   async run<T>(
     name: string,
@@ -73,11 +89,13 @@ export class ChangeQueue {
         { outcome: "notAppended" },
       );
     const ahead = this.#running.size + this.#waiting.size;
-    const waitMs = Math.floor(ahead / this.#slots) * ROUND_MS;
-    const spareMs = Math.max(0, deadline - clock.now() - ROUND_MS);
-    if (waitMs > spareMs) throw overloaded();
-    const { promise: begun, resolve: begin } = withResolvers();
-    const queued = { name, begin };
+    const leftMs = Math.max(0, deadline - clock.now());
+    const rounds = Math.max(1, Math.floor(leftMs / ROUND_MS));
+    if (ahead >= rounds * this.#slots) throw overloaded();
+    if (ahead <= FEW_CHANGES) this.#latest = undefined;
+    const { promise: begun, reject, resolve: begin } = withResolvers();
+    const refuse = () => reject(overloaded());
+    const queued = { name, deadline, begin, refuse };
     const leave = () => {
       this.#waiting.delete(queued);
       this.#running.delete(queued);
@@ -88,12 +106,18 @@ export class ChangeQueue {
     try {
       // If a slot is free, begin without an `await`. Otherwise, a later call
       // for the same name would overtake this call.
-      if (this.#waiting.has(queued)) {
-        await within(begun, spareMs, { clock, signal }, overloaded);
+      if (!this.#running.has(queued)) {
+        const waitMs = leftMs * MAX_WAIT_RATIO;
+        await within(begun, waitMs, { clock, signal }, overloaded);
       }
+      const begunAt = clock.now();
+      const count = this.#running.size;
       const done = change();
       within(done.catch(noop), STUCK_MS, { clock }).catch(leave);
-      return await done;
+      return await done.finally(() => {
+        if (!this.#running.has(queued)) return;
+        this.#latest = { ms: clock.now() - begunAt, count };
+      });
     } finally {
       leave();
     }
@@ -106,10 +130,23 @@ export class ChangeQueue {
 
   #advance(): void {
     for (const queued of this.#waiting) {
-      if (this.#running.size >= this.#slots) return;
+      const leftMs = queued.deadline - this.#clock.now();
+      const isTooLate = leftMs < (this.#latest?.ms ?? -Infinity);
+      if (!isTooLate && !this.#hasRoom(leftMs / SAFETY_FACTOR)) return;
       this.#waiting.delete(queued);
-      this.#running.add(queued);
-      queued.begin();
+      if (isTooLate) queued.refuse();
+      else {
+        this.#running.add(queued);
+        queued.begin();
+      }
     }
+  }
+
+  /** Returns true if one more change is expected to finish within `budgetMs`. */
+  #hasRoom(budgetMs: number): boolean {
+    const { size } = this.#running;
+    const { ms, count } = this.#latest ?? { ms: INITIAL_CHANGE_MS, count: 1 };
+    return size === 0 ||
+      size < this.#slots && (size + 1) * ms / count <= budgetMs;
   }
 }

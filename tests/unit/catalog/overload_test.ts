@@ -1,4 +1,4 @@
-/** Tests that every admitted change finishes, and that the rest is refused at once. */
+/** Tests that every admitted change finishes, and that the rest is refused. */
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { ChangeQueue } from "../../../src/catalog/change_queue.ts";
@@ -78,17 +78,69 @@ describe("ChangeQueue", () => {
         withVirtualTime(async () => {
           let last: Promise<unknown> = Promise.resolve();
           const change = () => last = last.then(() => sleep(40));
-          await Promise.all(Array.from({ length: hostCount }, async () => {
-            const run = newHost(hostCount);
-            const runs = await storm(
-              150,
-              (name) => run(name, timeoutMs, change),
-            );
-            assertEquals(runs.map(([result]) => result), [REFUSED, "ok"]);
-          }));
+          const ends = await Promise.all(
+            Array.from({ length: hostCount }, async () => {
+              const run = newHost(hostCount);
+              const runs = await storm(
+                150,
+                (name) => run(name, timeoutMs, change),
+              );
+              assertEquals(runs[0]?.[0], REFUSED);
+              return runs.slice(1);
+            }),
+          );
+          const counts: Record<string, number> = { ok: 0, [REFUSED]: 0 };
+          for (const [result, count] of ends.flat()) {
+            counts[result] = (counts[result] ?? 0) + count;
+          }
+          const { ok = 0, [REFUSED]: refused = 0, ...others } = counts;
+          assertEquals(others, {});
+          // The safety margin may cost the last few calls in the queue.
+          assert(refused <= ok / 8, `${refused}`);
         }));
     }
   }
+
+  for (const hostCount of [1, 3, 5]) {
+    for (const perSecond of [8, 15, 100]) {
+      it(`finishes what it begins if ${hostCount} hosts share ${perSecond} changes a second`, () =>
+        withVirtualTime(async () => {
+          // All changes progress together, so too many would all be late.
+          let last: Promise<unknown> = Promise.resolve();
+          const change = async () => {
+            for (let step = 0; step < 5; step++) {
+              await (last = last.then(() => sleep(200 / perSecond)));
+            }
+          };
+          let finished = 0;
+          await Promise.all(Array.from({ length: hostCount }, async () => {
+            const run = newHost(hostCount);
+            const runs = await storm(200, (name) => run(name, 5_000, change));
+            for (const [result, count] of runs) {
+              if (result === "ok") finished += count;
+              else assertEquals(result, REFUSED);
+            }
+          }));
+          // Caution must not waste most of the capacity.
+          assert(finished >= Math.min(32, 2 * perSecond), `${finished}`);
+        }));
+    }
+  }
+
+  it("refuses no short call because of a few slow changes", () =>
+    withVirtualTime(async () => {
+      const run = newHost(3);
+      const restores = storm(4, async (name) => {
+        for (let n = 0; n < 3; n++) {
+          await run(name, 60_000, () => sleep(6_000 + 500 * Number(name)));
+        }
+      });
+      for (let n = 0; n < 20; n++) {
+        await sleep(1_000);
+        await run("short", 5_000, () => sleep(50));
+      }
+      assertEquals(await restores, [["ok", 4]]);
+    }));
 
   it("refuses nothing of a steady stream", () =>
     withVirtualTime(async () => {
