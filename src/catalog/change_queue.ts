@@ -30,7 +30,7 @@ const ROUND_MS = 4_000;
 const INITIAL_CHANGE_MS = 400;
 /** A change begins only if it may take this many times longer than expected. */
 const SAFETY_FACTOR = 2;
-/** Up to this many changes are no burst, so earlier measurements do not apply. */
+/** Up to this many changes are no burst, so they need no estimate. */
 const FEW_CHANGES = 4;
 /** The part of its time that a call may spend in the queue. */
 const MAX_WAIT_RATIO = 0.9;
@@ -48,6 +48,7 @@ export interface QueuedCall {
 interface QueuedChange {
   readonly name: string;
   readonly deadline: number;
+  readonly isRestore: boolean;
   readonly begin: () => void;
   readonly refuse: () => void;
 }
@@ -75,6 +76,7 @@ export class ChangeQueue {
     name: string,
     { action, deadline, signal }: QueuedCall,
     change: () => Promise<T>,
+    { isRestore = false } = {},
   ): Promise<T> {
     // A call for a name that is already being changed adds no work, so it needs
     // no slot.
@@ -95,7 +97,7 @@ export class ChangeQueue {
     if (ahead <= FEW_CHANGES) this.#latest = undefined;
     const { promise: begun, reject, resolve: begin } = withResolvers();
     const refuse = () => reject(overloaded());
-    const queued = { name, deadline, begin, refuse };
+    const queued = { name, deadline, isRestore, begin, refuse };
     const leave = () => {
       this.#waiting.delete(queued);
       this.#running.delete(queued);
@@ -111,11 +113,11 @@ export class ChangeQueue {
         await within(begun, waitMs, { clock, signal }, overloaded);
       }
       const begunAt = clock.now();
-      const count = this.#running.size;
+      const count = this.#busyCount;
       const done = change();
       within(done.catch(noop), STUCK_MS, { clock }).catch(leave);
       return await done.finally(() => {
-        if (!this.#running.has(queued)) return;
+        if (isRestore || !this.#running.has(queued)) return;
         this.#latest = { ms: clock.now() - begunAt, count };
       });
     } finally {
@@ -126,6 +128,11 @@ export class ChangeQueue {
   get #slots(): number {
     const share = Math.ceil(MAX_CLUSTER_CHANGES / this.#countHosts());
     return Math.min(MAX_CHANGES, share);
+  }
+
+  /** A restore mostly waits for its backup, so it says nothing about the load. */
+  get #busyCount(): number {
+    return [...this.#running].filter(({ isRestore }) => !isRestore).length;
   }
 
   #advance(): void {
@@ -144,9 +151,9 @@ export class ChangeQueue {
 
   /** Returns true if one more change is expected to finish within `budgetMs`. */
   #hasRoom(budgetMs: number): boolean {
-    const { size } = this.#running;
+    if (this.#running.size >= this.#slots) return false;
+    const busy = this.#busyCount;
     const { ms, count } = this.#latest ?? { ms: INITIAL_CHANGE_MS, count: 1 };
-    return size === 0 ||
-      size < this.#slots && (size + 1) * ms / count <= budgetMs;
+    return busy < FEW_CHANGES || (busy + 1) * ms / count <= budgetMs;
   }
 }

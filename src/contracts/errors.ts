@@ -42,7 +42,7 @@ export type RaftErrorCode =
   | "tooLarge"
   /**
    * A handler blocked its member for too long, and had no effect. Split the
-   * work, unless the server was overloaded.
+   * work, or reduce the server's load.
    */
   | "tooSlow"
   /** Too much work is pending, or a client has too many streams. Back off and retry. */

@@ -239,10 +239,7 @@ export class MemberObject<Group> extends DurableObject
   async #wakeNewcomers(member: AnyGroup): Promise<void> {
     const { objectAt, objects } = this.#settings;
     const { addresses, removedAddresses = [] } = member.status().conf;
-    const known = [
-      ...addresses.map(({ address }) => address),
-      ...removedAddresses,
-    ];
+    const known = addresses.map((one) => one.address).concat(removedAddresses);
     await Promise.all(
       objects.filter((object) => !known.includes(object)).map((object) =>
         objectAt(object)?.stub().balsaWake()
@@ -269,7 +266,7 @@ export class MemberObject<Group> extends DurableObject
   }
 }
 
-/** An object cannot be emptied, so a restored group needs new ones. */
+/** An object keeps its old deployment's data, so a restored group needs new ones. */
 function addAdvice(error: unknown): never {
   if (!isRaftError(error, "identityMismatch")) throw error;
   throw new RaftError(

@@ -94,8 +94,8 @@ export function accessOf(group: object): MemberAccess | undefined {
 export const ELECTION_MS: unique symbol = Symbol("electionMs");
 
 /**
- * Stretches a time limit that suits the default election timeout of a second, if
- * that of `group` is longer.
+ * Scales a limit that was chosen for an election timeout of 1 s to that of `group`.
+ * It never shortens the limit.
  */
 export function scaleToElections(limitMs: number, group: object): number {
   const electionMs = accessOf(group)?.electionMs ??

@@ -127,6 +127,27 @@ describe("ChangeQueue", () => {
     }
   }
 
+  it("refuses no short call because of many slow restores", () =>
+    withVirtualTime(async () => {
+      const clock = systemClock();
+      const queue = new ChangeQueue(clock, () => 3);
+      const run = (name: string, ms: number, isRestore: boolean) => {
+        const deadline = clock.now() + (isRestore ? 60_000 : 1_000);
+        const call = { action: name, deadline, signal: undefined };
+        return queue.run(name, call, () => sleep(ms), { isRestore });
+      };
+      const restores = [..."abcdefghijkl"]
+        .map((name, at) => run(name, 1_500 + 500 * at, true));
+      for (let n = 0; n < 8; n++) {
+        await Promise.all([
+          run("x", 50, false),
+          run("y", 50, false),
+          sleep(900),
+        ]);
+      }
+      await Promise.all(restores);
+    }));
+
   it("refuses no short call because of a few slow changes", () =>
     withVirtualTime(async () => {
       const run = newHost(3);

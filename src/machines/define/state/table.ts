@@ -346,8 +346,9 @@ export class Table<
       const key = tryEncodeKey(after);
       if (key === undefined) return undefined;
       const schemas = bindings.get(this)?.schemas;
-      const isValid = schemas && acceptsKey(schemas, after) ||
-        isLikeStoredKeys(rows(), key);
+      const isValid = schemas
+        ? acceptsKey(schemas, after) || hasKeysOfType(rows(), key)
+        : hasKeysOfShape(rows(), key);
       return isValid ? key : undefined;
     };
     return new Selection(rows, range, encode, resume)
@@ -385,13 +386,23 @@ export class Table<
 
 /**
  * Keys sort by type first, so a cursor of another type would silently return the
- * first page or an empty one. The schema cannot decide alone: a table may have
- * none, and `after` may be a mere bound, such as the start of a tuple.
+ * first page or an empty one. The schema cannot decide alone, because `after` may be
+ * a mere bound, such as the start of a tuple.
  */
-function isLikeStoredKeys(rows: Rows, sortKey: string): boolean {
+function hasKeysOfType(rows: Rows, sortKey: string): boolean {
   const prefix = sortKey.slice(0, sortKey.startsWith("t") ? 2 : 1);
   return rows.first(narrowBounds({ prefix })) !== undefined ||
     rows.first(ALL) === undefined;
+}
+
+/**
+ * A table without a schema may mix numbers and strings, and may have lost all keys
+ * of the cursor's type. So it only tells tuples, which sort last, from other keys.
+ */
+function hasKeysOfShape(rows: Rows, sortKey: string): boolean {
+  return sortKey.startsWith("t")
+    ? hasKeysOfType(rows, "t")
+    : rows.first(ALL)?.startsWith("t") !== true;
 }
 
 function tryEncodeKey(key: unknown): string | undefined {

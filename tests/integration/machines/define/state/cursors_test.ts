@@ -350,7 +350,10 @@ describe("The cursor of a table", () => {
       for (const given of [schema, undefined]) {
         const leader = startTable(given, [key]);
         assert.equal(read(leader, { range: {} }, bound).entries.length, 1);
-        for (const [, after] of types.filter(([other]) => other !== schema)) {
+        const wrong = types.filter(([other, after]) =>
+          given ? other !== schema : Array.isArray(after) !== Array.isArray(key)
+        );
+        for (const [, after] of wrong) {
           for (const reverse of [false, true]) {
             assert.throws(
               () => read(leader, { range: { reverse } }, after),
@@ -363,8 +366,12 @@ describe("The cursor of a table", () => {
   });
 
   it("outlives all keys of its type", () => {
-    const mixed = startTable(z.union([z.int(), z.string()]), ["a"]);
-    assert.deepEqual(read(mixed, { range: {} }, 1).entries, [["a", 0]]);
+    for (const schema of [z.union([z.int(), z.string()]), undefined]) {
+      const mixed = startTable(schema, ["a"]);
+      assert.deepEqual(read(mixed, { range: {} }, 1).entries, [["a", 0]]);
+    }
+    const tuples = startTable(undefined, [["a"]]);
+    assert.equal(read(tuples, { range: {} }, [1]).entries.length, 1);
     assert.deepEqual(
       read(startTable(undefined, []), { range: {} }, 1).entries,
       [],
