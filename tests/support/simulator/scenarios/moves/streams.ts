@@ -97,7 +97,9 @@ export class Streams {
       await client.commands.write(key).catch((error) => {
         if (!isRaftError(error)) throw error;
         const { code, movedTo = "", outcome } = error;
-        if (outcome === "notAppended") this.refused.add(key);
+        // Other refusals are stored in a session, which a restore may roll back.
+        const isMove = code === "groupMoved" || code === "groupMoving";
+        if (isMove && outcome === "notAppended") this.refused.add(key);
         if (code !== "groupMoved") return;
         if (outcome === "notAppended") deployment.marks.hit("moveFollowed");
         client = this.#connect(
