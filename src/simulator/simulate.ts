@@ -101,18 +101,12 @@ export interface SimulateOptions<
     | undefined;
   /**
    * A non-negative integer that determines the run, including all options that
-   * are not overridden. Another release of Balsa may produce a different run.
+   * are not overridden.
    */
   readonly seed: number;
-  /**
-   * Fixed values for some options. The seed determines the others. The options
-   * may change in any release.
-   */
+  /** Fixed values for some options. The seed determines the others. */
   readonly overrides?: SimOverrides | undefined;
-  /**
-   * Called after each event. If it throws, the run fails with this error. The
-   * content of `line` is for diagnosis, and may change in any release.
-   */
+  /** Called after each event. If it throws, the run fails with this error. */
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
 
@@ -145,10 +139,7 @@ export type PartsOf<Machine> = Machine extends
 export interface SimFailure {
   /** Whether a safety check, a liveness check or the program itself failed. */
   readonly kind: FailureKind;
-  /**
-   * The violated property; `null` if the program crashed. Your machine's bugs
-   * usually fail `invariant` or `handlerBug`. Any release may add checks.
-   */
+  /** The violated property; `null` if the program crashed. */
   readonly check: CheckName | null;
   /** What went wrong, for a human reader. */
   readonly message: string;
