@@ -207,7 +207,9 @@ async function runMany(
   const reports: SeedReport[] = [];
   let failed = 0;
   await runInWorkers(words, Math.min(args.workers, seeds.length), (report) => {
-    reports.push(report);
+    if (reports.push(report) % 250 === 0) {
+      console.log(`${reports.length} of ${seeds.length} seeds have run`);
+    }
     if (report.failure === undefined) return;
     if (++failed <= MAX_PRINTED_FAILURES) printFailure(report, args);
   });

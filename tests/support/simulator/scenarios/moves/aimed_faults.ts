@@ -19,6 +19,8 @@ import type { Tenant } from "./tenant.ts";
 
 /** Long enough for the catalog's leader to cancel a draft. */
 const ISOLATION_MS = 8_000;
+/** Only moves pass these stages, so they come up less often than the others. */
+const MOVER_STAGES: readonly MoveStage[] = ["fencing", "fenced", "decided"];
 
 export class AimedFaults {
   /** The servers of the operators' latest calls. */
@@ -49,8 +51,9 @@ export class AimedFaults {
     return this.#mover.signal;
   }
 
-  draw(): boolean {
-    return !this.#world.deployment.isCalm && this.#random.chance(this.#rate);
+  draw(weight = 1): boolean {
+    return !this.#world.deployment.isCalm &&
+      this.#random.chance(this.#rate * weight);
   }
 
   /** Follows the steps of a restore, after each event of a server. */
@@ -99,7 +102,7 @@ export class AimedFaults {
 
   /** May crash the operator's program, a host or a cluster, or isolate a host. */
   inject(stage: MoveStage, site: Site): void {
-    if (!this.draw()) return;
+    if (!this.draw(MOVER_STAGES.includes(stage) ? 4 : 1)) return;
     const { deployment, sites } = this.#world;
     const { marks, network } = deployment;
     const random = this.#random;

@@ -61,6 +61,7 @@ export class Copy {
   continueIn(next: Copy): void {
     this.hasEnded = true;
     this.successors.push(next);
+    next.isUpgraded ||= this.isUpgraded;
     next.restoredFrom(this.keys);
   }
 

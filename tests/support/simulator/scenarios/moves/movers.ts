@@ -144,6 +144,9 @@ export class Movers {
       if (!faults.draw()) return result;
       throw new RaftError("stopped", "The response is lost");
     };
+    // The mover would catch a violation that one of its steps throws.
+    const violate = (message: string) =>
+      deployment.spawn(() => fail("catalog", message));
     const stepsOf = (site: Site): RunStep => async (step, input) => {
       const plan = input as MovePlan;
       if (step === "begin" && !moves.has(plan.id)) {
@@ -152,7 +155,7 @@ export class Movers {
         move = present(moves.get(plan.id));
       }
       if (force && (step === "finish" || step === "cancel")) {
-        if (site === to) fail("catalog", "A cluster was its own destination");
+        if (site === to) violate("A cluster was its own destination");
         present(move).isForced = true;
         deployment.marks.hit(`moveForced:${step as "cancel" | "finish"}`);
       }
@@ -160,11 +163,17 @@ export class Movers {
       if (step === "finish" || step === "cancel") {
         faults.inject("decided", site);
       }
-      return await send<unknown>(
+      const output = await send<unknown>(
         site,
         (_, server) =>
           present(site.viewOf(server).moves)[step](this.#name, input as never),
-      ) as never;
+      );
+      // Only a recovery may undo a decision.
+      const isRefused = Object(output).verdict === "refused";
+      if (isRefused && site.epoch === 0 && moves.get(plan.id)?.arrived) {
+        violate(`The move ${plan.id} has arrived, and is also refused`);
+      }
+      return output as never;
     };
     const result = await runMover({
       name: this.#name,
@@ -195,6 +204,7 @@ export class Movers {
   ): Promise<void> {
     const name = this.#name;
     this.#jobs.faults.inject("fenced", from);
+    from.onFence();
     const chunks = await send(from, async (catalog, server) => {
       await catalog.open("none", WAIT);
       const member = from.viewOf(server).find(move.group);

@@ -25,6 +25,7 @@ import type { Site, World } from "./site.ts";
 import { type Tenant, WAIT } from "./tenant.ts";
 import type { Server } from "../deployment.ts";
 
+const RECOVERIES = ["restoreCluster", "force", "truncate"] as const;
 const MAX_RECOVERIES = 3;
 const BLOB_BYTES = 20_000;
 
@@ -77,17 +78,23 @@ export class Operators {
     this.#repeat(["fill"], 6_000, () => this.#fill());
     for (let count = 0; count < 2; count++) {
       this.#repeat(
-        ["restoreCluster", "force", "truncate"],
+        RECOVERIES,
         40_000,
         () => this.#recover(),
       );
       this.#repeat(["fail"], 20_000, () => this.#fail());
     }
     this.#repeat(["backUpCluster"], 12_000, () => this.#backUp());
+    // A log that ends just before the plan of a move leaves a fence without a plan.
+    this.#site.onFence = () => {
+      const { deployment } = this.#world;
+      if (deployment.isCalm || !this.#random.chance(0.1)) return;
+      deployment.spawnUser(() => this.#recover(["truncate"]).catch(ignoreLoss));
+    };
   }
 
   #repeat(
-    operations: Operation[],
+    operations: readonly Operation[],
     meanMs: number,
     work: () => Promise<unknown>,
   ): void {
@@ -96,9 +103,7 @@ export class Operators {
     const random = this.#random.fork(`${operations}`);
     world.deployment.spawnUser(async () => {
       while (await this.#wait(random.below(2 * meanMs * this.#slowness))) {
-        await work().catch((error) => {
-          if (!(error instanceof ClusterLost)) throw error;
-        });
+        await work().catch(ignoreLoss);
       }
     });
   }
@@ -178,10 +183,9 @@ export class Operators {
     );
   }
 
-  async #recover(): Promise<void> {
+  async #recover(ways: readonly Operation[] = RECOVERIES): Promise<void> {
     const [site, random, recovery] = [this.#site, this.#random, this.#recovery];
-    const kinds = (["restoreCluster", "force", "truncate"] as const)
-      .filter((kind) => this.#world.has(kind))
+    const kinds = ways.filter((kind) => this.#world.has(kind))
       .filter((kind) =>
         kind !== "restoreCluster" || this.#clusterBackups.length > 0
       );
@@ -205,9 +209,7 @@ export class Operators {
             if (cluster.isLost) return false;
             await cluster.grow();
             return true;
-          }).catch((error) => {
-            if (!(error instanceof ClusterLost)) throw error;
-          });
+          }).catch(ignoreLoss);
         }
       });
       await recovery.followRunbook();
@@ -346,4 +348,8 @@ export class Operators {
       home.cluster.entries.all.get(name)?.stage === "active"
     );
   }
+}
+
+function ignoreLoss(error: unknown): void {
+  if (!(error instanceof ClusterLost)) throw error;
 }

@@ -117,6 +117,8 @@ export class Site implements ClusterProgram {
   missing = new Set<string>();
   /** Why each call of `retry` has not succeeded yet. */
   readonly waiting = new Map<Expectation, string>();
+  /** Called when a mover has fenced one of its groups. */
+  onFence = (): void => {};
   readonly #world: World;
   readonly #random: SimRandom;
   readonly #releases = new WeakMap<object, Release & { since: number }>();
