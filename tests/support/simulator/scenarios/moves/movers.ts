@@ -146,7 +146,9 @@ export class Movers {
     };
     // The mover would catch a violation that one of its steps throws.
     const violate = (message: string) =>
-      deployment.spawn(() => fail("catalog", message));
+      deployment.spawn(() =>
+        deployment.sleep(0).then(() => fail("catalog", message))
+      );
     const stepsOf = (site: Site): RunStep => async (step, input) => {
       const plan = input as MovePlan;
       if (step === "begin" && !moves.has(plan.id)) {
