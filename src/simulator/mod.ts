@@ -1,12 +1,13 @@
 /**
  * Deterministic simulation testing for your state machine.
  *
- * This entry point is **experimental**: its API may change in any release.
- *
  * {@linkcode simulate} runs whole clusters in virtual time, injects crashes,
  * partitions and disk faults, and checks safety after every event. When the
  * faults stop, the cluster must recover. A seed produces the same run on every
  * runtime, and {@linkcode shrink} reduces a failing run to a smaller one.
+ *
+ * Any release may change the run that a seed produces, and the options in
+ * {@linkcode SimOverrides}.
  *
  * @example Find a bug, and reproduce it from the seed
  * ```ts
@@ -32,7 +33,6 @@
  * assert.equal((await run(1)).hash, hash);
  * ```
  *
- * @experimental
  * @module
  */
 export {

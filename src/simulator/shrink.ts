@@ -44,7 +44,11 @@ const OPTIONS = z.strictObject(
 
 /** A smaller failing run. */
 export interface ShrinkResult {
-  /** The overrides that reproduce the run. */
+  /**
+   * The overrides that reproduce the run.
+   *
+   * @experimental The options may change in any release.
+   */
   readonly overrides: SimOverrides;
   /** The result of the run. */
   readonly result: SimResult;

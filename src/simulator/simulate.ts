@@ -17,11 +17,7 @@ import {
   wholeNumber,
 } from "../codec/options.ts";
 import type { SimRandom } from "./base/prng.ts";
-import {
-  type CheckName,
-  type FailureKind,
-  Violation,
-} from "./base/violation.ts";
+import { type CheckName, Violation } from "./base/violation.ts";
 import type {
   AnyMachine,
   AnyWorkload,
@@ -101,12 +97,18 @@ export interface SimulateOptions<
     | undefined;
   /**
    * A non-negative integer that determines the run, including all options that
-   * are not overridden.
+   * are not overridden. Another release of Balsa may produce a different run.
    */
   readonly seed: number;
-  /** Fixed values for some options. The seed determines the others. */
+  /**
+   * Fixed values for some options. The seed determines the others. The options
+   * may change in any release.
+   */
   readonly overrides?: SimOverrides | undefined;
-  /** Called after each event. If it throws, the run fails with this error. */
+  /**
+   * Called after each event. If it throws, the run fails with this error. The
+   * content of `line` is for diagnosis, and may change in any release.
+   */
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
 
@@ -138,8 +140,13 @@ export type PartsOf<Machine> = Machine extends
 /** Why a run failed. */
 export interface SimFailure {
   /** Whether a safety check, a liveness check or the program itself failed. */
-  readonly kind: FailureKind;
-  /** The violated property; `null` if the program crashed. */
+  readonly kind: "safety" | "liveness" | "crash";
+  /**
+   * The violated property; `null` if the program crashed. Your machine's bugs
+   * usually fail `invariant` or `handlerBug`.
+   *
+   * @experimental Any release may add or rename the other checks.
+   */
   readonly check: CheckName | null;
   /** What went wrong, for a human reader. */
   readonly message: string;
@@ -155,7 +162,11 @@ export interface SimFailure {
 export interface SimResult {
   /** Reproduces the run, together with the same overrides. */
   readonly seed: number;
-  /** The randomly chosen options with the overrides applied. */
+  /**
+   * The randomly chosen options with the overrides applied.
+   *
+   * @experimental The options may change in any release.
+   */
   readonly options: SimOptions;
   /** `undefined` if all checks passed. */
   readonly failure: SimFailure | undefined;

@@ -13,8 +13,9 @@ const MAX_WALKED_LENGTH = 1_000_000;
 /** Number of characters to show before the first difference. */
 const CONTEXT_LENGTH = 40;
 
+/** Returns a value as JSON, without the properties that are `undefined`. */
 export function describeData(value: unknown): string {
-  return excerpt(stringify(value), 0);
+  return excerpt(stringify(value, { omitsUnset: true }), 0);
 }
 
 /** Returns two different values as JSON, cut so that a difference is visible. */
@@ -34,13 +35,13 @@ function excerpt(text: string, from: number): string {
   }`;
 }
 
-function stringify(value: unknown): string {
+function stringify(value: unknown, { omitsUnset = false } = {}): string {
   if (value === undefined) return "undefined";
   if (isInstance(value, Promise)) return "a promise";
   let room = MAX_WALKED_LENGTH;
   const abbreviate = (key: string, part: unknown) => {
     if (room < 0) return "…";
-    const shown = replaced(part);
+    const shown = omitsUnset && part === undefined ? part : replaced(part);
     room -= 1 + key.length + (typeof shown === "string" ? shown.length : 0);
     return shown;
   };

@@ -57,13 +57,6 @@ export type CheckName =
   | "convergence"
   | "progress";
 
-/**
- * The class of a failure. `crash` means an unexpected exception.
- *
- * @internal
- */
-export type FailureKind = "safety" | "liveness" | "crash";
-
 /** Thrown by a failed check. Ends the run. */
 export class Violation extends Error {
   readonly check: CheckName;

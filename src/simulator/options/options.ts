@@ -440,7 +440,7 @@ export interface LimitOptions {
 
 /**
  * All options of a run. Times are in virtual milliseconds, and options that end
- * in `Rate` are probabilities from 0 to 1.
+ * in `Rate` are probabilities from 0 to 1. They may change in any release.
  */
 export interface SimOptions {
   /** Determines every random choice of the run. */
@@ -495,7 +495,10 @@ export type Overrides<T> = T extends readonly unknown[] ? T
   : T extends object ? { readonly [K in keyof T]?: Overrides<T[K]> }
   : T;
 
-/** Fixed values for some options. The seed determines the others. */
+/**
+ * Fixed values for some options. The seed determines the others. The options may
+ * change in any release.
+ */
 export type SimOverrides = Overrides<Omit<SimOptions, "seed">>;
 
 /** Adds the options that take effect only with the extras of our own tests. */

@@ -16,7 +16,7 @@ import type { Ready } from "../../../src/core/ready.ts";
 import type { Entry, EntryId, LogIndex } from "../../../src/core/types.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
 import type { SimResult } from "../../../src/simulator/mod.ts";
-import type { FailureKind } from "../../../src/simulator/base/violation.ts";
+import type { SimFailure } from "../../../src/simulator/mod.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
 import { simulateNamed } from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
@@ -29,7 +29,7 @@ export interface Bug {
   /** The wrong behaviour and the rule that it breaks. */
   readonly description: string;
   /** The kind of failure that the bug causes. */
-  readonly breaks: FailureKind;
+  readonly breaks: SimFailure["kind"];
   readonly hooks?: SimHooks;
   /** Replaces methods. Returns a function that restores them. */
   readonly patch?: () => () => void;

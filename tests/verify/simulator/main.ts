@@ -7,8 +7,11 @@
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import type { FailureKind } from "../../../src/simulator/base/violation.ts";
-import { shrink, type SimResult } from "../../../src/simulator/mod.ts";
+import {
+  shrink,
+  type SimFailure,
+  type SimResult,
+} from "../../../src/simulator/mod.ts";
 import {
   parseArguments,
   type SimArguments,
@@ -42,7 +45,7 @@ const EXIT = {
   difference: 5,
   usage: 64,
 } as const satisfies Readonly<
-  Record<FailureKind | "ok" | "marks" | "difference" | "usage", number>
+  Record<SimFailure["kind"] | "ok" | "marks" | "difference" | "usage", number>
 >;
 
 /** Maximum number of failures that a campaign prints in full. */

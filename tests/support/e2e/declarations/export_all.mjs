@@ -43,12 +43,17 @@ function compile(code) {
   return ts.createProgram([FILE], OPTIONS, host);
 }
 
-/** Excludes private members, and those of the runtime and of other packages. */
+/**
+ * Excludes private and experimental members, and those of the runtime and of other
+ * packages.
+ */
 function isOurs(declaration) {
   if (declaration === undefined) return true;
   const { fileName } = declaration.getSourceFile();
   const flags = ts.getCombinedModifierFlags(declaration);
-  return !/node_modules\/(?!@balsa)/.test(fileName) &&
+  const isExperimental = ts.getJSDocTags(declaration)
+    .some(({ tagName }) => tagName.text === "experimental");
+  return !isExperimental && !/node_modules\/(?!@balsa)/.test(fileName) &&
     !(flags & ts.ModifierFlags.NonPublicAccessibilityModifier);
 }
 

@@ -17,6 +17,7 @@ import { connect } from "@balsa/raft/client";
 import { KvMachine, withLock } from "@balsa/raft/machines/kv";
 import { drainable, startMember } from "@balsa/raft/member";
 import { rpcApp } from "@balsa/raft/rpc";
+import { SimRandom, simulate } from "@balsa/raft/simulator";
 import { machineCases, startTestCluster } from "@balsa/raft/testing";
 import { honoHandler } from "@balsa/raft/transports/websocket";
 import { Hono } from "hono";
@@ -93,3 +94,10 @@ export const handler = drainable(() => new Response());
 export const body = limitBodies(anything, anything).json(anything, String);
 export const cases = machineCases(anything);
 export const events = honoHandler(anything, anything);
+export const run = await simulate({
+  machine: newUsers,
+  next: () => anything,
+  seed: 1,
+});
+export const picked = new SimRandom(1).pick([plan]);
+export const shuffled = new SimRandom(1).shuffle([plan]);
