@@ -94,7 +94,9 @@ export class ChangeQueue {
     const leftMs = Math.max(0, deadline - clock.now());
     const rounds = Math.max(1, Math.floor(leftMs / ROUND_MS));
     if (ahead >= rounds * this.#slots) throw overloaded();
-    if (ahead <= FEW_CHANGES) this.#latest = undefined;
+    if (this.#busyCount + this.#waiting.size <= FEW_CHANGES) {
+      this.#latest = undefined;
+    }
     const { promise: begun, reject, resolve: begin } = withResolvers();
     const refuse = () => reject(overloaded());
     const queued = { name, deadline, isRestore, begin, refuse };
@@ -139,7 +141,7 @@ export class ChangeQueue {
     for (const queued of this.#waiting) {
       const leftMs = queued.deadline - this.#clock.now();
       const isTooLate = leftMs < (this.#latest?.ms ?? -Infinity);
-      if (!isTooLate && !this.#hasRoom(leftMs / SAFETY_FACTOR)) return;
+      if (!isTooLate && !this.#hasRoom(leftMs)) return;
       this.#waiting.delete(queued);
       if (isTooLate) queued.refuse();
       else {
@@ -149,11 +151,13 @@ export class ChangeQueue {
     }
   }
 
-  /** Returns true if one more change is expected to finish within `budgetMs`. */
-  #hasRoom(budgetMs: number): boolean {
+  /** Returns true if one more change is expected to finish within `leftMs`. */
+  #hasRoom(leftMs: number): boolean {
     if (this.#running.size >= this.#slots) return false;
     const busy = this.#busyCount;
     const { ms, count } = this.#latest ?? { ms: INITIAL_CHANGE_MS, count: 1 };
-    return busy < FEW_CHANGES || (busy + 1) * ms / count <= budgetMs;
+    // One more than have run together before is a small step, and needs no margin.
+    const margin = this.#latest && busy <= count ? 1 : SAFETY_FACTOR;
+    return busy < FEW_CHANGES || margin * (busy + 1) * ms / count <= leftMs;
   }
 }

@@ -148,6 +148,34 @@ describe("ChangeQueue", () => {
       await Promise.all(restores);
     }));
 
+  it("forgets one slow change, although restores keep running", () =>
+    withVirtualTime(async () => {
+      const clock = systemClock();
+      const queue = new ChangeQueue(clock, () => 3);
+      const run = (name: string, ms: number, isRestore = false) => {
+        const deadline = clock.now() + 2 * ms;
+        const call = { action: name, deadline, signal: undefined };
+        return queue.run(name, call, () => sleep(ms), { isRestore });
+      };
+      const restores = [..."abcdefghij"].map((name) => run(name, 9_000, true));
+      await run("slow", 2_500);
+      await run("short", 100);
+      await Promise.all(restores);
+    }));
+
+  it("stops refusing a steady stream that only waits for the network", () =>
+    withVirtualTime(async () => {
+      const run = newHost(3);
+      const runs = await storm(12, async (caller) => {
+        await sleep(100 * Number(caller));
+        for (let n = 0; n < 30; n++) {
+          await run(`${caller} ${n}`, 3_000, () => sleep(1_700))
+            .catch((error) => assert(n < 15, error));
+        }
+      });
+      assertEquals(runs, [["ok", 12]]);
+    }));
+
   it("refuses no short call because of a few slow changes", () =>
     withVirtualTime(async () => {
       const run = newHost(3);
