@@ -152,7 +152,6 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
   const [cancel, force] = [flags.has("cancel"), flags.has("force")];
   const [source, destination] = [call.servers, call.destination];
   let text = "";
-  const progress = (step: string) => text = step;
   const tried = new Set<string>();
   const move = async (
     signal: AbortSignal,
@@ -162,6 +161,8 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     const to = await destination.resolveAddress("", { mayBeDown: true });
     if (tried.has(`${from.url} ${to.url}`)) throw failure;
     tried.add(`${from.url} ${to.url}`);
+    const steps = new Set<string>();
+    const progress = (step: string) => steps.add(text = step);
     const options = { from, to, cancel, force, progress, signal };
     return await moveGroup(name, options).catch((error) => {
       // If a host has died, continue with another one.
@@ -170,7 +171,7 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
       }
       // A retry that could not start must not hide that the move is unfinished.
       const hasEnded = isRaftError(error) && error.outcome === "notAppended" &&
-        !error.retryable;
+        (steps.size > 1 || !error.retryable);
       throw hasEnded ? error : failure ?? error;
     });
   };

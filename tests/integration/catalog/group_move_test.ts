@@ -462,6 +462,32 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
+  it("is not reported once the retry on another host has canceled it", () =>
+    withClusters(async (east, west) => {
+      const dying = `${west.url}/dying`;
+      let isDead = false;
+      west.proxy = async (request, forward) => {
+        const { url } = request;
+        const isDying = url.startsWith(dying);
+        if (isDying ? isDead : url.includes("/restore")) {
+          return new Response(BAD_GATEWAY, { status: 502 });
+        }
+        if (!isDying) return await forward();
+        isDead = url.endsWith("/admit");
+        return await west.fetch(
+          new Request(url.replace("/dying", ""), request),
+        );
+      };
+      const { err } = await east.groups(
+        "move",
+        NAME,
+        `--to=${dying},${west.url}`,
+        `--to-token-file=${west.tokenFile}`,
+      );
+      assertMentions(err, "the move is canceled");
+      await assertHome(east, west);
+    }));
+
   it("is not canceled while the destination serves a copy from another way", () =>
     withClusters(async (east, west) => {
       await interrupt(east, west);
