@@ -409,10 +409,15 @@ export class Site implements ClusterProgram {
     }
   }
 
-  /** A group and its replacement both need room, so drafts do not count. */
+  /**
+   * A group and its replacement both need room, so drafts do not count, even once
+   * a recovery has kept them as unclaimed.
+   */
   #checkQuota({ view }: Running): void {
     const { maxStateBytes = Infinity } = view.usage() ?? {};
+    const unclaimed = view.unclaimed();
     const bytes = view.list()
+      .filter(({ member }) => !unclaimed.has(member?.group ?? 0))
       .reduce((sum, { member }) => sum + (member?.status().stateBytes ?? 0), 0);
     const maxBytes = maxStateBytes * (1 + RESERVE + QUOTA_RATIO);
     if (bytes <= maxBytes || this.#world.hasFaults) return;
