@@ -539,8 +539,8 @@ export class Reads<Q, A> {
   }
 
   #timeoutError(read: Read<Q, A>): RaftError {
-    const { core: { leader }, engine, group, machineWatch, runner } =
-      this.#context;
+    const { core, engine, group, machineWatch, runner } = this.#context;
+    const leader = core.liveLeader;
     if (this.#parked?.has(read) === true) {
       return new RaftError(
         "timeout",

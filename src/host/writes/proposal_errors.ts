@@ -109,7 +109,7 @@ export function resultGone(entry: EntryId): RaftError {
 /** Returns the error for a proposal whose deadline has passed. */
 export function expired(
   { isNotAppended }: Pick<Proposal<never>, "isNotAppended">,
-  { core: { leader }, engine, group, machineWatch }: MemberContext,
+  { core: { liveLeader: leader }, engine, group, machineWatch }: MemberContext,
 ): RaftError {
   const lostPeers = engine.connections.describeLost(group);
   const machineWait = machineWatch.describe();

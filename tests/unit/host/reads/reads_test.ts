@@ -9,7 +9,13 @@ import {
   leaderAndFollower,
   lose,
 } from "../../../support/host/outcomes.ts";
-import { watch, withGroup, withWorld } from "../../../support/host/world.ts";
+import {
+  INITIAL_MEMBERS,
+  memberAt,
+  watch,
+  withGroup,
+  withWorld,
+} from "../../../support/host/world.ts";
 import { memberContext } from "../../../support/host/member_context.ts";
 
 describe("read()", () => {
@@ -17,6 +23,20 @@ describe("read()", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const error = await world.error(member.read(null, { timeoutMs: 700 }));
+      assertEquals(codeAndOutcome(error), ["noLeader", undefined]);
+    }));
+
+  it("rejects with noLeader on a learner whose leader has died, as its status says", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
+      const joining = { members: undefined, join: true };
+      const learner = await world.member(4, undefined, joining);
+      const add = [{ ...memberAt(4), role: "learner" } as const];
+      await world.value(leader.changeMembership({ add }));
+      await world.advance(1_000);
+      world.network.drop = () => true;
+      const error = await world.error(learner.read(null, { timeoutMs: 5_000 }));
+      assertEquals(learner.status().leader, null);
       assertEquals(codeAndOutcome(error), ["noLeader", undefined]);
     }));
 
