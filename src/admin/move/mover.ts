@@ -215,8 +215,9 @@ class Mover {
     progress(
       "restoring the group in the source; `balsa explain` shows any failure",
     );
-    await this.#retry(source, "cancel", plan);
     for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
+      // A recovery of the source may lose the cancellation, so keep repeating it.
+      await this.#retry(source, "cancel", plan);
       const found = await this.#retry(source, "describe", null);
       if (found.plan?.id !== plan.id) return;
       await sleep(POLL_MS);

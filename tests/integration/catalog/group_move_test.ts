@@ -462,6 +462,14 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
+  it("does not result from a cancellation that the source has lost", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west);
+      intercept(east, /\/cancel$/, () => Promise.resolve(Response.json(null)));
+      await move(east, west, { cancel: true });
+      await assertHome(east, west);
+    }));
+
   it("is not reported once the retry on another host has canceled it", () =>
     withClusters(async (east, west) => {
       const dying = `${west.url}/dying`;
