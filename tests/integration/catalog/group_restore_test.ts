@@ -497,6 +497,44 @@ describe("catalog.create() with a backup", () => {
       assertEquals(await (await restore("tenant-0")).queries.size(1), 300_000);
     }));
 
+  it("lets a replacement migrate in the room of the group that it replaces", () =>
+    withHosts(1, async (hosts) => {
+      const define = (version: number) =>
+        defineMachine({
+          version,
+          migrations: version > 1
+            ? { 2: { rows: (row: string) => row.padEnd(11_000) } }
+            : {},
+          state: { rows: new Table({ key: z.int(), row: z.string() }) },
+          commands: {
+            fill: {
+              run({ rows }) {
+                for (let n = 0; n < 30; n++) rows.set(n, "x".repeat(10_000));
+              },
+            },
+          },
+          queries: { size: ({ rows }) => rows.get(0)?.length },
+        });
+      const start = async (version: number) => {
+        const limits = { maxStateBytes: 500_000 };
+        const host = await hosts.startHost(1, { limits });
+        const members = [addressOf(1)];
+        const newMachine = () => define(version)();
+        return {
+          host,
+          catalog: await startCatalog(host, { members, newMachine }),
+        };
+      };
+      const old = await start(1);
+      const group = await old.catalog.create("a");
+      await group.commands.fill();
+      const backup = stream(await toBytes(await group.backup()));
+      await old.host.stop();
+      const { catalog } = await start(2);
+      const restored = await catalog.create("a", { ...RESTORE, backup });
+      assertEquals(await restored.queries.size(), 11_000);
+    }));
+
   it("replaces a group with another one's data only if `from` names it", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);

@@ -111,6 +111,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   {
     id: "draft-competes-with-its-predecessor",
     what: "a large group cannot be replaced by a backup that needs a migration",
+    // The scenario rarely restores an old backup over a full, upgraded group.
+    tests: ["tests/integration/catalog/group_restore_test.ts"],
     patches: [{
       file: "src/host/engine/state_memory.ts",
       find: `usage.isHidden?.()`,

@@ -102,16 +102,16 @@ export class Copy {
 /** One plan, from when a mover proposes it. */
 export class Move {
   readonly plan: MovePlan;
-  readonly source: Copy | undefined;
+  /** The copy that was last backed up for it. */
+  source: Copy | undefined;
   /** The copy in the destination. */
   arrived: Copy | undefined;
   /** True once an operator has taken the responsibility for its end. */
   isForced = false;
   #reported: string | undefined;
 
-  constructor(plan: MovePlan, source: Copy | undefined) {
+  constructor(plan: MovePlan) {
     this.plan = plan;
-    this.source = source;
   }
 
   /** Called when a command succeeds. */

@@ -152,7 +152,7 @@ export class Movers {
     const stepsOf = (site: Site): RunStep => async (step, input) => {
       const plan = input as MovePlan;
       if (step === "begin" && !moves.has(plan.id)) {
-        moves.set(plan.id, new Move(plan, from.copies.all.get(plan.group)));
+        moves.set(plan.id, new Move(plan));
       } else if (step !== "admit" && step !== "describe") {
         move = present(moves.get(plan.id));
       }
@@ -211,7 +211,9 @@ export class Movers {
       await catalog.open("none", WAIT);
       const member = from.viewOf(server).find(move.group);
       if (!member) throw new RaftError("unknownGroup", "It does not run here");
+      const source = from.copies.all.get(move.group);
       const backup = await readChunks(await member.backup(WAIT));
+      present(this.#world.moves.get(move.id)).source = source;
       if (this.#random.chance(0.5)) await member.snapshot();
       return backup;
     });

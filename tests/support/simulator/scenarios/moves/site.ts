@@ -123,6 +123,7 @@ export class Site implements ClusterProgram {
   readonly #random: SimRandom;
   readonly #releases = new WeakMap<object, Release & { since: number }>();
   readonly #running = new WeakMap<object, Running>();
+  #voters = "";
   readonly #pendingSince = new Map<string, number>();
   #observed = 0;
   #disturbedAt = 0;
@@ -375,6 +376,10 @@ export class Site implements ClusterProgram {
 
   /** No version rises while an old voter runs. */
   checkVersions(): void {
+    // A new host may get its vote long after it was added.
+    const voters = `${this.cluster.status?.conf.voters}`;
+    if (voters !== this.#voters) this.#changedAt = this.#now;
+    this.#voters = voters;
     for (const server of this.servers) {
       const running = this.#running.get(server.process);
       if (server.isUp && running) this.#checkVersionsOn(running);
