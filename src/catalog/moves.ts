@@ -219,7 +219,8 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
       deployment: this.deployment,
       verdict,
       hasName,
-      hasCopy: hasName && entry.isRestored === true ||
+      // A group that is leaving under this plan is the source's, or a backup of it.
+      hasCopy: hasName && !!entry.isRestored && entry.move?.id !== plan.id ||
         entries.hasMovedSince(name, plan),
       isRecovered: entries.predatesRecovery({ revision: 0 }),
     };

@@ -470,6 +470,21 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
+  it("does not pass for its own copy, which --force would trust", () =>
+    withClusters(async (east, west) => {
+      await move(east, west);
+      await interrupt(west, east);
+      const step = async (name: string, input: unknown) => {
+        const url = `${west.url}/groups/${NAME}/move/${name}`;
+        const headers = { ...west.headers, "content-type": "application/json" };
+        const body = JSON.stringify({ input });
+        return await (await fetch(url, { method: "POST", headers, body }))
+          .json();
+      };
+      const { plan } = await step("describe", null);
+      assertEquals((await step("inspect", plan)).hasCopy, false);
+    }));
+
   it("is not reported once the retry on another host has canceled it", () =>
     withClusters(async (east, west) => {
       const dying = `${west.url}/dying`;

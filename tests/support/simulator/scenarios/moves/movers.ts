@@ -5,7 +5,7 @@
  * @module
  */
 import { runMover, type RunStep } from "../../../../../src/admin/move/mover.ts";
-import type { MovePlan } from "../../../../../src/catalog/entries.ts";
+import { moveOf, type MovePlan } from "../../../../../src/catalog/entries.ts";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
@@ -132,6 +132,7 @@ export class Movers {
     const { signal } = faults;
     let callsLeft = command.maxCalls ?? Infinity;
     let move: Move | undefined;
+    let hasVerdict = false;
     const send = async <T>(site: Site, call: Call<T>): Promise<T> => {
       signal.throwIfAborted();
       if (callsLeft-- <= 0) throw new RaftError("forbidden", "Ctrl-C");
@@ -157,7 +158,11 @@ export class Movers {
         move = present(moves.get(plan.id));
       }
       if (force && (step === "finish" || step === "cancel")) {
-        if (site === to) violate("A cluster was its own destination");
+        // `--cancel --force` is meant for a URL at which nothing responds.
+        const entry = to.cluster.entries.all.get(this.#name);
+        if (hasVerdict && moveOf(entry)?.id === plan.id) {
+          violate("A cluster was its own destination");
+        }
         present(move).isForced = true;
         deployment.marks.hit(`moveForced:${step as "cancel" | "finish"}`);
       }
@@ -170,6 +175,7 @@ export class Movers {
         (_, server) =>
           present(site.viewOf(server).moves)[step](this.#name, input as never),
       );
+      hasVerdict ||= step === "decide";
       // Only a recovery may undo a decision.
       const isRefused = Object(output).verdict === "refused";
       if (isRefused && site.epoch === 0 && moves.get(plan.id)?.arrived) {
