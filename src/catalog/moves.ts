@@ -215,12 +215,16 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     // A recovery may have kept the entry and lost the data. The source would then
     // delete the only copy.
     if (hasName && verdict === "arrived") await this.#confirm(entry, wait);
+    // A group that is leaving under this plan is the source's, or a backup of it.
+    const isSource = moveOf(entry)?.id === plan.id;
+    // Recoveries can revive two opposite moves. If each had to wait for the deletion
+    // of the other's group, neither could be canceled.
+    const isLeaving = hasName && entry.move && !entry.isCanceled && !isSource;
     return {
       deployment: this.deployment,
       verdict,
-      hasName,
-      // A group that is leaving under this plan is the source's, or a backup of it.
-      hasCopy: hasName && !!entry.isRestored && entry.move?.id !== plan.id ||
+      hasName: hasName && !isLeaving,
+      hasCopy: hasName && entry.isRestored === true && !isSource ||
         entries.hasMovedSince(name, plan),
       isRecovered: entries.predatesRecovery({ revision: 0 }),
     };
