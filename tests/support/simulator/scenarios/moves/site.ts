@@ -234,6 +234,9 @@ export class Site implements ClusterProgram {
       const [newest] = confs.sort((a, b) => b.version - a.version);
       const isComplete = confs.length === this.servers.length;
       if (isDiscarded || !isComplete || !newest?.voters.includes(id)) continue;
+      // A witness has a vote before it has stored anything.
+      const own = this.#running.get(server.process)?.view.find(group)?.status();
+      if (newest.witnesses.includes(id) && !own?.lastIndex) continue;
       fail(
         "acknowledgedDurable",
         `The removed member ${id} exits, although it is still a voter of ${label}`,
