@@ -15,6 +15,7 @@ import {
   backupChunks,
   BackupReader,
 } from "../../../src/codec/backup_format.ts";
+import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
 import { noop, withResolvers } from "../../../src/util/tasks.ts";
 import {
@@ -726,6 +727,18 @@ describe("a group that a move has fenced", () => {
       assertEquals(old.problems().map(({ code }) => code), ["groupMoving"]);
       await sleep(5_000);
       assertEquals([charges.length, old.status().quiesced], [1, true]);
+    }));
+
+  it("can be deleted at any moment after its move is canceled", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, host } = await hosts.start(1);
+      const { moves } = present(findCatalog(host));
+      for (let delayMs = 0; delayMs < 30; delayMs++) {
+        await put(await catalog.create("a"), "key");
+        await moves.cancel("a", (await holdMove(host, "a")).plan);
+        await sleep(delayMs);
+        assertEquals(await catalog.delete("a"), true);
+      }
     }));
 
   it("gives no backup on a host that has missed the cancellation", () =>
