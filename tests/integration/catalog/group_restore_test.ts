@@ -36,6 +36,24 @@ import { sleep, until } from "../../support/waiting.ts";
 
 const RESTORE = { replace: true, timers: "keep" } as const;
 
+/** Its second version makes each row a tenth longer. */
+function newPadded(version: number) {
+  const rows = (row: string) => row.padEnd(11_000);
+  return defineMachine({
+    version,
+    migrations: version > 1 ? { 2: { rows } } : {},
+    state: { rows: new Table({ key: z.int(), row: z.string() }) },
+    commands: {
+      fill: {
+        run({ rows }) {
+          for (let n = 0; n < 30; n++) rows.set(n, "x".repeat(10_000));
+        },
+      },
+    },
+    queries: { size: ({ rows }) => rows.get(0)?.length },
+  })();
+}
+
 async function toBytes(backup: GroupBackup): Promise<Uint8Array> {
   const chunks = [];
   for await (const chunk of backup.chunks()) chunks.push(chunk.slice());
@@ -500,27 +518,11 @@ describe("catalog.create() with a backup", () => {
 
   it("lets a replacement migrate in the room of the group that it replaces", () =>
     withHosts(1, async (hosts) => {
-      const define = (version: number) =>
-        defineMachine({
-          version,
-          migrations: version > 1
-            ? { 2: { rows: (row: string) => row.padEnd(11_000) } }
-            : {},
-          state: { rows: new Table({ key: z.int(), row: z.string() }) },
-          commands: {
-            fill: {
-              run({ rows }) {
-                for (let n = 0; n < 30; n++) rows.set(n, "x".repeat(10_000));
-              },
-            },
-          },
-          queries: { size: ({ rows }) => rows.get(0)?.length },
-        });
       const start = async (version: number) => {
         const limits = { maxStateBytes: 500_000 };
         const host = await hosts.startHost(1, { limits });
         const members = [addressOf(1)];
-        const newMachine = () => define(version)();
+        const newMachine = () => newPadded(version);
         return {
           host,
           catalog: await startCatalog(host, { members, newMachine }),
@@ -534,6 +536,31 @@ describe("catalog.create() with a backup", () => {
       const { catalog } = await start(2);
       const restored = await catalog.create("a", { ...RESTORE, backup });
       assertEquals(await restored.queries.size(), 11_000);
+    }));
+
+  it("does not migrate before a slow host with the old release has responded", () =>
+    withHosts(3, async (hosts) => {
+      const start = async (id: number, version: number) =>
+        await startCatalog(await hosts.startHost(id), {
+          members: hosts.ids.map(addressOf),
+          newMachine: () => newPadded(version),
+        });
+      const [catalog] = await Promise.all([
+        start(1, 2),
+        start(2, 2),
+        start(3, 1),
+      ]);
+      const group = await catalog.create("a");
+      await group.commands.fill();
+      assertEquals(group.status().versions?.stored, 1);
+      const backup = stream(await toBytes(await group.backup()));
+      hosts.network.partition([addressOf(3)], [addressOf(1), addressOf(2)]);
+      const [restored] = await Promise.all([
+        catalog.create("b", { backup, from: "a", timers: "keep" }),
+        sleep(1_500).then(() => hosts.network.heal()),
+      ]);
+      await sleep(5_000);
+      assertEquals(restored.status().versions?.stored, 1);
     }));
 
   it("replaces a group with another one's data only if `from` names it", () =>

@@ -216,6 +216,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   {
     id: "restore-overlooks-a-slow-host",
     what: "a restored group migrates before an old host has responded",
+    // The scenario checks versions only without faults, when few hosts are slow.
+    tests: ["tests/integration/catalog/group_restore_test.ts"],
     patches: [{
       file: "src/catalog/draft_builder.ts",
       find: `one.lastContactMs ?? unheardMs`,
