@@ -9,6 +9,7 @@ import {
   ToolError,
   verifyBackup,
 } from "@balsa/raft/recovery";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { formatBackupName } from "../../../src/codec/backup_name.ts";
 import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
@@ -94,6 +95,38 @@ describe("restore", () => {
       const next = await session.propose(command, { sequence: 2 });
       const revision = 11 + 10 ** 12 + 1;
       assertEquals(next.result, { type: "put", revision });
+    }));
+
+  it("notices any change to the file after it was verified", () =>
+    withSite(async (site) => {
+      const file = await makeBackup(site);
+      const bytes = readFileSync(file);
+      const { group } = await site.start("other", "orders", {
+        id: 2,
+        members: [{ id: 2, address: addressOf(2) }],
+      });
+      await fill(group, "other", 1);
+      await backUp(group, site.path("other.backup"));
+      const changes = [readFileSync(site.path("other.backup"))];
+      for (let at = bytes.length - 1; at >= 0; at -= 13) {
+        const flipped = Buffer.from(bytes);
+        flipped[at] = ~present(bytes[at]);
+        changes.push(flipped, bytes.subarray(0, at));
+      }
+      for (const changed of changes) {
+        writeFileSync(file, bytes);
+        const storage = new MemoryStorage();
+        const open = storage.open.bind(storage);
+        storage.open = (identity) => {
+          writeFileSync(file, changed);
+          return open(identity);
+        };
+        const restoring = restore(
+          options(site, { directory: undefined, storage }),
+        );
+        const { message } = await assertRejects(() => restoring, Error);
+        assertMatch(message, /Cannot read the backup|the file changed/);
+      }
     }));
 
   it("creates one cluster from several restored members", () =>
