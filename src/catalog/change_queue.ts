@@ -22,17 +22,17 @@ export const MAX_CHANGES = 32;
  */
 const MAX_CLUSTER_CHANGES = 3 * MAX_CHANGES;
 /**
- * Limits the length of the queue: a call may find one full set of slots ahead of
- * it for each such part of its timeout.
+ * Assumed time to finish one full batch of changes. A call is refused at once if
+ * the batches ahead of it would exceed its timeout.
  */
 const ROUND_MS = 4_000;
 /** Pessimistic time per concurrent change, until one has been measured. */
 const INITIAL_CHANGE_MS = 400;
-/** A change begins only if it may take this many times longer than expected. */
+/** Multiplies a change's expected duration before it is compared with its deadline. */
 const SAFETY_FACTOR = 2;
-/** Up to this many changes are no burst, so they need no estimate. */
+/** This many changes may always run concurrently, regardless of the estimate. */
 const FEW_CHANGES = 4;
-/** The part of its time that a call may spend in the queue. */
+/** The fraction of its timeout that a call may spend in the queue. */
 const MAX_WAIT_RATIO = 0.9;
 /** A change that takes longer gives up its slot, so that it cannot block others. */
 const STUCK_MS = 10_000;
@@ -156,7 +156,7 @@ export class ChangeQueue {
     if (this.#running.size >= this.#slots) return false;
     const busy = this.#busyCount;
     const { ms, count } = this.#latest ?? { ms: INITIAL_CHANGE_MS, count: 1 };
-    // One more than have run together before is a small step, and needs no margin.
+    // Raising the measured concurrency by one is low risk, so it needs no margin.
     const margin = this.#latest && busy <= count ? 1 : SAFETY_FACTOR;
     return busy < FEW_CHANGES || margin * (busy + 1) * ms / count <= leftMs;
   }

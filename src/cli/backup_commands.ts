@@ -170,6 +170,7 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
         return move(signal, error);
       }
       // A retry that could not start must not hide that the move is unfinished.
+      // Its first step only reads, so it has started once it reports a second.
       const hasEnded = isRaftError(error) && error.outcome === "notAppended" &&
         (steps.size > 1 || !error.retryable);
       throw hasEnded ? error : failure ?? error;

@@ -34,8 +34,8 @@ export function registeredAddress(
 }
 
 /**
- * Replaces the rows of a removed member with a tombstone, without which the
- * object could bootstrap an empty group.
+ * Deletes a removed member's rows. The tombstone prevents the empty object from
+ * bootstrapping a new group.
  */
 export async function markRemoved({ storage }: ObjectState): Promise<void> {
   await storage.put(REMOVED_KEY, true);

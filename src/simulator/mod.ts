@@ -6,8 +6,8 @@
  * faults stop, the cluster must recover. A seed produces the same run on every
  * runtime, and {@linkcode shrink} reduces a failing run to a smaller one.
  *
- * Any release may change the run that a seed produces, and the options in
- * {@linkcode SimOverrides}.
+ * Seeds and {@linkcode SimOverrides} are not stable across releases: the same seed
+ * may produce a different run, and the options may change.
  *
  * @example Find a bug, and reproduce it from the seed
  * ```ts

@@ -49,7 +49,7 @@ export function removalReason(
   group: string | GroupId,
   { reason, version }: Removal,
 ): StopReason {
-  // A Durable Object has no directory, and cannot rejoin.
+  // This advice does not apply to Durable Objects, which have no data directory.
   const advice = isWorkerd()
     ? ""
     : '. To use this server again, move its data aside, start a new member with an empty directory and run "balsa add ADDRESS"';

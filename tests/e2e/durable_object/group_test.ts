@@ -253,7 +253,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
     assertEquals((await edge.counts()).constructors, 3);
     assertEquals(await edge.json("/object/wnam/tables"), []);
 
-    // Without its rows, it must not bootstrap an empty group.
+    // The object's storage is now empty, but it must not bootstrap a new group.
     await edge.restart({ OPTIONS: { members: ["wnam"] } });
     await until(async () => {
       const { message } = await failureOf(edge, "status", { timeoutMs: 1_000 });

@@ -40,7 +40,7 @@ describe("a group of Durable Objects with nodejs_compat", () => {
     }
   });
 
-  it("logs through console", async () => {
+  it("logs to the console, preserving the log level", async () => {
     const variables = { OPTIONS: { members: ["enam"] } };
     await using edge = new Workerd(script, variables, OPTIONS);
     await (await edge.fetch("/status")).text();

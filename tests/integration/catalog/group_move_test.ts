@@ -462,7 +462,7 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
-  it("does not result from a cancellation that the source has lost", () =>
+  it("is canceled even if the source loses the first cancellation", () =>
     withClusters(async (east, west) => {
       await interrupt(east, west);
       intercept(east, /\/cancel$/, () => Promise.resolve(Response.json(null)));
@@ -470,7 +470,7 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
-  it("does not pass for its own copy, which --force would trust", () =>
+  it("does not report the source's own group as a copy", () =>
     withClusters(async (east, west) => {
       await move(east, west);
       await interrupt(west, east);

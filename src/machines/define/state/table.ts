@@ -386,8 +386,8 @@ export class Table<
 
 /**
  * Keys sort by type first, so a cursor of another type would silently return the
- * first page or an empty one. The schema cannot decide alone, because `after` may be
- * a mere bound, such as the start of a tuple.
+ * first page or an empty one. Checking the schema is not enough, because `after`
+ * may be a bound that is not a valid key, such as a tuple prefix.
  */
 function hasKeysOfType(rows: Rows, sortKey: string): boolean {
   const prefix = sortKey.slice(0, sortKey.startsWith("t") ? 2 : 1);

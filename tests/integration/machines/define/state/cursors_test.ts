@@ -339,7 +339,7 @@ describe("The cursor of a table", () => {
     return leader;
   }
 
-  it("must have the type of the keys, with or without a schema", () => {
+  it("must match the table's key type, with or without a schema", () => {
     const types: [z.ZodType<TableKey>, key: TableKey, bound: TableKey][] = [
       [z.int().positive(), 1, 0],
       [z.string().min(1), "test", ""],
