@@ -299,7 +299,7 @@ export async function prepareRestore(
           : { manifest: reader.manifest, ...await liftFence(reader.chunks()) };
         await restoreGroup(source, target, (bytes) => progress?.(done + bytes));
         done += reader.bytes;
-      }, { isVerified: true });
+      });
       if (read.digest === digest) continue;
       throw new ToolError(
         `Cannot restore "${file}": the file changed while it was being read`,

@@ -107,7 +107,10 @@ describe("restore", () => {
       });
       await fill(group, "other", 1);
       await backUp(group, site.path("other.backup"));
-      const changes = [readFileSync(site.path("other.backup"))];
+      const other = readFileSync(site.path("other.backup"));
+      // Only the hash detects valid frames that end in the original digest.
+      const torn = Buffer.concat([other.subarray(0, -32), bytes.subarray(-32)]);
+      const changes = [other, torn];
       for (let at = bytes.length - 1; at >= 0; at -= 13) {
         const flipped = Buffer.from(bytes);
         flipped[at] = ~present(bytes[at]);
