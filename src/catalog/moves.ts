@@ -219,7 +219,8 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     const isSource = moveOf(entry)?.id === plan.id;
     // Recoveries can revive two opposite moves. If each had to wait for the deletion
     // of the other's group, neither could be canceled.
-    const isLeaving = hasName && entry.move && !entry.isCanceled && !isSource;
+    const isLeaving = hasName && entry.move && !entry.isCanceled && !isSource &&
+      entries.predatesRecovery(entry);
     return {
       deployment: this.deployment,
       verdict,

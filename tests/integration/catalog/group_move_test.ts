@@ -485,6 +485,25 @@ describe("An unfinished move", () => {
       assertEquals((await step("inspect", plan)).hasCopy, false);
     }));
 
+  it("is not canceled by force while the destination is moving its copy on", () =>
+    withClusters(async (east, west, hosts) => {
+      await interrupt(east, west, "finish");
+      const chunks = await Array.fromAsync(
+        (await (await west.open()).backup()).chunks(),
+      );
+      await west.catalog.delete(NAME);
+      const backup = (async function* () {
+        yield* chunks;
+      })();
+      await west.catalog.create(NAME, { backup, timers: "keep" });
+      const north = await startCluster(hosts, "north", [5, 6]);
+      await withFetch([north], () => interrupt(west, north));
+      const canceling = move(east, west, { cancel: true, force: true });
+      const { message } = await failure(canceling, "groupMoving");
+      assertMentions(message, "delete it there");
+      await assertFenced(east);
+    }));
+
   it("is not reported once the retry on another host has canceled it", () =>
     withClusters(async (east, west) => {
       const dying = `${west.url}/dying`;
