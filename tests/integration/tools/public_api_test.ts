@@ -1,14 +1,15 @@
 /**
- * Compares the exports of all entry points with `public_api.json`, so that the
- * public API changes only on purpose.
+ * Compares the public API with `public_api.txt`, so that it changes only on
+ * purpose. With `BALSA_UPDATE=1`, this test rewrites that file.
  */
-import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
-import { before, describe, it } from "node:test";
-import { pathToFileURL } from "node:url";
-import { assertEquals } from "@std/assert";
-import { isExperimental } from "../../../tools/module_doc.ts";
+import { execFileSync, spawnSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
 import { readEntryPoints } from "../../../tools/packages.ts";
+import { describePublicApi } from "../../../tools/public_api.ts";
+
+const RECORD = "tests/integration/tools/public_api.txt";
 
 /** An export in the output of `deno doc --json`. */
 interface DocSymbol {
@@ -20,61 +21,39 @@ interface DocSymbol {
   }[];
 }
 
-const symbolsOf = new Map<string, readonly DocSymbol[]>();
-
-/** Returns the exported names of the stable or the experimental entry points. */
-function exportsOf(kind: "stable" | "experimental"): Record<string, string[]> {
-  return Object.fromEntries(
-    [...readEntryPoints()]
-      .filter(([, file]) => isExperimental(file) === (kind === "experimental"))
-      .map((
-        [specifier],
-      ) => [
-        specifier,
-        (symbolsOf.get(specifier) ?? []).map(({ name }) => name).sort(),
-      ]),
-  );
-}
-
 describe("The entry points", () => {
-  before(() => {
-    const entries = readEntryPoints();
-    const args = ["doc", "--json", ...entries.values()];
-    const { nodes } = JSON.parse(
+  it("have the names and signatures in public_api.txt", () => {
+    const found = describePublicApi();
+    if (Deno.env.get("BALSA_UPDATE") === "1") writeFileSync(RECORD, found);
+    // Unlike `assertEquals`, Git prints only the lines around each change.
+    const { error, status, stdout } = spawnSync(
+      "git",
+      ["diff", "--no-index", "--no-ext-diff", RECORD, "-"],
+      { encoding: "utf8", input: found },
+    );
+    assert(
+      status === 0,
+      error?.message ??
+        `The public API has changed. To record it, set BALSA_UPDATE=1.\n${stdout}`,
+    );
+  });
+
+  it("never export two different declarations under the same name", () => {
+    const args = ["doc", "--json", ...readEntryPoints().values()];
+    const nodes: Record<string, { symbols?: DocSymbol[] }> = JSON.parse(
       execFileSync(Deno.execPath(), args, {
         encoding: "utf8",
         maxBuffer: Infinity,
       }),
-    );
-    for (const [specifier, file] of entries) {
-      const symbols: readonly DocSymbol[] =
-        nodes[pathToFileURL(file).href]?.symbols ?? [];
-      symbolsOf.set(
-        specifier,
-        symbols.filter(({ declarations }) =>
-          declarations.some(({ declarationKind }) =>
-            declarationKind === "export"
-          )
-        ),
+    ).nodes;
+    const exported = Object.values(nodes)
+      .flatMap(({ symbols = [] }) => symbols)
+      .filter(({ declarations }) =>
+        declarations.some(({ declarationKind }) => declarationKind === "export")
       );
-    }
-  });
-
-  it("export the names in public_api.json", () => {
-    const found = {
-      stable: exportsOf("stable"),
-      experimental: exportsOf("experimental"),
-    };
-    const listed = readFileSync(
-      "tests/integration/tools/public_api.json",
-      "utf8",
-    );
-    assertEquals(found, JSON.parse(listed));
-  });
-
-  it("never export two different declarations under the same name", () => {
+    assert(exported.length > 0);
     const filesOf = new Map<string, Set<string>>();
-    for (const { declarations, name } of [...symbolsOf.values()].flat()) {
+    for (const { declarations, name } of exported) {
       const files = filesOf.get(name) ?? new Set();
       filesOf.set(name, files);
       for (const { kind, location } of declarations) {
