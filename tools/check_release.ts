@@ -24,5 +24,7 @@ if (!existsSync(`tests/support/golden/releases/${version}`)) {
 const heading = `${version}\n`;
 const section = readFileSync("CHANGELOG.md", "utf8").split(/^## /m)
   .find((section) => section.startsWith(heading));
-if (section === undefined) refuse(`CHANGELOG.md lacks "## ${version}"`);
+if (section === undefined) {
+  refuse(`CHANGELOG.md has no section "## ${version}"`);
+}
 console.log(section.slice(heading.length).trim());

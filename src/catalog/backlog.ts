@@ -11,7 +11,7 @@ import { type CatalogEntry, groupOf, ISSUED_ABOVE } from "./entries.ts";
 export class Backlog {
   /** The entries that this host may still have to act on, by name. */
   readonly entries = new Map<string, CatalogEntry>();
-  /** The groups that the list lacks, and that may have data on this host. */
+  /** The groups that are not in the list, but may have data on this host. */
   readonly unlisted: Set<GroupId>;
   readonly #listed = new Map<string, GroupId>();
   /** The latest name of each listed group. A promotion renames a group. */

@@ -150,7 +150,7 @@ export class CallSteps {
 }
 
 export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
-  const message = `${action}: it exists already${hint}`;
+  const message = `${action}: it already exists${hint}`;
   return new RaftError("groupExists", message, { outcome: "notAppended" });
 }
 
@@ -169,7 +169,7 @@ export function refuseMoved(
   { action }: CatalogWait,
   movedTo: string | undefined,
   hint =
-    ". With --force or the option `force`, both clusters would serve a group with this name",
+    ". With the option `force`, both clusters would serve a group with this name",
 ): void {
   if (movedTo === undefined) return;
   const message = `${action}: it has moved to ${
@@ -189,7 +189,7 @@ export function runStep<T>(wait: CatalogWait, step: Promise<T>): Promise<T> {
     // Keep an error that already names the action. It comes from an inner step,
     // whose outcome is more precise.
     if (!isRaftError(cause) || cause.message.startsWith(action)) throw cause;
-    const message = `${action}: ${cause.message}`;
+    const message = `${action}: ${cause.message.replace(/^Cannot/, "cannot")}`;
     throw new RaftError(cause.code, message, { cause, outcome });
   });
 }

@@ -97,7 +97,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
       (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
     );
     await this.#groups.startMember({ group, name }, machine);
-    // A cluster's backup that lacks all named groups looks like the backup of a
+    // A cluster's backup without any named groups looks like the backup of a
     // single group, but that group is the catalog.
     if (machine instanceof KvMachine && holdsCatalog(machine)) {
       throw new RangeError(`${action}: the backup contains only a catalog`);
@@ -289,12 +289,12 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     const { action, timers } = this.#request;
     if (hasEffects && timers === undefined) {
       throw new TypeError(
-        `${action}: the backup may contain timers and tasks that the original group runs too. Set --timers or the option \`timers\` to "keep" or "drop"`,
+        `${action}: the backup may contain timers and tasks that the original group runs too. Set the option \`timers\` to "keep" or "drop"`,
       );
     }
     if (!hasEffects && timers === "drop") {
       throw new RangeError(
-        `${action}: \`timers: "drop"\` requires a machine from defineMachine()`,
+        `${action}: the option \`timers\` can be "drop" only for a machine from defineMachine()`,
       );
     }
   }

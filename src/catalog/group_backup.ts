@@ -85,8 +85,8 @@ export async function readGroupNumbers(
  * Verifies a whole backup, and passes one group to `visit`: the only one, or
  * the one that the backup's catalog calls `from`, which defaults to `name`.
  *
- * @throws {RangeError} If the backup lacks that group. Unless `from` or `replace`
- * is given, the only group may have any name.
+ * @throws {RangeError} If that group is not in the backup. Unless `from` or
+ * `replace` is given, the only group may have any name.
  */
 export async function readNamedGroup(
   backup: AsyncIterable<Uint8Array>,
@@ -117,7 +117,7 @@ export async function readNamedGroup(
   throw new RangeError(
     `${action}: the backup has no group ${
       JSON.stringify(from ?? name)
-    }. Pass the name that the group has in the backup with --from or the option \`from\``,
+    }. Pass the name that the group has in the backup with the option \`from\``,
   );
 }
 
@@ -130,11 +130,11 @@ function requireName(
     found === undefined
       ? `${action}: the backup has no group ${
         JSON.stringify(wanted)
-      }, because it is not from a named group. If it holds the right data, restore it under a free name, without \`from\` or \`replace\``
+      }, because it is not from a named group. If it holds the right data, restore it under a free name, without the option \`from\` or the option \`replace\``
       : `${action}: the backup belongs to the group ${
         JSON.stringify(found)
       }, not ${
         JSON.stringify(wanted)
-      }. To restore that group's data, name it with --from or the option \`from\``,
+      }. To restore that group's data, name it with the option \`from\``,
   );
 }

@@ -163,7 +163,9 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
       const hint = entry === unclaimed
         ? describeUnclaimed(unclaimed)
         : describePending(this.#findEntry(draftOf(name)) ?? entry);
-      throw groupExists(wait, ` in the destination${hint ? `. ${hint}` : ""}`);
+      const advice = hint ??
+        "If that group is obsolete, delete it there and try again. Otherwise, choose another destination";
+      throw groupExists(wait, ` in the destination. ${advice}`);
     }
     const { catalog, host, machine } = options;
     if (machine.isFull || bytes > host.freeBytes) {

@@ -66,7 +66,7 @@ export class StartFailures {
         code: "catalogBlocked",
         subject: `witness ${id}`,
         message:
-          `The named groups lack the vote of witness ${id}: call startCatalog on its host, or remove it`,
+          `Witness ${id} does not vote in the named groups: call startCatalog on its host, or remove it`,
       }));
   }
 

@@ -9,7 +9,10 @@ import type { LogIndex } from "../core/types.ts";
 /** The parts of a name, in order. */
 export interface BackupName {
   readonly atMs: number;
-  /** A hash of the deployment and the group, which a new bootstrap repeats. */
+  /**
+   * A hash of the deployment and the group. It stays the same after a new
+   * bootstrap.
+   */
   readonly origin: number;
   readonly historyId: string;
   /** What the schedule backs up, how often, and how many backups it keeps. */
@@ -28,7 +31,7 @@ export function formatBackupName(
   return `${time}-${hash}-${historyId}-${schedule}-${index}.backup`;
 }
 
-/** Returns the scheduled backups among the names, the newest first. */
+/** Returns the scheduled backups among the names, newest first. */
 export function parseBackupNames(
   names: readonly string[],
 ): (BackupName & { readonly name: string })[] {

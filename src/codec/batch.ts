@@ -30,8 +30,9 @@ export const MAX_BATCH_CALLS = 100;
  */
 export const BATCH_NONCE = 2;
 /**
- * The most batches that a sender has in flight. The session table keeps no older
- * results, which would crowd out those of other clients. Part of the format.
+ * Maximum number of batches that a sender has in flight. The session table
+ * keeps no older results, which would crowd out those of other clients. Part of
+ * the format.
  */
 export const BATCH_WINDOW = 64;
 /** The load at which the leader cuts a batch. */

@@ -167,7 +167,7 @@ export function pickProperties(
   target: Uint8Array,
 ): number {
   const head = bytes[0] ?? 0;
-  // A head of one byte counts up to 23.
+  // A one-byte head can hold a count of at most 23.
   if (head >> 5 !== 5 || keys.length > 23) return 0;
   let length = 1;
   let count = 0;

@@ -94,7 +94,7 @@ export function describePlace(path: readonly (string | number)[]): string {
 
 /** Which values a writer refuses, besides those that it cannot write. */
 export interface ValueRules {
-  /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
+  /** Maximum nesting depth of a value, see {@linkcode MAX_DEPTH}. */
   readonly maxDepth: number;
   /** Describes an object that is refused, like {@linkcode NotPlainError.what}. */
   readonly findFault?: (value: object) => string | undefined;

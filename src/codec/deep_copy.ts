@@ -32,7 +32,7 @@ export function withBorrowedCopy(
  *
  * @param mapBytes Replaces each byte array.
  * @param mapInstance Replaces each instance of another class. By default it is
- * shared, because a copy would lack its private state.
+ * shared, because a copy would not have its private state.
  */
 export function deepCopy(
   value: unknown,

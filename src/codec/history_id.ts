@@ -1,6 +1,6 @@
 /**
  * A group's *history* begins at its bootstrap, and again at each restore, forced
- * recovery or repair, after which log indexes stand for other entries.
+ * recovery or repair, after which log indexes refer to different entries.
  *
  * Every leader offers an id in the first entry of its term, and the first offer
  * that a history commits wins. Members therefore agree on it even if each was
@@ -17,7 +17,8 @@ export const HISTORY_ID = /^[\da-f]{16}$/;
  * Returns the id that a member offers.
  *
  * @param storageId Supplies the randomness. Every recovery draws a new one.
- * @param salt Tells apart the members on one storage, and copies of it.
+ * @param salt Distinguishes the members that share a storage, and copies of
+ * that storage.
  */
 export function deriveHistoryId(
   storageId: string | null,

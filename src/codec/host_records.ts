@@ -5,7 +5,10 @@
  *
  * @module
  */
-import { decodeCbor, encodeCbor } from "./cbor.ts";
+import * as z from "zod/mini";
+import { decodeCbor, encodeCbor, entryPayload } from "./cbor.ts";
+import { newerFormat } from "./minor_release.ts";
+import { parseWith } from "./parse.ts";
 import type { Entry, GroupId, LogIndex, MemberId } from "../core/types.ts";
 
 /**
@@ -77,43 +80,54 @@ function toArray(record: HostRecord): unknown[] {
   return [record.group, record.divergence.index, record.divergence.message];
 }
 
+const int = z.int();
+const text = z.string();
+
+/** The inverse of `toArray`. */
+const RECORD: z.ZodMiniType<HostRecord> = z.union([
+  form([z.literal("release"), int], ([, release]) => ({ release })),
+  form(
+    [z.literal("recovery"), text, z.boolean()],
+    ([, source, isFinished]) => ({ source, isFinished }),
+  ),
+  form(
+    [z.literal("successor"), text, text],
+    ([, successor, storageId]) => ({ successor, storageId }),
+  ),
+  form(
+    [z.literal("lease"), int, int],
+    ([, group, leaseMs]) => ({ group, leaseMs }),
+  ),
+  form([text, z.array(text)], ([own, all]) => ({ own, all })),
+  form([int, int], ([group, id]) => ({ group, id })),
+  form(
+    [int, int, z.nullable(text)],
+    ([group, index, message]) => ({ group, divergence: { index, message } }),
+  ),
+]);
+
+function form<const T extends [z.ZodMiniType, ...z.ZodMiniType[]]>(
+  items: T,
+  toRecord: (values: z.output<z.ZodMiniTuple<T, null>>) => HostRecord,
+): z.ZodMiniType<HostRecord> {
+  return z.pipe(z.tuple(items), z.transform(toRecord));
+}
+
 /**
- * Decodes an entry of {@linkcode TOMBSTONE_GROUP}. Returns `undefined` if it is
- * malformed.
+ * Decodes an entry of {@linkcode TOMBSTONE_GROUP}.
+ *
+ * @throws {RaftError} `unsupportedFormat` for an unknown record. The storage has
+ * verified its checksum, so it is not damaged.
  */
-export function parseHostRecord(entry: Entry): HostRecord | undefined {
-  let value: unknown;
+export function parseHostRecord(entry: Entry): HostRecord {
   try {
-    value = entry.type === "command" ? decodeCbor(entry.data) : undefined;
+    return parseWith(RECORD, decodeCbor(entryPayload(entry)));
   } catch {
-    return undefined;
+    throw newerFormat(
+      "Cannot read the host's metadata",
+      `entry ${entry.index}`,
+    );
   }
-  if (!Array.isArray(value)) return undefined;
-  const [tag, first, second] = value;
-  if (tag === "release" && Number.isSafeInteger(first)) {
-    return { release: first };
-  }
-  if (typeof first === "string") {
-    if (tag === "recovery" && typeof second === "boolean") {
-      return { source: first, isFinished: second };
-    }
-    if (tag === "successor" && typeof second === "string") {
-      return { successor: first, storageId: second };
-    }
-  }
-  if (tag === "lease" && [first, second].every(Number.isSafeInteger)) {
-    return { group: first, leaseMs: second };
-  }
-  const [own, all] = value;
-  if (Array.isArray(all)) {
-    const isValid = [own, ...all].every((id) => typeof id === "string");
-    return isValid ? { own, all } : undefined;
-  }
-  const [group, number, message] = value;
-  if (![group, number].every(Number.isSafeInteger)) return undefined;
-  if (value.length === 2) return { group, id: number };
-  if (message !== null && typeof message !== "string") return undefined;
-  return { group, divergence: { index: number, message } };
 }
 
 /** Explains why a storage whose recovery is not finished cannot be used. */

@@ -1,6 +1,6 @@
 /**
- * The grammar and the meaning of the header `Idempotency-Key`, for every route
- * of the library that accepts it.
+ * The syntax and meaning of the `Idempotency-Key` header, for every route of
+ * the library that accepts it.
  *
  * @module
  */
@@ -11,7 +11,7 @@ export const IDEMPOTENCY_KEY: z.ZodMiniString<string> = z.string().check(
   z.minLength(1, { error: "expected a non-empty string" }),
 );
 
-/** The header, as a parameter of OpenAPI. */
+/** The header as an OpenAPI parameter. */
 export const KEY_HEADER = {
   name: "Idempotency-Key",
   in: "header",

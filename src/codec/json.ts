@@ -1,6 +1,6 @@
 /**
  * Converts between a machine's plain data and JSON. As in MongoDB's Extended
- * JSON, a value that JSON lacks is an object with one tag:
+ * JSON, a value that JSON cannot represent becomes an object with one tag:
  *
  * `{"$date": "2030-01-31T12:00:00Z"}`, `{"$bigint": "7"}`, `{"$bytes": "AQI="}`,
  * `{"$map": [[1, 2]]}`, `{"$set": [1]}`, `{"$number": "NaN"}`, `{"$undefined": true}`

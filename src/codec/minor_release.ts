@@ -7,6 +7,7 @@
  *
  * @module
  */
+import { RaftError } from "../contracts/errors.ts";
 
 /**
  * The position of this release among all minor releases: 1 for 0.1.x. A test
@@ -16,6 +17,32 @@ export const MINOR_RELEASE: number = 1;
 
 /** The release that a storage without a release record belongs to. */
 export const FIRST_RELEASE = 1;
+
+/** Returns the error for data that only a later release understands. */
+export function newerFormat(action: string, what: string): RaftError {
+  return new RaftError(
+    "unsupportedFormat",
+    `${action}: a later version of Balsa wrote it (${what})`,
+  );
+}
+
+/**
+ * @param last The release that last used a storage.
+ * @throws {RaftError} `unsupportedFormat` if `own` would skip a release.
+ */
+export function requireAdjacentRelease(
+  last: number,
+  own: number = MINOR_RELEASE,
+): void {
+  if (Math.abs(own - last) <= 1) return;
+  const which = last < own ? "earlier" : "later";
+  throw new RaftError(
+    "unsupportedFormat",
+    `Cannot use the data: it was last used by a version of Balsa that is ${
+      Math.abs(own - last)
+    } minor releases ${which}. Upgrade or roll back all members by one minor release at a time`,
+  );
+}
 
 /** A range of protocol versions, both ends inclusive. */
 export interface ProtocolRange {

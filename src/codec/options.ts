@@ -106,7 +106,7 @@ export function abortSignal(): z.ZodMiniType<AbortSignal, AbortSignal> {
 }
 
 /**
- * A value that passes `test`. Any other one is a `TypeError`.
+ * A value that passes `test`. Any other value causes a `TypeError`.
  *
  * @param found Replaces the value in the message, because it may be a secret.
  */
@@ -128,7 +128,7 @@ export function withMethods<T>(
     );
     if (missing.length === 0) return;
     const found = missing.length < methods.length
-      ? `lacks ${missing.join(", ")}`
+      ? `is missing ${missing.join(", ")}`
       : undefined;
     issues.push({
       code: "custom",

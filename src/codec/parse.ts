@@ -1,5 +1,5 @@
 /**
- * Parses with a schema of `zod/mini`, and reports issues in English.
+ * Parses with a `zod/mini` schema, and reports issues in English.
  *
  * `zod/mini` loads no locale, so its own `parse` only says "Invalid input". The
  * global configuration of zod belongs to the application, so the locale is
@@ -10,7 +10,7 @@
 import * as z from "zod/mini";
 import english from "zod/v4/locales/en.js";
 
-/** Formats an issue as the classic API of zod does. */
+/** Formats an issue as zod's classic API does. */
 export const inEnglish: z.core.$ZodErrorMap = english().localeError;
 
 /**
@@ -36,7 +36,7 @@ export function safeParseWith<T>(
     : z.safeParse(schema, input, { error: inEnglish });
 }
 
-/** Like `z.compile`, which ignores an application's ban on generated code. */
+/** Like `z.compile`, but respects an application's ban on generated code. */
 export function compile<Schema extends z.ZodMiniType>(schema: Schema): Schema {
   return z.config().jitless ? schema : z.compile(schema);
 }

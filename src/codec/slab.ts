@@ -25,7 +25,7 @@ const NO_SLAB = new Uint8Array(0);
 /**
  * Packs small byte arrays into shared buffers, because allocating a buffer in
  * V8 costs more than encoding a small command. Views of the encoder's buffer
- * are no alternative: it can grow to many megabytes, which a single entry would
+ * would not work: it can grow to many megabytes, which a single entry would
  * keep alive.
  *
  * One live array retains its whole slab, so large slabs suit only arrays that

@@ -73,7 +73,7 @@ export function* frameChunks(
 
 /**
  * Reads frames from chunks of any size. Holds at most one chunk and one frame
- * in memory, whatever length a frame declares (H132).
+ * in memory, regardless of the length that a frame declares (H132).
  */
 export class SnapshotFrameReader {
   readonly #source: AsyncIterator<Uint8Array>;
@@ -167,7 +167,7 @@ export class SnapshotFrameReader {
   }
 }
 
-/** Checks the checksum of a payload, then decodes the payload. */
+/** Verifies the checksum of a payload, then decodes it. */
 function openFrame(
   payload: Uint8Array,
   wanted: number,

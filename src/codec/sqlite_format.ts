@@ -1,6 +1,6 @@
 /**
  * The log entries and snapshots of a replicated database. They describe a file in
- * blocks, whatever its page size, so reading them needs no SQLite.
+ * blocks, regardless of its page size, so reading them needs no SQLite.
  *
  * @module
  */
@@ -15,7 +15,10 @@ export const RUN_BLOCKS = 64;
 export const SNAPSHOT_FORMAT = "balsa-sqlite-1";
 /** Unchanged gaps shorter than this are cheaper to include than to skip. */
 const MIN_GAP_BYTES = 8;
-/** A block with more is sent whole, which keeps a part within `MAX_VALUES`. */
+/**
+ * A block with more ranges is sent whole, which keeps a part within
+ * `MAX_VALUES`.
+ */
 const MAX_RANGES = 100;
 
 /** The changed ranges of a block, each with its offset in the block. */

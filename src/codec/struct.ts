@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { newerFormat } from "./minor_release.ts";
 
 type Shape = Readonly<Record<string, z.ZodMiniType>>;
 type Items = [unknown, ...unknown[]];
@@ -12,23 +13,17 @@ type Items = [unknown, ...unknown[]];
  * An object that is sent as the array of its values, in the order of `shape`.
  * With its field names, a heartbeat would be four times as long.
  *
- * @param isExtensible Ignores additional items, which a later version may send.
+ * A later release may append optional fields. So additional items are ignored, and
+ * missing ones are `undefined`. See "Extend the protocol" in
+ * `docs/internals/extending.md`.
  */
 export function struct<S extends Shape>(
   shape: S,
-  { isExtensible = false } = {},
 ): z.ZodMiniType<z.output<z.ZodMiniObject<S>>> {
   const names = Object.keys(shape);
-  const maxLength = isExtensible ? Infinity : names.length;
-  const items = z.custom<Items>(
-    (value) =>
-      Array.isArray(value) && value.length >= names.length &&
-      value.length <= maxLength,
-    `Expected an array of ${names.join(", ")}`,
-  );
   const fields = z.tuple(Object.values(shape) as [z.ZodMiniType], z.unknown());
   const codec: z.ZodMiniType = z.codec(
-    z.pipe(items, fields),
+    fields,
     z.custom<Record<string, unknown>>(),
     {
       decode(values) {
@@ -44,6 +39,19 @@ export function struct<S extends Shape>(
     },
   );
   return codec as z.ZodMiniType<z.output<z.ZodMiniObject<S>>>;
+}
+
+/** Like {@linkcode struct}, for stored data, in which no field may be ignored. */
+export function storedStruct<S extends Shape>(
+  action: string,
+  shape: S,
+): z.ZodMiniType<z.output<z.ZodMiniObject<S>>> {
+  const { length } = Object.keys(shape);
+  const known = z.transform((items: unknown): unknown => {
+    if (!Array.isArray(items) || items.length <= length) return items;
+    throw newerFormat(action, `${items.length} fields instead of ${length}`);
+  });
+  return z.pipe(known, struct(shape));
 }
 
 type Encode<T = unknown> = (value: T) => unknown;

@@ -13,7 +13,7 @@ const TYPED_ARRAY = Object.getPrototypeOf(Uint8Array.prototype);
  * Copies plain objects, arrays, collections, dates and binary data. A handler must
  * get what its schema built, so unlike the faster `deepCopy`, this keeps cycles,
  * repeated references and accessors. Other instances stay as they are, including
- * those of subclasses, because a copy would lack their private state.
+ * those of subclasses, because a copy would not have their private state.
  */
 export function unshare(value: unknown): unknown {
   if (typeof value !== "object" || value === null) return value;

@@ -20,13 +20,14 @@ import { isInstance, isPlainObject } from "../util/realm.ts";
 /** The limit where `maxEntryBytes` does not apply. */
 export const MAX_VALUE_BYTES: number = 64 << 20;
 /**
- * The most values in a command, a row, a result or an event. Encoding, decoding
- * and validating them takes about 100 ms.
+ * Maximum number of values in a command, a row, a result or an event. Encoding,
+ * decoding and validating them takes about 100 ms.
  */
 export const MAX_VALUES = 50_000;
 /**
- * The most values in the input of a named call or in a JSON request. It is lower
- * because rejecting an invalid value costs ten times as much as accepting one.
+ * Maximum number of values in the input of a named call or in a JSON request.
+ * It is lower because rejecting an invalid value costs ten times as much as
+ * accepting one.
  */
 export const MAX_INPUT_VALUES = 10_000;
 

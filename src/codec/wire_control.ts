@@ -13,9 +13,6 @@ const text = z.string().check(z.maxLength(512));
 const name = text.check(z.minLength(1));
 const version = id.check(z.maximum(0xffff));
 
-/** All versions share the handshake, and may only append fields to it (H136). */
-const HANDSHAKE = { isExtensible: true };
-
 /** The content of each kind of frame. Fields must not be reordered. */
 export const CONTROL_FRAMES = {
   /** The first frame of the host that opens a connection. */
@@ -35,16 +32,16 @@ export const CONTROL_FRAMES = {
     purpose: z.enum(["messages", "snapshot", "address", "probe"]),
     /** Id of the dialler's data directory, or `null` if unknown. */
     storageId: z.nullable(storageId),
-  }, HANDSHAKE),
+  }),
   /** Accepts a hello, and chooses the version of the connection. */
   accept: struct({
     version,
     clientAddress: z.nullable(address),
     storageId: z.nullable(storageId),
-  }, HANDSHAKE),
-  refusal: struct({ code: text, message: text }, HANDSHAKE),
+  }),
+  refusal: struct({ code: text, message: text }),
   /** Replaces `accept` if the dialler only asks for the acceptor's address. */
-  address: struct({ address }, HANDSHAKE),
+  address: struct({ address }),
 
   /** The number of bytes in the dialler's earlier messages and padding. */
   ping: natural,

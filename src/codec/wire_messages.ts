@@ -18,6 +18,7 @@ import {
   entryFromPayload,
   entryPayload,
 } from "./cbor.ts";
+import { newerFormat } from "./minor_release.ts";
 import { compile, parseWith } from "./parse.ts";
 import {
   clusterId,
@@ -104,7 +105,8 @@ function message<Fields extends Record<string, z.ZodMiniType>>(fields: Fields) {
 
 /**
  * All messages. A message's tag is its position in this table, so neither the
- * messages nor their fields may be reordered.
+ * messages nor their fields may be reordered. The previous release ignores an
+ * appended field, so anything that it must not ignore needs a new message.
  */
 export const MESSAGES = {
   requestVote: message({
@@ -221,12 +223,14 @@ const CODECS = TYPES.map((type): MessageCodec => ({
 
 /** Any message, as its tag and its fields. */
 const anyMessage = z.codec(
-  z.tuple([natural.check(z.lt(TYPES.length)), z.unknown()]),
+  z.tuple([natural, z.unknown()]),
   z.custom<EnvelopeMessage>(),
   {
     decode([tag, fields]) {
-      // The casts are safe, because `MESSAGES` satisfies the messages' types.
-      const { schema, type } = CODECS[tag] as MessageCodec;
+      const codec = CODECS[tag];
+      if (!codec) throw newerFormat("Cannot decode a message", `tag ${tag}`);
+      const { schema, type } = codec;
+      // The cast is safe, because `MESSAGES` satisfies the messages' types.
       return Object.assign(parseWith(schema, fields), {
         type,
       }) as EnvelopeMessage;

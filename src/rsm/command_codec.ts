@@ -7,7 +7,7 @@
  *   {@linkcode SessionRef}.
  * - `[session or null, digest, [effect]]`: a request that the leader has
  *   executed. The last array is empty if the session table refuses the request
- *   or knows it already.
+ *   or has already seen it.
  * - `[type, content]`: a {@linkcode ControlEntry}, which is not a command.
  *
  * In a forwarded entry, the header of `src/codec/request_header.ts` may precede

@@ -6,6 +6,7 @@
  */
 import * as z from "zod/mini";
 import { encodeCbor } from "../codec/cbor.ts";
+import { newerFormat } from "../codec/minor_release.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes, startsWith } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
@@ -210,7 +211,6 @@ const CODES = {
 const count = z.int().check(z.minimum(0));
 const client = z.string().check(z.refine(isClientId));
 
-const typeCode = z.int().check(z.minimum(1));
 const counts = z.array(count);
 const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
@@ -236,28 +236,26 @@ export function isSkipEntry(data: Uint8Array): boolean {
 /**
  * Returns the control entry that a decoded array describes.
  *
- * @throws {RaftError} `unsupportedFormat` if a later version wrote it.
- * @throws {Error} If it is malformed.
+ * @throws {RaftError} `unsupportedFormat` if its type or content is unknown. The
+ * log has checksums, so a later version must have written it.
  */
 export function parseControlEntry(
   [code, content]: readonly unknown[],
 ): ControlEntry {
-  try {
-    const number = parseWith(typeCode, code);
-    const type = TYPES.find((type) => CODES[type] === number);
-    if (type !== undefined) return fromContent(type, content);
-  } catch (cause) {
-    throw new Error("Cannot decode a log entry: it is malformed", { cause });
+  const type = TYPES.find((type) => CODES[type] === code);
+  if (type === undefined) {
+    throw newerFormatError(`it is a control entry of type ${code}`);
   }
-  throw newerFormatError(`it is a control entry of type ${code}`);
+  try {
+    return fromContent(type, content);
+  } catch {
+    throw newerFormatError(`its ${type} entry has unknown content`);
+  }
 }
 
 /** Returns the error for a form of entry that this version does not know. */
 export function newerFormatError(what: string): RaftError {
-  return new RaftError(
-    "unsupportedFormat",
-    `Cannot decode a log entry: a later version of Balsa wrote it (${what})`,
-  );
+  return newerFormat("Cannot decode a log entry", what);
 }
 
 function toContent(entry: ControlEntry): unknown {

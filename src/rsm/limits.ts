@@ -62,10 +62,10 @@ export interface SessionLimitOptions {
   readonly maxResults?: number | undefined;
   /**
    * Total size of the stored results of all clients in bytes, at least 1.
-   * Beyond this limit, the group removes the oldest results, whichever client
-   * they belong to. A result larger than the limit is never stored. A retry
-   * whose result is gone is refused, but the client's new commands are still
-   * applied.
+   * Beyond this limit, the group removes the oldest results, regardless of
+   * which client they belong to. A result larger than the limit is never
+   * stored. A retry whose result is gone is refused, but the client's new
+   * commands are still applied.
    *
    * @default {64 MiB}
    */

@@ -214,7 +214,7 @@ export function toStep(
         type: "refused",
         error: new RaftError(
           "sequenceReused",
-          `Cannot apply a command of a session: client ${client} has already used sequence ${sequence} for another command`,
+          `Cannot apply a session command: client ${client} has already used sequence ${sequence} for another command`,
           { outcome: "notAppended" },
         ),
       };
@@ -224,7 +224,7 @@ export function toStep(
       );
     case "unanchored":
       return sessionExpired(
-        `the group does not know all commands since index ${afterIndex}, at which client ${client} began this command`,
+        `the group does not know every command since index ${afterIndex}, when client ${client} began this command`,
       );
     case "cleared":
       return sessionExpired(`client ${client} was cleared. Use a new name`);
@@ -235,7 +235,7 @@ export function toStep(
 function sessionExpired(
   what: string,
 ): Extract<Step, { readonly type: "refused" }> {
-  const message = `Cannot apply a command of a session: ${what}`;
+  const message = `Cannot apply a session command: ${what}`;
   const error = new RaftError("sessionExpired", message, {
     outcome: "unknown",
   });

@@ -22,7 +22,7 @@ export interface SessionRef {
   /**
    * An index that was committed before the first attempt, so every copy of the
    * command has a higher one. A command with such an index is *anchored*.
-   * `null` if the client knows none.
+   * `null` if the client does not know such an index.
    */
   readonly afterIndex: LogIndex | null;
 }

@@ -15,15 +15,16 @@
  * [4, checksum of the table, number of results]
  * ```
  *
- * Frames 1 to 3 can be repeated or missing. Clients are in the order of their
- * eviction, so a restored table evicts the same ones as the original.
+ * Frames 1 to 3 can be repeated or missing. Clients are in eviction order, so a
+ * restored table evicts the same ones as the original.
  *
  * @module
  */
 import * as z from "zod/mini";
 import { HISTORY_ID } from "../codec/history_id.ts";
+import { newerFormat } from "../codec/minor_release.ts";
 import { parseWith } from "../codec/parse.ts";
-import { createEncoder, struct } from "../codec/struct.ts";
+import { createEncoder, storedStruct } from "../codec/struct.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isInstance } from "../util/realm.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
@@ -32,7 +33,7 @@ import {
   type SnapshotFrameReader,
   SnapshotFrameWriter,
 } from "../codec/snapshot_frames.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import { FENCE, type Fence } from "./control_entries.ts";
 import {
@@ -46,6 +47,7 @@ import {
   Sessions,
 } from "./sessions.ts";
 
+const ACTION = "Cannot restore a snapshot";
 const NAME = "balsa.sessions";
 const VERSION = 1;
 const KIND = {
@@ -62,7 +64,7 @@ const ROW_OVERHEAD_BYTES = 32;
 
 const count = z.int().check(z.minimum(0));
 const mark = z.int().check(z.minimum(-1));
-const header = struct({
+const header = storedStruct(ACTION, {
   name: z.literal(NAME),
   version: z.literal(VERSION),
   index: count,
@@ -199,7 +201,13 @@ export async function readSessions(
   let fence: Fence | undefined;
   let groupName: string | undefined;
   for (;;) {
-    const frame = parse(bodyFrame, await reader.next());
+    const content = await reader.next();
+    const [kind, value] = content;
+    const isUnknown = kind === KIND.fence
+      ? !FENCE.safeParse(value).success
+      : !Object.values<unknown>(KIND).includes(kind);
+    if (isUnknown) throw newerFormat(ACTION, `a frame of kind ${kind}`);
+    const frame = parse(bodyFrame, content);
     switch (frame[0]) {
       case KIND.clients:
         for (const row of frame[1]) clients.push(row);
@@ -274,12 +282,13 @@ function parse<T>(schema: z.ZodMiniType<T>, content: readonly unknown[]): T {
   try {
     return parseWith(schema, content);
   } catch (cause) {
+    if (isRaftError(cause, "unsupportedFormat")) throw cause;
     throw corrupt("a frame of its session section has an invalid shape", cause);
   }
 }
 
 function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError("corrupt", `Cannot restore a snapshot: ${what}`, {
+  return new RaftError("corrupt", `${ACTION}: ${what}`, {
     cause,
   });
 }

@@ -148,7 +148,7 @@ export class Sessions {
     return this.#forgotten;
   }
 
-  /** Yields all records. Each queue is in the order of eviction. */
+  /** Yields all records. Each queue is in eviction order. */
   *records(): Generator<ClientRecord, void, undefined> {
     yield* this.#active.values();
     yield* this.#retiredPlain.values();
@@ -206,7 +206,9 @@ export class Sessions {
     return { type: "apply", dropped };
   }
 
-  /** Returns true if {@linkcode admit} would say `apply`. Changes nothing. */
+  /**
+   * Returns true if {@linkcode admit} would return `apply`. Changes nothing.
+   */
   isNew(ref: SessionRef, index: LogIndex): boolean {
     const key = this.#clientKey(ref);
     const known = this.#active.get(key) ?? this.#inactiveRecord(key);

@@ -334,6 +334,7 @@ export function toRefusal(error: unknown): Refusal | undefined {
   if (error instanceof WrongSecretError) return error;
   if (!isRaftError(error)) return undefined;
   const { code, message } = error;
+  if (code === "unsupportedFormat") return { code: "wrongVersion", message };
   const isViolation = code === "malformedFrame" || code === "frameTooLarge";
   return isViolation ? { code, message } : undefined;
 }

@@ -100,8 +100,8 @@ const OPTIONS = z.strictObject(
  * }, { insecure: true });
  * ```
  *
- * @throws {TypeError} If `sockets` lacks a method, or if an option is unknown or
- * of the wrong type.
+ * @throws {TypeError} If `sockets` is missing a method, or if an option is
+ * unknown or of the wrong type.
  * @throws {RangeError} If an option is out of range, or if there is neither
  * `secret` nor `insecure`.
  */

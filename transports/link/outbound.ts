@@ -409,6 +409,7 @@ export class OutboundConnection {
     this.#openedAtMs = this.#respondedAtMs = this.#now();
     this.#missedPings = this.#writtenBytes = this.#confirmedBytes = 0;
     this.#largest = { bytes: 0, end: 0 };
+    // The version only keeps distant releases apart. It changes no message.
     const { version: _version, ...peer } = accept;
     const connected = { type: "connected", ...peer } as const;
     this.#reportState(connected);

@@ -242,7 +242,8 @@ function* findProblems(
   for (const [name, id] of Object.entries(USAGES)) {
     if (allowed === undefined || allowed.includes(id)) continue;
     if (name === "clientAuth" && !isMutual) continue;
-    const message = `the extended key usage of the certificate lacks ${name}`;
+    const message =
+      `the extended key usage of the certificate does not include ${name}`;
     yield { kind: "usage", message };
   }
 }

@@ -20,7 +20,7 @@ const RESUME_MS = 100;
  * Makes a server of `node:net` or `node:http` recover from a shortage of file
  * descriptors. Call this function after each successful `server.listen()`.
  *
- * After an accept has failed for lack of descriptors, Deno silently stops
+ * Once an accept has run out of descriptors, Deno silently stops
  * accepting, so one burst of connections could block the port until a restart.
  * An unreferenced timer makes it retry until the server closes.
  *

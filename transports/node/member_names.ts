@@ -72,5 +72,5 @@ export function checkMember(
     : certificate.checkIP(name) !== undefined;
   return isNamed
     ? null
-    : `the certificate lacks the subjectAltName ${host}; a wildcard or a common name does not identify a member`;
+    : `the certificate does not include the subjectAltName ${host}; a wildcard or a common name does not identify a member`;
 }

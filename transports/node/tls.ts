@@ -83,7 +83,7 @@ export interface TlsOptions {
 
 /**
  * `_parent` is the socket below a TLS socket. All runtimes have this field, but
- * the types of Node lack it.
+ * Node's types do not declare it.
  */
 type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 

@@ -155,7 +155,7 @@ export class WebSocketTransport extends LinkTransport {
    * open. Before `start`, up to `maxHalfOpen` sockets wait. After `close`, the
    * socket is closed.
    *
-   * @throws {TypeError} If the transport has no secret and `options` lacks
+   * @throws {TypeError} If the transport has no secret and `options` has no
    * `origin`.
    */
   accept(socket: WebSocketLike, options: AcceptOptions = {}): void {

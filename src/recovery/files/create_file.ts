@@ -46,5 +46,5 @@ export async function createFile<T>(
 }
 
 function existsError(file: string): ToolError {
-  return new ToolError(`Cannot write "${file}": the file exists already`);
+  return new ToolError(`Cannot write "${file}": the file already exists`);
 }

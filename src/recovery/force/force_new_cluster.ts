@@ -372,6 +372,11 @@ export async function planFor(
   const names = await GroupNames.ofLogs(
     all.map(({ best: { log, stored } }) => ({ storage: log.storage, stored })),
   );
+  if (only === undefined && names.problem !== undefined) {
+    throw new ToolError(
+      `Cannot force a new cluster: the catalog is unreadable, so groups that it does not list could be lost: ${names.problem}. Use another survivor, or restore a backup`,
+    );
+  }
   const wanted = only && names.resolve(only.group, directory);
   const kept = all.filter(({ best: { group, lastIndex } }) =>
     lastIndex > 0 && group === (wanted ?? group) && !names.hasNeverServed(group)
@@ -394,11 +399,11 @@ export async function planFor(
   // `only` is allowed despite a quorum, because it is meant for a program that
   // cannot start after the loss of another group.
   if (only === undefined && needed.every(({ hasQuorum }) => hasQuorum)) {
-    const rest = needed.length > 1 ? ", as in all other groups" : "";
+    const rest = needed.length > 1 ? ", as do all other groups" : "";
     throw new ToolError(
       `Cannot force a new cluster: ${
         kept[0]?.quorum
-      }${rest}. Start them without this command`,
+      }${rest}. Start the survivors without this command`,
     );
   }
   const leftOut = all.filter((one) =>
@@ -483,7 +488,7 @@ async function findOwnAddress(all: readonly SurvivingGroup[]): Promise<string> {
     if (address !== undefined) return address;
   }
   throw new RangeError(
-    "Cannot force a new cluster: the data has no address for the survivor, so pass one explicitly",
+    "Cannot force a new cluster: the data has no address for the survivor, so set the option `address`",
   );
 }
 

@@ -72,7 +72,7 @@ function* describeExceptions(
     `no data has survived. If the cluster lists such a group without a leader, delete it with: ${program} groups delete NAME --force`,
   ], [
     groups.filter(({ isDiverged }) => isDiverged),
-    "the state has diverged, so the member starts only with recovery.recheck",
+    "the state has diverged, so the member starts only with the option recovery.recheck",
   ]] as const;
   for (const { group, name } of unclaimed) {
     yield `warning: group ${group}, an unlisted copy of ${
@@ -89,5 +89,5 @@ function* describeExceptions(
   );
   if (!served.some(({ hasQuorum }) => hasQuorum)) return;
   const lost = describeGroups(served.filter(({ hasQuorum }) => !hasQuorum));
-  yield `warning: the survivors lack a quorum only in ${lost}. The other groups could start without this command`;
+  yield `warning: the quorum is lost only in ${lost}. The other groups could start without this command`;
 }

@@ -200,5 +200,5 @@ function describeQuorum(group: readonly Survivor[]): string | undefined {
   const members = [...new Set(usable.map(({ id }) => id))].sort((a, b) => a - b)
     .join(", ");
   const voters = conf.voters.join(", ");
-  return `members ${members} of group ${newest.group} are a quorum of ${voters}`;
+  return `group ${newest.group} still has a quorum (voters: ${voters}; survivors: ${members})`;
 }

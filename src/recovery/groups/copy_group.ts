@@ -9,6 +9,7 @@ import {
   parseHostRecord,
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
+import { requireAdjacentRelease } from "../../codec/minor_release.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import { allMembers } from "../../core/tracker.ts";
@@ -111,7 +112,7 @@ export async function appendHostRecord(
   await storage.write([{ group, create, entries }]);
 }
 
-/** Returns the intact records of the host's own log, the oldest first. */
+/** Returns the records of the host's own log, the oldest first. */
 export async function readHostRecords(
   { opened, storage }: Pick<Source, "opened" | "storage">,
 ): Promise<HostRecord[]> {
@@ -119,9 +120,11 @@ export async function readHostRecords(
   if (stored === undefined) return [];
   const records = [];
   for await (const entry of streamEntries(storage, stored)) {
-    records.push(parseHostRecord(entry) ?? []);
+    records.push(parseHostRecord(entry));
   }
-  return records.flat();
+  const last = records.findLast((record) => "release" in record);
+  if (last !== undefined) requireAdjacentRelease(last.release);
+  return records;
 }
 
 /** Returns the ids of all current and earlier members, ascending. */

@@ -17,7 +17,7 @@ import {
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Entry, GroupId, Term } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
@@ -26,7 +26,6 @@ import { SKIP_STEP, TERM_SKIP } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
-import { noop } from "../../util/tasks.ts";
 import type { GroupSource } from "./copy_group.ts";
 import {
   type CheckedBackup,
@@ -59,6 +58,8 @@ export function belongsToCatalog(group: GroupId): boolean {
 
 /** The groups in a storage or a backup, and their names in its catalog. */
 export class GroupNames {
+  /** Why the catalog cannot be read. Its unlisted groups are then unknown. */
+  problem: string | undefined;
   readonly #groups: readonly GroupId[];
   readonly #names = new Map<GroupId, string>();
   readonly #entries: Entries;
@@ -92,14 +93,23 @@ export class GroupNames {
     logs: readonly GroupSource[],
     groups = logs.map(({ stored }) => stored.group),
   ): Promise<GroupNames> {
-    const catalog = new KvMachine();
+    // An application's subclass may have raised the `commandVersion`.
+    const commandVersion = Number.MAX_SAFE_INTEGER;
+    const catalog = Object.assign(new KvMachine(), { commandVersion });
     const log = logs.find(({ stored }) => stored.group === CATALOG_GROUP);
     // Without named groups, group 1 may not be a catalog, and may be too large
     // to load.
-    const isRead = log && groups.some(isIssued) &&
-      await replay(log, catalog).then(() => true, ignoreDamage);
+    if (!log || !groups.some(isIssued)) return new GroupNames(groups, catalog);
+    const failure = await replay(log, catalog).catch((error) =>
+      ignoreDamage(error) ?? error
+    );
     const names = new GroupNames(groups, catalog);
-    if (isRead) await names.#findStrays(logs);
+    if (failure === undefined) await names.#findStrays(logs);
+    else if (await hasNamedGroup(logs)) {
+      // The names prove that group 1 is a catalog, and not another machine.
+      if (isRaftError(failure, "unsupportedFormat")) throw failure;
+      names.problem = messageOf(failure);
+    }
     return names;
   }
 
@@ -111,25 +121,29 @@ export class GroupNames {
       const isKnown = this.#names.has(group) || deleted.has(group) ||
         isFinal(this.#entries.fateOf(group));
       if (isKnown || !isIssued(group)) continue;
-      // Data whose name is unreadable is still kept.
-      this.#strays.set(
-        group,
-        await readName(log).catch((error) => ignoreDamage(error) ?? ""),
-      );
+      // Data whose name is damaged is still kept.
+      const name = await readName(log).catch((error) => {
+        if (isRaftError(error, "unsupportedFormat")) throw error;
+        return ignoreDamage(error) ?? "";
+      });
+      this.#strays.set(group, name);
     }
   }
 
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
     const catalog = new KvMachine();
     const groups = backup.groups.map(({ group }) => group);
-    // A partial backup may lack every named group, so also look for a catalog
+    // A partial backup may have no named groups, so also look for a catalog
     // in small backups that have none.
     const mayRead = groups.some(isIssued) || backup.bytes <= MAX_PROBED_BYTES;
     if (groups[0] === CATALOG_GROUP && mayRead) {
       await readFirstGroup(
         readFile(backup.file),
         async (reader) => catalog.restore(await readMachineBytes(reader)),
-      ).catch(noop);
+      ).catch((error) => {
+        const isUnknown = isRaftError(error, "unsupportedFormat");
+        if (isUnknown && backup.groups.some(({ name }) => name)) throw error;
+      });
     }
     return new GroupNames(groups, catalog);
   }
@@ -209,7 +223,7 @@ export class GroupNames {
     return describeGroups([this.identify(group)]);
   }
 
-  /** Returns the groups that the catalog lists, but that `present` lacks. */
+  /** Returns the groups that the catalog lists, but that are not in `present`. */
   listedExcept(present: readonly NamedGroup[]): NamedGroup[] {
     const excluded = new Set(present.map(({ group }) => group));
     return [...this.#names].map(([group, name]) => ({ group, name }))
@@ -219,7 +233,7 @@ export class GroupNames {
   /**
    * Resolves a group's name or number, as an operator gave it, to its number.
    *
-   * @throws {RangeError} If the data at `path` lacks that group.
+   * @throws {RangeError} If the data at `path` does not include that group.
    */
   resolve(selector: GroupId | string, path: string): GroupId {
     const hasCatalog = this.#groups.some(isIssued);
@@ -244,7 +258,7 @@ export class GroupNames {
   }
 }
 
-/** @throws {RangeError} If the backup lacks the selected group. */
+/** @throws {RangeError} If the backup does not include the selected group. */
 export async function findInBackup(
   file: string,
   selector: string,
@@ -256,6 +270,17 @@ export async function findInBackup(
 /** Ignores damaged data, but rethrows I/O errors, which say nothing about it. */
 function ignoreDamage(error: unknown): undefined {
   if (isRaftError(error, "storageFailed")) throw error;
+}
+
+/** Returns true if a group has a name, or may have one in a later release's format. */
+async function hasNamedGroup(logs: readonly GroupSource[]): Promise<boolean> {
+  for (const log of logs.filter(({ stored }) => isIssued(stored.group))) {
+    const isNamed = await readName(log).catch((error) =>
+      ignoreDamage(error) ?? isRaftError(error, "unsupportedFormat")
+    );
+    if (isNamed) return true;
+  }
+  return false;
 }
 
 /** Returns the name in a group's own data, see `NameEntry`. */
@@ -285,6 +310,7 @@ async function replay(
   catalog: KvMachine,
 ): Promise<void> {
   const runner = new MachineRunner(catalog);
+  await runner.open();
   const snapshot = await storage.snapshotReader(stored.group);
   try {
     if (snapshot) await runner.restore(snapshot.meta, snapshot.chunks());

@@ -35,6 +35,7 @@ import { newestConf } from "../../contracts/storage.ts";
 import type { AppliedConf, GroupId, MemberId } from "../../core/types.ts";
 import { intactRecords } from "./intact_records.ts";
 import type { LogReplay } from "./replay.ts";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 
 /** Damaged or unfinished data in a file. */
 export interface FileProblem {
@@ -246,7 +247,9 @@ class SegmentScan {
       for (const record of records) {
         this.#counts.records++;
         if (!isIntact(record, recordSeed)) {
-          const what = `a record of group ${record.group}`;
+          const what = record.group === TOMBSTONE_GROUP
+            ? "a record of the host's metadata"
+            : `a record of group ${record.group}`;
           this.add(at + record.start, `${what} has a wrong checksum`, "damage");
           replay?.gap();
           continue;

@@ -44,7 +44,7 @@ export interface DumpedEntry {
   /**
    * The proposed command. Bytes appear as `{ utf8 }` if they are text, and
    * otherwise as `{ base64 }`. Maps and sets appear as arrays. Other values that
-   * JSON lacks, such as a `bigint` or a `Date`, appear as strings.
+   * JSON cannot represent, such as a `bigint` or a `Date`, appear as strings.
    */
   readonly command?: unknown;
   /**

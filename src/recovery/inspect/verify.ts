@@ -432,7 +432,9 @@ async function tryOpen(
     const { storage, opened } = log;
     // Ignore damage to the host's records here, because the caller reports it
     // like damage to any other group.
-    const recovery = await readRecovery(log).catch(() => undefined);
+    const recovery = await readRecovery(log).catch((error): undefined => {
+      if (isRaftError(error, "unsupportedFormat")) throw error;
+    });
     const names = await GroupNames.ofStorage(log);
     await storage.close();
     const verdict: DirectoryHealth = recovery?.isFinished === false

@@ -14,6 +14,10 @@ import {
   type RecoveryRecord,
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
+import {
+  MINOR_RELEASE,
+  requireAdjacentRelease,
+} from "../../codec/minor_release.ts";
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import {
@@ -136,6 +140,7 @@ async function hostRecords(
   const replayed = replay.groups.find(({ group }) => group === TOMBSTONE_GROUP);
   const entries: Entry[] = [];
   let recovery: RecoveryRecord | undefined;
+  let release = MINOR_RELEASE;
   let next = 1;
   for (const state of replayed?.fragments() ?? []) {
     const from = Math.max(next, state.firstIndex);
@@ -143,13 +148,15 @@ async function hostRecords(
     for (const entry of await readEntries(log, state, range)) {
       next = entry.index + 1;
       const record = parseHostRecord(entry);
-      if (record !== undefined && "source" in record) {
+      if ("release" in record) release = record.release;
+      if ("source" in record) {
         recovery = record;
         if (!record.isFinished) continue;
       }
       entries.push({ ...entry, index: entries.length + 1 });
     }
   }
+  requireAdjacentRelease(release);
   return { entries, recovery };
 }
 

@@ -65,7 +65,7 @@ export interface RestoreOptions {
   readonly file: string;
   /**
    * Paths of further backups of the same deployment, which supply the groups that
-   * `file` lacks. Each group comes from the first file that has it.
+   * `file` does not include. Each group comes from the first file that has it.
    *
    * @default {none}
    */
@@ -375,7 +375,7 @@ export function requireLogOrEmpty(directory: string): void {
   if (stats === undefined) return;
   if (!stats.isDirectory()) {
     throw new ToolError(
-      `Cannot use "${directory}": it is a file. For a database, pass --storage or the option \`storage\``,
+      `Cannot use "${directory}": it is a file. For a database, pass the option \`storage\``,
     );
   }
   // A process that is killed while it creates a log leaves locks and temporary
@@ -400,7 +400,7 @@ function confFor(
   const isValid = ids.length === members.length && ids.includes(id);
   if (!isValid) {
     throw new RangeError(
-      `Cannot restore "${options.file}": \`members\` has the ids [${
+      `Cannot restore "${options.file}": the option \`members\` has the ids [${
         members.map(({ id }) => id).join(", ")
       }], expected distinct positive ids that include this member's id ${id}`,
     );
@@ -408,7 +408,7 @@ function confFor(
   const isSame = deployment === manifest.deployment;
   if (isSame && options.sameDeployment !== true) {
     throw new ToolError(
-      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", so the new deployment needs another name. If every old member is destroyed, you can keep the name with --same-deployment or the option \`sameDeployment\``,
+      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", so the new deployment needs another name. If every old member is destroyed, you can keep the name with the option \`sameDeployment\``,
     );
   }
   const removed = isSame ? usedMemberIds(manifest.conf) : [];

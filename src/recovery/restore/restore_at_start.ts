@@ -56,7 +56,7 @@ interface RestoredMember
 /**
  * Returns a function that opens the storage, and restores its data if necessary.
  * That function throws a `ToolError` if the restore is refused, and if the storage
- * lacks the group, which the member would otherwise create empty.
+ * does not have the group, which the member would otherwise create empty.
  *
  * @throws {TypeError | RangeError} If an option is wrong.
  */
@@ -111,6 +111,6 @@ async function restoreOnce(
   }
   if (opened.groups.some((stored) => stored.group === group)) return opened;
   throw new ToolError(
-    `Cannot start a member: the storage is not empty, but lacks group ${group}`,
+    `Cannot start a member: the storage is not empty, but does not contain group ${group}`,
   );
 }

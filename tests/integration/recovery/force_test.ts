@@ -334,7 +334,7 @@ describe("force-new-cluster", () => {
       await site.stop(...ahead);
       assertMatch(
         await refusal(site, { others: [site.path("1")] }),
-        /members 1, 3 of group 1 are a quorum/,
+        /group 1 still has a quorum .* survivors: 1, 3/,
       );
     }));
 
@@ -351,7 +351,7 @@ describe("force-new-cluster", () => {
         : { others: [site.path("1")] };
       assertMatch(
         await refusal(site, others),
-        /members 1, 3 of group 1 are a quorum of 1, 2, 3/,
+        /group 1 still has a quorum \(voters: 1, 2, 3; survivors: 1, 3\)/,
       );
     }));
 

@@ -239,7 +239,7 @@ describe("An operator's mistakes during a recovery", () => {
         const keys = ["old0", "old1"];
         for (let step = 0; step < STEP_COUNT; step++) {
           journal.push(await runStep(servers, random));
-          // Two clusters would each lack the writes of the other.
+          // Two clusters would each miss the other's writes.
           for (const [at, member] of servers.members.entries()) {
             const found = [...(await contents(member)).keys()];
             assertEquals(found, keys.toSorted(), journal.join("\n"));

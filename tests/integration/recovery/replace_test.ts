@@ -93,7 +93,7 @@ function foldersIn(directory: string): string[] {
 
 /**
  * Runs `work`, and calls `onChange` before each rename and each flush of a folder,
- * with names that lack their timestamps.
+ * passing the names without their timestamps.
  */
 async function watchChanges(
   work: () => Promise<unknown>,

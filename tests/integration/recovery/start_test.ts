@@ -208,7 +208,7 @@ describe("startMember() with restore", () => {
       }
     }));
 
-  it("never creates an empty group if the directory lacks the group's data", () =>
+  it("never creates an empty group if its data is missing from the directory", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const other = await start(site, { group: 2 });
@@ -218,7 +218,11 @@ describe("startMember() with restore", () => {
       assertStringIncludes(error.message, "data that is not from backup");
       site.destroy("data");
       await run(site, { ...options, group: 2 });
-      await assertRejects(() => run(site, options), ToolError, "lacks group 1");
+      await assertRejects(
+        () => run(site, options),
+        ToolError,
+        "not contain group 1",
+      );
       rmSync(site.path("data"), { recursive: true });
       mkdirSync(site.path("data"));
       writeFileSync(site.path("data/notes"), "mine");

@@ -166,7 +166,7 @@ describe("force-new-cluster", () => {
         optionsFor(site, "2", { others: [site.path(other)] });
       assertMatch(
         await refusal(site, optionsWith("3")),
-        /2, 3 of group 1 .*quorum .*1, 2, 3/,
+        /group 1 .*quorum .*voters: 1, 2, 3; survivors: 2, 3/,
       );
       await forceNewCluster(optionsWith("3 ahead"));
       assertEquals(await lives(site, "2"), [900]);

@@ -82,7 +82,7 @@ describe("a catalog", () => {
       const { code, outcome } = await assertRejects(
         () => all[0].catalog.create("a"),
         RaftError,
-        'Cannot create group "a": it exists already',
+        'Cannot create group "a": it already exists',
       );
       assertEquals([code, outcome], ["groupExists", "notAppended"]);
     }));

@@ -62,7 +62,7 @@ describe("a start that hangs on one host", () => {
       await put(await creating, "key");
       const [problem] = second.catalog.member.problems();
       assertEquals(problem?.code, "catalogBlocked");
-      assertStringIncludes(problem?.message ?? "", 'Cannot start group "a"');
+      assertStringIncludes(problem?.message ?? "", 'Still starting group "a"');
       assertEquals(second.problems[0], problem?.message);
       gate.open();
       const late = present(await second.catalog.open("a"));
@@ -114,7 +114,7 @@ describe("a deletion that hangs", () => {
       const deleting = one.catalog.delete("a");
       await useNewGroup([one], "b");
       await deleting;
-      assertStringIncludes(`${one.problems}`, 'Cannot delete group "a"');
+      assertStringIncludes(`${one.problems}`, 'Still deleting group "a"');
       await useNewGroup([one], "a");
       gate.open();
       await until(() => one.host.groups().length === 1);

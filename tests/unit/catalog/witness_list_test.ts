@@ -34,6 +34,9 @@ async function follow(hosts: Hosts, history: number) {
   const updates = followList(
     { host, catalog: { status }, moved: [] },
     new AbortController().signal,
+    (error) => {
+      throw error;
+    },
   );
   const copy = new Map<string, CatalogEntry>();
   return {

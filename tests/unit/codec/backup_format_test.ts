@@ -6,8 +6,16 @@ import {
   type BackupManifest,
   BackupReader,
 } from "../../../src/codec/backup_format.ts";
+import {
+  SnapshotFrameReader,
+  SnapshotFrameWriter,
+} from "../../../src/codec/snapshot_frames.ts";
+import { joinBytes } from "../../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
+
+/** The magic bytes and the version. */
+const HEAD_BYTES = 12;
 
 const manifest: BackupManifest = {
   deployment: "orders",
@@ -92,6 +100,15 @@ describe("Backup format", () => {
       const error = await assertRejects(() => readAll(bytes));
       assert(isRaftError(error, "corrupt"), JSON.stringify(wrong));
     }
+  });
+
+  it("refuses a manifest with a field of a later release", async () => {
+    const bytes = await sample();
+    const frames = new SnapshotFrameReader(cut(bytes.subarray(HEAD_BYTES), 70));
+    const longer = new SnapshotFrameWriter().frame([...await frames.next(), 1]);
+    const head = bytes.subarray(0, HEAD_BYTES);
+    const error = await assertRejects(() => readAll(joinBytes([head, longer])));
+    assert(isRaftError(error, "unsupportedFormat"), `${error}`);
   });
 
   it("rejects truncated backups and trailing bytes", async () => {

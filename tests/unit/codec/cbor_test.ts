@@ -43,7 +43,11 @@ describe("Entry payloads", () => {
 
   it("are rejected if the entry type is unknown or the bytes are invalid", () => {
     const bytes = new Uint8Array([1]);
-    assertThrows(() => entryFromPayload(9, 1, 1, bytes), Error, "unknown");
+    assertThrows(
+      () => entryFromPayload(9, 1, 1, bytes),
+      Error,
+      "later version",
+    );
     assertThrows(() => entryFromPayload(2, 1, 1, bytes), Error, "payload");
     assertThrows(() => entryFromPayload(3, 1, 1, bytes), Error);
   });

@@ -75,7 +75,7 @@ describe("parseOptions", () => {
     [{ name: "top secret" }, RangeError, "has 10 characters, expected 1 to 8"],
     [{ mode: "slow" }, RangeError, '"slow", expected one of "fast", "safe"'],
     [{ sync: "no" }, TypeError, '"no" (a string), expected true or false'],
-    [{ door: { open() {} } }, TypeError, "door lacks close, expected"],
+    [{ door: { open() {} } }, TypeError, "door is missing close, expected"],
     [{ door: 1 }, TypeError, "door is 1, expected an object with"],
     [{ onOpen: {} }, TypeError, "onOpen is an object, expected a function"],
     [{ peers: [{ id: 0 }] }, RangeError, "peers[0].id is 0, expected a whole"],

@@ -23,7 +23,7 @@ describe("the request header", () => {
     assertEquals(withoutRequestHeader(entry), COMMAND);
   });
 
-  it("is not detected in entries that lack it", () => {
+  it("is not detected in entries without one", () => {
     for (const data of [COMMAND, new Uint8Array(0), new Uint8Array([0x50])]) {
       assertEquals(readRequestHeader(data), undefined);
       assertStrictEquals(withoutRequestHeader(data), data);

@@ -24,7 +24,7 @@ it("decodeFrame() returns messages or a typed error for damaged frames, with lim
     } catch (error) {
       if (isRaftError(error, "malformedFrame")) counts.malformedFrame++;
       else if (isRaftError(error, "frameTooLarge")) counts.frameTooLarge++;
-      else throw error;
+      else if (!isRaftError(error, "unsupportedFormat")) throw error;
     }
   }
   const growth = usedBytes() - before;

@@ -55,7 +55,7 @@ const GOLDEN: { readonly [T in Message["type"]]: string } = {
   quiesce: "00000016117f511a31d1d745b6818501f7f7f78210840102030c",
 };
 
-/** Envelopes with the optional parts that the samples lack. */
+/** Envelopes with the optional parts that the samples omit. */
 const VARIANTS: Readonly<Record<string, readonly [Envelope, string]>> = {
   "a bootstrap configuration and `recheck`": [
     {

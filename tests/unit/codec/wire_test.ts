@@ -8,7 +8,7 @@ import { encode } from "cbor-x/encode";
 import * as z from "zod/mini";
 import { createEncoder } from "../../../src/codec/struct.ts";
 import { ENVELOPE, type MESSAGES } from "../../../src/codec/wire_messages.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
@@ -77,7 +77,7 @@ const ALL: readonly Envelope[] = [...Object.values(SAMPLES), HOST_MESSAGE]
 type Message = Envelope["message"];
 type Decoded<M extends Message> = z.output<typeof MESSAGES[M["type"]]>;
 
-/** The types of the messages whose schema lacks a field or a possible value. */
+/** The types of the messages whose schema omits a field or a possible value. */
 type Incomplete<M> = M extends Message
   ? [M, Exclude<keyof M, "type">] extends [Decoded<M>, keyof Decoded<M>] ? never
   : M["type"]
@@ -185,21 +185,48 @@ describe("decodeFrame()", () => {
     assertMalformed(frameOf(HEARTBEAT, BEAT.with(1, 0)));
   });
 
-  it("rejects unknown tags, missing or additional fields, and fields of the wrong type (H136)", () => {
-    for (const tag of [18, "6", "constructor"]) {
+  it("rejects invalid tags, missing fields, and fields of the wrong type (H136)", () => {
+    for (const tag of [-1, "6", "constructor"]) {
       assertMalformed(frameOf(tag, BEAT));
     }
     const start = BEAT.slice(0, -1);
-    for (const end of [[], [0, 0], [true], ["0"], [null]]) {
+    for (const end of [[true], ["0"], [null]]) {
       assertMalformed(frameOf(HEARTBEAT, [...start, ...end]));
     }
     assertMalformed(frameOf(HEARTBEAT, BEAT.with(2, undefined)));
+    assertMalformed(frameOf(HEARTBEAT, BEAT.slice(0, 5)));
     for (const part of [{ clusterId: 2 ** 32 }, { machineVersion: 0 }]) {
       const message = SAMPLES.heartbeat;
       assertMalformed(encodeFrame([{ group: 1, message, ...part }]));
     }
     assertMalformed(framed([[]]));
     assertMalformed(framed(7));
+  });
+
+  it("accepts messages with more or fewer optional fields, from other releases", () => {
+    for (const message of Object.values(SAMPLES)) {
+      const envelope = { group: 1, message };
+      const body = encodeFrame([envelope]).subarray(FRAME_HEADER_BYTES);
+      const [items] = decodeCbor(body) as [[...unknown[], [number, unknown[]]]];
+      const [tag, fields] = items.at(-1) as [number, unknown[]];
+      const end = fields.findLastIndex((field) => field !== undefined) + 1;
+      for (const other of [[...fields, 7, ["new"]], fields.slice(0, end)]) {
+        const changed = [...items.slice(0, -1), [tag, other], "new"];
+        assertEquals(decodeFrame(framed([changed])), [envelope]);
+      }
+    }
+  });
+
+  it("tells a later release's kinds of messages and entries from damage", () => {
+    const entries = [5, [99], [2], [new Uint8Array(0)]];
+    const frames = [
+      frameOf(99, BEAT),
+      frameOf(APPEND, [1, 2, 3, 4, 2, 0, entries]),
+    ];
+    for (const frame of frames) {
+      const error = assertThrows(() => decodeFrame(frame), RaftError);
+      assertEquals(error.code, "unsupportedFormat");
+    }
   });
 
   it("rejects entries that cannot be in a leader's log (H136)", () => {
@@ -216,7 +243,6 @@ describe("decodeFrame()", () => {
         [5, [1, 1], [2], [none]],
         [5, [1], [2, 2], [none]],
         [5, [1], [2], []],
-        [5, [5], [2], [none]],
         [5, [4], [2], [some]],
         [5, [2], [2], [some]],
         [5, [3], [2], [some]],

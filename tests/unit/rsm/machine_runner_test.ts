@@ -87,7 +87,7 @@ describe("MachineRunner.apply()", () => {
 
   it("reports an entry that it cannot decode, and fails permanently", () => {
     const runner = start();
-    const bad = commandEntry(1, encodeCbor([1, 2]));
+    const bad = commandEntry(1, encodeCbor([]));
     const error = assertCode(
       assertThrows(() => runner.apply([bad]), RaftError),
       "machineFailed",

@@ -333,6 +333,19 @@ describe("MachineRunner snapshots", () => {
     assertEquals(await frames.next(), [6, "acme"]);
   });
 
+  it("are refused if they have a later release's field, frame or fence", async () => {
+    const frames = new SnapshotFrameReader(inChunks(await snapshotOf(start())));
+    const header = await frames.next();
+    for (
+      const contents of [[[...header, 1]], [header, [7]], [header, [5, "new"]]]
+    ) {
+      const writer = new SnapshotFrameWriter();
+      const bytes = joinBytes(contents.map((one) => writer.frame(one)));
+      const restore = () => start().restore(metaAt(0), inChunks(bytes));
+      assertCode(await assertRejects(restore, RaftError), "unsupportedFormat");
+    }
+  });
+
   it("are refused if they have a later format version", async () => {
     const frame = new SnapshotFrameWriter().frame([
       "balsa.sessions",
