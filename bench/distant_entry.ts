@@ -1,6 +1,6 @@
 /**
  * Like `entry.ts`, for the members of `distant.ts`. It is separate because they
- * import `node:sqlite`, which Node 20 lacks.
+ * import `node:sqlite`, which is not in Node 20.
  *
  * @module
  */

@@ -35,13 +35,8 @@ export async function measureGroups(context: Context): Promise<Table[]> {
   const load = { work: "write", inFlight: 64 } as const;
   const rows = await measure(context, tenantServers(context), {
     "1 tenant": { ...load, tenants: 1 },
-    // The first load has compiled most of the code.
-    [`${all / 10} tenants`]: {
-      ...load,
-      tenants: all / 10,
-      warmupRequests: 4_000,
-    },
-    [`${all} tenants`]: { ...load, tenants: all, warmupRequests: 4_000 },
+    [`${all / 10} tenants`]: { ...load, tenants: all / 10 },
+    [`${all} tenants`]: { ...load, tenants: all },
   });
   // Every member leads some of the groups, so the table has no leader's column.
   const totals = rows.map((row) => ({

@@ -1,7 +1,7 @@
 /**
- * What `admin`, `member`, `rpc` and `sqlite` may use of a running member besides
- * its public API. The architecture test keeps them from the rest, so that the
- * host can change without them. No entry point exports this module.
+ * The internals of a running member that `admin`, `member`, `rpc` and `sqlite`
+ * may use. The architecture test keeps them from using any others, so that the
+ * host can change independently. No entry point exports this module.
  *
  * @module
  */
@@ -60,6 +60,8 @@ export interface MemberAccess {
   probeIdleLinks(): void;
   /** Sends the commit index at once to a follower that is waiting for it. */
   flushCommitNotice(to: MemberId): void;
+  /** Stops the member with this error. */
+  fail(error: unknown): void;
 }
 
 /** A group in this thread, with the calls that it serves for remote clients. */
@@ -87,10 +89,11 @@ export function accessOf(group: object): MemberAccess | undefined {
     isLeaderUnreachable: () => context.isLeaderUnreachable,
     probeIdleLinks: () => context.idleLinks.probe(),
     flushCommitNotice: (to) => notices.flush(to),
+    fail: (error) => member.fail(error),
   };
 }
 
-/** The key under which a group in a worker thread has its election timeout. */
+/** The property that holds the election timeout of a group in a worker thread. */
 export const ELECTION_MS: unique symbol = Symbol("electionMs");
 
 /**
@@ -126,7 +129,7 @@ export function catalogAccessOf(host: object): CatalogAccess | undefined {
   };
 }
 
-/** Like `ready` of the status, but also true for a waking or a fenced group. */
+/** Like `status().ready`, but also true for a waking or fenced group. */
 export function isHealthy(
   group: AnyGroup,
   status: GroupStatus = group.status(),

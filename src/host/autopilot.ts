@@ -76,7 +76,7 @@ export interface AutopilotOptions {
    * @default {writes a warning to the `log` of the member}
    */
   readonly onEvent?: ((event: AutopilotEvent) => void) | undefined;
-  /** Ends the autopilot. */
+  /** Stops the autopilot. */
   readonly signal?: AbortSignal | undefined;
   /**
    * For our own tests.
@@ -127,14 +127,15 @@ const OPTIONS = z.strictObject(
 type Settings = z.output<typeof OPTIONS>;
 
 /**
- * Keeps the wanted number of voters while members come and go. Call it on every
- * member with the same options. Only the leader acts:
+ * Maintains the target number of voters while members come and go. Call it on
+ * every member with the same options. Only the leader acts:
  *
  * - If a voter is gone, a standby replaces it in the same change. A standby is a
  *   learner that has been up to date for some time.
- * - If a voter is gone and the group has more voters than wanted, the leader
- *   removes the lost voter, unless the witnesses alone would then be a quorum.
- * - If there are fewer voters than wanted, a standby becomes a voter.
+ * - If a voter is gone and the group has more voters than the target, the
+ *   leader removes the lost voter, unless the witnesses alone would then be a
+ *   quorum.
+ * - If there are fewer voters than the target, a standby becomes a voter.
  * - Learners that are gone are removed, except new ones that have never stored
  *   any data.
  * - The learners in `keep` are left alone.
@@ -157,7 +158,7 @@ type Settings = z.output<typeof OPTIONS>;
  * for (const id of [1, 2, 3]) void runAutopilot(cluster.member(id), { voters: 3 });
  * ```
  *
- * @throws {TypeError | RangeError} If an option is wrong.
+ * @throws {TypeError | RangeError} If an option is invalid.
  */
 export async function runAutopilot(
   group: AutopilotGroup,
@@ -223,7 +224,7 @@ class Autopilot {
     const status = this.#group.status();
     this.#observe(status, passedMs);
     if (status.quiesced) {
-      // Its members send nothing, so their silence counts only if they are asked.
+      // Quiesced members send nothing, so silence counts only after a probe.
       if (this.#isComplete(status)) this.#health = new Map();
       else this.#group.barrier().catch(noop);
     }
@@ -352,12 +353,12 @@ class Autopilot {
       ? { change: { remove: [id] }, message: `remove member ${id}: ${why}` }
       : {
         change: { promote: [successor], remove: [id] },
-        message: `replace member ${id} by member ${successor}: ${why}`,
+        message: `replace member ${id} with member ${successor}: ${why}`,
       };
   }
 }
 
-/** Returns true if each quorum without this voter still has a data member. */
+/** Returns true if every quorum without this voter includes a member with data. */
 function keepsDataQuorums(
   { voters, witnesses }: ConfState,
   without: MemberId,

@@ -1,13 +1,13 @@
 /**
- * The canonical form of a list of initial members, in which hosts compare their
- * lists.
+ * The canonical form of a list of initial members, which hosts use to compare
+ * their lists.
  *
  * @module
  */
 import type { ConfState, MemberAddress } from "../core/types.ts";
 import type { DnsMembers, InitialMember, ListedMember } from "./options.ts";
 
-/** Gives each entry without an id its position in the list, from 1. */
+/** Defaults the id of each entry to its 1-based position in the list. */
 export function withIds(
   members: readonly (string | ListedMember)[],
 ): InitialMember[] {

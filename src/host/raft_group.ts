@@ -51,8 +51,8 @@ import type { Problem } from "../contracts/problems.ts";
  * `live` and `work`. See {@linkcode DefinedGroup} and `docs/guides/machines.md`.
  *
  * A call with an unknown option fails with a `TypeError`. A call with an
- * invalid option value fails with a `RangeError`. Both errors name the option. A
- * wrong name or sequence of a client fails with `invalidCommand`.
+ * invalid option value fails with a `RangeError`. Both errors name the option.
+ * An invalid client name or sequence fails with `invalidCommand`.
  *
  * @typeParam C Commands of the machine
  * @typeParam R Results of commands
@@ -91,7 +91,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   readonly closed: Promise<StopReason>;
 
   /**
-   * Number of unsettled promises of proposals, reads, transfers, snapshots and
+   * Number of pending proposals, reads, transfers, snapshots and
    * membership changes.
    *
    * @ignore
@@ -111,7 +111,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * lost message or a leadership transfer can reorder them, and so can a failover.
    * See `docs/guides/plain-raft.md#order-of-proposals`.
    *
-   * The `outcome` of every rejection tells what happened to the command:
+   * The `outcome` of every rejection says what happened to the command:
    * - `notAppended`: this attempt will never be applied. Propose it again.
    * - `unknown`: the command may still be applied. See
    *   {@linkcode RaftGroup.session}.
@@ -131,8 +131,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * Like `Promise.allSettled`, resolves with one outcome per command, **even if
    * some or all of them fail**. The commands are independent, and keep their order
-   * only as concurrent calls of `propose` do. For an atomic change, or an order
-   * that survives a failover, use a single command.
+   * only as far as concurrent `propose` calls do. For an atomic change, or an
+   * order that survives a failover, use a single command.
    *
    * @throws {TypeError | RangeError} If `commands` is not an array or an option
    * is invalid.
@@ -170,12 +170,12 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * The call fixes the position at which the feed begins, and each iteration
    * starts there. The member never waits for a reader. It keeps a history of
    * recent events (`limits.maxFeedEvents` and `limits.maxFeedBytes`), and never
-   * skips an event silently: if the history lacks one, the iteration throws
-   * `compacted`. Then read the state again, and watch after the cursor that the
-   * machine's `query` gets.
+   * skips an event silently: if one is missing from the history, the iteration
+   * throws `compacted`. Then read the state again, and watch after the cursor
+   * that the machine's `query` gets.
    *
-   * The iteration ends without an error if the signal aborts, or if `stop` of
-   * the member or of its host is called. If the member stops for another reason,
+   * The iteration ends without an error if the signal aborts, or if `stop` is
+   * called on the member or its host. If the member stops for another reason,
    * or had stopped before this call, the iteration throws. In all these cases,
    * you can continue on another member after the last `cursor`.
    *
@@ -190,7 +190,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * }
    * ```
    *
-   * @throws {TypeError | RangeError} At once, if an option is wrong.
+   * @throws {TypeError | RangeError} Immediately, if an option is invalid.
    * @throws {RaftError} In the iteration: `compacted`, `outdated`, `rechecking`,
    * `noState` on a witness, `groupDeleted` if a catalog deletes or replaces the
    * group, or the code with which the member stopped.
@@ -198,13 +198,13 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
 
   /**
-   * Returns a session of a new client, which gets a unique name. The group
+   * Returns a session for a new client, which gets a unique name. The group
    * applies each command of a session exactly once, even if the session sends
    * it several times.
    */
   session(): Session<C, R>;
   /**
-   * Returns a session of a client with a name. The group applies each command of
+   * Returns a session for a named client. The group applies each command of
    * a session exactly once, even if the client sends it again.
    *
    * @param client Name of the client, 1 to 128 printable ASCII characters. Use
@@ -364,7 +364,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * for a quorum), `unknownMember`, `removedMember`, `quorumAtRisk` if the
    * leader does not hear from a quorum of the new configuration (see `force`),
    * `removed` if the change removes this member while it waits for the result,
-   * `transferring`, `leadershipLost`, `timeout`. The `outcome` tells whether
+   * `transferring`, `leadershipLost`, `timeout`. The `outcome` says whether
    * the change may still take effect.
    */
   changeMembership(
@@ -416,8 +416,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * leadership. Finally, it settles all remaining calls, completes its writes
    * and closes its state machine. Further calls return the same promise.
    *
-   * @throws {RaftError} `machineFailed` if `close` of the machine fails. The
-   * member has stopped nevertheless.
+   * @throws {RaftError} `machineFailed` if the machine's `close` fails. The
+   * member stops anyway.
    */
   stop(): Promise<void>;
 
@@ -469,15 +469,15 @@ export interface DefinedGroup<C, R, Q, A, E = C>
    * The first result is linearizable. The query runs again after a write to a range
    * that it has read, at most every 50 ms, and yields if the result differs.
    * Results never go back in time, but skip the states that a busy consumer has
-   * missed. The passing of time alone reruns nothing. The call copies `input`, which
-   * must be plain data.
+   * missed. The passage of time alone never reruns the query. The call copies
+   * `input`, which must be plain data.
    *
-   * The iteration outlasts elections. It ends without an error if the signal
+   * The iteration survives elections. It ends without an error if the signal
    * aborts or the member is stopped. It throws `groupDeleted` if a catalog deletes
    * or replaces the group, and otherwise the first error of
-   * {@linkcode DefinedGroup.queries}. That includes `noLeader` or `timeout` once the
-   * member has lacked a quorum for `limits.timeoutMs`. After a `retryable` error,
-   * you can iterate again.
+   * {@linkcode DefinedGroup.queries}. That includes `noLeader` or `timeout`
+   * once the member has been without a quorum for `limits.timeoutMs`. After a
+   * `retryable` error, you can iterate again.
    */
   readonly live: LiveMethods<Q, LiveOptions>;
 
@@ -487,19 +487,19 @@ export interface DefinedGroup<C, R, Q, A, E = C>
    *
    * A task runs **at least once**: it is repeated if its function throws or exceeds
    * `timeoutMs`, and after a failover. Retries wait 1 s, then twice as long each
-   * time, up to a minute. To give up, begin by returning a failure if `attempt` is
-   * high enough. The result of the first attempt that commits is the input of the
-   * task's `report` command, which takes effect exactly once.
+   * time, up to a minute. To give up, check `attempt` first, and return a
+   * failure if it is too high. The result of the first attempt that commits is
+   * the input of the task's `report` command, which takes effect exactly once.
    *
    * Resolves when the member stops or `options.signal` aborts.
    * See `docs/guides/machines.md`.
    *
    * @throws {TypeError} If the machine has no tasks, a function is missing, or
-   * the member has a worker already.
-   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`, which starts no
-   * machine with tasks.
+   * the member already has a worker.
+   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`, which does
+   * not support machines with tasks.
    *
-   * @example A welcome mail
+   * @example A welcome email
    * ```ts
    * import { defineMachine } from "@balsa/raft";
    * import { startTestCluster } from "@balsa/raft/testing";
@@ -549,7 +549,7 @@ export type GroupFor<C, R, Q, A, E = C> = [keyof Methods<C | Q, never>] extends
 /** A group with any state machine. */
 export type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
 
-/** Every member is one at run time, where a class has no named calls. */
+/** At run time, every member has this type. A class machine has no named calls. */
 export type AnyDefinedGroup = DefinedGroup<unknown, unknown, unknown, unknown>;
 
 /** The methods of a `RaftHost` that neither start nor stop anything. */
@@ -571,7 +571,7 @@ export interface GroupHost {
 
   /**
    * Returns the numbers of the groups that run on this host or have data in its
-   * storage, ascending.
+   * storage, in ascending order.
    */
   groups(): readonly GroupId[];
 
@@ -580,7 +580,7 @@ export interface GroupHost {
 
   /**
    * Sends all further measurements of this host to `metrics`, in addition to
-   * the option `metrics`. Its method `add` is first called for each member that
+   * the `metrics` option. Its `add` method is first called for each member that
    * is already running.
    *
    * @ignore
@@ -595,7 +595,7 @@ export interface GroupHost {
    *
    * @param data Sent as JSON of at most 1 MiB, like the response.
    * @param options `timeoutMs` is 5 s by default.
-   * @throws {TypeError | RangeError} If an argument is wrong.
+   * @throws {TypeError | RangeError} If an argument is invalid.
    * @throws {RaftError} `timeout` if no response arrives in time, `responderFailed`
    * if the other host has no such responder or the responder throws, `tooLarge`,
    * `stopped`.

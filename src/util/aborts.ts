@@ -48,7 +48,7 @@ export function removeOnAbort(signal: AbortSignal, onAbort: () => void): void {
 /** See {@linkcode joinSignals}. */
 export interface JoinedSignal {
   readonly signal: AbortSignal;
-  /** Removes the listeners. Call this when nobody needs the signal. */
+  /** Removes the listeners. Call this once the signal is no longer needed. */
   readonly release: () => void;
 }
 

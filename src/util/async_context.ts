@@ -9,7 +9,7 @@
 import type { Clock } from "./clock.ts";
 import { builtinModule, isWorkerd } from "./runtime.ts";
 
-/** Calls `work` synchronously, in a certain asynchronous context. */
+/** Calls `work` synchronously, in a specific asynchronous context. */
 export type RunInContext = <T>(work: () => T) => T;
 
 interface AsyncHooks {

@@ -1,5 +1,5 @@
 /**
- * Tells the failures of a request apart.
+ * Classifies the errors of failed requests.
  *
  * @module
  */

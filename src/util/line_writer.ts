@@ -36,7 +36,7 @@ export class LineWriter {
    */
   #writing: Promise<void> | undefined;
   #dropped = 0;
-  /** The first error of a write. */
+  /** The first write error. */
   #failure: unknown;
   /** Dropped lines that are not reported yet. */
   #unreported = 0;

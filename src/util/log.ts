@@ -22,7 +22,7 @@ import { isInstance } from "./realm.ts";
 export type LogFields = Readonly<Record<string, string | number>>;
 
 /**
- * A logger, such as `console`, or one of pino, winston or LogTape.
+ * A logger, such as `console`, or a pino, winston or LogTape logger.
  *
  * Each method receives only the message, because loggers disagree about further
  * arguments. The {@linkcode LogFields} are bound through `child` or `with`, if
@@ -39,7 +39,7 @@ export interface Logger {
 
 type Level = keyof Logger;
 
-/** Gets the finished lines of a {@linkcode Log}. */
+/** Receives the formatted lines of a {@linkcode Log}. */
 export type LogSink = (
   level: Level,
   message: string,
@@ -84,7 +84,10 @@ export function escapeControls(text: string): string {
   });
 }
 
-/** Cuts out the middle of a long text, whose end has the cause or the advice. */
+/**
+ * Removes the middle of a long text, because its end has the cause or the
+ * advice.
+ */
 export function abbreviate(text: string, maxLength: number): string {
   if (text.length <= maxLength) return text;
   return `${text.slice(0, maxLength / 2 - 1)}…${text.slice(-maxLength / 2)}`;
@@ -186,7 +189,7 @@ function stackLines(cause: unknown): string[] {
   return lines.slice(0, MAX_STACK_LINES);
 }
 
-/** Returns the sink for the option `log` of a host. */
+/** Returns the sink for a host's `log` option. */
 export function toLogSink(
   logger: Logger | false | undefined,
 ): LogSink | undefined {

@@ -28,7 +28,8 @@ interface Runtime {
  * The runtimes read the limit of the process's own cgroup (v1 or v2), but not
  * those of its ancestors.
  *
- * @throws {Error} If the runtime does not report them, or lacks a permission.
+ * @throws {Error} If the runtime does not report them, or a permission is
+ * missing.
  */
 export function readMemoryLimits(): MemoryLimits {
   const { process } = globalThis as unknown as Runtime;

@@ -71,7 +71,7 @@ function advise({ hostname }: URL, { isHidden, name }: ProxyVariable): string {
   return `; ${cause} add ${hostname} to NO_PROXY to connect without that proxy`;
 }
 
-/** Returns `undefined` only if the runtime is sure to connect directly. */
+/** Returns `undefined` only if the runtime will definitely connect directly. */
 function findProxy(
   { host, hostname, protocol }: URL,
 ): ProxyVariable | undefined {

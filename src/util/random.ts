@@ -26,7 +26,7 @@ export function entropicRandom(): () => number {
 
 /**
  * Returns a generator (sfc32) of numbers in [0, 1). Equal seeds give equal
- * numbers on every runtime, because it calculates with 32-bit integers (H137).
+ * numbers on every runtime, because it uses 32-bit integer arithmetic (H137).
  */
 export function seededRandom(
   seedA: number,

@@ -1,5 +1,5 @@
 /**
- * Finds the features that only some runtimes have.
+ * Detects runtime-specific features.
  *
  * @module
  */

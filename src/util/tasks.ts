@@ -20,11 +20,6 @@ export class Tasks {
     this.#onError = onError;
   }
 
-  /** Number of running tasks. */
-  get size(): number {
-    return this.#running.size;
-  }
-
   /**
    * Adds a task. If `work` rejects, calls `onError` with the reason. `onError`
    * must not throw.
@@ -66,7 +61,7 @@ export interface Resolvers<T> {
   readonly reject: (error: unknown) => void;
 }
 
-/** `Promise.withResolvers`, which Node 20 lacks. */
+/** `Promise.withResolvers`, which Node 20 does not have. */
 export function withResolvers<T = void>(): Resolvers<T> {
   let resolve: Resolvers<T>["resolve"] = noop;
   let reject: Resolvers<T>["reject"] = noop;

@@ -69,7 +69,7 @@ export interface TickerOptions {
    * Without a phase, two ticks are always at least `tickMs` apart.
    */
   readonly phase?: number;
-  /** Gets the number of milliseconds by which the tick is late. */
+  /** Receives how late the tick is, in milliseconds. */
   readonly onTick: (lateMs: number) => void;
 }
 
@@ -98,7 +98,7 @@ export class Ticker {
     if (phase !== undefined) this.#epoch = clock.now() + phase * tickMs;
   }
 
-  /** Starts the ticks, unless they are running. */
+  /** Starts ticking, unless the ticker is already running. */
   start(): this {
     if (this.#timer === null) this.#arm(this.#options.clock.now());
     return this;

@@ -1,5 +1,5 @@
 /**
- * The schemas of the options of calls, which members and remote clients share.
+ * Schemas for call options, shared by members and remote clients.
  *
  * @module
  */

@@ -167,7 +167,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
     return true;
   }
 
-  /** Rejects all calls because the member stops. */
+  /** Rejects all calls because the member is stopping. */
   stop(toError: (call: Call) => unknown): void {
     for (const call of this) this.reject(call, toError(call));
   }

@@ -17,12 +17,12 @@ import type { GroupEvent } from "../../contracts/status.ts";
  */
 export type LeaderWork = (signal: AbortSignal, term: Term) => unknown;
 
-/** What {@linkcode whileLeading} needs of a local or a remote group. */
+/** What {@linkcode whileLeading} needs from a local or a remote group. */
 export interface LeadingGroup {
   events(options: { readonly signal: AbortSignal }): AsyncIterable<GroupEvent>;
   /**
-   * True if the member refuses calls because it stops, has stopped or is fenced.
-   * The events may not have reported this yet.
+   * True if the member refuses calls because it is stopping, has stopped or is
+   * fenced. The events may not have reported this yet.
    */
   isStopping(): boolean | Promise<boolean>;
 }

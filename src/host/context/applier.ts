@@ -137,7 +137,8 @@ export class Applier<R> {
   }
 
   #adapt(count: number, elapsedMs: number): void {
-    // The duration of a few entries says little, unless they overran a whole turn.
+    // Timing only a few entries is unreliable, unless they overran a whole
+    // turn.
     const isSmall = count < Math.min(this.#sliceCount, 16);
     if (isSmall && elapsedMs <= TURN_MS) return;
     if (elapsedMs > SLICE_BUDGET_MS) {

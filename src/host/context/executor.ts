@@ -12,8 +12,8 @@
  * 4. If the log grows while a chunk is partly executed, the fork is dropped.
  *
  * Requests run within the turn's budget, so the leader keeps sending heartbeats.
- * Otherwise, many slow requests would cost it the leadership before their effects
- * commit, and then every later leader too.
+ * Otherwise, many slow requests would cost it the leadership before their
+ * effects commit, and the same would happen to every later leader.
  *
  * @module
  */
@@ -29,7 +29,7 @@ export class Executor {
   readonly #parts: MemberParts;
   readonly #upgrades: Upgrades;
   #speculation: Speculation<unknown> | undefined;
-  /** The chunk of {@linkcode submitAll} that the next turn continues. */
+  /** The chunk that {@linkcode submitAll} resumes in the next turn. */
   #paused: EntryChunk | undefined;
 
   constructor(parts: MemberParts, upgrades: Upgrades) {

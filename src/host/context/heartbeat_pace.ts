@@ -14,7 +14,7 @@ import type { MemberParts } from "./parts.ts";
 
 /** Keeps a follower's election timeout above its leader's heartbeat interval. */
 export class HeartbeatPace {
-  /** The value for this member's own heartbeats. */
+  /** The minimum election timeout that this member's heartbeats ask for. */
   readonly minElectionMs: number;
   readonly #core: RawNode;
   readonly #tickMs: number;

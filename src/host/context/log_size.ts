@@ -19,7 +19,7 @@ const MAX_BLOCK_BYTES = 64 << 10;
 /** How much of the log to sample if none of it is in memory at startup. */
 const SAMPLE_BYTES = 64 << 10;
 
-/** The log at the start of a member. */
+/** Describes the log when a member starts. */
 export interface LogSizeOptions {
   /** First index in the log. */
   readonly firstIndex: LogIndex;
@@ -165,7 +165,7 @@ export class LogSize {
   }
 }
 
-/** Measures the log of a group that starts. Reads at most a small part of it. */
+/** Measures a group's log at startup. Reads at most a small part of it. */
 export async function measureLog(
   storage: Pick<Storage, "read">,
   stored: StoredGroup,

@@ -18,7 +18,7 @@ export const MAX_STALL_FACTOR = 60;
 const MARGIN = 3;
 /** Decay of the recorded durations, per tick with progress. */
 const DECAY = 0.9;
-/** `explain()` names a call that has been running for this many milliseconds. */
+/** `explain()` reports a call that has been running for this many milliseconds. */
 const SLOW_CALL_MS = 1_000;
 
 /**
@@ -70,7 +70,7 @@ export class MachineWatch {
     }
   }
 
-  /** Describes a call that takes long. Returns `null` if there is none. */
+  /** Describes a slow call. Returns `null` if there is none. */
   describe(): string | null {
     const { id } = this.#parts.settings;
     const ms = this.#ticks * this.#parts.engine.tickMs;
@@ -82,7 +82,7 @@ export class MachineWatch {
         (ms / 1_000).toFixed(1)
       } s`;
     return this.isStalled
-      ? `${wait}: check what it waits for, or restart the member`
+      ? `${wait}: check what it is waiting for, or restart the member`
       : wait;
   }
 

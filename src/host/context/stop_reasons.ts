@@ -57,6 +57,6 @@ export function removalReason(
     code: reason,
     message: reason === "removed"
       ? `It was removed from group ${group} by version ${version} of the configuration${advice}`
-      : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
+      : `Group ${group} knows this member by another data directory: this one is missing votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
   };
 }

@@ -90,8 +90,8 @@ export class Upgrades {
   }
 
   /**
-   * Returns true if a member would hand over at once if it became the leader. It
-   * is then no target for an automatic transfer.
+   * Returns true if a member would hand over at once if it became the leader.
+   * Automatic transfers skip such a member.
    */
   wouldHandOver(id: MemberId): boolean {
     const { core, isAlive, runner: { versions } } = this.#options;

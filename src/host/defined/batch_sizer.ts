@@ -12,8 +12,8 @@ import { FULL_LOAD, MAX_BATCH_CALLS } from "../../codec/batch.ts";
 /** Leaves room for calls that cost more than the average. */
 const TARGET_LOAD = FULL_LOAD / 3;
 /**
- * The weight that a batch keeps with each later one. Many small batches are in
- * flight at once, so they correct an estimate that is too high in a round trip.
+ * Decay of the moving average per batch. Many small batches are in flight at
+ * once, so they correct an overestimate within one round trip.
  */
 const DECAY = 7 / 8;
 

@@ -2,8 +2,8 @@
  * Sends the named calls of a turn as one command of a client session, because
  * most of a write's cost is per entry. `codec/batch.ts` describes the protocol.
  *
- * Deadlines, signals, limits and metrics belong to the calls. A batch is only
- * their vehicle, and a call can travel in several before the leader runs it.
+ * Deadlines, signals, limits and metrics apply to calls, not to batches. A call
+ * may be sent in several batches before the leader runs it.
  *
  * @module
  */
@@ -44,7 +44,7 @@ import type { OwnSessionLimits } from "../writes/session_limits.ts";
 
 /** A single call may exceed this. */
 const MAX_BATCH_BYTES = 64 << 10;
-/** Upper bound of what a batch and its session add to the calls. */
+/** Maximum overhead of a batch and its session, in bytes. */
 const ENVELOPE_BYTES = 96;
 
 /** Names the session that holds the outcomes of a batch. */
@@ -59,7 +59,7 @@ class BatchedCall extends PendingCall<Reply> {
   forward = true;
   /** Its position among all calls of the member. */
   number = 0;
-  /** The batch in which it is travelling. */
+  /** The batch that currently carries the call. */
   proposal: Proposal<never> | undefined;
   notices: AppendNotices | undefined;
   listener: AppendListener | undefined;
@@ -86,7 +86,7 @@ export class Batches<R> {
   readonly #context: MemberContext;
   readonly #parts: BatchParts<R>;
   readonly #calls: PendingCalls<BatchedCall>;
-  /** Calls that are in no batch, oldest first. Some may be settled already. */
+  /** Calls that are not in a batch, oldest first. Some may be settled already. */
   #queue: BatchedCall[] = [];
   /** Calls that came back without running. They are the next to be sent. */
   #returned: BatchedCall[] = [];
@@ -136,9 +136,9 @@ export class Batches<R> {
   }
 
   /**
-   * Proposes a remote client's calls as one batch, under the client's session. A
-   * call that this member cannot take is omitted, and like one that the leader
-   * cuts, it is the client's to resend. Rejects if no call remains.
+   * Proposes a remote client's calls as one batch, under the client's session.
+   * Omits calls that this member cannot accept. The client must resend them,
+   * like calls that the leader cuts from the batch. Rejects if no call remains.
    */
   addOnce(
     encoders: readonly ((() => Uint8Array) | null)[],
@@ -217,7 +217,7 @@ export class Batches<R> {
     }
   }
 
-  /** Rejects all calls because the member stops. */
+  /** Rejects all calls because the member is stopping. */
   stop(): void {
     this.#calls.stop(({ isNotAppended }) =>
       this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
@@ -377,8 +377,8 @@ export class Batches<R> {
   }
 
   /**
-   * Takes back the batches that nobody waits for, and those that are in no log,
-   * because one of their callers may have been told so.
+   * Withdraws batches that nobody is waiting for. Also withdraws batches that
+   * are not in any log, because a caller may have been told `notAppended`.
    */
   #withdrawAbandoned(): void {
     this.#hasAbandoned = false;

@@ -47,7 +47,7 @@ export class LiveQueries {
   readonly #group: QueriedGroup;
   /** Each one aborts with the error that ends its reader. */
   readonly #readers = new Set<AbortController>();
-  /** Starts the runs that wait for one of the `MAX_RUNNING`. Callers take turns. */
+  /** Starts runs that wait for a `MAX_RUNNING` slot. Callers take turns. */
   readonly #waiting = new Map<string | undefined, (() => void)[]>();
   #runningCount = 0;
   #isConfirming = false;
@@ -193,8 +193,8 @@ export class LiveQueries {
     const options = { consistency: "stale", signal } as const;
     const reply = await this.#group.read({ ...call, subscriber }, options);
     if (prerequisiteOf?.(reply) === undefined) return reply as Reply;
-    // The reply rests on initial values that another member might not share. Only
-    // a linearizable read waits until they are stored.
+    // The reply depends on initial values that another member might not share.
+    // Only a linearizable read waits until they are stored.
     subscriber.unsubscribe?.();
     subscriber.wake();
     return await this.#group.read(call, { signal }) as Reply;

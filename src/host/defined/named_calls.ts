@@ -32,16 +32,16 @@ export interface CommandOptions extends ProposeOptions {
    */
   readonly idempotencyKey?: string;
   /**
-   * On whose behalf you call, in up to 256 characters. The handler sees it as
-   * `ctx.caller`, and each caller has its own idempotency keys. `undefined` and
-   * `""` fail with `invalidCommand`.
+   * Identifies who the call is made for, in up to 256 characters. The handler
+   * sees it as `ctx.caller`, and each caller has its own idempotency keys.
+   * `undefined` and `""` fail with `invalidCommand`.
    */
   readonly caller?: string;
 }
 
 /** Options of a method of `member.queries`. */
 export interface NamedQueryOptions extends ReadOptions {
-  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  /** Identifies who the call is made for, as in {@linkcode CommandOptions}. */
   readonly caller?: string;
 }
 
@@ -49,7 +49,7 @@ export interface NamedQueryOptions extends ReadOptions {
 export interface LiveOptions {
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
-  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  /** Identifies who the call is made for, as in {@linkcode CommandOptions}. */
   readonly caller?: string;
 }
 
@@ -145,7 +145,8 @@ export function bindLive<Q>(
       for await (const reply of follow(call, signal)) {
         if (signal.aborted) return;
         const result = unwrapReply(reply);
-        // The order of properties counts, and the consumer may change its result.
+        // Compare bytes: property order matters, and the consumer may mutate
+        // results.
         const bytes = encodeCbor(result);
         if (last !== undefined && isSameBytes(bytes, last)) continue;
         last = bytes;

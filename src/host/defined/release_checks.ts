@@ -54,9 +54,15 @@ export class ReleaseChecks {
     this.isDue = this.#hasWork && this.#mayRun();
   }
 
-  /** Lets the machine repeat work that it has put off, or notice a larger quota. */
+  /**
+   * Lets the machine repeat work that it has deferred, or notice a larger
+   * quota.
+   */
   tick(): void {
     if (this.#context.runner.pending !== undefined) return;
+    // A running check gets its slices from the turn's budget. Here, one slice for
+    // each of 300 groups would block the thread for a second (H110).
+    if (this.#hasWork && this.#mayRun()) return;
     const { own = 0, stored = 0 } = this.#context.runner.versions ?? {};
     if (stored > 0 && stored < own || this.needsTicks) this.runSlice();
   }

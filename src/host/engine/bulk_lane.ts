@@ -7,8 +7,13 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { SnapshotTransfer, Transport } from "../../contracts/transport.ts";
 import type { TimerClock } from "../../util/clock.ts";
 import { sleep } from "../../util/timers.ts";
-import { SnapshotSlots } from "./snapshot_slots.ts";
+import { GroupSlots } from "./group_slots.ts";
 
+/**
+ * Snapshots share the disk with the log (H110), and the log needs one of Node's
+ * four file system threads.
+ */
+const MAX_TAKING = 3;
 /**
  * Limits concurrent transfers across all groups, because each one can saturate
  * the disk and the network (H74, H110).
@@ -20,8 +25,8 @@ const MAX_SENDING = 4;
  */
 const MAX_PER_HOST = 2;
 /**
- * A transfer ends if the receiver takes no data for this many milliseconds. The
- * transport does not notice this, because a host with a hanging disk still
+ * A transfer ends if the receiver accepts no data for this many milliseconds.
+ * The transport does not notice this, because a host with a hung disk still
  * responds to pings.
  */
 const MAX_IDLE_MS = 60_000;
@@ -39,8 +44,8 @@ interface SlotClaim {
 
 /** Sends a few snapshots at a time, and queues the rest. */
 export class BulkLane {
-  /** Limits the snapshots that the groups take of their own machines. */
-  readonly slots: SnapshotSlots;
+  /** Limits the snapshots that the groups take at the same time. */
+  readonly slots: GroupSlots;
   readonly #transport: Pick<Transport, "sendSnapshot">;
   readonly #clock: TimerClock;
   /** The transfers that have a slot. */
@@ -54,16 +59,16 @@ export class BulkLane {
   ) {
     this.#transport = transport;
     this.#clock = clock;
-    this.slots = new SnapshotSlots(clock);
+    this.slots = new GroupSlots(clock, MAX_TAKING);
   }
 
   /**
    * Sends a snapshot as soon as a transfer may start. Resolves when the
    * receiver has installed it.
    *
-   * @param controller Aborts the transfer. The lane aborts it too if the receiver
-   * takes no data for a minute.
-   * @throws The reason of the abort, or the transport's error.
+   * @param controller Aborts the transfer. The lane aborts it too if the
+   * receiver accepts no data for a minute.
+   * @throws The abort reason, or the transport's error.
    */
   async send(
     address: string,
@@ -99,7 +104,7 @@ export class BulkLane {
     }
   }
 
-  /** Resolves with a function that frees the slot, and may be called again. */
+  /** Resolves with a function that frees the slot. It is idempotent. */
   #acquire(address: string, signal: AbortSignal): Promise<() => void> {
     return new Promise((resolve, reject) => {
       const leave = () => {
@@ -135,7 +140,7 @@ export class BulkLane {
 function idleError(address: string): RaftError {
   return new RaftError(
     "unreachable",
-    `Cannot send a snapshot to ${address}: the host took no data for ${
+    `Cannot send a snapshot to ${address}: the host accepted no data for ${
       MAX_IDLE_MS / 1_000
     } seconds`,
   );

@@ -9,7 +9,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
 
 const MIN_FREE_SHARE = 0.1;
-/** On a large disk, a tenth is still plenty. */
+/** Enough free space for any disk, even if it is less than a tenth. */
 const AMPLE_BYTES = 10 * 2 ** 30;
 
 /** Runs the checks of a storage. If one throws, the other still runs. */

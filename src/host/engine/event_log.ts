@@ -22,7 +22,7 @@ import type { ProblemList } from "../../contracts/problem_list.ts";
  * Both are normal while hosts start or stop one by one.
  */
 const GRACE_MS = 5_000;
-/** Time between two warnings about groups that still wait. */
+/** Time between two warnings about groups that are still waiting. */
 const REMINDER_MS = 60_000;
 
 /** A host that is not connected. */
@@ -43,7 +43,7 @@ export class HostEventLog {
   #isClosed = false;
 
   /**
-   * @param waiting The groups that wait now. The host keeps the map current.
+   * @param waiting The groups that are waiting. The host keeps the map current.
    * @param hasLeft Returns true if all members of a host were removed.
    */
   constructor(
@@ -64,7 +64,7 @@ export class HostEventLog {
       case "peer":
         return this.#logPeerState(event.address, event.state);
       case "refused":
-        // The list of problems logs this one.
+        // The problem list already logs this refusal.
         if (event.code === "ownCredentials") return;
         return this.#warn(
           event.type,
@@ -75,7 +75,7 @@ export class HostEventLog {
         // The other members need a moment to notice that a member has stopped,
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
-        const text = `ignored a message of member ${from} of group ${
+        const text = `ignored a message from member ${from} of group ${
           this.#log.nameOf(group)
         } at ${address}: ${reason}`;
         // A host with a new disk still gets the messages for its former members.
@@ -108,7 +108,7 @@ export class HostEventLog {
     }
   }
 
-  /** Called when no group waits any more. The timer would delay hibernation. */
+  /** Called when no group is waiting. The timer would delay hibernation. */
   cancelReminder(): void {
     if (this.#waitTimer !== null) this.#clock.clearTimer(this.#waitTimer);
     this.#waitTimer = null;

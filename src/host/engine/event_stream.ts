@@ -97,7 +97,7 @@ class Subscription<E> implements AsyncIterableIterator<E | Dropped> {
   #queue: E[] = [];
   /** Number of queued events that can be dropped; at most `MAX_QUEUED_EVENTS`. */
   #droppableCount = 0;
-  /** Waiting calls of `next`. Empty while events are queued. */
+  /** Pending `next` calls. Empty while events are queued. */
   readonly #waiting: ((result: IteratorResult<E | Dropped>) => void)[] = [];
   /** Events dropped since the last delivered one. */
   #dropped = 0;

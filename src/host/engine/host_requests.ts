@@ -15,13 +15,13 @@ import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import type { PeerConnections } from "./connections.ts";
 
-/** Largest number of requests that a host handles at the same time (H126). */
+/** Maximum number of requests that a host handles at the same time (H126). */
 const MAX_HANDLED = 256;
-/** An error is cut to this length before it is sent to another host. */
+/** An error is truncated to this length before it is sent to another host. */
 const MAX_ERROR_LENGTH = 2_000;
 
 /**
- * Handles a request of another host, and returns the response.
+ * Handles a request from another host, and returns the response.
  *
  * @param data The data of the request. Validate it: the other host may run
  * another release.
@@ -43,7 +43,7 @@ interface Sent extends Resolvers<unknown> {
   readonly address: string;
 }
 
-/** Sends the requests of a host, and responds to those of other hosts. */
+/** Sends the requests of a host, and responds to requests from other hosts. */
 export class HostRequests {
   readonly #address: string;
   readonly #clock: Clock;
@@ -101,7 +101,7 @@ export class HostRequests {
     }
   }
 
-  /** Handles a message of the host at `address`. */
+  /** Handles a message from the host at `address`. */
   receive(address: string, { group, message }: Envelope): void {
     if (message.type !== "host") return;
     if (message.kind === "request") {

@@ -17,13 +17,13 @@ const INTERVALS_PER_TIMEOUT = 16;
 /** Shorter intervals would mistake ordinary latency for a standing queue. */
 const MIN_TIMEOUT_MS = 1_000;
 /**
- * How much of its time a call may expect to wait. It is well below two thirds,
- * which is all that the renewal of a lease has if its TTL equals the timeout.
+ * Maximum expected wait, as a fraction of a call's timeout. It is well below
+ * two thirds, the time left to renew a lease whose TTL equals the timeout.
  */
 const MAX_WAIT_SHARE = 0.5;
 /** The measured throughput says nothing about a much longer queue. */
 const MAX_GROWTH = 2;
-/** The weight that earlier intervals keep when another one ends. */
+/** Decay of the earlier intervals' weight after each new interval. */
 const DECAY = 0.85;
 
 /** The ticket of the library's own calls, which are never shed. */
@@ -132,12 +132,12 @@ export class LoadShedder {
     if (this.#interval !== undefined) this.#interval.hasExpired = true;
   }
 
-  /** Notes that work was done, if only for callers that have given up. */
+  /** Records that work was done, even if its callers have given up. */
   progressed(): void {
     this.#hasProgressed = true;
   }
 
-  /** Must be called regularly while calls wait. It spares them a clock reading. */
+  /** Must run regularly while calls wait, so that they need not read the clock. */
   sample(now: number): void {
     const hasProgressed = this.#hasProgressed;
     this.#hasProgressed = false;

@@ -21,8 +21,8 @@ import type { Tasks } from "../../util/tasks.ts";
 import { Ticker } from "../../util/timers.ts";
 
 /**
- * Largest size of the messages that wait for a confirmation, in bytes. Further
- * messages are dropped, as a congested network would do.
+ * Maximum total size of the messages that wait for a confirmation, in bytes.
+ * Further messages are dropped, as on a congested network.
  */
 const MAX_WAITING_BYTES = 64 << 20;
 /** Interval at which an idle process checks whether it has been replaced. */
@@ -51,7 +51,7 @@ export class OwnershipGate {
     this.#host = host;
   }
 
-  /** Starts to guard a storage. Returns the handler for the transport. */
+  /** Starts guarding a storage. Returns the handler for the transport. */
   guard(
     { confirmOwnership }: OpenedStorage,
     { idleMs }: Pick<Transport, "idleMs">,
@@ -93,7 +93,7 @@ export class OwnershipGate {
     this.#check();
   }
 
-  /** Drops all waiting and later work. */
+  /** Drops all pending and future work. */
   close(): void {
     this.#state = "closed";
     this.#waiting = [];

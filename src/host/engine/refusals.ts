@@ -8,7 +8,7 @@ import { setNewest } from "../../util/maps.ts";
 
 /** Minimum milliseconds between two reports about the same peer and code. */
 const PAUSE_MS = 60_000;
-/** Largest number of remembered servers and codes. */
+/** Maximum number of remembered servers and codes. */
 const MAX_SERVERS = 4_096;
 /**
  * Peers reported per server and code within `PAUSE_MS`. An unknown peer could

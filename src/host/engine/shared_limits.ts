@@ -24,7 +24,7 @@ const TARGET_RATIO = 3 / 4;
  */
 const STEP_RATIO = 1 / 8;
 
-/** What one member holds of a limited resource. */
+/** One member's usage of a limited resource. */
 export interface Holder {
   /**
    * The group's own limit. The host's is at least as high, so that raising an
@@ -97,7 +97,7 @@ export class SharedLimit {
   /** The sum of all increases since the last pass. */
   #growth = 0;
 
-  /** @param onExcess Requests a call of {@linkcode reclaim}. */
+  /** @param onExcess Requests a call to {@linkcode reclaim}. */
   constructor(limit: number, onExcess: () => void) {
     this.#limit = limit;
     this.#onExcess = onExcess;

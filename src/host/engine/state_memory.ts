@@ -36,7 +36,10 @@ const MIN_BYTES = 16 * MIB;
 const WORKERD_BYTES = 19 * MIB;
 /** Applies if the runtime does not report its memory. */
 const ASSUMED_MEMORY = 1_024 * MIB;
-/** Guaranteed in equal parts, so that one group cannot starve all others. */
+/**
+ * The fraction of the quota that is reserved for the groups in equal shares, so
+ * that one group cannot starve the others.
+ */
 const GUARANTEED_RATIO = 1 / 8;
 const WARNING_RATIO = 0.8;
 
@@ -128,7 +131,7 @@ export class StateMemory {
     usage.bytes = bytes;
   }
 
-  /** Returns how large a state may become beside the others. */
+  /** Returns how large a state may grow, given the other groups' usage. */
   shareOf(usage: Usage, scale: number): number {
     // A draft gets the room of the group that it will replace.
     const own = usage.isHidden?.()
@@ -199,7 +202,7 @@ export class StateMemory {
       this.#unknown = {
         code: "memoryUnknown",
         message:
-          "cannot read the size of the memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes of the member or host, or give Deno --allow-sys=systemMemoryInfo",
+          "cannot determine the available memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes of the member or host, or give Deno --allow-sys=systemMemoryInfo",
       };
       const assumed = { process: ASSUMED_MEMORY, heap: Infinity };
       return defaultQuota(assumed, this.#threads);
@@ -207,7 +210,7 @@ export class StateMemory {
   }
 }
 
-/** The quota of one member whose machine counts its state. */
+/** The quota of one member whose machine measures its state. */
 export class StateQuota {
   readonly #memory: StateMemory;
   readonly #measure: () => number;

@@ -1,9 +1,9 @@
 /**
- * The one time budget for all work that grows with callers or data (H110).
+ * The shared time budget for all work that grows with callers or data (H110).
  *
- * Raft shares its thread with handlers, feeds and HTTP. A budget for each of them
- * would add up, so every such item of work asks this one before it begins.
- * Raft's own messages and ticks never ask, and so wait for one long item at most.
+ * Raft shares its thread with handlers, feeds and HTTP. Separate budgets would
+ * add up, so every such work item checks this one before it begins. Raft's own
+ * messages and ticks bypass the budget, and so wait for one long item at most.
  *
  * The budget only *admits* items. Keeping each item short is the job of its
  * source, such as the time limit of a handler or the size limit of an input.
@@ -12,13 +12,16 @@
  */
 import type { Clock } from "../../util/clock.ts";
 
-/** After this much work, no item begins until the event loop has turned. */
+/** After this much work, no item begins until the next event loop iteration. */
 export const TURN_MS = 10;
 /** Limits `#creditMs`, in ticks. */
 const MAX_CREDIT_TICKS = 5;
 /** A cooldown lasts a multiple of this, during which the sockets are served. */
 const COOLDOWN_STEP_MS = 5;
-/** Calls of `resume` per turn. Their continuations run before any is timed. */
+/**
+ * Maximum number of `resume` calls per turn. The time budget cannot limit them,
+ * because their continuations have not run yet.
+ */
 export const MAX_RESUMED_PER_TURN = 64;
 
 /** A source of work, such as a member's proposals. Only its identity matters. */
@@ -87,7 +90,7 @@ export class TurnBudget {
       lane === this.#current;
     const isFull = lane === this.#resumed &&
       this.#resumed.count >= MAX_RESUMED_PER_TURN;
-    // Only a turn proves that the event loop has turned.
+    // Only a turn proves that the event loop has advanced.
     if (this.#turnStartedAt === undefined) this.#requestTurn();
     if (
       !isNext || isFull || now >= this.#endsAt ||
@@ -114,7 +117,7 @@ export class TurnBudget {
 
   /**
    * Runs synchronous work now, or in a later turn after its lane's earlier work.
-   * It takes the work itself because awaiting a permit would not do: all waiters
+   * It takes a callback instead of returning a permit, because all waiters
    * would see time left before the first one has begun. The work runs in the
    * caller's asynchronous context.
    */
@@ -167,7 +170,10 @@ export class TurnBudget {
     this.#creditMs = Math.min(this.#clock.now() - dueAt, maxMs);
   }
 
-  /** @param isTicking False if all members are quiesced, so that no tick comes. */
+  /**
+   * @param isTicking False if all members are quiesced, so that there are no
+   * ticks.
+   */
   startTurn(now: number, isTicking: boolean): void {
     if (now - this.#endsAt > this.#tickMs) {
       this.#cooldownTicks = this.#heartbeatTicks;
@@ -195,7 +201,7 @@ export class TurnBudget {
     this.#turnStartedAt = undefined;
   }
 
-  /** Admits all waiting and future work, because no further turn will come. */
+  /** Admits all waiting and future work, because there will be no more turns. */
   close(): void {
     this.#isClosed = true;
     this.#endsAt = Infinity;

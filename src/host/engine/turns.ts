@@ -27,6 +27,7 @@ import type {
 } from "../../contracts/transport.ts";
 import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
+import { GroupSlots } from "./group_slots.ts";
 import { HostShedder } from "./host_shedder.ts";
 import { LatePeers } from "./late_peers.ts";
 import { DeferredReviews } from "./deferred_reviews.ts";
@@ -63,9 +64,10 @@ import type { StateMemory } from "./state_memory.ts";
  */
 export const MAX_SETTLED_PER_TURN = 64;
 /**
- * A tick of more members than this is spread over several turns. A write takes
- * several steps of network and disk I/O, and the event loop completes one step
- * between two turns. Each step would otherwise wait for all groups' heartbeats.
+ * With more members than this, a tick is spread over several turns. A write
+ * takes several steps of network and disk I/O, and the event loop completes one
+ * step between two turns. Each step would otherwise wait for all groups'
+ * heartbeats.
  */
 const MIN_TICK_SLICE = 128;
 const MAX_TICK_SLICES = 16;
@@ -85,6 +87,11 @@ const INSPECTION_MS = 5_000;
  * burst of heartbeats.
  */
 const MAX_WOKEN = 100;
+/**
+ * Groups that may have a step of a migration in flight. Calls queue behind these
+ * steps on every member, so one step for each of 300 groups would take seconds.
+ */
+const MAX_REWRITING = 8;
 /** Bounds the set that deduplicates `ignored` events. */
 const MAX_REPORTED_CAUSES = 4_096;
 
@@ -130,7 +137,7 @@ export interface Participant {
   collect(now: number): void;
   /** Applies one slice of committed entries, then answers reads. */
   applySlice(now: number): void;
-  /** Called if a message of this member was not sent. */
+  /** Called if a message from this member was not sent. */
   undelivered(message: Message): void;
   /** Called when the connection to the host at `address` changed. */
   peerState(address: string, state: PeerState): void;
@@ -164,7 +171,7 @@ export interface HostEngineOptions {
   readonly onWork?: ((group: GroupId) => void) | undefined;
 }
 
-/** Is notified when other hosts reconnect or join. */
+/** Notified when other hosts reconnect or join. */
 export interface HostObserver {
   /** Called when a host that was unreachable is connected again. */
   peerReturned(address: string): void;
@@ -212,6 +219,7 @@ export class HostEngine implements TransportHandler {
   readonly outbox: Outbox;
   /** Sends snapshots. */
   readonly bulk: BulkLane;
+  readonly rewriteSlots: GroupSlots;
   observer: HostObserver | undefined;
   /** The `RemoteFeeds` that all RPC apps of this host share, once one has readers. */
   remoteFeeds: object | undefined;
@@ -221,7 +229,7 @@ export class HostEngine implements TransportHandler {
   readonly counters = { turnCount: 0, ignoredCount: 0, refusedCount: 0 };
   /** Reads and writes that were settled since a turn last began to apply. */
   settledCount = 0;
-  /** The latest time that a member has reserved for a routine state check. */
+  /** The latest time slot reserved for a routine state check. */
   lastStateCheckAt: number = -Infinity;
   /** The error with which the storage failed, or `null`. */
   storageFailure: RaftError | null = null;
@@ -262,7 +270,7 @@ export class HostEngine implements TransportHandler {
    * Members whose `applying` is true, in the order in which they apply slices.
    */
   #applying: Participant[] = [];
-  /** What the storage has repaired or found damaged, without repetitions. */
+  /** What the storage has repaired or found damaged, without duplicates. */
   readonly #findings = new Map<string, StorageFinding>();
   /** Reported causes of `ignored` events. Cleared when a connection changes. */
   readonly #reported = new Set<string>();
@@ -322,6 +330,7 @@ export class HostEngine implements TransportHandler {
       (envelopes) => this.#undelivered(envelopes),
     );
     this.bulk = new BulkLane(options.transport, clock);
+    this.rewriteSlots = new GroupSlots(clock, MAX_REWRITING);
     this.#ticker = new Ticker({
       clock,
       tickMs: options.tickMs,
@@ -375,7 +384,7 @@ export class HostEngine implements TransportHandler {
   /** Adds a member, which then takes part in the turns. */
   add(member: Participant): void {
     this.#members.set(member.group, member);
-    // Elsewhere, the timer would only prevent hibernation.
+    // With nothing to inspect, the timer would only prevent hibernation.
     if (
       this.storage.space ?? this.#storageProblems ??
         this.#options.transport.credentials
@@ -385,7 +394,7 @@ export class HostEngine implements TransportHandler {
     this.wake(member);
   }
 
-  /** Ends all turns. All members must have stopped before. */
+  /** Ends all turns. All members must have stopped already. */
   close(): void {
     this.#closed = true;
     this.budget.close();
@@ -400,7 +409,7 @@ export class HostEngine implements TransportHandler {
     this.#inbox = [];
   }
 
-  /** Reports a repair or damage, also to later subscribers. */
+  /** Reports a repair or damage to current and future subscribers. */
   found(finding: StorageFinding): void {
     this.#findings.set(JSON.stringify(finding), finding);
     this.events.emit(finding);
@@ -445,7 +454,7 @@ export class HostEngine implements TransportHandler {
     else problems.review();
   }
 
-  /** Requests a turn that calls `collect` of the member. */
+  /** Requests a turn that calls the member's `collect`. */
   wake(member: Participant): void {
     this.#mark(member);
     this.#requestTurn();

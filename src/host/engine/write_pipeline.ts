@@ -9,7 +9,7 @@ import { entryBytes, type GroupId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Tasks } from "../../util/tasks.ts";
 
-/** Is notified of its writes in the order in which it added them. */
+/** Receives write completions in the order in which it added the writes. */
 export interface WriteOwner {
   /** Called when this write and all earlier ones are durable. */
   written(number: number): void;
@@ -42,7 +42,7 @@ export interface WritePipelineOptions {
  */
 const SOLE_WRITER_BATCHES = 10_000;
 const MIN_COMMANDS = 48;
-/** Increase of {@linkcode WritePipeline.maxCommands} per punctual tick. */
+/** Increase of {@linkcode WritePipeline.maxCommands} per on-time tick. */
 const COMMANDS_INCREMENT = 2;
 /** A tick later than this indicates that turns are too long. */
 const MAX_LATE_MS = 3;

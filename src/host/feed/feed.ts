@@ -35,7 +35,7 @@ export interface FeedEntry {
   readonly index: LogIndex;
   /** In bytes. */
   readonly size: number;
-  /** Number of its events that the reader has already received. */
+  /** Number of this entry's events that the reader has already received. */
   readonly skipped: number;
   /** Returns new copies of all its events. Valid only during `read`. */
   readonly decode: () => readonly unknown[];
@@ -78,7 +78,7 @@ interface Amount {
  * one such *burst*.
  */
 export class Feed implements FeedObserver {
-  /** The host's budget, which also notes that a reader is delayed. */
+  /** The host's budget, wrapped to track delayed readers. */
   readonly budget: ReaderBudget;
   readonly #context: MemberContext;
   readonly #checks: StateHealth;
@@ -86,7 +86,7 @@ export class Feed implements FeedObserver {
   readonly #readers = new Set<Reader>();
   /** Readers that want to continue, but have to wait for their turn. */
   #delayedCount = 0;
-  /** False while waking the readers would only cost time. */
+  /** True if there is anything new to wake the readers for. */
   #hasNews = false;
   #isTrimDue = false;
   /** The events of the large entry that a local reader has decoded last. */
@@ -158,7 +158,7 @@ export class Feed implements FeedObserver {
     });
   }
 
-  /** Like {@linkcode pages}, with the items that `format` makes of the entries. */
+  /** Like {@linkcode pages}, but converts the entries with `format`. */
   async *read<T>(
     from: FeedPosition,
     signal: AbortSignal,
@@ -175,7 +175,7 @@ export class Feed implements FeedObserver {
     const take = () => {
       const items: T[] = [];
       const hasMore = !signal.aborted && this.#fill(items, reader, format);
-      // Begin to wait now, so as to notice what happens during the `yield`.
+      // Start waiting now, to notice changes during the `yield`.
       const woken = hasMore
         ? undefined
         : new Promise<void>((resolve) => reader.wake = resolve);
@@ -224,7 +224,7 @@ export class Feed implements FeedObserver {
     this.#hasNews = true;
   }
 
-  /** Returns true if {@linkcode drop} would cost a reader its cursor. */
+  /** Returns true if {@linkcode drop} would remove unread events. */
   hasUnread(index: LogIndex): boolean {
     return (this.#history.after(this.#readIndex)?.index ?? Infinity) <= index;
   }
@@ -328,9 +328,10 @@ export class Feed implements FeedObserver {
   }
 
   /**
-   * Returns false if this member may have yet to reach the position's history.
+   * Returns false if this member may not have reached the position's history
+   * yet.
    *
-   * @throws {RaftError} `compacted` if the group has another history.
+   * @throws {RaftError} `compacted` if the group has a different history.
    */
   #sharesHistory({ historyId, index, skipsReplay }: FeedPosition): boolean {
     // Every history begins with the empty log.
@@ -444,7 +445,7 @@ export class Feed implements FeedObserver {
     return true;
   }
 
-  /** True if the history would exceed a limit with these further events. */
+  /** True if the history would exceed a limit with these additional events. */
   #isOverLimits(count: number, bytes: number): boolean {
     const { maxFeedBytes, maxFeedEvents } = this.#context.settings;
     return this.#history.eventCount + count > maxFeedEvents ||

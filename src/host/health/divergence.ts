@@ -7,6 +7,7 @@
 import type { Divergence } from "../../codec/host_records.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
+import { nameMembers } from "../../util/wording.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeSplit, type Tally, type VoterReport } from "./tally.ts";
 
@@ -70,11 +71,11 @@ export function describeDivergence(
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
   const advice = isOutvoted(check)
-    ? "To repair a member, replace it by one with an empty disk"
-    : `No majority decides which state is right (${
+    ? "To repair a member, replace it with one with an empty disk"
+    : `No majority has decided which state is right (${
       describeSplit(reports)
     }), so keep the data of all members`;
-  return `The state of member ${id} differs from the state of member ${
-    others.join(" and ")
+  return `The state of member ${id} differs from the state of ${
+    nameMembers(others)
   }, ${cause} Check whether the state machine is deterministic. ${advice}. ${recheck}`;
 }

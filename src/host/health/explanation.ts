@@ -1,5 +1,5 @@
 /**
- * Explains in words why a group does not serve.
+ * Explains in plain words why a group is not serving.
  *
  * @module
  */
@@ -16,6 +16,7 @@ import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "../context/context.ts";
 import { describeConflict } from "../peers/conflicts.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import { countOf, nameMembers } from "../../util/wording.ts";
 import { describeOutdated } from "./problems.ts";
 import { isIncompatible } from "../../rsm/versions.ts";
 
@@ -107,7 +108,11 @@ function explainProgress(
   reasons.push(...describeVersions(status, context));
   const waiting = status.lastIndex - status.commitIndex;
   if (leads && hasQuorum && waiting > 0) {
-    reasons.push(`${waiting} log entries wait until a quorum has stored them`);
+    reasons.push(
+      `${
+        countOf(waiting, "log entry is", "log entries are")
+      } waiting to be stored by a quorum`,
+    );
   }
   reasons.push(...describeLagging(status, context));
   reasons.push(...describeOwnWork(status, context));
@@ -118,7 +123,9 @@ function explainProgress(
   const isExplained = reasons.length > 0 || isIncompatible(status.versions) ||
     problems.some(({ code }) => ROOT_CAUSES.includes(code));
   if (!ready && !isExplained) {
-    reasons.push(`member ${self} lacks entries that the leader has committed`);
+    reasons.push(
+      `member ${self} is missing entries that the leader has committed`,
+    );
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
 }
@@ -169,7 +176,7 @@ function describeMissingEntries(
   );
   if (hasQuorumWithout(conf, lost)) return null;
   const names = down.map(({ address, id }) => `member ${id} at "${address}"`);
-  return `the group waits for ${
+  return `the group is waiting for ${
     names.join(" or ")
   }, which has the newest entries: they are missing on ${
     nameAll(candidates)
@@ -233,7 +240,7 @@ function describeVersions(
 
 function describeLostLogs(members: readonly MemberStatus[]): string[] {
   return members.filter(({ lostLog }) => lostLog).map(({ id }) =>
-    `member ${id} has lost log entries and does not count for a quorum: replace it`
+    `member ${id} has lost log entries and does not count toward a quorum: replace it`
   );
 }
 
@@ -267,8 +274,12 @@ function describeOwnWork(
   if (appliedIndex < commitIndex) {
     reasons.push(
       `member ${id} still has to apply ${
-        commitIndex - appliedIndex
-      } committed entries`,
+        countOf(
+          commitIndex - appliedIndex,
+          "committed entry",
+          "committed entries",
+        )
+      }`,
     );
   }
   return reasons;
@@ -281,7 +292,7 @@ export function explainStop(
   return failing(`member ${self} has stopped: ${message}`);
 }
 
-/** Adds the reason why a member that drains is not ready. */
+/** Adds the reason why a draining member is not ready. */
 export function explainDraining(
   { id, stopped }: GroupStatus,
   explanation: Explanation,
@@ -303,7 +314,7 @@ function explainWaiting(
 ): Explanation {
   const refusal = engine.refusals.latest(clock.now());
   const reasons = [
-    `member ${self} waits until the leader of its group contacts it`,
+    `member ${self} is waiting for the leader of its group to contact it`,
   ];
   // The refused host may be the leader's.
   if (refusal !== null) {
@@ -351,7 +362,7 @@ function hasQuorumWithout(
 
 /**
  * Describes failed connections, and silent members whose hosts are connected.
- * Messages of a member can arrive although the connection to this member fails.
+ * A member's messages can arrive even if the connection to it has failed.
  * A follower describes only its connection to the leader.
  */
 function describeConnections(
@@ -438,13 +449,8 @@ function describeConflicts(
   return conflicts.map((conflict) => describeConflict(conflict, own));
 }
 
-/** Returns, for example, `members 2 and 3`. */
 function nameAll(members: readonly MemberStatus[]): string {
-  const ids = members.map(({ id }) => id);
-  const last = ids.pop();
-  return ids.length === 0
-    ? `member ${last}`
-    : `members ${ids.join(", ")} and ${last}`;
+  return nameMembers(members.map(({ id }) => id));
 }
 
 /** Describes how long the given members have been silent. */
@@ -456,7 +462,7 @@ function describeSilent(silent: readonly MemberStatus[]): string {
     : `no message from ${names} for ${(ms / 1000).toFixed(1)} s`;
 }
 
-/** Returns the milliseconds since the last message of any of these members. */
+/** Returns the milliseconds since the last message from any of these members. */
 function silenceMs(silent: readonly MemberStatus[]): number {
   return Math.min(
     ...silent.map(({ lastContactMs }) => lastContactMs ?? Infinity),

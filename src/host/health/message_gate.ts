@@ -107,7 +107,7 @@ export class MessageGate {
       const storageId = sender.storageId ?? undefined;
       this.#refuse(from, sender.address, { storageId });
     }
-    // A member that tries to bootstrap gets no other messages, so it needs a
+    // A bootstrapping member gets no other messages, so it needs a
     // response to know what is wrong.
     const isBootstrapping = isVoteRequest(message) &&
       message.lastLogIndex === 0;

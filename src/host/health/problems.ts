@@ -40,7 +40,7 @@ export function findProblems(
   if (core.status().stalled) {
     add(
       "diskStalled",
-      `the disk of member ${id} does not complete a write or a read: check whether it is overloaded or broken`,
+      `the disk of member ${id} has not completed a write or a read: check whether it is overloaded or broken`,
     );
   }
   if (announcer.snapshotProblem !== null) {

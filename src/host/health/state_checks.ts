@@ -11,7 +11,7 @@
  * the divergence and stops. It restarts only with `recovery.recheck`, and
  * serves only once a later comparison confirms its state.
  *
- * A member whose machine returns no checksum sits the comparison out.
+ * A member whose machine returns no checksum is left out of the comparison.
  *
  * @module
  */
@@ -19,6 +19,7 @@ import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type { ChecksumEntry, ControlEntry } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
+import { nameMembers } from "../../util/wording.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
 import type { MemberContext } from "../context/context.ts";
 import { tally, type VoterReport } from "./tally.ts";
@@ -34,7 +35,7 @@ interface OwnCalls {
   rejectAll(): void;
 }
 
-/** Largest number of checks that a member remembers. */
+/** Maximum number of checks that a member remembers. */
 const MAX_CHECKS = 8;
 /**
  * How many routine checks all leaders of a host may begin per `stateCheckMs`.
@@ -130,8 +131,8 @@ export class StateChecks {
       const ids = dissenters.map(([other]) => other).sort((a, b) => a - b);
       const index = Math.max(...dissenters.map(([, at]) => at));
       problems.push(
-        `the state of member ${id} differs from the state that member ${
-          ids.join(" and ")
+        `the state of member ${id} differs from the state that ${
+          nameMembers(ids)
         } reported at entry ${index}: ${
           this.#isDisputed
             ? "no majority has decided which one is right, so keep the data of all members"
@@ -238,7 +239,7 @@ export class StateChecks {
     this.#timer = undefined;
   }
 
-  /** Replaces the timer by one that runs `work` in a turn. */
+  /** Replaces the timer with one that runs `work` in a turn. */
   #setTimer(delayMs: number, work: () => void): void {
     const { clock } = this.#context;
     this.stop();

@@ -41,7 +41,8 @@ export function isCaughtUp(
   // Under load, a healthy member is always a few entries behind.
   const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
   // A new leader's commit index may be too low, especially after a crash. Only an
-  // entry of its term is sure to follow all that earlier leaders had committed.
+  // entry of its term is sure to follow everything that earlier leaders
+  // committed.
   const hasEarlierTerms = core.termAt(appliedIndex) === core.term;
   return core.role === "leader"
     ? hasEarlierTerms &&
@@ -51,8 +52,8 @@ export function isCaughtUp(
 }
 
 /**
- * Returns true if a member is about to become a voter. Until it is one, the group
- * cannot spare another voter.
+ * Returns true if a member is about to become a voter. Until it is one, the
+ * group cannot afford to lose another voter.
  */
 export function isJoining(
   { staging, voters, votersOutgoing }: ConfState,

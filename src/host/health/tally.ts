@@ -7,6 +7,7 @@
  * @module
  */
 import type { MemberId } from "../../core/types.ts";
+import { nameMembers } from "../../util/wording.ts";
 import type { ChecksumEntry } from "../../rsm/control_entries.ts";
 
 /** What a voter has reported about its state. */
@@ -79,7 +80,7 @@ function countIndependentVotes(reports: readonly VoterReport[]): number {
   return count;
 }
 
-/** Says who has which state, for example `member 1 and 3 against member 2`. */
+/** Says who has which state, for example `members 1 and 3 against member 2`. */
 export function describeSplit(reports: readonly VoterReport[]): string {
   const sorted = reports.toSorted((left, right) => left.member - right.member);
   const name = ({ copiedFrom, member }: VoterReport) =>
@@ -87,6 +88,6 @@ export function describeSplit(reports: readonly VoterReport[]): string {
       ? `${member}`
       : `${member} (copied from ${copiedFrom.join(", ")})`;
   return [...groupByChecksum(sorted).values()]
-    .map((group) => `member ${group.map(name).join(" and ")}`)
+    .map((group) => nameMembers(group.map(name)))
     .join(" against ");
 }

@@ -81,7 +81,7 @@ export class Calls<R, Q, A> {
     this.memberships.tick(now);
   }
 
-  /** Rejects all calls because the member stops. */
+  /** Rejects all calls because the member is stopping. */
   rejectAll(): void {
     this.batches.stop();
     this.proposals.stop();

@@ -14,7 +14,7 @@ export class LogMemory {
   readonly #context: MemberContext;
   readonly #unwritten: Share;
   readonly #loads: Share;
-  /** Upper bound of the bytes that the storage reads in progress will return. */
+  /** Upper bound on the bytes that pending storage reads will return. */
   #loadingBytes = 0;
   /** The last entry that was passed to the applier. */
   #applyingIndex: LogIndex = 0;
@@ -59,7 +59,7 @@ export class LogMemory {
     return bytes === 0 || this.#unwritten.admits(bytes);
   }
 
-  /** Starts to read the entries that the core has requested. */
+  /** Starts reading the entries that the core has requested. */
   dispatch(
     { committedEntries, loads }: Pick<Ready, "committedEntries" | "loads">,
   ): void {

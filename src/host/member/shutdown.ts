@@ -6,15 +6,16 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
+import { within } from "../../util/timers.ts";
 import type { Transfers } from "../membership/transfers.ts";
 import type { MemberContext } from "../context/context.ts";
 
 /**
- * Milliseconds to wait for the running `apply` or `restore` of a machine. Its
+ * Milliseconds to wait for a machine's running `apply` or `restore`. Its
  * promise may never settle.
  */
 export const MACHINE_LIMIT_MS = 5_000;
-/** Milliseconds to wait for `close` of a machine, which may hang as well. */
+/** Milliseconds to wait for a machine's `close`, which may hang as well. */
 const CLOSE_LIMIT_MS = 10_000;
 
 /** The subset of `Calls` that a shutdown uses. */
@@ -24,7 +25,7 @@ interface StoppingCalls {
 }
 
 /**
- * Prepares the stop of a member: waits for pending proposals and transfers the
+ * Prepares a member to stop: waits for pending proposals and transfers the
  * leadership.
  */
 export class GracefulShutdown {
@@ -117,19 +118,14 @@ export async function closeMachine(
   clock: Clock,
 ): Promise<void> {
   if (!runner.mustClose) return;
-  await new Promise<void>((resolve, reject) => {
-    const timer = clock.setTimer(() => {
-      const message =
-        `Cannot close the state machine: it has not returned after ${
-          CLOSE_LIMIT_MS / 1_000
-        } seconds`;
-      reject(new RaftError("machineFailed", message));
-    }, CLOSE_LIMIT_MS);
-    runner.close().finally(() => clock.clearTimer(timer)).then(resolve, reject);
-  });
+  const message = `Cannot close the state machine: it has not returned after ${
+    CLOSE_LIMIT_MS / 1_000
+  } seconds`;
+  const timedOut = () => new RaftError("machineFailed", message);
+  await within(runner.close(), CLOSE_LIMIT_MS, { clock }, timedOut);
 }
 
-/** Waits for work of a machine, at most `MACHINE_LIMIT_MS`. */
+/** Waits up to `MACHINE_LIMIT_MS` for a machine to finish its work. */
 export async function waitForMachine(
   work: Promise<void>,
   clock: Clock,

@@ -22,6 +22,12 @@ const RETRY_MS = 100;
 /** A machine may derive `nextAt` from the wall clock, which can jump. */
 const MAX_SLEEP_MS = 1_000;
 
+/**
+ * A step that takes longer gives up its slot, so a stalled group cannot block
+ * others.
+ */
+const MAX_STEP_MS = 250;
+
 /** Shorter stalls do not count, because every write takes some time. */
 const MIN_STALL_MS = 1_000;
 /**
@@ -63,6 +69,7 @@ export class Timeouts {
   #recoveredAt = 0;
   /** Sum of the earlier values of `#stallMs`. */
   #earlierStallsMs = 0;
+  readonly #checkSoon = () => this.#context.inTurn(() => this.check());
 
   constructor(
     context: MemberContext,
@@ -77,9 +84,7 @@ export class Timeouts {
       // An idle group may have sized its history when the host had fewer
       // groups.
       shrink: () => {
-        if (historyBytes() > quota.evenShare) {
-          context.inTurn(() => this.check());
-        }
+        if (historyBytes() > quota.evenShare) this.#checkSoon();
       },
     });
   }
@@ -105,7 +110,7 @@ export class Timeouts {
     const due = runner.dueCommands(now, core.term, stalledMs);
     const mayUnload = this.#planWakeUp(due, now);
     if (due === undefined) return;
-    if (mayUnload) return this.stop();
+    if (mayUnload) return this.#clearTimer();
     const { commands, nextAt = Infinity } = due;
     const leadership = this.#leadership;
     const pausedUntil = leadership?.pausedUntil ?? 0;
@@ -123,7 +128,7 @@ export class Timeouts {
     // Until a new leader has applied an entry of its own term, its machine may
     // be replaying old entries, and ask for commands that are long obsolete.
     if (core.termAt(core.appliedIndex) !== core.term) return;
-    this.#propose(commands, leadership, now);
+    this.#propose(due, leadership, now);
   }
 
   /**
@@ -152,7 +157,10 @@ export class Timeouts {
    * timeout would expire, although clients can still write.
    */
   tick(now: number): void {
-    const { appliedIndex, lastIndex } = this.#context.core;
+    const { core, engine } = this.#context;
+    // The followers of a quiesced group might not notice that this leader fails.
+    if (engine.rewriteSlots.isWaiting(this.#checkSoon)) core.wake();
+    const { appliedIndex, lastIndex } = core;
     const isStalled = appliedIndex < lastIndex &&
       appliedIndex === this.#appliedIndex;
     this.#appliedIndex = appliedIndex;
@@ -172,6 +180,11 @@ export class Timeouts {
   }
 
   stop(): void {
+    this.#clearTimer();
+    this.#context.engine.rewriteSlots.end(this.#checkSoon);
+  }
+
+  #clearTimer(): void {
     if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
     this.#timerAt = Infinity;
@@ -187,7 +200,7 @@ export class Timeouts {
       delayMs: commands.length > 0 ? 0 : nextAt - now,
       isPersistent,
       isProvisional: core.appliedIndex < core.lastIndex,
-      check: () => this.#context.inTurn(() => this.check()),
+      check: this.#checkSoon,
     });
   }
 
@@ -196,8 +209,9 @@ export class Timeouts {
    * after a re-election, which restarts the machine's timeouts.
    */
   #updateLeadership(): void {
-    const { core: { role, term } } = this.#context;
+    const { core: { role, term }, engine } = this.#context;
     if (role === "leader" && this.#leadership?.term === term) return;
+    if (this.#leadership) engine.rewriteSlots.end(this.#checkSoon);
     this.#leadership?.end.abort();
     this.#leadership = role === "leader"
       ? {
@@ -210,13 +224,13 @@ export class Timeouts {
       : undefined;
   }
 
-  /** Proposes the commands that are not proposed yet. */
+  /** Proposes the commands that are not in flight yet. */
   #propose(
-    commands: readonly unknown[],
+    { commands, isRewriting }: DueCommands<unknown>,
     leadership: Leadership,
     now: number,
   ): void {
-    const { runner, settings: { timeoutMs } } = this.#context;
+    const { engine, runner, settings: { timeoutMs } } = this.#context;
     const { end: { signal }, proposed } = leadership;
     const wait = {
       deadline: now + timeoutMs,
@@ -226,15 +240,19 @@ export class Timeouts {
       signal,
     };
     const before = proposed.size;
-    for (const command of commands) {
+    for (const [at, command] of commands.entries()) {
       if (proposed.size >= MAX_COMMANDS) break;
       const digest = digestValue(command);
       if (proposed.has(digest)) continue;
+      const slots = isRewriting && at === 0 ? engine.rewriteSlots : undefined;
+      if (slots?.mayBegin(this.#checkSoon) === false) continue;
+      slots?.begin(this.#checkSoon, MAX_STEP_MS);
       proposed.add(digest);
       const settled = () => {
+        slots?.end(this.#checkSoon);
         proposed.delete(digest);
         // Pick up any commands beyond `MAX_COMMANDS`.
-        if (proposed.size === 0) this.#context.inTurn(() => this.check());
+        if (proposed.size === 0) this.#checkSoon();
       };
       this.#proposals.add(runner.encodeDue(command), wait).then(
         settled,
@@ -256,7 +274,7 @@ export class Timeouts {
 
   #setTimer(at: number, now: number): void {
     if (at === this.#timerAt) return;
-    this.stop();
+    this.#clearTimer();
     if (at === Infinity) return;
     const { clock } = this.#context;
     this.#timerAt = at;
@@ -264,7 +282,7 @@ export class Timeouts {
     this.#timer = clock.setTimer(() => {
       this.#timer = undefined;
       this.#timerAt = Infinity;
-      this.#context.inTurn(() => this.check());
+      this.#checkSoon();
     }, Math.min(Math.ceil(at - now), MAX_SLEEP_MS));
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Spreads the leaders of many groups over the hosts. Without this module, a new
- * host would lead no group, nor would the one that restarts last in a rolling
+ * host would never lead a group, and neither would the last host in a rolling
  * restart.
  *
  * @module
@@ -12,7 +12,7 @@ import type { HostObserver } from "../engine/turns.ts";
 
 /** Interval between rebalancing steps. */
 const STEP_MS = 5_000;
-/** Largest share of its groups that a host hands over in one step. */
+/** Maximum share of its groups that a host hands over in one step. */
 const MAX_SHARE = 1 / 8;
 /**
  * How long a new or reconnected host is offered leaderships. It may be unable to

@@ -68,7 +68,8 @@ export interface MembershipOptions extends Omit<ProposeOptions, "onAppended"> {
   /**
    * If `true`, makes the change even if new voters have not caught up, or if
    * the leader does not hear from a quorum of the new configuration. The call
-   * then waits for at most an election timeout until a quorum knows of removals.
+   * then waits at most one election timeout for a quorum to learn of any
+   * removals.
    *
    * @default {false}
    */
@@ -174,7 +175,7 @@ export interface Plan {
   readonly steps: readonly ConfChangeStep[];
   /** Ids of members that must already be in the configuration. */
   readonly named: readonly MemberId[];
-  /** Ids of members to add. They must not be voters already. */
+  /** Ids of members to add. They must not already be voters. */
   readonly added: readonly MemberId[];
   /** Ids of the members that must catch up before they vote (H81). */
   readonly newVoters: readonly MemberId[];
@@ -256,7 +257,7 @@ const MISFITS: Readonly<Record<ConfMisfit, string>> = {
   noVoters: "no voter would be left",
   manyVoters: "more than one voter would change at the same time",
   witness:
-    "the witnesses alone would be a quorum, or a member would change its role from or to witness",
+    "the witnesses alone would be a quorum, or a member would change its role to or from witness",
   otherStorage: "another data directory is registered for a member",
 };
 

@@ -17,6 +17,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
+import { nameMembers } from "../../util/wording.ts";
 import type { MemberContext } from "../context/context.ts";
 import {
   addressOf,
@@ -239,7 +240,9 @@ export class Memberships {
     if (this.#context.core.role === "leader" || isInForce) return;
     const { newVoters } = running.plan;
     const more = running.isCatchingUp
-      ? `members ${newVoters.join(", ")} remain learners`
+      ? `${nameMembers(newVoters)} ${
+        newVoters.length === 1 ? "remains a learner" : "remain learners"
+      }`
       : undefined;
     this.#fail("leadershipLost", more);
   }
@@ -274,7 +277,7 @@ export class Memberships {
     if (now >= proposed.retryAt) this.#send(this.#running, proposed);
   }
 
-  /** Rejects the change in progress because the member stops. */
+  /** Rejects the change in progress because the member is stopping. */
   stop(): void {
     // If this member was notified of its removal, a quorum knows of the change.
     const { removal } = this.#context.core;
@@ -288,7 +291,7 @@ export class Memberships {
     if (this.#running !== null) {
       if (!replacesRunning(this.#running, plan)) {
         const more = this.#running.isCatchingUp
-          ? `this member waits for ${
+          ? `this member is waiting for ${
             this.#describeLagging(this.#running)
           } to catch up; retry that change with a corrected address if it is wrong`
           : undefined;
@@ -296,8 +299,7 @@ export class Memberships {
           refusal("changePending", { outcome: "notAppended", more }),
         );
       }
-      const more = `members ${this.#running.plan.newVoters.join(", ")}`;
-      this.#fail("corrected", more);
+      this.#fail("corrected", nameMembers(this.#running.plan.newVoters));
     }
     return new Promise((resolve, reject) => {
       const running = new PendingChange(plan, wait, resolve, reject);
@@ -351,7 +353,7 @@ export class Memberships {
     { steps }: ConfChange,
     { conf, index }: MembershipOutcome,
   ): void {
-    // The leader registers storage ids on its own, which is no conflict.
+    // The leader registers storage ids on its own, which is not a conflict.
     const isRegistration = steps.length > 0 &&
       steps.every(({ type }) => type === "register");
     if (isRegistration) return;
@@ -362,7 +364,7 @@ export class Memberships {
       newVoters.some((id) => !allMembers(conf).includes(id)) ||
       learners.some(({ address, id }) => addressOf(conf, id) !== address);
     if (stage === "catchingUp" && isCorrected) {
-      this.#fail("corrected", `members ${newVoters.join(", ")}`);
+      this.#fail("corrected", nameMembers(newVoters));
     }
   }
 
@@ -386,7 +388,9 @@ export class Memberships {
     } else if (missing.length > 0) {
       this.#fail("unknownMember", missing.join(", "));
     } else if (voting.length > 0) {
-      const more = `members ${voting.join(", ")} are already voters`;
+      const more = `${nameMembers(voting)} ${
+        voting.length === 1 ? "is already a voter" : "are already voters"
+      }`;
       this.#fail("invalidChange", more);
     } else return false;
     return true;
@@ -458,7 +462,9 @@ export class Memberships {
       const { newVoters } = this.#running.plan;
       return this.#fail(
         "otherGroup",
-        `one of the members ${newVoters.join(", ")}; they remain learners`,
+        newVoters.length === 1
+          ? `${nameMembers(newVoters)}; it remains a learner`
+          : `one of ${nameMembers(newVoters)}; they remain learners`,
       );
     }
     const more = reason === "invalidChange"

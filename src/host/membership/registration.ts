@@ -1,7 +1,7 @@
 /**
  * Records in the configuration what the leader learns about the members: the ids
  * of their storages and their new addresses. With the registered storage ids, all
- * members recognise a member that returns with an empty or old storage (see
+ * members recognize a member that returns with an empty or old storage (see
  * `message_gate.ts`).
  *
  * @module

@@ -147,7 +147,7 @@ export class Transfers {
     return best[group % best.length]?.id;
   }
 
-  /** Offers leaderships to the hosts that a membership change has made voters. */
+  /** Offers leaderships to the hosts that have just become voters. */
   reportNewVoters(before: readonly MemberId[]): void {
     const { announcer, core, engine } = this.#context;
     // A replay of the log repeats changes that were balanced long ago.
@@ -215,7 +215,7 @@ export class Transfers {
     );
   }
 
-  /** Rejects all transfers because the member stops. */
+  /** Rejects all transfers because the member is stopping. */
   stop(): void {
     this.#calls.stop(() => this.#context.stopError());
   }

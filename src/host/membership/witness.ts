@@ -32,8 +32,9 @@ export function hasCommands(message: Message): boolean {
 /**
  * Checks the role of a member without a machine.
  *
- * @param receivesData True if the leader sends it commands or a state. This shows
- * the role of a joining member that is not in its own configuration yet.
+ * @param receivesData True if the leader sends it commands or a state. This
+ * reveals the role of a joining member that is not in its own configuration
+ * yet.
  * @throws {RaftError} `identityMismatch` if the group expects it to keep data.
  */
 export function assertNeedsNoMachine(

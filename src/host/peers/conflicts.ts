@@ -81,7 +81,7 @@ export function detectConflict(
   return reason === "otherGroup" || reason === "otherMembers" ? reason : null;
 }
 
-/** Says what is wrong and how to correct it. */
+/** Describes a conflict and how to fix it. */
 export function describeConflict(
   { address, id, kind }: Conflict,
   { group, hasData }: { readonly group: GroupId; readonly hasData: boolean },
@@ -92,7 +92,7 @@ export function describeConflict(
   }
   if (kind === "otherMembers") {
     return hasData
-      ? `${member} tries to bootstrap another group with the number ${group}. If it belongs to this group, add it with changeMembership()`
+      ? `${member} is trying to bootstrap another group with the number ${group}. If it belongs to this group, add it with changeMembership()`
       : `${member} was started with different \`members\`: all initial members need the same list`;
   }
   return hasData

@@ -13,7 +13,7 @@ import type { MemberId } from "../../core/types.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import type { Peers } from "./peers.ts";
 
-/** The most election timeouts for which a waking leader waits for a quorum. */
+/** Maximum time that a waking leader waits for a quorum, in election timeouts. */
 const WAKING_TIMEOUTS = 4;
 
 /** Has no effect if the transport keeps its connections open. */

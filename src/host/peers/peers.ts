@@ -42,7 +42,7 @@ interface Peer {
    * Id of the data directory from which the member last acknowledged entries.
    */
   ackedStorageId: string | null;
-  /** Time of the member's last message, in milliseconds of the clock. */
+  /** Clock time of the member's last message, in milliseconds. */
   lastContactAt: number | null;
   /** The version of the member's machine, according to its last message. */
   version: number | null;
@@ -88,7 +88,7 @@ type PeersCore = Pick<
   | "vote"
 >;
 
-/** Largest number of remembered senders that are not in the configuration. */
+/** Maximum number of remembered senders that are not in the configuration. */
 const MAX_UNKNOWN_PEERS = 64;
 
 export class Peers {
@@ -169,8 +169,8 @@ export class Peers {
   }
 
   /**
-   * 0 while the log is empty: such a member belongs to no cluster yet, and
-   * follows the first leader that contacts it.
+   * 0 while the log is empty: such a member does not belong to a cluster yet,
+   * and follows the first leader that contacts it.
    */
   get clusterId(): number {
     const { conf, lastIndex } = this.#core;
@@ -268,8 +268,8 @@ export class Peers {
   }
 
   /**
-   * Returns the operator's address changes that the configuration still lacks,
-   * leaving out peers that have not been heard from.
+   * Returns the operator's address changes that are not in the configuration
+   * yet, leaving out peers that have not been heard from.
    */
   movedMembers(): readonly MemberAddress[] {
     if (!this.#hasMoved) return [];
@@ -330,7 +330,7 @@ export class Peers {
     return entries;
   }
 
-  /** Returns the milliseconds since the last message of a member. */
+  /** Returns the milliseconds since the last message from a member. */
   lastContactMs(id: MemberId, now: number): number | null {
     const at = this.#peers.get(id)?.lastContactAt ?? null;
     return at === null ? null : Math.max(0, now - at);
@@ -479,7 +479,7 @@ export class Peers {
 
   /**
    * Returns true if a candidate at an unknown address has a more up-to-date
-   * log. This member may then lack the entry with that address, and the
+   * log. This member may then be missing the entry with that address, and the
    * candidate may need its vote.
    */
   #isMovedCandidate(message: Message): boolean {

@@ -28,7 +28,7 @@ interface Range {
   readonly last: number;
 }
 
-/** The request ids that a member has used between a start and a stop. */
+/** The request ids that a member has used during one run. */
 interface RequestRun {
   highest: number;
   /** Lower request ids that may still arrive. */
@@ -65,7 +65,7 @@ export class ReceivedRequests {
     return true;
   }
 
-  /** Returns the run that has used a request id. Adds it if it is new. */
+  /** Returns the run that a request id belongs to, adding one if necessary. */
   #findOrAddRun(from: MemberId, requestId: number): RequestRun {
     const runs = this.#runs.get(from) ?? [];
     setNewest(this.#runs, from, runs, MAX_SENDERS);

@@ -66,7 +66,7 @@ export class Freshness {
       Math.max(0, Math.floor(now - this.#startedAt));
   }
 
-  /** Handles a message of the leader that the core has accepted. */
+  /** Handles a message from the leader that the core has accepted. */
   heard(message: Message, appliedIndex: LogIndex, now: number): void {
     // After a restart, `quiesce` may be the only message that the leader sends.
     if (

@@ -13,6 +13,7 @@ import { runDetached } from "../../util/async_context.ts";
 import { isObject } from "../../util/is_object.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { isInstance } from "../../util/realm.ts";
+import { countOf } from "../../util/wording.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../engine/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
@@ -99,8 +100,8 @@ export class Reads<Q, A> {
   #rounds: Round<Q, A>[] = [];
   #confirmed: Confirmed<Q, A>[] = [];
   /**
-   * Reads that wait only for their `minIndex`. That can take long, so they are
-   * kept out of `#confirmed`, which is scanned on every read.
+   * Reads that wait only for their `minIndex`. That can take a long time, so
+   * they are kept out of `#confirmed`, which is scanned on every read.
    */
   #parked: Set<Read<Q, A>> | undefined;
   /** No read in `#parked` waits for a lower index. */
@@ -283,7 +284,7 @@ export class Reads<Q, A> {
     }
   }
 
-  /** Rejects all reads because the member stops. */
+  /** Rejects all reads because the member is stopping. */
   stop(): void {
     this.#shedder.leaveHost();
     this.#calls.stop(() => this.#context.stopError());
@@ -377,7 +378,7 @@ export class Reads<Q, A> {
     }
   }
 
-  /** Reads that wait for an index cost nothing, so they are no reason to shed. */
+  /** Reads that wait for an index cost nothing, so they do not count as load. */
   #countRunnable(): number {
     let count = this.#runningCount;
     for (const { index, reads } of this.#confirmed) {
@@ -386,7 +387,7 @@ export class Reads<Q, A> {
     return count;
   }
 
-  /** Returns the error if no further read is accepted, or `null`. */
+  /** Returns an error if no more reads can be accepted, or else `null`. */
   #checkLimits({ signal }: ForwardableWait): unknown {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
@@ -395,7 +396,9 @@ export class Reads<Q, A> {
     const scope = count < maxPendingReads ? " for all groups of this host" : "";
     return new RaftError(
       "overloaded",
-      `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads}${scope} (maxPendingReads)`,
+      `Cannot read: ${
+        countOf(count, "read is", "reads are")
+      } already waiting, and the limit is ${maxPendingReads}${scope} (maxPendingReads)`,
     );
   }
 
@@ -437,8 +440,8 @@ export class Reads<Q, A> {
     const { core, runner } = this.#context;
     read.isStale = true;
     const index = Math.min(core.commitIndex, runner.stateIndex);
-    const lacksId = runner.isReplaying && runner.historyId === null;
-    this.#addConfirmed(read, lacksId ? index : 0);
+    const needsHistoryId = runner.isReplaying && runner.historyId === null;
+    this.#addConfirmed(read, needsHistoryId ? index : 0);
   }
 
   #drop(round: Round<Q, A>): void {
@@ -501,7 +504,7 @@ export class Reads<Q, A> {
     } else this.#provisional.push(read);
   }
 
-  /** If the write fails, the next tick repeats the reads, and so the write. */
+  /** If the write fails, the next tick reruns the reads, which retries it. */
   async #write(request: unknown): Promise<void> {
     const { clock, runner, settings } = this.#context;
     const deadline = clock.now() + settings.timeoutMs;
@@ -544,7 +547,7 @@ export class Reads<Q, A> {
     if (this.#parked?.has(read) === true) {
       return new RaftError(
         "timeout",
-        `Cannot read: minIndex is ${read.query?.minIndex}, but this member has applied only index ${runner.appliedIndex} before the deadline`,
+        `Cannot read: minIndex is ${read.query?.minIndex}, but this member had only applied up to index ${runner.appliedIndex} by the deadline`,
         { leader },
       );
     }

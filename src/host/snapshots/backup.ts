@@ -11,13 +11,14 @@ import {
 import { setChunks } from "../../codec/backup_set.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import type { Clock } from "../../util/clock.ts";
+import { countOf } from "../../util/wording.ts";
 import { paced } from "./chunk_streams.ts";
 import type { Capture } from "./taker.ts";
 
 /**
- * The state of a group at one instant. The backup has the format of
- * `src/codec/backup_format.ts`. The commands `verify-backup` and `restore` of the
- * command line read this format.
+ * The state of a group at one instant. Its format is defined in
+ * `src/codec/backup_format.ts`. `balsa verify-backup` and `balsa restore` read
+ * this format.
  *
  * Until the backup is streamed or released, the machine keeps a second copy of
  * everything that changes. The additional memory grows with the writes, not
@@ -45,14 +46,9 @@ export interface GroupBackup {
 }
 
 /**
- * Bytes to process before other work gets its turn. The slices are smaller than
- * those of snapshots, because a backup is also hashed.
- */
-const SLICE_BYTES = 64 << 10;
-
-/**
- * Smallest size of a chunk, except for the last one. `writeFile` of Bun 1.4 writes
- * a chunk twice if it is smaller than a memory page and more data follows at once.
+ * Minimum size of a chunk, except for the last one. In Bun 1.4, `writeFile`
+ * writes a chunk twice if it is smaller than a memory page and more data
+ * follows at once.
  */
 const MIN_CHUNK_BYTES = 64 << 10;
 
@@ -93,8 +89,7 @@ export function createBackup(
     }
     isRead = true;
     try {
-      const sliceBytes = SLICE_BYTES;
-      const pace = { clock, signal, sliceBytes, inBackground: true };
+      const pace = { clock, signal, inBackground: true };
       yield* coalesced(backupChunks(manifest, paced(source.chunks(), pace)));
     } finally {
       release();
@@ -145,7 +140,11 @@ export function combineBackups(given: readonly GroupBackup[]): GroupBackup {
     first === undefined || groups.size < backups.length || deployments.size > 1
   ) {
     throw new RangeError(
-      `Cannot combine ${backups.length} backups: they are from ${groups.size} groups of ${deployments.size} deployments, but must be from distinct groups of one deployment`,
+      `Cannot combine ${backups.length} backups: they are from ${
+        countOf(groups.size, "group")
+      } of ${
+        countOf(deployments.size, "deployment")
+      }, but must be from distinct groups of one deployment`,
     );
   }
   if (backups.length === 1) return first;

@@ -16,7 +16,11 @@ export const SLICE_BYTES: number = 128 << 10;
 /** Fixed cost per chunk, because even a small one takes time. */
 const CHUNK_OVERHEAD_BYTES = 1 << 10;
 
-/** Milliseconds to pause between two slices of background work. */
+/**
+ * Background work pauses once it has run for this long. A pause after every slice
+ * would take several times as long as the work.
+ */
+const RUN_MS = 2;
 const PAUSE_MS = 1;
 
 /** How fast to read chunks. */
@@ -27,13 +31,7 @@ export interface PaceOptions {
    */
   readonly signal: AbortSignal;
   /**
-   * Bytes to process before other work gets its turn.
-   *
-   * @default {128 KiB}
-   */
-  readonly sliceBytes?: number | undefined;
-  /**
-   * Sleeps between slices. A proposal takes several event loop iterations on
+   * Also sleeps every few milliseconds. A proposal takes several event loop iterations on
    * several members, and each would otherwise be delayed by a slice.
    *
    * @default {false}
@@ -50,10 +48,11 @@ export async function* paced(
   chunks: AsyncIterable<Uint8Array>,
   options: PaceOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const { signal, sliceBytes = SLICE_BYTES } = options;
+  const { clock, inBackground, signal } = options;
   const source = chunks[Symbol.asyncIterator]();
   let isOver = false;
   let bytes = 0;
+  let resumedAt = clock.now();
   try {
     for (;;) {
       const next = await unlessAborted(source.next(), signal);
@@ -63,27 +62,18 @@ export async function* paced(
       }
       yield next.value;
       bytes += next.value.length + CHUNK_OVERHEAD_BYTES;
-      if (bytes < sliceBytes) continue;
+      if (bytes < SLICE_BYTES) continue;
       bytes = 0;
-      await yieldTurn(options);
+      if (inBackground && clock.now() - resumedAt >= RUN_MS) {
+        await sleep(PAUSE_MS, { clock, signal });
+        resumedAt = clock.now();
+      } else await new Promise<void>((wake) => clock.schedule(wake));
+      signal.throwIfAborted();
     }
   } finally {
     // Do not wait for the source: it may hang.
     if (!isOver) source.return?.().then(noop, noop);
   }
-}
-
-/**
- * Lets other work run.
- *
- * @throws The signal's reason.
- */
-async function yieldTurn(
-  { clock, inBackground, signal }: PaceOptions,
-): Promise<void> {
-  if (inBackground !== true) return new Promise((wake) => clock.schedule(wake));
-  await sleep(PAUSE_MS, { clock, signal });
-  signal.throwIfAborted();
 }
 
 /** Minimum time between two events of one snapshot, in milliseconds. */

@@ -121,7 +121,7 @@ export class SnapshotReceiver {
     current.controller.abort(refusal);
   }
 
-  /** Cancels all transfers because the member stops. */
+  /** Cancels all transfers because the member is stopping. */
   stop(error: RaftError): void {
     this.#stopped = error;
     for (const { controller } of this.#arriving) controller.abort(error);
@@ -231,7 +231,7 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns true if this member still lacks the snapshot's state. The received
+   * Returns true if this member still needs the snapshot. The received
    * part is then worth keeping: the sender may have lost the leadership only
    * briefly, and then sends the same snapshot again (H66).
    */

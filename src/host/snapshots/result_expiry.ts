@@ -1,7 +1,7 @@
 /**
- * Expires the stored results of calls without a key. They only answer the retries
- * of a call in progress, but would otherwise stay in snapshots and backups until
- * newer results crowd them out.
+ * Expires the stored results of calls without an idempotency key. They only
+ * answer the retries of a call in progress, but would otherwise stay in
+ * snapshots and backups until newer results crowd them out.
  *
  * Each member uses its own clock and counts from when it applied or restored a
  * result. No timer is needed, because the check also precedes each capture.
@@ -25,7 +25,7 @@ export class ResultExpiry {
     this.advance();
   }
 
-  /** Notes the time of newly applied entries, and drops the expired results. */
+  /** Records the time of newly applied entries, and drops the expired results. */
   advance(): void {
     const { clock, runner } = this.#context;
     const at = clock.now();

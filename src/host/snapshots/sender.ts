@@ -21,8 +21,8 @@ import type { Problem } from "../../contracts/problems.ts";
 
 /**
  * The leader keeps the log after a sent snapshot until the receiver has caught
- * up, or until it has taken more than this many newer snapshots. That gives a
- * slow transfer time without filling the disk (H66).
+ * up, or until the leader has taken more than this many newer snapshots. That
+ * gives a slow transfer time without filling the disk (H66).
  */
 const MAX_AGE = 4;
 /**
@@ -158,7 +158,7 @@ export class SnapshotSender {
     this.#maybeStart(transfer);
   }
 
-  /** Names the members that respond, but do not get the snapshot they need. */
+  /** Reports members that respond, but cannot receive the snapshot they need. */
   problems(): Problem[] {
     const { firstIndex, progress } = this.#context.core.status();
     return progress.flatMap(({ id, matchIndex }) => {
@@ -169,7 +169,7 @@ export class SnapshotSender {
         code: "snapshotBlocked",
         subject: `member ${id}`,
         message:
-          `member ${id} cannot catch up, because ${count} snapshot transfers in a row have failed: check its disk, and any proxy or firewall on the way (${reason})`,
+          `member ${id} cannot catch up, because ${count} snapshot transfers in a row have failed: check its disk, and any proxy or firewall in between (${reason})`,
       };
     });
   }
@@ -221,7 +221,7 @@ export class SnapshotSender {
     this.stop("the leadership ended");
   }
 
-  /** Gives up the snapshots before `index`. The core then requests a newer one. */
+  /** Abandons the snapshots before `index`. The core then requests a newer one. */
   cancelBefore(index: LogIndex): void {
     for (const [peer, transfer] of [...this.#transfers]) {
       if (transfer.index >= index) continue;

@@ -119,7 +119,7 @@ export class Snapshots {
 
   /**
    * Takes a snapshot, compacts the whole log before it, and then calls `erase`.
-   * Neither trailing entries nor transfers of older snapshots keep anything.
+   * No entries are kept for slow followers or for transfers of older snapshots.
    */
   async purge(wait: Wait, erase: () => Promise<void>): Promise<void> {
     const index = await this.taker.request(wait);
@@ -211,7 +211,7 @@ export class Snapshots {
     this.#sender?.leaderChanged();
   }
 
-  /** Rejects all calls and cancels all transfers because the member stops. */
+  /** Rejects all calls and cancels all transfers because the member is stopping. */
   stop(): void {
     const error = this.#context.stopError();
     this.#stopping.abort(error);
@@ -222,9 +222,9 @@ export class Snapshots {
   }
 
   /**
-   * Returns by how many bytes the committed log exceeds the snapshot. Only this
-   * excess counts, because a new snapshot for a smaller log would write more
-   * than it frees.
+   * Returns the size of the committed log in excess of the snapshot's size.
+   * Only this excess counts, because a new snapshot for a smaller log would
+   * write more than it frees.
    */
   #measureLog(): number {
     const { core, logSize, settings } = this.#context;
@@ -314,7 +314,7 @@ export class Snapshots {
 }
 
 /**
- * Restores a machine at the start of its member, if there is a snapshot.
+ * Restores a machine when its member starts, if there is a snapshot.
  *
  * @throws {RaftError} `corrupt` if the storage cannot return the snapshot that
  * `stored` describes.
@@ -346,7 +346,7 @@ export async function restoreGroup(
  * the progress if it has an `announcer`. If `pace.signal` aborts,
  * the call rejects, even if the machine never finishes.
  * @returns The size of the snapshot's data in bytes.
- * @throws {RaftError} `corrupt` if the stored snapshot has another index.
+ * @throws {RaftError} `corrupt` if the stored snapshot has a different index.
  */
 async function restoreStored(
   runner: MemberContext["runner"],

@@ -1,5 +1,5 @@
 /**
- * Determines a member's configuration and addresses at its start. The first
+ * Determines a member's configuration and addresses at startup. The first
  * start uses the options, later starts use the stored data. Also checks that the
  * data of the state machine fits the log.
  *
@@ -84,7 +84,7 @@ export function identify(
     // A mistyped address would otherwise join as an additional voter.
     if (join || "dns" in seeds || lists(seeds, address)) return undefined;
     throw new RangeError(
-      `Cannot start a group: \`members\` lacks this host's address "${address}". Correct one of them, or set \`join\` to join through the listed hosts`,
+      `Cannot start a group: \`members\` does not include this host's address "${address}". Correct one of them, or set \`join\` to join through the listed hosts`,
     );
   }
   const found = members?.find((member) => member.address === address)?.id ??
@@ -138,9 +138,9 @@ export function hostAddress(
       `Cannot start a member: \`members\` has no address for member ${first.id}, and the storage contains no address yet. \`members\` lists: ${ids}`,
     );
   }
-  const lacksMembers = first !== undefined && !first.join &&
+  const hasNoMembers = first !== undefined && !first.join &&
     first.members === undefined && first.seeds === undefined;
-  if (!moved && lacksMembers) {
+  if (!moved && hasNoMembers) {
     throw new RangeError(
       "Cannot start a member: the option `members` is missing, and the storage contains no address yet. Set `address`, and list the addresses of all members",
     );
@@ -157,9 +157,9 @@ export function hostAddress(
  * host.
  *
  * @throws {RaftError} `corrupt` if the group is damaged. `identityMismatch` if
- * the data belongs to another member, or if the configuration has another
- * address for this member. `replacedDisk` if the configuration has another data
- * directory for this member.
+ * the data belongs to another member, or if the configuration has a different
+ * address for this member. `replacedDisk` if the configuration has a different
+ * data directory for this member.
  */
 export function checkOwner(
   { group, id: member }: { readonly group: GroupId; readonly id: MemberId },
@@ -219,8 +219,8 @@ export function checkMove({ seeds }: StartSettings, stored: StoredGroup): void {
 }
 
 /**
- * Adds a hint to the error `listenFailed` if the host used the address of its
- * stored groups instead of the option `address`.
+ * Adds a hint to a `listenFailed` error if the host used the address of its
+ * stored groups instead of the `address` option.
  */
 export function explainAddress(
   error: unknown,
@@ -304,9 +304,9 @@ export async function withUncommitted(
 /**
  * Checks a state machine with its own disk.
  *
- * @throws {RaftError} `identityMismatch` if the machine has applied entries that
- * the log lacks. The log will get other entries at these indexes, and the
- * machine would miss their commands.
+ * @throws {RaftError} `identityMismatch` if the machine has applied entries
+ * that are missing from the log. The log will get different entries at these
+ * indexes, and the machine would miss their commands.
  */
 export function checkMachineIndex<C, R, Q, A>(
   { appliedIndex = 0 }: ExtendedMachine<C, R, Q, A, unknown>,
@@ -331,8 +331,8 @@ export interface GroupName {
  * Returns the state of a group without data. A joining member starts with an
  * empty configuration and receives the rest from the leader.
  *
- * @throws {RangeError} If `members` lacks this member, or if a joining member
- * has the option `members`.
+ * @throws {RangeError} If `members` does not include this member, or if a
+ * joining member has the `members` option.
  */
 export function firstState(
   options: FirstOptions,
@@ -399,7 +399,7 @@ function sortedById(members: readonly InitialMember[]): InitialMember[] {
 }
 
 /**
- * Describes the entries of the option `members` that the group never had. An
+ * Describes the entries in `members` that the group never had. An
  * operator who has edited the list probably expects them to be members.
  */
 export function describeIgnoredMembers(

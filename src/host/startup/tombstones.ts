@@ -5,8 +5,8 @@
  * A member's votes and acknowledgements are binding for the lifetime of its
  * group, but a destroyed member has lost its record of them. If a new member
  * started with the same id, the group would mistake it for the old one. The new
- * member could then vote twice in a term, or help to elect a leader that lacks
- * committed entries (H80).
+ * member could then vote twice in a term, or help to elect a leader that is
+ * missing committed entries (H80).
  *
  * The same log holds the host's other records, so storage backends
  * need no special support for any of them.
@@ -32,12 +32,16 @@ import {
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
 import { type DivergenceRecord, refuseDiverged } from "../health/divergence.ts";
-import { FIRST_RELEASE, MINOR_RELEASE } from "../../codec/minor_release.ts";
+import {
+  FIRST_RELEASE,
+  MINOR_RELEASE,
+  requireAdjacentRelease,
+} from "../../codec/minor_release.ts";
 import { EarlierLease } from "../reads/earlier_lease.ts";
 import { leaseTicks } from "../settings.ts";
 import type { GroupSettings } from "../options.ts";
 
-/** Largest number of bytes per read of the tombstone log. */
+/** Maximum number of bytes per read of the tombstone log. */
 const PAGE_BYTES = 1 << 20;
 /**
  * The log is rewritten when it has `2 * count + MAX_VOID_COUNT` entries, where
@@ -80,9 +84,9 @@ export class Tombstones {
   /**
    * Loads the stored tombstones.
    *
-   * @throws {RaftError} `corrupt` if an entry is unreadable or missing. A
+   * @throws {RaftError} `corrupt` if an entry is damaged or missing. A
    * destroyed member could otherwise start again (H80). Also if a recovery has
-   * written only a part of the data. `identityMismatch` if a new cluster was
+   * written only part of the data. `identityMismatch` if a new cluster was
    * forced from the data, because the old one could cause split brain.
    */
   async load(storage: Storage, stored: StoredGroup): Promise<void> {
@@ -94,7 +98,6 @@ export class Tombstones {
       const entries = await storage.read(range);
       for (const entry of entries) {
         const record = parseHostRecord(entry);
-        if (record === undefined) throw unreadable(entry.index);
         if ("successor" in record) throw retired(record.successor);
         this.#apply(record);
       }
@@ -113,7 +116,7 @@ export class Tombstones {
     return this.#recovery !== undefined;
   }
 
-  /** The groups of which a member was destroyed on this host. */
+  /** The groups that have had a member destroyed on this host. */
   get groups(): readonly GroupId[] {
     return [...this.#ids.keys()];
   }
@@ -130,8 +133,8 @@ export class Tombstones {
   }
 
   /**
-   * @throws {RaftError} `identityMismatch` if this storage has only a part of the
-   * host's groups.
+   * @throws {RaftError} `identityMismatch` if this storage holds only some of
+   * the host's groups.
    */
   requireOnlyStorage(): void {
     const count = this.#storages?.all.length ?? 1;
@@ -205,12 +208,7 @@ export class Tombstones {
 
   /** @throws {RaftError} `unsupportedFormat`. */
   requireNoSkippedRelease(release: number = MINOR_RELEASE): void {
-    const behind = release - this.#release;
-    if (behind <= 1) return;
-    throw new RaftError(
-      "unsupportedFormat",
-      `Cannot start a host: its data was last used ${behind} minor releases of Balsa ago, and an upgrade cannot skip one. Upgrade all members by one minor release at a time`,
-    );
+    requireAdjacentRelease(this.#release, release);
   }
 
   /** Records the release that uses the data. Resolves when this is durable. */
@@ -293,7 +291,7 @@ export class Tombstones {
 function unreadable(index: number): RaftError {
   return new RaftError(
     "corrupt",
-    `Cannot read the tombstones of destroyed members: entry ${index} of group ${TOMBSTONE_GROUP} is not a tombstone`,
+    `Cannot read the host's metadata: entry ${index} is missing`,
   );
 }
 

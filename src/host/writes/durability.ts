@@ -84,7 +84,7 @@ export class Durability implements WriteOwner {
   /**
    * Stores a configuration that was applied. The log contains it too, but the
    * next start needs this host's address before it replays the log. A replay
-   * does not replace the stored configuration by an older one.
+   * does not replace the stored configuration with an older one.
    */
   storeConf(conf: AppliedConf): void {
     const { engine: { pipeline }, group } = this.#context;

@@ -70,7 +70,7 @@ export class ForwardedProposals {
       this.#held.shift();
       this.#count -= message.commands.length;
       this.#bytes -= commandBytes(message);
-      // The leader's own requests could not ask for their turn during the pause.
+      // Yield to the leader's own requests, which the pause has blocked.
       if (wasPaused) return;
     }
   }

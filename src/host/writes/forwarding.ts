@@ -39,7 +39,7 @@ interface ForwardedRequest<R> extends StateAtSend {
    * Some may have been settled or resent since, so check `stage` before use.
    */
   readonly proposals: readonly Proposal<R>[];
-  /** When it would have arrived on the slowest link. Set at the next tick. */
+  /** When the request would arrive over the slowest link. Set at the next tick. */
   arrivesBy: number | null;
   /** When to stop waiting for a response. `null` unless it may be lost. */
   giveUpAt: number | null;

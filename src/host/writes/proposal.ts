@@ -34,8 +34,8 @@ export interface ProposalWait extends ForwardableWait {
 export const RESEND_MS = 2_000;
 
 /**
- * A named call is given up after this many leaders were lost with it, because its
- * handler may be what blocks or crashes them.
+ * A named call fails after this many leaders were lost while it was pending,
+ * because its handler may be what blocks or crashes them.
  */
 export const MAX_LEADERS = 3;
 
@@ -97,7 +97,7 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
     this.lostIn = this.sentIn;
   }
 
-  /** True if the command is certainly in no log. */
+  /** True if the command is definitely not in any log. */
   get isNotAppended(): boolean {
     return this.stage === "queued" && !this.hasCopies;
   }
@@ -111,7 +111,7 @@ export type ProposalProgress = Readonly<
 /** Called within the turn, each time a leader appends a proposal. */
 export type AppendListener = (progress: ProposalProgress) => void;
 
-/** Calls the option `onAppended` of one call. */
+/** Invokes the `onAppended` callback of one call. */
 export class AppendNotices {
   readonly #onAppended: (entry: EntryId) => void;
   /** The first error of `onAppended`. */

@@ -40,7 +40,7 @@ export function dropError(
   return notAppended(code, DROPPED[reason] ?? "the leader refuses the command");
 }
 
-/** Returns the same error with another outcome for the proposal. */
+/** Returns the same error with a different outcome for the proposal. */
 export function withOutcome(
   error: RaftError,
   outcome: "notAppended" | "unknown",
@@ -89,7 +89,7 @@ export function noResponse(): RaftError {
   );
 }
 
-/** Returns the error for a command that is not sent to yet another leader. */
+/** Returns the error for a command that too many leaders failed to finish. */
 export function leadersLost(count: number): RaftError {
   return notAppended(
     "leadershipLost",

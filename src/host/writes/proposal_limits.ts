@@ -6,6 +6,7 @@
  */
 import type { RaftError } from "../../contracts/errors.ts";
 import { formatBytes, formatExcess } from "../../util/format_bytes.ts";
+import { countOf } from "../../util/wording.ts";
 import type { GroupSettings } from "../options.ts";
 import { notAppended } from "./proposal_errors.ts";
 
@@ -13,14 +14,14 @@ const MAX_CHUNK_COUNT = 1_024;
 /** A single command may exceed this. */
 const MAX_CHUNK_BYTES = 1 << 20;
 /**
- * Overhead per command in a message. `maxMessageBytes` already allows for the
- * first command's.
+ * Overhead per command in a message. `maxMessageBytes` already accounts for
+ * that of the first command.
  */
 const COMMAND_HEAD_BYTES = 5;
 /**
- * The most that a leader appends per storage write. All groups of a host share
- * the write, so a large one delays the others. The disk stays busy regardless,
- * because commands that arrive meanwhile join the next write.
+ * Maximum bytes that a leader appends per storage write. All groups of a host
+ * share the write, so a large one delays the others. The disk stays busy
+ * regardless, because commands that arrive meanwhile join the next write.
  */
 export const MAX_WRITE_BYTES: number = 2 << 20;
 /**
@@ -70,7 +71,9 @@ export function limitError(
   if (pending.count >= maxPendingCount) {
     return notAppended(
       "overloaded",
-      `${pending.count} proposals are waiting already, the limit is ${maxPendingCount} (maxPendingCount)`,
+      `${
+        countOf(pending.count, "proposal is", "proposals are")
+      } already waiting, and the limit is ${maxPendingCount} (maxPendingCount)`,
     );
   }
   if (pending.count > 0 && pending.bytes + bytes > maxPendingBytes) {
@@ -78,7 +81,7 @@ export function limitError(
       "overloaded",
       `${
         formatBytes(pending.bytes)
-      } of commands are waiting already, the limit is ${
+      } of commands are already waiting, and the limit is ${
         formatBytes(maxPendingBytes)
       } (maxPendingBytes)`,
     );

@@ -61,7 +61,7 @@ import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../engine/shared_limits.ts";
 import { requestNumberBase } from "../../util/random.ts";
 
-/** The memory of a pending call, however small its command is. */
+/** Fixed memory cost of a pending call, however small its command is. */
 const CALL_BYTES = 512;
 const NONE_PENDING = { count: 0, bytes: 0 };
 
@@ -315,7 +315,7 @@ export class Proposals<R> {
     this.expire(now);
   }
 
-  /** Rejects all proposals because the member stops. */
+  /** Rejects all proposals because the member is stopping. */
   stop(): void {
     this.shedder.leaveHost();
     this.#calls.stop(({ isNotAppended }) =>
@@ -368,7 +368,7 @@ export class Proposals<R> {
     return pipeline.maxCommands - load;
   }
 
-  /** Dequeues as many proposals as one call of the core can take. */
+  /** Dequeues as many proposals as one call to the core can take. */
   #takeChunk(): Proposal<R>[] {
     let capacity = this.#capacity;
     const chunk: Proposal<R>[] = [];

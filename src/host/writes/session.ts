@@ -28,8 +28,8 @@ import type { OwnSessionLimits } from "./session_limits.ts";
 /** Options of {@linkcode Session.propose}. */
 export interface SessionProposeOptions extends WaitOptions {
   /**
-   * Identifies the command among the commands of this client. It is a safe
-   * integer of at least 0.
+   * Identifies the command among the commands of this client. It must be a
+   * non-negative safe integer.
    *
    * Retrying a command with the same sequence returns the first result, and a
    * different command with that sequence is refused. Commands are compared by
@@ -39,7 +39,8 @@ export interface SessionProposeOptions extends WaitOptions {
    * each command with its sequence before you call `propose`.
    *
    * An explicit `undefined` is a `TypeError`. It usually comes from a request
-   * that lacks its number, and a retry of that request would be applied twice.
+   * with no sequence number, and a retry of that request would be applied
+   * twice.
    *
    * Without this option, every call is a new command. The session numbers it in
    * a range of its own, which never collides with the sequences of callers.
@@ -87,7 +88,7 @@ const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
  * is known.
  *
  * Opening a session needs no message and no log entry. It can be opened again
- * under the same name, also in another process or several times at once.
+ * under the same name, even in another process or several times at once.
  *
  * If the state machine has its own disk, a command with a `sequence` needs two
  * log entries. The second one stores the result, which then survives restarts.
@@ -127,7 +128,7 @@ export interface Session<C, R> {
    * `sessionExpired` if the group no longer has the result, or cannot prove that
    * the command is new. This happens after too many later commands of this
    * client, after too many other clients, or if the later results are too large
-   * (see the option `sessions` of the group), and after `clearClient`.
+   * (see the group's `sessions` option), and after `clearClient`.
    *
    * If the state machine has its own disk, `sessionExpired` has one more cause:
    * this member stopped after it had applied the command, but before the result
@@ -206,7 +207,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   #lowest = 0;
   /** Commands waiting for a sequence, oldest first. */
   readonly #waiting = new Set<(sequence: number) => void>();
-  /** Includes the commands that have got their sequence, but are not sent yet. */
+  /** Includes commands that already have a sequence, but are not sent yet. */
   #unsentCount = 0;
 
   /** Creates a session. If `client` is `undefined`, the client is new. */

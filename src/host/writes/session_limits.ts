@@ -24,7 +24,7 @@ export class OwnSessionLimits {
   }
 
   /**
-   * How far a session's sequences in progress may spread. The group refuses one
+   * Maximum spread of a session's in-flight sequences. The group refuses one
    * that trails the highest by more, even if it merely arrives late.
    */
   get window(): number {
@@ -45,7 +45,7 @@ export class OwnSessionLimits {
     this.#isAnnounced = true;
     const entry = encodeControlEntry({ type: "limits", limits });
     const wait = { deadline, forward, signal, isRetryable: true };
-    // The calls of a batch may have taken all the room already.
+    // Bypass the limits on pending proposals, which a batch may have reached.
     this.#proposals.add(entry, { ...wait, isUnlimited: true })
       .catch(() => this.#isAnnounced = false);
   }

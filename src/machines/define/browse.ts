@@ -56,7 +56,7 @@ export interface PageRange extends Bounds {
 
 /** What an operator sees of a timer besides its row. */
 export interface TimerStatus {
-  /** Absent in a backup, and if the release lacks the name. */
+  /** Absent in a backup, or if the release does not define the name. */
   readonly kind: "timer" | "task" | undefined;
   readonly state: "waiting" | "running" | "quarantined";
   /** Includes the attempts that a leader did not finish. */

@@ -135,7 +135,7 @@ export interface MachineDefinition<
   /**
    * For each version, how to get there from the previous one. You can delete a
    * migration once `status().versions.oldest` has reached its version in every
-   * group, and you no longer need older backups. A release that lacks a
+   * group, and you no longer need older backups. A release without a
    * migration for the stored data refuses all calls and changes nothing.
    */
   readonly migrations?:
@@ -232,7 +232,7 @@ export interface Migration<State = unknown, Row = OldShape> {
   /**
    * Gets the stored plain fields as one object, and returns all new ones. It
    * can also write to the tables, for example to move a field into one. The
-   * migration fails if the result lacks a stored field that the release still
+   * migration fails if the result omits a stored field that the release still
    * declares, or has an unknown field, `undefined` or `NaN`. The tables that
    * this migration deletes are still there.
    */

@@ -18,7 +18,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { safeParseWith } from "../../codec/parse.ts";
+import { compile, safeParseWith } from "../../codec/parse.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { id, natural as count } from "../../codec/schema.ts";
 import { RaftError } from "../../contracts/errors.ts";
@@ -79,8 +79,8 @@ const bodyFrame = z.union([
   z.tuple([z.literal(KIND.lock), name, id, rows]),
   z.tuple([z.literal(KIND.end), count, count, count, count]),
 ]);
-const item = z.tuple([key, value, id, id, id, leaseOrNone]);
-const change = z.tuple([id, key, z.nullable(value), leaseOrNone]);
+const item = compile(z.tuple([key, value, id, id, id, leaseOrNone]));
+const change = compile(z.tuple([id, key, z.nullable(value), leaseOrNone]));
 const lease = z.tuple([leaseId, ttlMs, count]);
 const lockClient = z.tuple([id, name]);
 
@@ -313,7 +313,7 @@ function assertComplete(
   for (const [sortKey, { lease }] of store.from("")) {
     if (lease === 0) continue;
     if (leases.get(lease) === undefined) {
-      throw corrupt(`the snapshot lacks lease ${lease}, which has keys`);
+      throw corrupt(`the snapshot is missing lease ${lease}, which has keys`);
     }
     leases.move(sortKey, 0, lease);
   }

@@ -359,8 +359,8 @@ export class RevisionStore {
   }
 
   /**
-   * Skips the next `count` revisions. Removes the history, because it lacks the
-   * skipped revisions.
+   * Skips the next `count` revisions. Removes the history, because it would
+   * have a gap.
    */
   skip(count: number): void {
     this.#revision += count;

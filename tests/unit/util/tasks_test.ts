@@ -25,9 +25,7 @@ describe("Tasks", () => {
       throw new Error("first");
     };
     tasks.start(first(), (error) => seen.push(String(error)));
-    assertEquals(tasks.size, 1);
     await tasks.idle();
     assertEquals(seen.map(String).sort(), ["Error: first", "second"]);
-    assertEquals(tasks.size, 0);
   });
 });

@@ -85,14 +85,16 @@ export function decideToBootstrap(
     );
     return listed.length === 0
       ? [`"${finding.address}" is not ready to bootstrap`]
-      : [`"${finding.address}" has other \`members\`: ${listed.join(", ")}`];
+      : [
+        `"${finding.address}" has different \`members\`: ${listed.join(", ")}`,
+      ];
   });
   if (obstacles.length > 0) {
     return wait(
       `a new group needs all its initial members: ${obstacles.join("; ")}`,
     );
   }
-  // A host with the option `id` has numbered the members in its own way.
+  // A host with the `id` option may number the members differently.
   const [members = own] = findings.flatMap((finding) =>
     finding.type === "empty" && !isSame(finding.members, own)
       ? [finding.members]
@@ -109,7 +111,7 @@ export function whyStranded(
   const found = findings.filter((finding) => finding.type === "member");
   if (!conf.voters.includes(id)) {
     return found.some(({ removed }) => removed.includes(id))
-      ? "the group has removed it before it had joined"
+      ? "the group removed it before it had joined"
       : undefined;
   }
   const other = found.find(({ clusterId }) => clusterId !== conf.clusterId);

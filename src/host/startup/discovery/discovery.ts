@@ -136,7 +136,7 @@ export class Discovery {
       const reason = whyStranded(core, survey);
       return reason === undefined ? undefined : new RaftError(
         "stranded",
-        `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
+        `Cannot continue as member ${member.id}: ${reason}. Restart it to rediscover its group`,
       );
     });
   }

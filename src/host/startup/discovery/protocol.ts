@@ -17,7 +17,7 @@ export const JOIN = "balsa.join";
 
 const role = z.optional(z.literal("witness"));
 const members = z.readonly(
-  z.array(z.strictObject({ id: wholeNumber(), address: NAME, role })).check(
+  z.array(z.object({ id: wholeNumber(), address: NAME, role })).check(
     z.maxLength(MAX_MEMBERS),
   ),
 );

@@ -12,6 +12,7 @@ import type { Transport } from "../../../contracts/transport.ts";
 import { unlessAborted } from "../../../util/aborts.ts";
 import { noop } from "../../../util/tasks.ts";
 import { sleep } from "../../../util/timers.ts";
+import { countOf } from "../../../util/wording.ts";
 import type { HostEngine } from "../../engine/turns.ts";
 import { numberedByAddress, witnessesIn } from "../../initial_members.ts";
 import type { FirstOptions, InitialMember, Seeds } from "../../options.ts";
@@ -69,7 +70,7 @@ export class Search {
    * Asks the other hosts until this host has an id. The host reports why it
    * waits in the meantime.
    *
-   * @throws The reason of the signal, or the failure of the storage.
+   * @throws The signal's reason, or the storage's error.
    */
   async run(): Promise<FirstOptions> {
     const { engine, group, signal } = this.#options;
@@ -166,7 +167,9 @@ export class Search {
       // With more hosts than expected, two disjoint sets could each bootstrap.
       const obstacle = found.size === seeds.expect
         ? this.#obstacle(addresses)
-        : `a new group needs exactly ${seeds.expect} hosts at "${seeds.dns}", found ${found.size}: ${
+        : `a new group needs exactly ${
+          countOf(seeds.expect, "host")
+        } at "${seeds.dns}", found ${found.size}: ${
           addresses.join(", ") || "none"
         }${leftOut && `; left out ${leftOut}`}`;
       return { addresses, obstacle };
@@ -205,9 +208,9 @@ export class Search {
   }
 
   /**
-   * Returns a reason to wait if the group knows this host under another
-   * address. It would join as an extra voter, and its former member would count
-   * against the quorum forever.
+   * Returns a reason to wait if the group knows this host by another address.
+   * It would join as an extra voter, and its former member would count against
+   * the quorum forever.
    */
   async #findAlias({ members }: FoundMember): Promise<string | undefined> {
     const { address: own, transport } = this.#options;

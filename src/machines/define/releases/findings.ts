@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { countOf } from "../../../util/wording.ts";
 import type { RowId } from "../store/records.ts";
 import { FIELDS, Store } from "../store/store.ts";
 import { put, type Write } from "../store/writes.ts";
@@ -87,7 +88,7 @@ export class Findings {
       : table === TIMERS
       ? "timer"
       : "row";
-    const count = `${tree.size} ${noun}${tree.size === 1 ? "" : "s"}`;
+    const count = countOf(tree.size, noun);
     const place = noun === "row" ? ` of ${table}` : "";
     this.#summaries.set(table, `${count}${place} (${examples.join("; ")})`);
   }

@@ -127,7 +127,7 @@ function checkTimer(release: Release, key: string, row: StoreRow): void {
       }, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
     );
   };
-  if (missing !== undefined) throw refuse("this release lacks");
+  if (missing !== undefined) throw refuse("this release does not define");
   if (origin?.wasInvalid) return;
   try {
     (release.commands.get(name) ?? release.tasks.get(name))?.parse(input);

@@ -43,7 +43,7 @@ export interface IndexDefinition<Key, Row> {
   /**
    * Makes a command fail with the `HandlerError` `duplicate` if it gives two rows
    * the same values. This is checked when the handler returns. A row with `null`
-   * or `undefined` among its values has no duplicates.
+   * or `undefined` among its values is exempt.
    *
    * @default {false}
    */
@@ -71,7 +71,7 @@ export type IndexValues<Key, Row, Index> = Index extends
   : never;
 
 /**
- * A member of a union may lack the property.
+ * Some members of a union may not have the property.
  *
  * @internal
  */

@@ -143,7 +143,7 @@ export function listRow(
   });
 }
 
-/** As in SQL, a row with a missing value has no duplicates. */
+/** As in SQL, missing values are exempt from uniqueness. */
 export function mustBeUnique(values: string): boolean {
   return !splitKey(values).includes(MISSING);
 }

@@ -33,7 +33,7 @@ export class StagedStore implements Tables {
 
   constructor(applied: Store) {
     this.#applied = applied;
-    // This view is upgraded, but the fork may lack `META`, which holds the
+    // This view is upgraded, but the fork may not have `META`, which holds the
     // version. Version 0 selects the release's indexes.
     this.#forked = new Store((name) => applied.findIndexing(name, 0));
     this.#bytes = applied.bytes;
@@ -46,11 +46,6 @@ export class StagedStore implements Tables {
       this.#isExact = true;
     }
     return this.#bytes >= bytes;
-  }
-
-  /** What `Store.bytes` will be once all is applied. O(staged writes). */
-  get bytes(): number {
-    return this.#isExact ? this.#bytes : this.#measure();
   }
 
   get names(): string[] {

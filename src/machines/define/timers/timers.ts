@@ -106,7 +106,7 @@ export function truncateReason(reason: string): string {
   return reason.slice(0, new TextEncoder().encodeInto(reason, buffer).read);
 }
 
-/** Returns the command or task that a timer needs, but the release lacks. */
+/** Returns the command or task that a timer needs if the release omits it. */
 export function findMissingName(
   { name, origin: { report } = {} }: Pick<Timer, "name" | "origin">,
   { commands, tasks }: TimerHandlers,
@@ -237,7 +237,10 @@ export class Timers {
     const timer = this.#table.find(id, this.#now);
     const missing = timer && findMissingName(timer, this.#release);
     if (timer === undefined || missing === undefined) return timer;
-    this.#defer({ ...timer, error: `a leader's release lacked ${missing}` });
+    this.#defer({
+      ...timer,
+      error: `a leader's release did not define ${missing}`,
+    });
   }
 
   /**

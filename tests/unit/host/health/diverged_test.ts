@@ -131,7 +131,7 @@ describe("two members with different checksums while the third is down", () => {
       assertTied([first, second, third]);
       assertStringIncludes(
         second.status().stopped?.message ?? "",
-        "member 1 and 3 (copied from 1) against member 2",
+        "members 1 and 3 (copied from 1) against member 2",
       );
     }));
 });
@@ -162,7 +162,7 @@ describe("a state that was copied through a snapshot", () => {
       assertTied(members.slice(0, 3));
       assertStringIncludes(
         first.status().stopped?.message ?? "",
-        "member 1 and 4 (copied from 1) and 5 (copied from 1, 4) against",
+        "members 1, 4 (copied from 1) and 5 (copied from 1, 4) against",
       );
     }));
 
@@ -260,7 +260,7 @@ describe("describeDivergence()", () => {
       })),
       result: { type: "decided", checksum: 7, votes: 2 },
     });
-    assertStringIncludes(message, "the state of member 1 and 3,");
+    assertStringIncludes(message, "the state of members 1 and 3,");
   });
 });
 

@@ -111,7 +111,7 @@ describe("explain()", () => {
       const comer = await world.member(2, new Journal(), options);
       assertEachMentions(comer.explain().reasons, [
         "member 2",
-        "waits",
+        "is waiting",
         "leader",
       ]);
       world.network.bulk.isHeld = true;

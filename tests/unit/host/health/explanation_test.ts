@@ -46,7 +46,7 @@ describe("explain() on a follower", () => {
       assertMatch(follower.explain().reasons.join(), / s: no quorum$/);
     }));
 
-  it("says that the follower lacks entries if there is no other reason", () =>
+  it("says that the follower is missing entries if there is no other reason", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const follower = members.find((member) => member !== leader);
       assert(follower !== undefined);
@@ -58,7 +58,7 @@ describe("explain() on a follower", () => {
       assertEquals(follower.explain().serving, false);
       assertEachMentions(follower.explain().reasons, [
         `member ${follower.id}`,
-        "lacks entries",
+        "is missing entries",
       ]);
     }));
 });

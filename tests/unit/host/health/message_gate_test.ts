@@ -120,7 +120,7 @@ describe("a message that violates an invariant", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1, new Journal(), { group: 1 });
       const other = await world.member(1, new Journal(), { group: 2 });
-      // The append lacks its first entry. No frame can contain such a message.
+      // The append's first entry is missing, which no frame can express.
       world.network.inject(addressOf(2), addressOf(1), [{
         group: 1,
         message: {

@@ -14,7 +14,7 @@ describe("log entries that are no longer in memory", () => {
   const small = { tuning: { maxTailBytes: 0 } };
 
   /**
-   * Returns a leader and an isolated follower. The follower lacks entries that
+   * Returns a leader and an isolated follower. The follower needs entries that
    * the leader no longer has in memory.
    */
   async function laggard(

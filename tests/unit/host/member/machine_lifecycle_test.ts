@@ -140,7 +140,7 @@ describe("a start that fails", () => {
       assertEquals([machine.calls, host.groups()], [[], []]);
     }));
 
-  it("closes the machine if open() finds entries that the log lacks", () =>
+  it("closes the machine if open() finds entries that are not in the log", () =>
     withWorld(1, async (world) => {
       const machine: Opened = new Opened({
         open: () => Promise.resolve(machine.appliedIndex = 7),

@@ -4,6 +4,7 @@ import type {
   CommittedCommand,
   DueCommands,
 } from "../../../../src/contracts/state_machine.ts";
+import { LocalGroup } from "../../../../src/host/local_group.ts";
 import { Timeouts } from "../../../../src/host/member/timeouts.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { memberContext } from "../../../support/host/member_context.ts";
@@ -16,6 +17,8 @@ import {
   withWorld,
   type World,
 } from "../../../support/host/world.ts";
+import { present } from "../../../support/present.ts";
+import { Random } from "../../../support/random.ts";
 
 /**
  * A machine with alarms. `set a 500` sets the alarm `a` to 500 ms. Then the
@@ -332,5 +335,101 @@ describe("A stall that spans an election", () => {
     assertEquals(stall(900, 1_100), 0);
     assertEquals(stall(1_100, 6_100), 5_000);
     assertEquals(stall(6_100, 8_100), 7_000);
+  });
+});
+
+describe("The steps of a rewrite", () => {
+  const STEPS = 20;
+
+  /** After the command `begin`, it has one alarm and many steps to do. */
+  class Rewriter extends Journal {
+    get isDone(): boolean {
+      return this.lines.filter((line) => line === "step").length >= STEPS;
+    }
+
+    dueCommands(): DueCommands<string> {
+      if (!this.lines.includes("begin") || this.isDone) return { commands: [] };
+      const alarms = this.lines.includes("ring") ? [] : ["ring"];
+      return { commands: ["step", ...alarms], isRewriting: true };
+    }
+  }
+
+  /** Starts groups that are all led by the first host. */
+  async function startGroups(world: World, count: number, tuning = {}) {
+    const groups = [];
+    for (let group = 1; group <= count; group++) {
+      const machines = world.places.map(() => new Rewriter());
+      const members = await world.group({ group, machines, tuning });
+      const leader = await world.leader(members);
+      if (leader.id !== 1) await world.value(leader.transferLeadership(1));
+      groups.push({ machines, leader: await world.leader(members) });
+    }
+    return groups;
+  }
+
+  it("run in eight groups of a host at a time, and delay no other due command", () =>
+    withWorld(3, async (world) => {
+      const groups = await startGroups(world, 20);
+      const committed = groups.map(({ leader }) => leader.propose("begin"));
+      // Let the first command commit, and then hold all others.
+      for (const [at, { leader }] of groups.entries()) {
+        void committed[at]?.then(() => isolate(world, leader));
+      }
+      const before = groups.map(({ leader }) => leader.status().lastIndex);
+      await world.value(Promise.all(committed));
+      await world.settle();
+      const countWith = (entries: number) =>
+        groups.filter(({ leader }, at) =>
+          leader.status().lastIndex - (before[at] ?? 0) === entries
+        ).length;
+      assertEquals([countWith(2), countWith(3)], [12, 8]);
+      // Stalled steps give up their slots.
+      await world.advance(260);
+      assertEquals([countWith(2), countWith(3)], [4, 16]);
+    }));
+
+  it("keep a group awake while it waits for a slot", () =>
+    withWorld(3, async (world) => {
+      const groups = await startGroups(world, 1, { quiesceTicks: 20 });
+      const { leader } = present(groups[0]);
+      const { engine } = present(LocalGroup.memberOf(leader)).context;
+      const others = Array.from({ length: 8 }, () => () => {});
+      for (const other of others) engine.rewriteSlots.begin(other);
+      await world.value(leader.propose("begin"));
+      await world.advance(3_000);
+      assertEquals(leader.status().quiesced, false);
+      for (const other of others) engine.rewriteSlots.end(other);
+      await world.until("the group quiesces", () => leader.status().quiesced);
+    }));
+
+  it("go on without a pause when waiting groups stop or get other leaders", async () => {
+    for (let seed = 1; seed <= 8; seed++) {
+      await withWorld(3, async (world) => {
+        const random = new Random(seed);
+        const groups = await startGroups(world, 20);
+        const leaving = groups.filter(() => random.chance(0.6));
+        const stopping = leaving.filter(() => random.chance(0.5));
+        const beganAt = world.clock.now();
+        for (const group of groups) {
+          const { leader } = group;
+          void leader.propose("begin").then(async () => {
+            if (stopping.includes(group)) await leader.stop();
+            else if (leaving.includes(group)) {
+              await leader.transferLeadership(2);
+            }
+          });
+        }
+        await world.until(
+          "the rewrites",
+          () =>
+            groups.every((group) =>
+              stopping.includes(group) ||
+              group.machines.every(({ isDone }) => isDone)
+            ),
+        );
+        // An abandoned slot would stay reserved for a second.
+        assertBetween(world.clock.now() - beganAt, 0, 200);
+      });
+    }
   });
 });

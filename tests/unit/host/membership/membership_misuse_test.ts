@@ -132,7 +132,7 @@ describe("promoting an existing voter", () => {
           member.changeMembership({ promote: [3] }),
         );
         assertEquals(codeAndOutcome(error), ["invalidChange", "notAppended"]);
-        assertStringIncludes(`${error}`, "members 3 are already voters");
+        assertStringIncludes(`${error}`, "member 3 is already a voter");
       }
     }));
 });

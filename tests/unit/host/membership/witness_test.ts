@@ -48,9 +48,10 @@ interface Scene {
 async function withData(
   world: World,
   before: readonly string[],
+  options: object = NOTHING_TRAILS,
 ): Promise<readonly TestGroup[]> {
   const members = [1, 2].map(memberAt);
-  const data = await world.group({ ...NOTHING_TRAILS, members });
+  const data = await world.group({ ...options, members });
   await write(world, await world.leader(data), before);
   return data;
 }
@@ -141,8 +142,9 @@ describe("a witness (thesis §11.7.2)", () => {
   it("refuses stale reads even before it has applied the change that made it a witness", () =>
     withWorld(3, async (world) => {
       // These entries do not fit in one message, so the membership change
-      // arrives in a later message than the first entries.
-      const data = await withData(world, lines("x".repeat(100_000), 12));
+      // arrives in a later message than the first entries. No snapshot may
+      // replace them.
+      const data = await withData(world, lines("x".repeat(100_000), 12), {});
       const leader = await world.leader(data);
       const joining = { join: true, members: [] };
       const machine = new Watched();

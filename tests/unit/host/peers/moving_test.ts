@@ -301,7 +301,7 @@ describe("a member that has moved", () => {
       await move(world, members.slice(0, 2));
       await world.crash(1);
       await world.crash(2);
-      // Member 3 lacks entries, so it cannot lead and must vote for member 1.
+      // Member 3 is behind, so it cannot lead and must vote for member 1.
       const late = await startAt(world, 3, addressOf(3));
       const one = await startAt(world, 1, newAddress(1), { host: MOVED });
       assertEquals(addressesIn(late)[0], addressOf(1));
@@ -436,7 +436,7 @@ describe("a member that has moved", () => {
         });
       }
       // Drop the moved member's vote requests, so that the leader has to make
-      // first contact, as it would if that member's configuration lacked the
+      // first contact, as it would if that member's configuration omitted the
       // leader.
       world.network.drop = ({ from, envelopes }) =>
         from === newAddress(id) &&

@@ -42,7 +42,7 @@ class StoredJournal extends Journal {
 }
 
 describe("a state machine with its own disk", () => {
-  it("is refused if it has applied entries that the log lacks", () =>
+  it("is refused if it has applied entries that are not in the log", () =>
     withWorld(1, async (world) => {
       const machine = new StoredJournal();
       const { host } = world.place(1);

@@ -86,7 +86,7 @@ class Observed {
     const missing = this.#committedAt[node.appliedIndex + 1] ?? Infinity;
     assert(
       missing >= since,
-      `At ${time}, member ${id} (${node.role}) reports an age of ${staleMs} ms, but it lacks entry ${
+      `At ${time}, member ${id} (${node.role}) reports an age of ${staleMs} ms, but it is missing entry ${
         node.appliedIndex + 1
       }, committed at ${missing}`,
     );

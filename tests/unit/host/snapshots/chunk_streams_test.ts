@@ -46,25 +46,27 @@ describe("paced()", () => {
     await assertRejects(() => next, Error, "enough");
   });
 
-  it("pauses between slices if `inBackground` is true (H74)", async () => {
-    const clock = new ManualClock();
-    const taken: number[] = [];
-    const draw = async () => {
-      const pace = { clock, signal: NEVER, inBackground: true };
-      const source = paced(chunks(4, 1 << 20), pace);
-      for await (const chunk of source) taken.push(chunk[0] ?? -1);
-    };
-    const drawn = watch(draw());
-    for (let slice = 1; slice <= 4; slice++) {
-      for (let wait = 0; wait < 100; wait++) await microtasks();
-      assertEquals(taken.length, slice);
-      assertEquals(clock.scheduledCount, 0);
-      assert(clock.fireNext(clock.now() + 10));
-    }
-    for (let wait = 0; wait < 100; wait++) await microtasks();
-    assertEquals(drawn().type, "resolved");
-    assertEquals(clock.timerCount, 0);
-  });
+  for (
+    const [sliceMs, pauses] of [[0, 0], [0.5, 4], [1, 8], [5, 16]] as const
+  ) {
+    it(`pauses ${pauses} times in 16 slices of ${sliceMs} ms in the background (H74)`, async () => {
+      const clock = new ManualClock();
+      const draw = async () => {
+        const pace = { clock, signal: NEVER, inBackground: true };
+        for await (const _ of paced(chunks(16, 1 << 20), pace)) {
+          clock.skip(sliceMs);
+        }
+      };
+      const drawn = watch(draw());
+      const counts = { pauses: 0, yields: 0 };
+      while (drawn().type === "pending") {
+        for (let wait = 0; wait < 100; wait++) await microtasks();
+        if (clock.runScheduled()) counts.yields++;
+        else if (clock.fireNext(Infinity)) counts.pauses++;
+      }
+      assertEquals(counts, { pauses, yields: 16 - pauses });
+    });
+  }
 
   it("ends a pause immediately when it is aborted, and leaves no timer", async () => {
     const clock = new ManualClock();
@@ -72,6 +74,7 @@ describe("paced()", () => {
     const pace = { clock, signal: controller.signal, inBackground: true };
     const source = paced(chunks(2, 1 << 20), pace);
     assertEquals((await source.next()).done, false);
+    clock.skip(10);
     const next = source.next();
     await microtasks();
     assertEquals(clock.timerCount, 1);

@@ -122,7 +122,7 @@ describe("a snapshot of a group whose membership changes", () => {
     const [title, isUndone] of [
       ["proves to a deposed leader that its change is in force", false],
       [
-        "leaves the outcome of a deposed leader's change unknown if it lacks the change",
+        "leaves the outcome of a deposed leader's change unknown if it does not have the change",
         true,
       ],
     ] as const

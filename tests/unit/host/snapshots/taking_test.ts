@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { SnapshotSlots } from "../../../../src/host/engine/snapshot_slots.ts";
+import { GroupSlots } from "../../../../src/host/engine/group_slots.ts";
 import { parseGroupOptions } from "../../../../src/host/settings.ts";
 import type { SnapshotSource } from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";
@@ -494,7 +494,7 @@ describe("the snapshots of many groups", () => {
 
   it("do not wait for a group whose machine is busy", () => {
     const clock = new ManualClock();
-    const slots = new SnapshotSlots(clock);
+    const slots = new GroupSlots(clock, 3);
     const woken: string[] = [];
     const [a, b, c, ...others] = [..."abc123"].map((name) => () => {
       woken.push(name);
@@ -511,11 +511,7 @@ describe("the snapshots of many groups", () => {
     slots.begin(b);
     clock.fireNext(10_000);
     assertEquals(woken, ["a", "b", "c"]);
-    assertEquals([a, b, c].map((wake) => slots.mayBegin(wake)), [
-      false,
-      false,
-      true,
-    ]);
+    assertEquals([a, c].map((wake) => slots.mayBegin(wake)), [false, true]);
   });
 });
 

@@ -24,7 +24,7 @@ function start(world: World, count = 3): Promise<TestGroup[]> {
 }
 
 describe("an initial member that starts late", () => {
-  it("restarts at its new address even if its log lacks the address change", () =>
+  it("restarts at its new address even if its log is missing the address change", () =>
     withWorld(4, async (world) => {
       world.network.sendsStorageIds = true;
       const leader = await world.leader(await start(world, 2));

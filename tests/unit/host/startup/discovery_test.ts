@@ -124,8 +124,8 @@ describe("Hosts without data and without ids", () => {
       start(world, 1, { members: toAddresses(1, 2) });
       start(world, 2);
       start(world, 3);
-      await assertWaits(world, 1, "has other `members`", addressOf(3));
-      await assertWaits(world, 3, `"${addressOf(1)}" has other`);
+      await assertWaits(world, 1, "has different `members`", addressOf(3));
+      await assertWaits(world, 3, `"${addressOf(1)}" has different`);
     }));
 
   it("adopt the member ids of a host that sets `id`", () =>
@@ -157,7 +157,10 @@ describe("Hosts without data and without ids", () => {
       const members = toAddresses(1);
       await world.leader([await world.value(start(world, 1, { members }))]);
       const error = await world.error(start(world, 2, { members }));
-      assertStringIncludes(messageOf(error), "lacks this host's address");
+      assertStringIncludes(
+        messageOf(error),
+        "does not include this host's address",
+      );
       const joined = start(world, 2, { members, join: true });
       assertEquals((await world.value(joined)).id, 2);
     }));
@@ -429,7 +432,7 @@ describe("A host without an id", () => {
       lose(world, ({ to }) => to === 4);
       const member = await world.value(start(world, 4));
       await world.value(leader.changeMembership({ remove: [4] }));
-      await assertGivesUp(world, member, "has removed it");
+      await assertGivesUp(world, member, "removed it");
       start(world, 4);
       await assertWaits(world, 4, "was removed from the group");
     }));

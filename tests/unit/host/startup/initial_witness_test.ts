@@ -105,7 +105,7 @@ describe("A witness in `members`", () => {
       start(world, 2);
       start(world, 3);
       assertStringIncludes(await whyWaiting(world, 1), "host-3:1 (witness)");
-      assertStringIncludes(await whyWaiting(world, 3), "other `members`");
+      assertStringIncludes(await whyWaiting(world, 3), "different `members`");
     }));
 
   it("prevents the bootstrap until lists with ids agree on its role", () =>
@@ -177,7 +177,7 @@ describe("A witness in `members`", () => {
         for (const member of [follower, last]) {
           const { reasons: [first = ""], serving } = member.explain();
           assert(!serving);
-          assertStringIncludes(first, `waits for member ${leader.id}`);
+          assertStringIncludes(first, `is waiting for member ${leader.id}`);
           assertStringIncludes(first, "newest entries");
         }
       }

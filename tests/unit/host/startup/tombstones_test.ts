@@ -5,6 +5,7 @@ import { toHex } from "../../../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { Tombstones } from "../../../../src/host/startup/tombstones.ts";
+import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { TOMBSTONE_GROUP } from "../../../../src/codec/host_records.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 
@@ -52,6 +53,8 @@ describe("Tombstones", () => {
       const after = await load(storage);
       const skip = () => after.requireNoSkippedRelease(release + 2);
       assertEquals(assertThrows(skip, RaftError).code, "unsupportedFormat");
+      const skipBack = () => after.requireNoSkippedRelease(release - 2);
+      assertEquals(assertThrows(skipBack, RaftError).code, "unsupportedFormat");
     }
   });
 
@@ -98,8 +101,10 @@ describe("Tombstones", () => {
     assert(!again.has(8, 5_999) && !again.has(9, 5_999));
   });
 
-  it("refuses to load invalid entries", async () => {
-    const wrong = [[0x01], [0x82, 0x07], [0x82, 0x07, 0xf6]];
+  it("refuses to load records that it does not know", async () => {
+    const wrong = [[0x01], [0x82, 0x07], [0x82, 0x07, 0xf6], [
+      ...encodeCbor(["pin", 1]),
+    ], [...encodeCbor(["lease", 1, 2, 3])]];
     for (const bytes of wrong) {
       const storage = await openStorage();
       const data = new Uint8Array(bytes);
@@ -110,7 +115,7 @@ describe("Tombstones", () => {
         entries: [{ type: "command", term: 1, index: 1, data }],
       }]);
       const error = await assertRejects(() => load(storage), RaftError);
-      assertEquals(error.code, "corrupt");
+      assertEquals(error.code, "unsupportedFormat");
     }
   });
 });

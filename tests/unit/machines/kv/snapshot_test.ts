@@ -252,7 +252,7 @@ describe("KvMachine.restore()", () => {
       ],
       [[header, [1, [...row("b"), ...row("a")]]], 'key "a" is not in order'],
       [[header, [1, row("a")], [1, row("a")]], 'key "a" is not in order'],
-      [[header, [1, row("a", 1, 7)], end], "the snapshot lacks lease 7"],
+      [[header, [1, row("a", 1, 7)], end], "the snapshot is missing lease 7"],
       [[header, [2, [5, "a", value, 0]]], "revision 5 of its history"],
       [[header, [2, [7, "a", value, 0]]], "revision 7 of its history"],
       [[header, [2, [6, "a", value, 0, 8, "a", value, 0]]], "revision 8"],

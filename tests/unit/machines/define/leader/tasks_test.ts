@@ -347,7 +347,7 @@ describe("A task", () => {
       assertEquals(worker.events, ["ok"]);
     }));
 
-  it("counts no attempt under a release that lacks it or its report, or rejects its input", async () => {
+  it("counts no attempt under a release that omits it or its report, or rejects its input", async () => {
     const withoutReport = defineMachine({
       state: { rings: 0 },
       commands: {},
@@ -439,13 +439,17 @@ describe("A task", () => {
       assertMentions(busy.problems.join(), "taskLate", "send");
     }));
 
-  it("refuses a release that lacks it", () =>
+  it("refuses a release without it", () =>
     withWorker(hang, async (worker) => {
       worker.start("a");
       await worker.restart(
         defineMachine({ state: { rings: 0 }, commands: {} }),
       );
-      assertMentions(present(worker.check()), "send", "this release lacks");
+      assertMentions(
+        present(worker.check()),
+        "send",
+        "this release does not define",
+      );
     }));
 
   it("must have a name of its own, and report to a command", () => {

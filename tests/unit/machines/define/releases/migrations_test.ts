@@ -490,6 +490,17 @@ describe("a migration that fails", () => {
     });
   }
 
+  it("makes only the rewrite wait for other groups, and not the upgrade", async () => {
+    const leader = leaderWith(1);
+    await leader.restart(second);
+    const due = () => leader.machine.dueCommands(0);
+    assert(!due()?.isRewriting);
+    leader.runDue();
+    assert(due()?.isRewriting);
+    leader.runAllDue();
+    assert(!due()?.isRewriting);
+  });
+
   it("is reported as missing if it was deleted before the rewrite finished", async () => {
     const leader = leaderWith(1);
     await leader.restart(second);

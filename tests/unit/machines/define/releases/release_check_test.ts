@@ -115,7 +115,11 @@ describe("the check of a release", () => {
       "state.seats[0]",
       "maxEntryBytes",
     ],
-    "removes a timer's command": [release({ commands: {} }), "remind", "lacks"],
+    "removes a timer's command": [
+      release({ commands: {} }),
+      "remind",
+      "does not define",
+    ],
     "refuses a timer's input": [
       release({ commands: { remind: { input: z.string(), run() {} } } }),
       "remind",

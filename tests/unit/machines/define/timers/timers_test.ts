@@ -226,7 +226,7 @@ describe("a timer whose command fails", () => {
       assertEquals([leader.runDue(), leader.runDue()], [2, 0]);
     }));
 
-  it("is kept by an old leader that lacks the command, and fires on a new one", () =>
+  it("is kept by an old leader without the command, and fires on a new one", () =>
     withWallClock(async (clock) => {
       const leader = new Leader(alarms());
       start(leader, 0, "a");
