@@ -120,7 +120,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Member {{ $labels.member }} of group {{ $labels.group }} lacks {{ $value }} entries
+          summary: Member {{ $labels.member }} of group {{ $labels.group }} is {{ $value }} entries behind
           action: Check the disk and the network of this member.
 
       - alert: BalsaSnapshotsFail
