@@ -2,7 +2,7 @@
  * Builds the npm package: `deno task build:npm [FOLDER]`.
  *
  * `deno pack` compiles the sources and writes the type declarations. This script
- * adds what its `package.json` lacks.
+ * adds the missing fields to its `package.json`.
  *
  * @module
  */

@@ -13,7 +13,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { getOrAdd } from "../util/maps.ts";
 import type { Guard } from "./guard.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
-import { lacksAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
+import { hasNoAdminApp, type PeerOperation, shareOperation } from "./peers.ts";
 import type { GroupBody } from "./schemas.ts";
 
 const RESPONSE_MS = 2_000;
@@ -85,7 +85,7 @@ export class GroupSurvey {
         ),
         bytes: status === undefined ? null : sizeOf(status),
         writesPerSecond: rate === undefined ? null : Number(rate.toFixed(1)),
-        problems: [...problems].sort(),
+        problems: mergeMembers([...problems].sort()),
       };
     });
   }
@@ -103,7 +103,7 @@ export class GroupSurvey {
       others.map(({ address, id }) =>
         this.#ask({ group, id, timeoutMs: RESPONSE_MS }, null).catch(
           (error) => {
-            if (!lacksAdminApp(error)) silent.push(address);
+            if (!hasNoAdminApp(error)) silent.push(address);
             return [];
           },
         )
@@ -136,6 +136,18 @@ export class GroupSurvey {
   }
 }
 
+/** Merges "X on member 1" and "X on member 2" into "X on members 1, 2". */
+function mergeMembers(texts: readonly string[]): string[] {
+  const merged = new Map<string, string[]>();
+  for (const text of texts) {
+    const [what = "", ...id] = text.split(/(?<= on member) (\d+)$/, 2);
+    getOrAdd(merged, what, () => []).push(...id);
+  }
+  return [...merged].map(([what, ids]) =>
+    `${what}${ids.length > 1 ? "s" : ""} ${ids.join(", ")}`.trimEnd()
+  );
+}
+
 /** Yields what this host knows to be wrong with a group. */
 function* inspect(
   { member, name }: ViewedGroup,
@@ -151,7 +163,7 @@ function* inspect(
     yield `member ${id} has stopped (${stopped.code})`;
     return;
   }
-  if (leader === null) yield `member ${id} has no leader`;
+  if (leader === null) yield `no leader on member ${id}`;
   else if (!isHealthy(member, status)) yield `member ${id} is not ready`;
   // Report host-wide problems only once, with the host's first group.
   const isFirst = member.group === first?.group;

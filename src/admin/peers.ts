@@ -103,7 +103,7 @@ export function shareOperation<Input, Output>(
 }
 
 /** Returns true if an operation reached a host that does not serve it. */
-export function lacksAdminApp({ cause }: Error): boolean {
+export function hasNoAdminApp({ cause }: Error): boolean {
   return isRaftError(cause, "responderFailed");
 }
 

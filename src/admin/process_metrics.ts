@@ -47,7 +47,7 @@ export function processMetrics(): string {
     try {
       text.sample("", read());
     } catch {
-      // The system has no such file, or Deno lacks the permission to read it.
+      // The system has no such file, or Deno has no permission to read it.
     }
   }
   return text.toString();

@@ -8,6 +8,7 @@ import { hasVote } from "../catalog/members.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { PROBE, PROBED } from "../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { describeGroups } from "../util/describe_groups.ts";
 import { getOrAdd } from "../util/maps.ts";
 import type { HostView } from "./host_view.ts";
 import { shareOperation } from "./peers.ts";
@@ -130,17 +131,15 @@ function noteUpgrade(
   id: number,
   versions: VoterVersions,
 ): string | undefined {
-  for (const [group, voters] of versions) {
-    const own = voters.get(id);
-    if (own === undefined || voters.size < 2) continue;
-    const isLast = [...voters].every(([other, version]) =>
-      other === id || version > own
-    );
-    if (!isLast) continue;
-    const where = group === view.first ? "" : ` in group ${view.nameOf(group)}`;
-    return `member ${id} is the last ready voter on version ${own}${where}; upgrading it (with a defined machine, even stopping it) makes the upgrade irreversible`;
-  }
-  return undefined;
+  const names = new Map(view.list().map(({ group, name }) => [group, name]));
+  const groups = [...versions].filter(([, voters]) => {
+    const own = voters.get(id) ?? Infinity;
+    return voters.size > 1 &&
+      [...voters].every(([other, version]) => other === id || version > own);
+  }).map(([group]) => ({ group, name: names.get(group) }));
+  if (groups.length === 0) return undefined;
+  const where = versions.size > 1 ? ` in ${describeGroups(groups, 3)}` : "";
+  return `member ${id} is the last ready voter on the old version${where}. Upgrading it makes the upgrade irreversible. If you use defineMachine(), so does stopping it`;
 }
 
 /**

@@ -106,7 +106,7 @@ const RETRY_MS = 30_000;
 const MIN_TIMEOUT_MS = 3_600_000;
 /** Time limit for the capture of each group. */
 const CAPTURE = { timeoutMs: 30_000 };
-/** Appended to the schedule in the file name of a backup that lacks a group. */
+/** Appended to the schedule in the file name if a group is missing. */
 const PARTIAL = "_partial";
 
 const ACTION = "Cannot schedule backups";
@@ -144,8 +144,8 @@ type Settings = z.output<typeof OPTIONS>;
  * leader of the lowest-numbered group writes. Passing a catalog or its member
  * is the same as passing its host. If some groups cannot be captured, the
  * others go into a file with `_partial` in its name, and `backupOverdue` names
- * the missing groups. A partial backup replaces only backups that lack the same
- * groups.
+ * the missing groups. A partial backup replaces only backups with the same
+ * missing groups.
  *
  * Old backups are deleted only after a new one was stored. A schedule deletes only
  * backups that were taken with its `everyMs` and `keep`, and since the group was
@@ -324,7 +324,7 @@ class Series {
    * Takes a backup, and continues even if leadership is lost. Otherwise, a
    * backup heavy enough to trigger an election would never finish.
    *
-   * @returns A problem if the backup lacks a group.
+   * @returns A problem if a group is missing from the backup.
    */
   async #attempt(
     source: BackupSource,
@@ -354,8 +354,8 @@ class Series {
       const { omitted } = backup;
       const isPartial = omitted.length > 0;
       const kind = schedule + formatOmitted(omitted);
-      const lacking = new Set(omitted.map(({ group }) => group));
-      const included = groups.filter(({ group }) => !lacking.has(group));
+      const excluded = new Set(omitted.map(({ group }) => group));
+      const included = groups.filter(({ group }) => !excluded.has(group));
       const isStored = this.#recordStored(listStored(kind), included, nowMs);
       if (isPartial && (isStored || period === this.#partialPeriod)) {
         backup.release();
@@ -435,7 +435,7 @@ class Series {
   }
 }
 
-/** Returns a suffix for the names of all backups that lack exactly these groups. */
+/** Returns a suffix for the names of all backups that omit exactly these groups. */
 function formatOmitted(omitted: readonly OmittedGroup[]): string {
   if (omitted.length === 0) return "";
   const groups = omitted.map(({ group }) => group).sort((a, b) => a - b);
@@ -534,7 +534,7 @@ function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
     code: "backupOverdue",
     subject,
     message:
-      `the backups lack ${subject}, so the last complete backups are kept: ${reason}`,
+      `the backups do not include ${subject}, so the last complete backups are kept: ${reason}`,
   };
 }
 
@@ -544,7 +544,7 @@ function describeUncovered(groups: readonly NamedGroup[]): Problem {
     code: "backupOverdue",
     subject,
     message:
-      `the backups may lack ${subject}: for a whole period, a group has had no leader, or has not run on all of its hosts`,
+      `the backups may not include ${subject}: for a whole period, a group has had no leader, or has not run on all of its hosts`,
   };
 }
 

@@ -76,15 +76,19 @@ async function backUp(
     )
   );
   const { bytes, groups, manifest } = checked;
-  const extent = groups.length === 1
-    ? `up to entry ${manifest.index}`
-    : `all ${groups.length} groups`;
+  const source = groups.length === 1
+    ? describeSource(manifest)
+    : `"${manifest.deployment}", all ${groups.length} groups`;
   call.print(checked, [
-    `wrote and verified ${file}: ${
-      formatBytes(bytes)
-    } of "${manifest.deployment}", ${extent}`,
+    `wrote and verified ${file}: ${formatBytes(bytes)} of ${source}`,
   ]);
   return EXIT.ok;
+}
+
+/** Omits group 1, which is the only group in most clusters. */
+function describeSource(manifest: CheckedBackup["manifest"]): string {
+  const group = manifest.group === 1 ? "" : `${describeGroups([manifest])} in `;
+  return `${group}"${manifest.deployment}", up to entry ${manifest.index}`;
 }
 
 /** `groups restore NAME FILE` */
@@ -210,7 +214,7 @@ export async function runVerifyBackup(call: Invocation): Promise<CliExitCode> {
 
 interface NamedBackup extends CheckedBackup {
   readonly groups: readonly (CheckedBackup["manifest"] & NamedGroup)[];
-  /** The groups that the backup's catalog lists, but that the backup lacks. */
+  /** The groups that the backup's catalog lists, but that are missing. */
   readonly missing: readonly NamedGroup[];
 }
 
@@ -223,20 +227,19 @@ async function addNames(checked: CheckedBackup): Promise<NamedBackup> {
 
 function* describeBackup(backup: NamedBackup): Generator<string> {
   const { file, groups, manifest, missing, bytes, digest } = backup;
-  for (const { deployment, group, index, name, term } of groups) {
-    if (name !== undefined && group !== manifest.group) continue;
-    yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
-  }
-  const named = groups.filter(({ name }) => name !== undefined);
-  if (named.length > 0) yield `  with the named ${describeGroups(named)}`;
-  const { conf, takenAtMs } = manifest;
+  const { conf, deployment, index, takenAtMs, term } = manifest;
+  const title = `${file}: deployment "${deployment}"`;
+  const contents = describeGroups(groups);
+  yield* groups.length === 1
+    ? [`${title}, ${contents}, entries up to ${index} of term ${term}`]
+    : [`${title}, ${groups.length} groups`, `  ${contents}`];
   yield `  taken ${new Date(takenAtMs).toISOString()}, ${
     formatBytes(bytes)
   } of state, voters ${conf.voters.join(",")}`;
   yield `  sha-256 ${digest}`;
   if (missing.length === 0) return;
-  const lacking = describeGroups(missing, Infinity);
-  yield `warning: the backup lacks ${lacking}. To restore that data too, pass an earlier backup with --other`;
+  const which = describeGroups(missing, Infinity);
+  yield `warning: the backup does not include ${which}. To restore that data too, pass an earlier backup with --other`;
 }
 
 /** `export-sqlite BACKUP FILE` */
@@ -259,9 +262,7 @@ export async function runExportSqlite(call: Invocation): Promise<CliExitCode> {
     )
   );
   call.print({ file, bytes, manifest }, [
-    `wrote ${file}: ${
-      formatBytes(bytes)
-    } of "${manifest.deployment}", up to entry ${manifest.index}`,
+    `wrote ${file}: ${formatBytes(bytes)} of ${describeSource(manifest)}`,
   ]);
   return EXIT.ok;
 }

@@ -72,7 +72,7 @@ export const GROUP: FlagSpec = {
   name: "group",
   value: "GROUP",
   help:
-    "name of the group to use, or number:N; without a catalog, N is enough (the first group)",
+    "name of the group, or number:N; without a catalog, a plain number also works (the first group)",
 };
 const WAIT: FlagSpec = {
   name: "wait",
@@ -109,7 +109,7 @@ const CONSISTENCY: FlagSpec = {
 };
 const FORCE_NAME: FlagSpec = {
   name: "force",
-  help: "use the name although its group may have moved to another cluster",
+  help: "use the name even if its group has moved to another cluster",
 };
 const YES: FlagSpec = {
   name: "yes",
@@ -202,7 +202,7 @@ or 0 if it has not responded since the election.`,
       {
         name: "role",
         value: "voter|learner|staging|witness",
-        help: "role of the new members, if you specify their IDs (voter)",
+        help: "role of the new members; requires their IDs (voter)",
       },
       ...CHANGE_FLAGS,
     ],
@@ -327,13 +327,13 @@ const GROUP_COMMANDS: Commands = {
       {
         name: "replace",
         help:
-          "replace an existing group, and lose all writes that the backup lacks",
+          "replace an existing group, and lose all writes that are not in the backup",
       },
       {
         name: "timers",
         value: "keep|drop",
         help:
-          "whether to run the backup's timers and tasks; required for a defined machine",
+          "whether to run the backup's timers and tasks; required if the group uses defineMachine()",
       },
       {
         name: "idempotency-key",
@@ -369,7 +369,7 @@ const GROUP_COMMANDS: Commands = {
     }, {
       name: "force",
       help:
-        "end the move although the destination is lost for good, or was recovered",
+        "end the move even if the destination is permanently lost or was recovered",
     }, ...HOST_FLAGS],
     examples: [
       "acme --to https://west:8000/admin",
@@ -393,14 +393,14 @@ const RESTORE: Command = {
     {
       name: "storage",
       value: "wal|sqlite|deno-kv",
-      help: "the kind of storage that the member uses (wal)",
+      help: "storage type of the member (wal)",
     },
     DEPLOYMENT,
     {
       name: "members",
       value: "[ID=]HOST:PORT,…",
       help:
-        "Raft addresses of all members of the new cluster; pass the same list on every member (only this member)",
+        "Raft addresses of all members on which you restore the backup; pass the same list on each (only this member)",
     },
     {
       name: "address",
@@ -417,7 +417,7 @@ const RESTORE: Command = {
       name: "other",
       value: "FILE",
       help:
-        "another backup, which supplies the groups that the earlier ones lack; can be repeated",
+        "additional backup, used for groups that are missing from the earlier ones; can be repeated",
       repeats: true,
     },
     AS_GROUP,
@@ -430,14 +430,16 @@ const RESTORE: Command = {
     JSON_FORM,
   ],
   examples: [
+    "monday.backup --data data --deployment orders-2 --address a:9001",
     "monday.backup --data data --deployment orders-2 --members a:9001,b:9001,c:9001 --address a:9001",
     "monday.backup --data data/raft.db --storage sqlite --deployment orders-2 --members 4=a:9001,5=b:9001,6=c:9001 --id 4",
   ],
   notes:
-    `Restore the same backup on each member, and then start the members with the
-new deployment name and the join option, so that a wrong --data cannot bootstrap
-an empty cluster. If --members contains no IDs, the members are numbered from 1
-in the sorted order of their addresses.`,
+    `Restore the backup on one server. Then start all servers with the new deployment
+name and the join option, so that a wrong --data cannot bootstrap an empty
+cluster. With a large backup, it can be faster to restore it on every server and
+list them all in --members. Members without IDs are numbered from 1 in the sorted
+order of their addresses.`,
   run: tool("restore"),
 };
 
@@ -545,14 +547,14 @@ const DIRECTORY_COMMANDS: Commands = {
       },
       {
         ...GROUP,
-        help: "recover only this group; needs --as-group (all groups)",
+        help: "recover only this group; requires --as-group (all groups)",
       },
       { ...AS_GROUP, help: "number of that group in the new cluster" },
       {
         name: "other",
         value: "PATH",
         help:
-          "data directory or database file of another surviving member, which supplies any groups that are newer there; repeat this flag for each survivor",
+          "data directory or database file of another surviving member, used for groups in which its data is newer; repeat this flag for each survivor",
         repeats: true,
       },
       SKIP_REVISIONS,
@@ -560,7 +562,7 @@ const DIRECTORY_COMMANDS: Commands = {
         name: "storage-id",
         value: "HEX",
         help:
-          "ID of the survivor's storage, which the plan prints; required with --yes",
+          "ID of the survivor's storage, as shown in the plan; required with --yes",
       },
       YES,
       JSON_FORM,
@@ -573,13 +575,13 @@ const DIRECTORY_COMMANDS: Commands = {
 const ROW_FLAGS = [{
   name: "expect",
   value: "ETAG",
-  help: "the row's etag, which data --key prints; required",
+  help: "the row's current etag, as shown by data --key; required",
 }, ...GROUP_FLAGS];
 const BROWSE_FLAGS = [
   {
     name: "limit",
     value: "N",
-    help: "most rows to print (50; all with --json)",
+    help: "maximum number of rows (50; all with --json)",
   },
   { name: "backup", value: "FILE", help: "read a backup instead of a cluster" },
   GROUP,
@@ -602,7 +604,7 @@ const TABLE_COMMANDS: Commands = {
         name: "prefix",
         value: "PREFIX",
         help:
-          "start of a string key, first parts of a tuple, or first values of the index",
+          "print only rows whose key starts with this string or these tuple elements; with --index, match the indexed values",
       },
       ...BROWSE_FLAGS,
     ],
@@ -621,12 +623,12 @@ const TABLE_COMMANDS: Commands = {
     flags: [{
       name: "kind",
       value: "command|query",
-      help: "which one to run, if both have this name",
+      help: "which to run if a command and a query have the same name",
     }, {
       name: "caller",
       value: "USER",
       help:
-        "act for the user with this ID, which the handler sees as ctx.caller",
+        "run as the user with this ID, which the handler receives as ctx.caller",
     }, ...GROUP_FLAGS],
     examples: ["stats", `hold '{"seat":"A1"}' --caller alice`],
     run: runCall,
@@ -668,11 +670,12 @@ const TABLE_COMMANDS: Commands = {
   },
   "release accept": {
     takes: "RELEASE",
-    help: "let a refused release serve, although it rejects stored data",
+    help:
+      "allow a refused release to serve, even though it rejects stored data",
     flags: GROUP_FLAGS,
     examples: ["5d41402a"],
     notes:
-      "Copy RELEASE from the refusal. Send the command to a refused member, which checks that RELEASE matches. A release with a new version cannot be accepted.",
+      "Copy RELEASE from the error message. Send the command to a refused member, which checks that RELEASE matches. A release with a new version cannot be accepted.",
     run: acceptRelease,
   },
 };

@@ -29,7 +29,7 @@ export class ExitError extends Error {
   readonly exitCode: CliExitCode;
 
   /** What the program prints with `--json` instead of the message. */
-  readonly json: string;
+  json: string;
 
   constructor(
     exitCode: CliExitCode,

@@ -13,6 +13,7 @@ import {
 } from "../recovery/inspect/inspect.ts";
 import { type Verification, verify } from "../recovery/inspect/verify.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { countOf } from "../util/wording.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT } from "./exit.ts";
 import { formatTable, withBar } from "./output.ts";
@@ -32,9 +33,9 @@ function* describeInspection(found: Inspection): Generator<string> {
   }
   if (found.isIncomplete) yield "  incomplete: a recovery was interrupted";
   const files = [
-    count(found.segments.length, "segment"),
-    count(found.snapshots.length, "snapshot"),
-    count(found.others.length, "other file"),
+    countOf(found.segments.length, "segment"),
+    countOf(found.snapshots.length, "snapshot"),
+    countOf(found.others.length, "other file"),
   ];
   const where = found.segments.length > 0 ? files.join(", ") : "a database";
   yield `  ${formatBytes(found.bytes)} in ${where}`;
@@ -63,7 +64,7 @@ function* describeGroup(found: GroupInspection): Generator<string> {
   const { conf, group, hardState, id, snapshot } = found;
   const { firstIndex, lastIndex, lastTerm } = found;
   if (group === TOMBSTONE_GROUP) {
-    yield `group ${group}, host metadata: ${lastIndex} records`;
+    yield `host metadata: ${countOf(lastIndex, "record")}`;
     return;
   }
   yield `group ${group}, member ${id}`;
@@ -117,11 +118,11 @@ export function* describeVerification(found: Verification): Generator<string> {
   for (const { file, offset, type, what } of found.problems) {
     yield `${type} ${file}:${offset}: ${what}`;
   }
-  yield `${directory}: ${count(found.segments, "segment")}, ${
-    count(found.frames, "frame")
-  }, ${count(found.records, "record")}, ${
-    count(found.entries, "entry", "entries")
-  }, ${count(found.snapshots, "snapshot")}, ${formatBytes(found.bytes)} read`;
+  yield `${directory}: ${countOf(found.segments, "segment")}, ${
+    countOf(found.frames, "frame")
+  }, ${countOf(found.records, "record")}, ${
+    countOf(found.entries, "entry", "entries")
+  }, ${countOf(found.snapshots, "snapshot")}, ${formatBytes(found.bytes)} read`;
   if (heldBy !== null) {
     yield `in use by process ${heldBy}, so this output may be outdated`;
   }
@@ -148,9 +149,4 @@ export async function runDump(call: Invocation): Promise<CliExitCode> {
     if (!await call.io.stream([JSON.stringify(entry)])) break;
   }
   return EXIT.ok;
-}
-
-/** Formats a number with a noun in the singular or the plural. */
-function count(value: number, one: string, more = `${one}s`): string {
-  return `${value} ${value === 1 ? one : more}`;
 }

@@ -14,6 +14,7 @@ import {
   Invocation,
   type ParsedCommand,
   type Program,
+  withFlagNames,
 } from "./command.ts";
 import { EXIT, ExitError, usage } from "./exit.ts";
 import { checkForm } from "./forms.ts";
@@ -113,6 +114,10 @@ async function runCommand(
     const code = await command.run(new Invocation(parsed, terminal));
     return command.isServer === true ? code : await finish(code, io);
   } catch (error) {
+    if (error instanceof ExitError && command.isServer !== true) {
+      error.message = withFlagNames(error.message, command);
+      error.json = withFlagNames(error.json, command);
+    }
     throw withHint(error, program, name);
   }
 }

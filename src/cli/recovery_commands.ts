@@ -100,7 +100,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   for (const saved of plan.groups.filter(({ group }) => !intact.has(group))) {
     const { group, id, lastIndex, others, needsNewCluster } = saved;
     if (group === TOMBSTONE_GROUP) {
-      yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
+      yield `would keep the intact records of destroyed members: ${lastIndex}`;
       yield LOST_RECORDS_WARNING;
       continue;
     }
@@ -118,7 +118,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   }
   for (const group of plan.lostGroups) {
     if (group === TOMBSTONE_GROUP) {
-      yield `would lose all records of destroyed members (group ${group})`;
+      yield "would lose all records of destroyed members";
       yield LOST_RECORDS_WARNING;
       continue;
     }

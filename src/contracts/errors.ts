@@ -1,5 +1,5 @@
 /**
- * The errors of Balsa. Each error tells the caller what happened and what to do
+ * Balsa's errors. Each error tells the caller what happened and what to do
  * next.
  *
  * @module
@@ -9,7 +9,7 @@ import { brandClass } from "../util/brand.ts";
 import { isInstance } from "../util/realm.ts";
 
 /**
- * All reasons why an operation of Balsa can fail. Failures that need different
+ * All reasons why a Balsa operation can fail. Failures that need different
  * remedies have different codes. A later release may add codes.
  */
 export type RaftErrorCode =
@@ -55,8 +55,8 @@ export type RaftErrorCode =
    */
   | "forbidden"
   /**
-   * The leader's release lacks the command, or `rpcApp` does not expose the
-   * name. Retry once a release that has it is deployed.
+   * The leader's release does not define the command, or `rpcApp` does not
+   * expose it. Retry once a release that has it is deployed.
    */
   | "unknownCommand"
   /**
@@ -79,8 +79,8 @@ export type RaftErrorCode =
    */
   | "changePending"
   /**
-   * Another membership change has overtaken this one. Read the configuration
-   * again before you retry.
+   * Another membership change took effect first. Read the configuration again
+   * before you retry.
    */
   | "conflict"
   /**
@@ -89,8 +89,8 @@ export type RaftErrorCode =
    */
   | "invalidChange"
   /**
-   * A server asks to join at the address of another member. Correct the
-   * address, or remove the other member first.
+   * A server tried to join with another member's address. Correct the address,
+   * or remove the other member first.
    */
   | "addressInUse"
   /**
@@ -126,13 +126,13 @@ export type RaftErrorCode =
    */
   | "tooManyKeys"
   /**
-   * The command would grow a state that has reached its quota. Delete data, add
-   * memory or raise `limits.maxStateBytes`.
+   * The state has reached its quota, and the command would grow it. Delete
+   * data, add memory or raise `limits.maxStateBytes`.
    */
   | "storeFull"
   /**
-   * Another write overtook a SQLite transaction with `retry: false`, which had
-   * no effect. Run it again.
+   * A SQLite transaction with `retry: false` conflicted with another write and
+   * had no effect. Run it again.
    */
   | "writeConflict"
   /** The catalog has no group with this name. Correct the name. */
@@ -158,7 +158,7 @@ export type RaftErrorCode =
    * A new member has stopped, because its group formed without it. Restart it.
    */
   | "stranded"
-  /** The group or its machine still runs on this host. Stop it first. */
+  /** The group or its machine is still running on this host. Stop it first. */
   | "groupRunning"
   /**
    * The group has removed this member, which has stopped permanently. Delete
@@ -251,7 +251,7 @@ export type RaftErrorCode =
    */
   | "responderFailed"
   /**
-   * A host does not respond, or no voter took over the leadership. Try again.
+   * A host did not respond, or no voter took over as leader. Try again.
    */
   | "unreachable";
 
@@ -274,7 +274,7 @@ export interface InputIssue {
   readonly path: readonly (string | number)[];
 }
 
-/** Additional data of an error. */
+/** Additional details of an error. */
 export interface RaftErrorOptions {
   /** Set if and only if the error concerns a proposal. */
   readonly outcome?: ProposalOutcome | undefined;
@@ -294,7 +294,7 @@ export interface RaftErrorOptions {
   readonly cause?: unknown;
 }
 
-/** An error of Balsa itself. Use `code` to distinguish errors. */
+/** An error raised by Balsa itself. Use `code` to distinguish errors. */
 export class RaftError extends Error {
   static {
     brandClass(this, "RaftError");
@@ -313,13 +313,13 @@ export class RaftError extends Error {
   /**
    * If `apply` threw, the index of the first command in that call, with the
    * thrown error in `cause`. If `watch` fails with `compacted`, the index of
-   * the newest event that the member lacks.
+   * the newest event that the member no longer has.
    */
   readonly index: LogIndex | undefined;
   /**
    * Why the `input` schema of a named command or query has refused a call, for
-   * example to mark the fields of a form. The code is then `invalidCommand`. The
-   * list is cut at about 8 kB.
+   * example to mark the fields of a form. The code is then `invalidCommand`.
+   * The list is truncated at about 8 kB.
    */
   readonly issues: readonly InputIssue[] | undefined;
   /** For `groupMoved`, the deployment name of the group's new cluster. */

@@ -1,5 +1,5 @@
 /**
- * The interface between a host and its metrics. `RaftMetrics` of
+ * The interface between a host and its metrics. `RaftMetrics` in
  * `@balsa/raft/metrics` implements it.
  *
  * @module
@@ -33,7 +33,7 @@ export const LAST_BACKUP: unique symbol = Symbol.for("@balsa/raft/last-backup");
 
 /** Written by the backup schedules, and read by the metrics. */
 export interface LastBackup {
-  /** On the wall clock, or 0 if the member knows of no backup. */
+  /** Wall-clock time, or 0 if the member knows of no backup. */
   atMs: number;
 }
 

@@ -24,7 +24,7 @@ export function formatProblem({ code, message }: Problem): string {
 }
 
 export class ProblemList {
-  /** Gets a line when a problem begins or ends. */
+  /** Receives a line when a problem begins or ends. */
   log: Log;
   #sources: readonly ProblemSource[] = [];
   #known: readonly Problem[] = [];
@@ -88,7 +88,7 @@ function subtract(
 /** The key of {@linkcode ProblemOwner}, which keeps it out of the public API. */
 export const PROBLEMS: unique symbol = Symbol.for("@balsa/raft/problems");
 
-/** A member, to whose problems other parts of the library can add their own. */
+/** A member whose problem list other parts of the library can add to. */
 export interface ProblemOwner {
   readonly [PROBLEMS]: ProblemList;
 }

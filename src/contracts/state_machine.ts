@@ -38,6 +38,13 @@ export interface DueCommands<Command> {
    * @default {false}
    */
   readonly isPersistent?: boolean | undefined;
+  /**
+   * True if the first command is a step of a migration's rewrite. Queries and
+   * commands do not wait for the rewrite, so the groups of a host take turns.
+   *
+   * @internal
+   */
+  readonly isRewriting?: boolean | undefined;
 }
 
 /** The versions of a machine's data format. All are whole numbers. */
@@ -81,7 +88,7 @@ export interface SnapshotSource {
  * log order. {@linkcode DiskMachine} and {@linkcode MachineHooks} add optional
  * capabilities.
  *
- * A correct machine follows these rules. `machineCases` of
+ * A correct machine follows these rules. `machineCases` from
  * `@balsa/raft/testing` tests them:
  *
  * 1. The machine is deterministic. The same commands in the same order give the
@@ -201,8 +208,8 @@ export interface DiskMachine {
   /**
    * Closes what `open` has opened, while the data directory is still locked. The
    * host calls it once when the member stops for any reason, or when its start
-   * fails after `open`. `stop()` and `closed` of the group wait for it, at most
-   * 10 seconds.
+   * fails after `open`. `stop()` and `closed` of the group wait up to 10
+   * seconds for it.
    *
    * The host first waits for a pending `apply`, `skipRevisions` or `restore`,
    * but only for 5 seconds, because such a call may never return. It does not
@@ -222,12 +229,12 @@ export interface MachineHooks<Command, Event = Command> {
    * end expired leases. A machine without timeouts does not need this method.
    *
    * While the group has a leader, the host of every member calls `dueCommands`
-   * after it has applied commands, after a change of the leader, and at the
-   * time `nextAt`. The leader proposes the commands; the other members ignore
-   * them. Return a command in every call until the command is applied. The
-   * leader does not propose a command again while its result is pending. A
-   * command may be applied late, twice or never, and other commands may be
-   * applied before it, so `apply` must check that it is still valid.
+   * after it has applied commands, after a leader change, and at the time
+   * `nextAt`. The leader proposes the commands; the other members ignore them.
+   * Return a command in every call until the command is applied. The leader
+   * does not propose a command again while its result is pending. A command may
+   * be applied late, twice or never, and other commands may be applied before
+   * it, so `apply` must check that it is still valid.
    *
    * Keep `now` out of the replicated state, because each member has its own
    * monotonic clock. Restart every timeout when `term` changes, because another
@@ -287,9 +294,9 @@ export interface MachineHooks<Command, Event = Command> {
    * not need this method.
    *
    * The host calls `skipRevisions` after an operator has restored a backup or
-   * created a new cluster from one survivor. The state may then lack the latest
-   * commands, so the next `count` numbers may already have been used. All
-   * members call `skipRevisions` at the same log index, `index`. The method
+   * created a new cluster from one survivor. The state may then be missing the
+   * latest commands, so the next `count` numbers may already have been used.
+   * All members call `skipRevisions` at the same log index, `index`. The method
    * must be as deterministic as `apply`. A machine with its own disk must then
    * store `index` as its `appliedIndex`.
    */
@@ -306,9 +313,9 @@ export type ExtendedMachine<Command, Result, Query, Answer, Event = Command> =
   & Partial<DiskMachine>;
 
 /**
- * Checks an unknown value. You can use a schema of zod, valibot, arktype or any
- * other library with the Standard Schema interface, or your own object with a
- * `parse` method.
+ * Checks an unknown value. You can use a schema from zod, valibot, arktype or
+ * any other library with the Standard Schema interface, or your own object with
+ * a `parse` method.
  */
 export type Schema<T> =
   | {
@@ -333,7 +340,7 @@ export type StandardResult<T> =
   | { readonly value: T; readonly issues?: undefined }
   | { readonly issues: readonly StandardIssue[] };
 
-/** One reason for which a Standard Schema refuses a value. */
+/** One reason why a Standard Schema refuses a value. */
 export interface StandardIssue {
   /** What is wrong. */
   readonly message: string;
@@ -402,7 +409,7 @@ export function describeRefusal(cause: unknown): string {
     : messageOf(cause);
 }
 
-/** Returns the issues of a schema's error, as far as they fit in a log entry. */
+/** Returns the issues of a schema's error, as many as fit in a log entry. */
 export function listIssues(cause: unknown): InputIssue[] | undefined {
   const { issues } = isObject(cause) ? cause : {};
   if (!Array.isArray(issues)) return undefined;

@@ -38,8 +38,8 @@ export interface MemberStatus {
   readonly lastContactMs: number | null;
   /**
    * On a leader, `true` if the member has lost log entries that it had
-   * acknowledged. The member then no longer counts for a quorum. Bring its old
-   * data directory back, or replace the member. Otherwise `false`.
+   * acknowledged. The member then no longer counts toward a quorum. Bring its
+   * old data directory back, or replace the member. Otherwise `false`.
    */
   readonly lostLog: boolean;
   /**
@@ -66,7 +66,7 @@ export interface GroupStatus {
   readonly role: Role;
   /** Current term of the member. */
   readonly term: Term;
-  /** Id of the leader, or `null` if the member knows none. */
+  /** Id of the leader, or `null` if it is unknown. */
   readonly leader: MemberId | null;
   /**
    * A random id that the group commits at bootstrap, and renews at each restore
@@ -140,7 +140,7 @@ export interface GroupStatus {
    * become a voter, so that a rollout does not stop the next voter too early.
    */
   readonly ready: boolean;
-  /** True after `drain` of this member or of its host was called. */
+  /** True once `drain` has been called on this member or its host. */
   readonly draining: boolean;
   /**
    * Present once a move has fenced the group. The member is then never
@@ -163,7 +163,7 @@ export interface GroupStatus {
 
 /** One member's view of whether its group is serving, and why not. */
 export interface Explanation {
-  /** Whether the member expects that reads and writes succeed now. */
+  /** Whether the member currently expects reads and writes to succeed. */
   readonly serving: boolean;
   /** What delays calls, and `RaftGroup.problems` as `code: message`. */
   readonly reasons: readonly string[];
@@ -218,7 +218,7 @@ export type GroupEvent =
   | {
     /**
      * The member has replayed its log and caught up with the leader for the
-     * first time since its start. Later, use `ready` of
+     * first time since it started. Later, use `ready` of
      * {@linkcode GroupStatus}.
      */
     readonly type: "ready";
@@ -309,7 +309,7 @@ export type GroupEvent =
 export interface Waiting {
   /** Number of the group. */
   readonly group: GroupId;
-  /** What the host waits for, in plain words. */
+  /** What the host is waiting for, in plain words. */
   readonly reason: string;
 }
 
@@ -353,7 +353,7 @@ export type HostEvent =
     readonly reason: IgnoredReason;
   }
   | {
-    /** The storage was repaired at its start, without loss of durable data. */
+    /** The storage was repaired at startup, without loss of durable data. */
     readonly type: "repaired";
     readonly repair: StorageRepair;
   }
@@ -392,7 +392,7 @@ export type IgnoredReason =
   | "wrongReceiver"
   /** Only members may send this message, and the sender is not a member. */
   | "unknownSender"
-  /** The configuration has another address for the sender. */
+  /** The configuration has a different address for the sender. */
   | "wrongAddress"
   /** The sender belongs to another group with the same number. */
   | "otherGroup"
@@ -403,7 +403,7 @@ export type IgnoredReason =
    * only member of its own group.
    */
   | "otherCluster"
-  /** The configuration has another storage id for the sender. */
+  /** The configuration has a different storage id for the sender. */
   | "replacedDisk"
   /**
    * The message is meant for a second process that was started with this
@@ -418,7 +418,7 @@ export type IgnoredReason =
    */
   | "unsupported";
 
-/** The state of a host, and its counters since its start. */
+/** The state of a host, and its counters since startup. */
 export interface HostStatus {
   /**
    * Number of turns. Each turn handles the events since the previous turn.
@@ -449,8 +449,8 @@ export interface HostStatus {
   readonly refusedCount: number;
   /** Number of groups on this host that are starting, running or stopping. */
   readonly groupCount: number;
-  /** The groups that wait for other hosts before their first start. */
+  /** The groups that are waiting for other hosts before their first start. */
   readonly waiting: readonly Waiting[];
-  /** True after `drain` of this host was called. */
+  /** True once `drain` has been called on this host. */
   readonly draining: boolean;
 }

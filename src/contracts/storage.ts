@@ -61,8 +61,8 @@ export interface OpenedStorage {
    */
   readonly confirmOwnership?: (() => Promise<void>) | undefined;
   /**
-   * Returns what is wrong now, for `RaftGroup.problems`. The host calls it at
-   * once and then every few seconds, which keeps a Durable Object awake.
+   * Returns the current problems, for `RaftGroup.problems`. The host calls it
+   * immediately and then every few seconds, which keeps a Durable Object awake.
    */
   readonly problems?: (() => readonly Problem[]) | undefined;
 }
@@ -222,10 +222,11 @@ export interface SnapshotReader {
   readonly meta: SnapshotMeta;
   /** Length of the data in bytes. */
   readonly bytes: number;
-  /** Identifies the exact data. Other data never has the same token. */
+  /** Identifies the exact data. Different data never has the same token. */
   readonly token?: string | undefined;
   /**
-   * Yields the data from an offset on, in chunks. Can be called several times.
+   * Yields the data in chunks, starting at an offset. Can be called several
+   * times.
    *
    * @throws {RaftError} `corrupt` when the reader reaches damaged or missing
    * data. It never yields such data. `compacted` if the storage has deleted the
@@ -279,7 +280,7 @@ export interface StorageObserver {
  * 3. The host has one `write` in flight. It combines the writes of all groups
  *    into the next batch (group commit), so a storage needs no batching of its
  *    own. If a caller does not wait, the storage may reject the later batch,
- *    but it never stores batches in another order than that of the calls.
+ *    but it never stores batches out of call order.
  * 4. Replaced entries never reappear, not even after a crash.
  * 5. `open` returns the content of all resolved batches, with the same terms,
  *    types and payload bytes.
@@ -293,12 +294,12 @@ export interface StorageObserver {
  *    group instead of rejecting.
  * 9. If the data is already open, `open` rejects with `locked`. If the data
  *    belongs to another deployment, `open` rejects with `identityMismatch`. In
- *    both cases, the data stays unchanged. Data without groups can be opened
- *    for every deployment.
+ *    both cases, the data stays unchanged. Data without groups can be opened by
+ *    any deployment.
  * 10. `read` returns the stored entries of a range in order, with a total size
  *     of at most `maxBytes`. It returns at least one entry, even if that entry
  *     is larger.
- * 11. `readGroup` returns the same data of a group as `open`, but without a
+ * 11. `readGroup` returns the same data for a group as `open`, but without a
  *     tail. Both delete a snapshot that was stored but never installed.
  * 12. A snapshot is either complete or not present. A writer continues a
  *     suspended snapshot after its last stored byte, and skips data that is
@@ -352,8 +353,8 @@ export interface Storage {
    */
   observe?(observer: StorageObserver): void;
   /**
-   * Measures the disk, if there is one. The host calls it every few seconds, and
-   * reports a nearly full disk as a problem.
+   * Returns the disk's free and total space, if there is a disk. The host calls
+   * it every few seconds, and reports a nearly full disk as a problem.
    */
   space?():
     | { readonly freeBytes: number; readonly totalBytes: number }
@@ -394,7 +395,7 @@ export interface Storage {
    * `storageFailed` if some of it remains.
    */
   purge?(group: GroupId): Promise<void>;
-  /** Starts to write a snapshot. A group has only one writer at a time. */
+  /** Starts writing a snapshot. A group has only one writer at a time. */
   snapshotWriter(
     group: GroupId,
     meta: SnapshotMeta,
@@ -421,7 +422,7 @@ export function newestConf(
   return conf !== undefined && conf.index > snapshot.index ? conf : snapshot;
 }
 
-/** @throws {RaftError} `unsupported` if the storage has no method `purge`. */
+/** @throws {RaftError} `unsupported` if the storage has no `purge` method. */
 export function requirePurge(
   storage: Storage,
 ): (group: GroupId) => Promise<void> {

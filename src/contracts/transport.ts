@@ -13,7 +13,7 @@ import type { Problem } from "./problems.ts";
  * are involved, so `from`, `to` and `term` are 0.
  */
 export interface HostMessage extends MessageHeader {
-  /** Distinguishes the message from those of Raft. */
+  /** Distinguishes the message from Raft messages. */
   readonly type: "host";
   /** An `error` responds to a request that could not be handled. */
   readonly kind: "request" | "response" | "error";
@@ -152,8 +152,8 @@ export interface SnapshotTransfer {
   /** Total size in bytes, if known. */
   readonly bytes?: number | undefined;
   /**
-   * Yields the data from an offset on, by default from the start. Can be called
-   * only once. The reader applies backpressure.
+   * Yields the data, starting at an offset (0 by default). Can be called only
+   * once. The reader applies backpressure.
    */
   chunks(fromOffset?: number): AsyncIterable<Uint8Array>;
 }
@@ -220,8 +220,8 @@ export interface CredentialStatus {
  *
  * Reordered appends are safe, but the leader then sends their entries again. For
  * slow links, keep each group's appends in order, and let heartbeats bypass them.
- * Stop the heartbeats too while appends cannot arrive, or they keep a leader in
- * office that cannot replicate.
+ * Stop the heartbeats too while appends cannot arrive, or a leader that cannot
+ * replicate keeps its leadership.
  *
  * **Order of calls.** `start` comes first and `close` comes last. Only
  * `checkAddress` may be called before `start`. The transport calls the
@@ -242,8 +242,8 @@ export interface Transport {
   /**
    * Maximum size of a command in a message, in bytes. Groups refuse a higher
    * `limits.maxEntryBytes` or `tuning.maxAppendBytes`, because they could not
-   * replicate larger commands. If the transport lacks this property, commands
-   * may have any size.
+   * replicate larger commands. Without this property, commands may have any
+   * size.
    *
    * The transport must leave room for the rest of the message, which includes
    * 17 bytes that identify a forwarded command.
@@ -260,35 +260,34 @@ export interface Transport {
    * The current state of the host's certificates, if the transport has any.
    */
   readonly credentials?: CredentialStatus | undefined;
-  /** Returns what is wrong now, for `RaftGroup.problems`. Must be fast. */
+  /** Returns the current problems, for `RaftGroup.problems`. Must be fast. */
   problems?(): readonly Problem[];
   /**
    * Checks an address. Groups call it before they add an address to their
-   * configuration. If the transport lacks this method, groups accept every
-   * string.
+   * configuration. Without this method, groups accept any string.
    *
    * @throws {RangeError} If the transport cannot reach a host at this address.
    */
   checkAddress?(address: string): void;
   /**
-   * Starts to listen and to deliver messages. Called once.
+   * Starts listening and delivering messages. Called once.
    *
    * @throws {RaftError} `listenFailed` if the transport cannot listen at the
    * address.
    */
   start(identity: TransportIdentity, handler: TransportHandler): Promise<void>;
   /**
-   * Finds the hosts behind a DNS name, given as `"name:port"`. If the transport
-   * lacks this method, `members` cannot be a DNS name.
+   * Finds the hosts behind a DNS name, given as `"name:port"`. Without this
+   * method, `members` cannot be a DNS name.
    *
    * @param onLeftOut Called before the result if some hosts are left out, with a
    * text that says which ones and why.
-   * @returns The `address` that each host has for itself, sorted and without
-   * duplicates. It includes this host if the name leads to it. Hosts that do not
-   * respond or that fail the handshake are left out.
+   * @returns Each host's own `address`, sorted and without duplicates. It
+   * includes this host if the name leads to it. Hosts that do not respond or
+   * that fail the handshake are left out.
    * @throws {RaftError} `unreachable` if no host was found. The message says why.
    * `stopped` if the transport is not running.
-   * @throws {RangeError} If `name` has another form.
+   * @throws {RangeError} If `name` is malformed.
    */
   resolve?(
     name: string,

@@ -1,6 +1,7 @@
 /**
  * Checks the invariants of one member. Every Ready asserts the cheap ones, so a
- * broken state is neither written nor sent. Tests and the simulator check all.
+ * broken state is neither written nor sent. Tests and the simulator check all
+ * of them.
  *
  * @module
  */
@@ -11,8 +12,8 @@ import { payloadBytes, type Raft } from "./raft.ts";
 import type { HardState } from "./types.ts";
 
 /**
- * Verifies all invariants of a member. Takes time in proportion to the entries
- * that the member holds in memory.
+ * Verifies all invariants of a member. Takes time linear in the number of
+ * entries in memory.
  *
  * @throws {InvariantError} If an invariant is broken.
  */
@@ -72,7 +73,7 @@ function assertRole(raft: Raft): void {
     role === "leader" ||
       (transferTarget === null && readOnly.count === 0 &&
         raft.uncommittedBytes === 0 && !lease.isForfeited),
-    "a member that does not lead has the state of a leader",
+    "a non-leader has leader-only state",
   );
 }
 
@@ -106,7 +107,7 @@ function checkTime(raft: Raft): void {
   assertInvariant(
     !quiescence.isQuiesced || role === "follower" ||
       (role === "leader" && isSettled(raft)),
-    `a ${role} is quiesced although work is left`,
+    `a ${role} is quiesced although it has pending work`,
   );
 }
 

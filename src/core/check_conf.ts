@@ -53,8 +53,8 @@ function verifiedMembers(conf: ConfState): readonly MemberId[] {
 }
 
 /**
- * Checks that a witness holds no payloads, and that any other member holds all
- * of them.
+ * Checks that a witness holds no payloads, and that every other member holds
+ * all of them.
  */
 function checkPayloads({ id, log, tracker }: Raft): void {
   const foreign = isWitness(tracker.conf, id) ? "command" : "omitted";

@@ -251,7 +251,7 @@ function forget(draft: Draft, id: MemberId): void {
  * Checks the rules for witnesses (thesis §11.7.2; docs/internals/protocol.md):
  *
  * - Every quorum contains a data member.
- * - A witness cannot become a data member, because its log lacks payloads.
+ * - A witness cannot become a data member, because its log has no payloads.
  * - A data member cannot become a witness, because its log has payloads.
  */
 function witnessMisfit(before: ConfState, draft: Draft): "witness" | undefined {

@@ -1,5 +1,5 @@
 /**
- * The settings of the core, with their defaults and checks.
+ * The core's settings, with their defaults and validation.
  *
  * @module
  */
@@ -91,7 +91,7 @@ export interface CoreConfig {
    */
   readonly maxTailBytes: number;
   /**
-   * Maximum number of reads that wait for confirmation.
+   * Maximum number of reads awaiting confirmation.
    *
    * @default {65_536}
    */
@@ -115,7 +115,7 @@ export interface CoreConfig {
   readonly forwardProposals: boolean;
   /**
    * Whether the group is protected against members whose disk was replaced by
-   * an empty one, and which therefore lack entries that they have acknowledged:
+   * an empty one, and which have therefore lost entries that they acknowledged:
    *
    * - The first election needs the votes of all initial members. A member that
    *   has entries never votes for a candidate without any, so members with empty
@@ -129,11 +129,11 @@ export interface CoreConfig {
    */
   readonly guardEmptyLog: boolean;
   /**
-   * Milliseconds for which a follower ignores candidates after each contact
-   * with its leader, even after a restart. During this time the leader can
-   * serve reads without asking the followers (thesis §6.4.1). 0 turns leases
-   * off. Must be shorter than `electionTicks - 2` ticks, even if the members'
-   * clocks run at different speeds.
+   * How many milliseconds a follower ignores candidates after each contact with
+   * its leader, even after a restart. During this time the leader can serve
+   * reads without asking the followers (thesis §6.4.1). 0 turns leases off.
+   * Must be shorter than `electionTicks - 2` ticks, even if the members' clocks
+   * run at different speeds.
    *
    * @default {0}
    */
@@ -220,7 +220,7 @@ const SWITCHES = [
 ] as const;
 
 /**
- * Fills in the defaults and checks all options.
+ * Fills in the defaults and validates all options.
  *
  * @throws {TypeError} If an option does not exist.
  * @throws {RangeError} If a value is not allowed, or if two options contradict

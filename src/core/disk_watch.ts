@@ -29,7 +29,7 @@ export class DiskWatch {
    */
   #ticks = 0;
   #loadId = 0;
-  /** Ticks for which the load `#loadId` has been pending. */
+  /** How many ticks the load `#loadId` has been pending. */
   #loadTicks = 0;
   readonly #stallTicks: number;
 
@@ -39,8 +39,8 @@ export class DiskWatch {
   }
 
   /**
-   * Whether a flush or a read of entries to apply is overdue. The read counts
-   * because callers may wait for it, and then never cause a flush.
+   * Whether a flush or a read of entries to apply is overdue. Reads count too,
+   * because callers that are blocked on one may never cause a flush.
    */
   get isStalled(): boolean {
     const ticks = Math.max(this.#ticks, this.#loadTicks / LOAD_FACTOR);

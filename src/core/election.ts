@@ -20,10 +20,10 @@ export type CampaignKind = "preVote" | "election" | "transfer";
 /**
  * Campaigns if this member may do so.
  *
- * It must be a voter that may lead, is not the leader (H08) and has a complete
- * log (H80). All committed membership changes must be applied (H77), and
- * neither the disk nor the host may be stalled (H20). If the member has granted
- * a lease, it may campaign only for a leadership transfer.
+ * It must be a voter that is eligible to lead, is not already the leader (H08)
+ * and has a complete log (H80). All committed membership changes must be
+ * applied (H77), and neither the disk nor the host may be stalled (H20). If the
+ * member has granted a lease, it may campaign only for a leadership transfer.
  *
  * @returns True if a campaign has started.
  */
@@ -32,7 +32,7 @@ export function maybeCampaign(raft: Raft, kind: CampaignKind): boolean {
   // Terms above 2^53 - 1 cannot be counted exactly.
   if (raft.term >= Number.MAX_SAFE_INTEGER) return false;
   if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;
-  // A granted lease also forbids this member to vote for itself.
+  // A granted lease also prevents this member from voting for itself.
   if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;
   campaign(raft, kind);
   return true;
@@ -49,7 +49,7 @@ export function timeoutCampaign(raft: Raft): boolean {
 }
 
 /**
- * Campaigns without a timeout if this member is the only voter, because no other
+ * Campaigns immediately if this member is the only voter, because no other
  * member can become the leader.
  */
 export function campaignIfSoleVoter(raft: Raft): boolean {
@@ -73,7 +73,10 @@ function needsAllVotes({ config, log, profile, tracker }: Raft): boolean {
 }
 
 function campaign(raft: Raft, kind: CampaignKind): void {
-  assertInvariant(raft.promotable, "a member that must not lead campaigns");
+  assertInvariant(
+    raft.promotable,
+    "a member campaigned although it is not eligible to lead",
+  );
   if (kind === "preVote") raft.becomePreCandidate();
   else raft.becomeCandidate();
   const term = kind === "preVote" ? raft.term + 1 : raft.term;
@@ -130,8 +133,8 @@ function sendVoteRequest(raft: Raft, request: VoteRequest): void {
   if (kind === "preVote") raft.send({ type: "requestPreVote", ...header });
   else {
     // Wait until the term, the vote and the log are durable. Otherwise this
-    // member could win on the others' votes alone, crash, forget the term, and
-    // win it again with a different log.
+    // member could win on the other members' votes alone, crash, forget the
+    // term, and win it again with a different log.
     raft.sendAfterPersist({
       type: "requestVote",
       ...header,
@@ -193,7 +196,8 @@ function commitHint({ log, profile }: Raft): { committed?: EntryId } {
 /**
  * Adopts the commit index from the response to a vote request. A committed
  * entry stays committed, so the term of the sender does not matter. Ignores the
- * commit index while this member has a leader, which reports it too.
+ * commit index while this member has a leader, because the leader reports it
+ * anyway.
  */
 export function learnCommit(
   raft: Raft,

@@ -1,8 +1,8 @@
 /**
  * Fast failover: a follower that learns that the leader's process has exited
  * asks for pre-votes without waiting for its election timeout. Granted leases
- * still hold, and a leader in contact with a quorum stays in office (thesis
- * §4.2.3, §9.6).
+ * still hold, and a leader in contact with a quorum keeps its leadership
+ * (thesis §4.2.3, §9.6).
  *
  * If two members ask for pre-votes at once, one withdraws to avoid a split vote
  * (see `settleTie`).
@@ -86,7 +86,7 @@ export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
 /**
  * Breaks the tie between two pre-candidates, which could otherwise both win the
  * pre-vote and then split the vote. The one with the less up-to-date log
- * withdraws or, if the logs are equal, the one with the higher id.
+ * withdraws. If the logs are equal, the one with the higher id does.
  *
  * @returns False if the request must go unanswered. The sender will withdraw
  * when it receives this member's own request.

@@ -14,9 +14,8 @@ import type { LogIndex } from "./types.ts";
 const INITIAL_SLOTS = 8;
 
 /**
- * The appends that were sent and not yet acknowledged, as a first-in first-out
- * ring. It is limited in count and in bytes, but accepts any append while it is
- * empty.
+ * A ring buffer of the appends that were sent but not yet acknowledged. It is
+ * bounded by count and by bytes, but accepts any append while it is empty.
  */
 export class Inflights {
   /** Maximum number of appends in flight. */

@@ -1,6 +1,6 @@
 /**
  * Assertions, which also run in production. Each takes constant time and builds
- * no text unless it fails; `check.ts` has the expensive ones.
+ * no error message unless it fails; `check.ts` has the expensive ones.
  *
  * An assertion is about this member's own state or about its caller. A message
  * must never make one fail: `validate_message.ts` rejects it first.

@@ -6,7 +6,7 @@
 import { InvariantError } from "./invariant.ts";
 import { type Entry, entryBytes, type LogIndex } from "./types.ts";
 
-/** Unused slots that `Tail` tolerates at the front of its array. */
+/** Maximum number of unused slots at the front of the array in `Tail`. */
 const MAX_DEAD_SLOTS = 1_024;
 
 /** Contiguous entries and their total size. */

@@ -1,6 +1,7 @@
 /**
- * Configuration changes, through log entries and snapshots. Unlike in thesis
- * §4.1, a change takes effect when it is applied, not when it is appended.
+ * Applies configuration changes from log entries and snapshots. Unlike in
+ * thesis §4.1, a change takes effect when it is applied, not when it is
+ * appended.
  *
  * @module
  */
@@ -100,7 +101,7 @@ function findDropReason(
 
 /**
  * Returns true if a voter of the new configuration is alive and can acknowledge
- * entries soon. A member that had no vote must have caught up first (H81).
+ * entries soon. A member that was not a voter must have caught up first (H81).
  */
 function isReady(raft: Raft, id: MemberId): boolean {
   if (id === raft.id) return true;

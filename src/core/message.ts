@@ -185,9 +185,9 @@ export interface Heartbeat extends MessageHeader {
    */
   readonly sentAt: number;
   /**
-   * The leader's commit index, even if the follower lacks the entries. It only
-   * shows how far the follower lags. The follower must not use it to commit
-   * entries.
+   * The leader's commit index, even if the follower does not have those
+   * entries. It only shows how far the follower lags. The follower must not use
+   * it to commit entries.
    */
   readonly leaderCommit?: LogIndex | undefined;
   /**
@@ -223,21 +223,21 @@ export interface HeartbeatResponse extends MessageHeader {
   readonly leaseMs: number;
   /**
    * Time of the response, in a form that only the sender interprets. The leader
-   * returns it in {@linkcode Heartbeat.echoedTimestamp}. Absent or 0 if the sender wants
-   * no timestamp back.
+   * returns it in {@linkcode Heartbeat.echoedTimestamp}. Absent or 0 if the
+   * sender does not need an echo.
    */
   readonly timestamp?: number | undefined;
 }
 
 /**
- * Replaces the receiver's log and state by a snapshot (thesis §5.3).
+ * Replaces the receiver's log and state with a snapshot (thesis §5.3).
  *
  * @internal
  */
 export interface InstallSnapshot extends MessageHeader {
   /** The kind of message. */
   readonly type: "installSnapshot";
-  /** Describes the snapshot. The caller transfers its data beside the message. */
+  /** Describes the snapshot. The caller transfers its data separately. */
   readonly snapshot: SnapshotMeta;
 }
 
@@ -273,13 +273,13 @@ export interface Propose extends MessageHeader {
   readonly type: "propose";
   /**
    * A number that the response echoes. Unique among the requests of a sender.
-   * 0 if the sender wants no response.
+   * 0 if no response is needed.
    */
   readonly requestId: number;
   /**
    * The only term in which the receiver may append the proposal. Once an entry
    * of a later term is committed, the sender can then tell from the log whether
-   * the proposal was committed. Absent if the sender wants no response.
+   * the proposal was committed. Absent if no response is needed.
    */
   readonly leaderTerm?: Term | undefined;
   /**
@@ -292,17 +292,18 @@ export interface Propose extends MessageHeader {
 }
 
 /**
- * Bytes by which the first command of a {@linkcode Propose} with a request id may
- * exceed `maxEntryBytes`. Hosts use them to put the request id into the entry.
+ * Extra bytes allowed beyond `maxEntryBytes` in the first command of a
+ * {@linkcode Propose} that has a request id. Hosts use them to store the
+ * request id in the entry.
  */
 export const REQUEST_HEADER_BYTES = 17;
 
 /**
  * Why a proposal was refused. A refused proposal is never appended later.
  *
- * - `noLeader`: the member knows no leader.
- * - `notLeader`: the proposal was forwarded to a member that does not lead, or
- *   that leads in another term than the sender assumed.
+ * - `noLeader`: the member does not know of a leader.
+ * - `notLeader`: the proposal was forwarded to a member that is not the leader,
+ *   or not in the term that the sender assumed.
  * - `notMember`: the leader or the forwarding member was removed.
  * - `transferring`: the leader is transferring its leadership.
  * - `tooLarge`: a command exceeds `maxEntryBytes`.
@@ -458,7 +459,7 @@ export type Message =
  * Result of passing a message to a member. No result requires an action.
  *
  * - `accepted`: the member handled the message, which includes rejecting or
- *   ignoring it as the protocol demands.
+ *   ignoring it as the protocol requires.
  * - `invalid`: no correct member sends this message, and it had no effect.
  * - `unknownPeer`: the message was ignored, because it is addressed to another
  *   member or is a response from outside the configuration.

@@ -71,7 +71,8 @@ export type {
   RemovalReason,
   StepResult,
 } from "./message.ts";
-// The reference omits these, but tsc must be able to name a narrowed `Message`.
+// The API reference omits these, but tsc must be able to name a narrowed
+// `Message`.
 export type {
   AppendEntries,
   AppendEntriesResponse,

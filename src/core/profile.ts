@@ -1,5 +1,5 @@
 /**
- * The rules in which this core differs from etcd's Raft library.
+ * The rules where this core differs from etcd's Raft library.
  *
  * Programs always get {@linkcode PRODUCTION}, and no entry point exports this
  * module. The conformance kit compares the core with etcd message by message,
@@ -23,12 +23,13 @@ export interface Profile {
    */
   readonly fastFailover: boolean;
   /**
-   * Whether other members may have other values of `preVote` and `checkQuorum`.
+   * Whether other members may have different values of `preVote` and
+   * `checkQuorum`.
    *
    * If so, this member sends its term to every leader or candidate that has an
    * older term. A leader with `checkQuorum` ignores vote requests, so it needs
    * this message to learn the newer term. If this member has both settings off,
-   * it sends the message only while it knows no leader.
+   * it sends the message only while it has no leader.
    *
    * Otherwise, this member sends the message only to leaders, and only if
    * `preVote` or `checkQuorum` is on.
@@ -42,7 +43,7 @@ export interface Profile {
   readonly commitInVotes: boolean;
   /**
    * Whether `CoreConfig.guardEmptyLog` also makes the first election of a group
-   * need the votes of all initial members.
+   * require the votes of all initial members.
    */
   readonly unanimousBootstrap: boolean;
   /**

@@ -75,12 +75,13 @@ export class Progress {
   loss: "none" | "suspected" | "proven" = "none";
   /**
    * The leader's last index when the member last rejected an entry that it had
-   * acknowledged. After a log loss, only acknowledgements above it count.
+   * acknowledged. After a log loss, only acknowledgements above this index
+   * count.
    */
   newestAtDenial: LogIndex = 0;
   /**
    * Commit index that was last sent to the member. Lowered when `nextIndex`
-   * falls, because the member cannot commit entries that it lacks.
+   * falls, because the member cannot commit entries that it does not have.
    */
   sentCommit: LogIndex = 0;
   /** Whether the member is a learner. Learners do not count in quorums. */
@@ -89,7 +90,7 @@ export class Progress {
   loadId = 0;
   /**
    * End of the lease that the member granted, on the leader's
-   * clock; `-Infinity` for no lease grant.
+   * clock; `-Infinity` if it has granted none.
    */
   grantedUntilMs: number = -Infinity;
   /**
@@ -274,8 +275,8 @@ export class Progress {
 
 /**
  * Measures whether one member is alive and keeps up. Time is counted in the
- * leader's ticks, so jumps of a clock have no effect. A new leader starts
- * without data.
+ * leader's ticks, so clock jumps have no effect. A new leader starts with no
+ * measurements.
  */
 export class CatchUpTracker {
   /**
@@ -284,8 +285,8 @@ export class CatchUpTracker {
    */
   silentTicks: number = Infinity;
   /**
-   * Consecutive ticks for which the member has lacked entries. Restarts after
-   * each round of replication that took less than an election timeout.
+   * How many consecutive ticks the member has been behind. Resets after each
+   * round of replication that took less than an election timeout.
    */
   lagTicks = 0;
   /**

@@ -3,9 +3,9 @@
  * folder operate on this class, while outside callers use `RawNode`. To avoid
  * import cycles, the state of each feature lives in `state/`.
  *
- * Numbers such as H02 refer to known errors of Raft implementations, which
- * `docs/internals/hazards.md` lists. Sections such as §6.4 refer to Ongaro's thesis about
- * Raft.
+ * Numbers such as H02 refer to known pitfalls in Raft implementations, which
+ * `docs/internals/hazards.md` lists. Sections such as §6.4 refer to Ongaro's
+ * thesis about Raft.
  *
  * @module
  */
@@ -35,7 +35,7 @@ import type { Profile } from "./profile.ts";
 
 /** What a member needs to start. */
 export interface RawNodeOptions {
-  /** Identity of this member. */
+  /** Id of this member. */
   readonly id: MemberId;
   /** Options that differ from the defaults. */
   readonly config?: Partial<CoreConfig> | undefined;
@@ -59,13 +59,13 @@ export class Raft {
   readonly profile: Profile;
   readonly log: RaftLog;
   readonly tracker: Tracker;
-  /** Reads that wait until this leader has confirmed its leadership. */
+  /** Reads waiting for this leader to confirm its leadership. */
   readonly readOnly: ReadOnly;
 
   /** Durable. Never decreases. */
   term: Term;
   /**
-   * The member that got this member's vote in `term`. Durable, like the term.
+   * The candidate that this member voted for in `term`. Durable, like the term.
    * Reset to `null` only if the term changes (H02).
    */
   vote: MemberId | null;
@@ -77,7 +77,7 @@ export class Raft {
    */
   leader: MemberId | null = null;
 
-  /** The member to which the leader transfers leadership; `null` for none. */
+  /** The member to which leadership is being transferred; `null` for none. */
   transferTarget: MemberId | null = null;
   /**
    * The log may contain a membership change up to this index, so the leader
@@ -113,7 +113,7 @@ export class Raft {
    * Index of the entry that created the current configuration. Never decreases.
    */
   confIndex: LogIndex;
-  /** The highest commit index that is sure to survive a crash. */
+  /** The highest commit index that is guaranteed to survive a crash. */
   durableCommit: LogIndex;
   /**
    * Ticks left to act on a leadership transfer; 0 if none is pending. The
@@ -155,8 +155,8 @@ export class Raft {
    */
   mayHaveLostLog: boolean;
   /**
-   * Index of the last snapshot that this member has received since its start; 0
-   * for none.
+   * Index of the last snapshot that this member has received since it started;
+   * 0 for none.
    */
   receivedSnapshot: LogIndex = 0;
   /**
@@ -231,7 +231,9 @@ export class Raft {
     this.drawElectionTimeout();
   }
 
-  /** Whether the disk hangs or the host is stalled. The member must not lead. */
+  /**
+   * Whether the disk or the host is stalled. If so, the member must not lead.
+   */
   get isStalled(): boolean {
     return this.disk.isStalled || this.isHostStalled;
   }
@@ -318,7 +320,7 @@ export class Raft {
     this.leader = leader;
   }
 
-  /** Starts to ask for pre-votes. Does not change the term or the vote. */
+  /** Starts asking for pre-votes. Does not change the term or the vote. */
   becomePreCandidate(): void {
     assertInvariant(
       this.role !== "leader",

@@ -82,7 +82,7 @@ export class RaftLog {
   /** Entries up to this index are applied. */
   appliedIndex: LogIndex;
   /**
-   * Entries from this index on were in memory at the start, so their types are
+   * Entries from this index on were in memory at startup, so their types are
    * known. Earlier entries may contain membership changes that are not yet
    * applied.
    */
@@ -472,7 +472,7 @@ export class RaftLog {
     this.pendingBootstrapConf = conf;
   }
 
-  /** Replaces the log by a received snapshot. */
+  /** Replaces the log with a received snapshot. */
   restore(snapshot: SnapshotMeta): void {
     assertOrder(
       this.commitIndex + 1,
@@ -499,7 +499,7 @@ export class RaftLog {
     this.#loadId = 0;
   }
 
-  /** Removes entries that a newer snapshot of this member contains. */
+  /** Removes entries that are covered by a newer local snapshot. */
   compact(snapshot: SnapshotMeta, through: LogIndex): void {
     assertOrder(through, snapshot.index, "compacted index <= snapshot index");
     assertOrder(

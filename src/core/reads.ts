@@ -1,6 +1,6 @@
 /**
  * Linearizable reads without a log write (thesis §6.4). Heartbeat responses
- * prove in one of two ways that the leader still leads:
+ * prove in one of two ways that the leader has not been replaced:
  *
  * - Rounds: a quorum responds to a heartbeat that was sent after the read
  *   arrived.
@@ -69,8 +69,8 @@ export function handleRead(raft: Raft, request: ReadRequest): boolean {
 }
 
 /**
- * Sends heartbeats. They start a new round if reads wait for one, and otherwise
- * repeat the round in progress.
+ * Sends heartbeats. They start a new round if reads are waiting for one, and
+ * otherwise repeat the round in progress.
  */
 export function beginRound(raft: Raft): void {
   broadcastHeartbeat(raft, raft.readOnly.nextRound());
@@ -176,7 +176,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
  * while. This requires check-quorum (H06) and a term on disk, without which a
  * restart would forget the promise (H95).
  *
- * @returns The duration of the grant in milliseconds; 0 for no lease grant.
+ * @returns The duration of the grant in milliseconds; 0 if no lease is granted.
  */
 export function grantLease(raft: Raft, leader: MemberId): number {
   const { checkQuorum, electionTicks, leaseMs } = raft.config;
@@ -250,7 +250,7 @@ export function ledAt(raft: Raft): number {
   return respondedAt(raft);
 }
 
-/** Returns when the latest heartbeat that a quorum has answered was sent. */
+/** Returns the send time of the latest heartbeat that a quorum has answered. */
 export function respondedAt(raft: Raft): number {
   return quorumTime(raft, ({ respondedAt }) => respondedAt);
 }
@@ -274,7 +274,9 @@ function quorumTime(
   return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);
 }
 
-/** Records when the answered heartbeat was sent, and the member's timestamp. */
+/**
+ * Records the send time of the answered heartbeat, and the member's timestamp.
+ */
 export function recordResponseTime(
   raft: Raft,
   progress: Progress,

@@ -44,7 +44,7 @@ export type ProposeOutcome =
     readonly to: MemberId;
   }
   | {
-    /** The proposal is in no log and will not be appended later. */
+    /** The proposal is not in any log and will not be appended later. */
     readonly type: "dropped";
     readonly reason: DropReason;
   };
@@ -164,8 +164,8 @@ export interface RestoredState {
    */
   readonly appliedIndex: LogIndex;
   /**
-   * Ticks for which a lease that this member granted before the restart may
-   * still last. Required if `leaseMs` has been lowered since.
+   * Maximum ticks left on a lease granted before the restart. Required if
+   * `leaseMs` has been lowered since.
    */
   readonly grantedTicks?: number | undefined;
 }

@@ -21,7 +21,8 @@ export function isBarred(raft: Raft, id: MemberId): boolean {
 }
 
 /**
- * Returns true if this leader is no longer a voter and looks for a successor.
+ * Returns true if this leader is no longer a voter and is looking for a
+ * successor.
  */
 export function isHandingOver(raft: Raft): boolean {
   return raft.role === "leader" &&
@@ -30,7 +31,7 @@ export function isHandingOver(raft: Raft): boolean {
 }
 
 /**
- * Handles a message of a removed member: notifies the sender of its removal
+ * Handles a message from a removed member: notifies the sender of its removal
  * instead of responding (thesis §4.2.3). A removed leader may still lead, so
  * its appends and heartbeats are handled normally unless their term is old.
  *
@@ -114,9 +115,9 @@ export function rememberRemoved(raft: Raft): void {
 export function notifyRemoved(raft: Raft): void {
   const { confIndex, removal, log, profile } = raft;
   const { lastRemoved, removedToNotify } = removal;
-  const lacksProof = profile.validateConfChanges === true &&
+  const needsProof = profile.validateConfChanges === true &&
     lastRemoved.length > 0 && log.lastProofIndex <= confIndex;
-  if (lacksProof) appendProof(raft);
+  if (needsProof) appendProof(raft);
   if (removedToNotify.length === 0) return;
   if (!removedToNotify.every((id) => isProven(raft, id))) return;
   for (const id of removedToNotify) sendRemovalNotice(raft, id);
@@ -234,7 +235,7 @@ export function handleRemoved(raft: Raft, message: Removed): void {
 }
 
 /**
- * Returns false if a faulty member may have sent a notice:
+ * Returns false if the notice may have come from a faulty member:
  *
  * - A notice with a term must come from the leader of this term.
  * - A follower that hears from its leader is probably still a member, so it

@@ -73,8 +73,8 @@ export function appendProposal(
 }
 
 /**
- * Sends every other member the entries that it lacks, or at least the commit
- * index.
+ * Sends every other member the entries that it is missing, or at least the
+ * commit index.
  */
 export function broadcastAppend(raft: Raft): void {
   for (const id of raft.tracker.members) {
@@ -98,7 +98,7 @@ export function maybeSendAppend(
   const { log } = raft;
   if (
     log.runs.termAt(progress.nextIndex - 1) === undefined ||
-    lacksBootstrapConf(raft, progress)
+    isBootstrapConfGone(raft, progress)
   ) return maybeSendSnapshot(raft, to, progress);
   // If the window is full, send an empty append. Its response can free the
   // window (H32).
@@ -186,7 +186,7 @@ function entriesThrough(
  * Returns true if the next append would need the bootstrap configuration, but a
  * snapshot has replaced it. In this case, the member needs the snapshot.
  */
-function lacksBootstrapConf({ log }: Raft, progress: Progress): boolean {
+function isBootstrapConfGone({ log }: Raft, progress: Progress): boolean {
   return progress.nextIndex === 1 && log.bootstrapConf === null &&
     log.snapshot.index > 0;
 }
@@ -399,8 +399,9 @@ function handleAcknowledgement(
   if (progress.lostLog && index <= progress.newestAtDenial) {
     return sendMissing(raft, progress, message);
   }
-  // Index 0 is also the response to a late append of an earlier term. Taking it for
-  // the answer to a probe further up would send the whole log again.
+  // Index 0 is also the response to a late append of an earlier term. Mistaking
+  // it for the answer to a probe at a higher index would send the whole log
+  // again.
   if (index === 0 && progress.nextIndex > 1 && raft.profile.adaptiveFlow) {
     return;
   }
@@ -443,7 +444,7 @@ function sendMissing(
   if (hasAll && transferTarget === null) {
     // Append a no-op, so that the member has a new entry to acknowledge even in
     // an idle group. Skip this during a transfer: voters with the entry would
-    // reject a target that lacks it.
+    // reject a target without it.
     log.append({ type: "noop", term, index: index + 1 });
   }
   progress.nextIndex = Math.max(progress.nextIndex, index + 1);

@@ -47,11 +47,11 @@ export interface CoreStatus {
   readonly role: Role;
   /** The current term. */
   readonly term: Term;
-  /** The member that got this member's vote in the term; `null` for none. */
+  /** The candidate that this member voted for in the term; `null` for none. */
   readonly vote: MemberId | null;
   /** The leader of the term; `null` if unknown. */
   readonly leader: MemberId | null;
-  /** The member to which this leader transfers leadership; `null` for none. */
+  /** The member to which leadership is being transferred; `null` for none. */
   readonly transferTarget: MemberId | null;
   /** Index of the first entry in the log. */
   readonly firstIndex: LogIndex;
@@ -67,7 +67,7 @@ export interface CoreStatus {
   readonly appliedIndex: LogIndex;
   /** Payload bytes of uncommitted entries that this leader appended. */
   readonly uncommittedBytes: number;
-  /** Number of reads that wait until this leader has confirmed its role. */
+  /** Number of reads waiting for this leader to confirm its leadership. */
   readonly pendingReads: number;
   /**
    * End of this leader's lease, in milliseconds of the clock passed to `tick`;
@@ -84,13 +84,13 @@ export interface CoreStatus {
    */
   readonly fresh: boolean;
   /**
-   * Whether the disk hangs, so that no write completes. A member with such a
-   * disk must not lead.
+   * Whether the disk is stalled, so that no write completes. A member with such
+   * a disk must not lead.
    */
   readonly stalled: boolean;
   /**
    * Whether the host cannot do a leader's work, for example because the state
-   * machine hangs. Such a member must not lead either.
+   * machine is stuck. Such a member must not lead either.
    */
   readonly hostStalled: boolean;
   /** The current configuration. */

@@ -1,5 +1,5 @@
 /**
- * Advances the time of a member by ticks.
+ * Advances a member's logical clock, one tick at a time.
  *
  * @module
  */
@@ -21,7 +21,7 @@ import {
 } from "./replication.ts";
 import { tickHandOver, tickStall } from "./transfer.ts";
 
-/** Silence does not prove loss, so it never causes more than this to be resent. */
+/** Maximum bytes to resend to a silent member. Silence does not prove loss. */
 const MAX_RESENT_BYTES = 64 << 10;
 
 /**
@@ -29,7 +29,7 @@ const MAX_RESENT_BYTES = 64 << 10;
  *
  * @param now Time of a monotonic clock in milliseconds. Leases need it.
  * @param isHostStalled Whether the host cannot do a leader's work (H20).
- * @param isHostCrowded Whether a leader should save heartbeats.
+ * @param isHostCrowded Whether a leader should send fewer heartbeats.
  */
 export function tick(
   raft: Raft,

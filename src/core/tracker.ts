@@ -202,8 +202,8 @@ export class Tracker {
  *
  * Ignores the leader `self` and all data voters that do not keep up. A data
  * voter does not keep up if it is not in the state `replicate`, has lost its
- * log, or has lagged for `maxLagTicks` ticks. A returning voter may need a long
- * time for the entries that it missed, and writes must not wait for this.
+ * log, or has lagged for `maxLagTicks` ticks. A returning voter may take a long
+ * time to catch up, and writes must not wait for it.
  */
 function witnessLimit(
   { conf, progress }: Tracker,

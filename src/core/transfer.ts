@@ -1,7 +1,7 @@
 /**
- * Transfers the leadership to another member (thesis §3.10). A leader does this
- * on request, when a membership change has removed its vote, or when its disk
- * or its state machine hangs (H20).
+ * Transfers leadership to another member (thesis §3.10). A leader does this on
+ * request, when a membership change has removed its vote, or when its disk or
+ * its state machine has stalled (H20).
  *
  * @module
  */
@@ -14,7 +14,7 @@ import { maybeSendAppend, sendTimeoutNow } from "./replication.ts";
 import type { MemberId } from "./types.ts";
 
 /**
- * Election timeouts for which a leader that has lost its vote waits for a
+ * How many election timeouts a leader that is no longer a voter waits for a
  * successor before stepping down.
  */
 const MAX_HAND_OVER_TIMEOUTS = 4;
@@ -112,7 +112,7 @@ export function resumeTransfer(raft: Raft): void {
 
 /**
  * Starts looking for a successor after a membership change has removed the
- * leader's vote. The leader stays in office meanwhile, so that the others learn
+ * leader's vote. The leader keeps leading meanwhile, so that the others learn
  * of the change, but no longer counts itself in quorums (H78).
  */
 export function beginHandOver(raft: Raft): void {
@@ -177,7 +177,7 @@ function findSuccessor(raft: Raft): MemberId | null {
 
 /**
  * Makes a stalled leader hand over to the live voter with the longest log, or
- * step down if there is none or the transfer fails. It stays in office only if
+ * step down if there is none or the transfer fails. It remains leader only if
  * no other member could lead.
  */
 export function tickStall(raft: Raft): void {

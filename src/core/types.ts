@@ -48,7 +48,9 @@ export interface CommandEntry extends EntryId {
 export interface NoopEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "noop";
-  /** The id that a new leader offers, in case the group's history has none. */
+  /**
+   * The history id that a new leader proposes, in case the group has none yet.
+   */
   readonly historyId?: string;
 }
 
@@ -101,8 +103,8 @@ export interface ConfChangeStep {
 }
 
 /**
- * A membership change. A change without steps ends the joint configuration that
- * is in force (thesis §4.3).
+ * A membership change. A change without steps ends the current joint
+ * configuration (thesis §4.3).
  */
 export interface ConfChange {
   /**
@@ -217,7 +219,7 @@ export interface ConfState {
 export interface HardState {
   /** The highest term seen. Never decreases. */
   readonly term: Term;
-  /** The member that got this member's vote in `term`; `null` for none. */
+  /** The candidate that this member voted for in `term`; `null` for none. */
   readonly vote: MemberId | null;
   /** The last stored commit index. The actual commit index may be higher. */
   readonly commit: LogIndex;
@@ -265,7 +267,7 @@ export interface AppliedConf {
    * configuration.
    */
   readonly index: LogIndex;
-  /** The configuration that is in force from `index` on. */
+  /** The configuration that is in effect from `index` on. */
   readonly conf: ConfState;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Removes the payloads from the entries that witnesses get (thesis §11.7.2).
+ * Removes the payloads from the entries sent to witnesses (thesis §11.7.2).
  *
  * @module
  */

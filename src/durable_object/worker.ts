@@ -30,7 +30,7 @@ export interface DurableMember<Env, Group> {
   readonly env: Env;
   /**
    * Starts the member if necessary. A subclass can use it for everything that
-   * the client lacks, such as `watch()`, `backup()` and `explain()`.
+   * the client does not offer, such as `watch()`, `backup()` and `explain()`.
    */
   member(): Promise<Group>;
   /**

@@ -14,7 +14,7 @@ const MAX_GROUPS = 100;
  * that a widespread fault cannot hide another fault.
  */
 const TOP_COUNT = 8;
-/** The number of entries that even a healthy follower may lack under load. */
+/** Even a healthy follower may be this many entries behind under load. */
 const NORMAL_LAG = 1_000;
 
 /** What a scrape has found out about a group. */

@@ -175,7 +175,7 @@ const GAUGES: readonly Gauge[] = [
   ["snapshot_bytes", "Size of the newest snapshot.", "snapshotBytes"],
   [
     "state_bytes",
-    "Memory that the state needs. Absent if the machine does not count it.",
+    "Memory used by the state. Absent if the machine does not report it.",
     "stateBytes",
   ],
   [
@@ -530,13 +530,13 @@ export class RaftMetrics implements HostMetrics {
     text.begin(
       "balsa_raft_host_state_bytes",
       "gauge",
-      "Memory that the states of all groups on this host need.",
+      "Memory used by the state of all groups on this host.",
     );
     text.sample("", memory.usedBytes);
     text.begin(
       "balsa_raft_host_state_quota_bytes",
       "gauge",
-      "The quota that the groups on this host share.",
+      "State quota shared by all groups on this host.",
     );
     text.sample("", memory.maxBytes);
   }

@@ -89,8 +89,8 @@ const OPTIONS = z.strictObject({
  * @param options `headers` for authentication, and a custom `fetch`.
  * @returns A client with `commands`, `queries`, `live` and `watch`. It sends nothing
  * until the first call, and needs no cleanup.
- * @throws {TypeError} If a URL or an option is invalid, or if the platform lacks
- * a web API.
+ * @throws {TypeError} If a URL or an option is invalid, or if a required web
+ * API is missing.
  *
  * @example Count each visit only once
  * ```ts
@@ -164,7 +164,9 @@ function checkPlatform(): void {
   };
   for (const [name, api] of Object.entries(apis)) {
     if (!api) {
-      throw new TypeError(`Cannot connect: this platform lacks ${name}`);
+      throw new TypeError(
+        `Cannot connect: this platform does not support ${name}`,
+      );
     }
   }
 }

@@ -107,7 +107,7 @@ export function findPools(
     .map((address) => new URL(address).origin);
   if (deno === undefined || origins.length === 0) return [];
   const http2 = { size: HTTP2_STREAMS, isHttp2: true };
-  // A separate `HttpClient` would lack the certificates that a custom `fetch`
+  // A separate `HttpClient` would not have the certificates that a custom `fetch`
   // may add, so the streams must share its pool with calls.
   if (hasCustomFetch) {
     const remedy = "use the default `fetch`, or HTTP/1.1";

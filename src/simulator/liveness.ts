@@ -24,7 +24,7 @@ import { SimClock } from "./platform/process.ts";
 
 /** Number of election timeouts that a recovery may take. */
 const RECOVERY_TIMEOUTS = 60;
-/** Additional ticks for each entry that a member may lack. */
+/** Additional ticks for each entry that a member may be missing. */
 const RECOVERY_TICKS_PER_ENTRY = 3;
 /** Time after which every call has timed out, even on the slowest clock. */
 const MAX_TIMEOUT_MS = 25_000;
@@ -126,8 +126,8 @@ const TAILS: Readonly<
 };
 
 /**
- * Returns the option `tail`, or `all` if a member lacks a flag that this option
- * needs.
+ * Returns the option `tail`, or `all` if a member runs without a flag that the
+ * option needs.
  *
  * - A clique (a fully connected quorum) needs pre-vote and check-quorum on all
  *   members. With check-quorum, a leader without contact to a quorum steps

@@ -238,7 +238,7 @@ function smaller(count: number): number[] {
   );
 }
 
-/** Returns both halves of a list, and all lists that lack one of its items. */
+/** Returns both halves of a list, and every copy with one item removed. */
 function shorter<T>(items: readonly T[]): T[][] {
   if (items.length < 2) return [];
   const half = items.length >> 1;

@@ -251,7 +251,7 @@ const OPTIONS = z.strictObject(
  * @returns The run's statistics and its `failure`, which is `undefined` if all
  * checks passed.
  * @throws {TypeError | RangeError} If an option is missing or invalid, or if
- * the machine lacks a method.
+ * the machine is missing a method.
  *
  * @example Catch a shop that oversells
  * ```ts

@@ -46,7 +46,7 @@ export interface Rules {
   readonly isIsolated?: boolean;
 }
 
-/** The methods of Node 24 that the type declarations of Deno 2.9 lack. */
+/** Node 24 methods that are missing from Deno 2.9's type declarations. */
 interface NewerMethods {
   enableDefensive?(isActive: boolean): void;
   setAuthorizer?(
@@ -155,7 +155,7 @@ export class Connection {
       if (typeof database.setAuthorizer !== "function") {
         throw new RaftError(
           "unsupported",
-          "Cannot open the database: node:sqlite lacks setAuthorizer. Use Node 24.10 or later, or a current Deno or Bun",
+          "Cannot open the database: node:sqlite does not support setAuthorizer. Use Node 24.10 or later, or a current Deno or Bun",
         );
       }
       // Runtimes differ in whether SQL may write to the internal tables of

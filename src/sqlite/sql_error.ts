@@ -80,7 +80,7 @@ export function withPlace(error: unknown, at: number, count: number): unknown {
 /** An error keeps the stack of the innermost call that it has passed through. */
 const traced = new WeakSet<SqlError>();
 
-/** SQL runs in a queue, so the original stack of its errors lacks the caller. */
+/** SQL runs in a queue, so the original stack of its errors omits the caller. */
 export async function withCallerStack<T>(call: Promise<T>): Promise<T> {
   try {
     return await call;

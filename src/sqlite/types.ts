@@ -37,7 +37,7 @@ export interface DatabaseOptions extends
    * Path of an SQLite file from which a new group starts. It is imported once
    * and never changed, so the option can stay. `openDatabase` then waits for a
    * quorum, and fails if the group has a database that was not imported, or if
-   * the file's schema needs a function that `setup` and `extensions` lack.
+   * the file's schema needs a function missing from `setup` and `extensions`.
    */
   readonly importFrom?: string | undefined;
   /**

@@ -56,7 +56,7 @@ export function portToThread(
 export function portToParent(): Port {
   const port = parentPort;
   // On Deno, `parentPort` is missing in Web Workers, and is much slower for
-  // large messages. On Bun, `node:worker_threads` workers lack the global
+  // large messages. On Bun, `node:worker_threads` workers have no global
   // events.
   if (port !== null && !("Deno" in globalThis)) {
     return {

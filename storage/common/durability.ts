@@ -1,5 +1,5 @@
 /**
- * Knows the platforms on which a flush does not survive a power failure (H129).
+ * Detects platforms where a flush does not survive a power failure (H129).
  *
  * @module
  */

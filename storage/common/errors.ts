@@ -76,15 +76,16 @@ export function isOutOfHandles(error: unknown): boolean {
 }
 
 /**
- * True if the error reports a lack of space or file handles, not a broken disk.
+ * True if the error means that space or file handles ran out, rather than that
+ * the disk is broken.
  */
 export function isShortage(error: unknown): boolean {
   return SHORTAGES.includes(errorCode(error));
 }
 
 /**
- * Wraps an error of a file system or an engine in a `RaftError`. Returns a
- * `RaftError` unchanged.
+ * Wraps a file system or engine error in a `RaftError`. Returns a `RaftError`
+ * unchanged.
  */
 export function failed(action: string, error: unknown): RaftError {
   if (isRaftError(error)) return error;
@@ -106,7 +107,7 @@ const REASONS: Readonly<Record<string, string>> = {
   EROFS: "the file system is read-only",
 };
 
-/** Describes a file system error with the same words on all runtimes. */
+/** Describes a file system error with the same wording on all runtimes. */
 export function describeIoError(error: unknown): string {
   const code = errorCode(error);
   const reason = code === undefined ? undefined : REASONS[code];

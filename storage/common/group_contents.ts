@@ -1,7 +1,8 @@
 /**
- * The model of a group in every storage: what it contains, and how a write, a
- * snapshot or a compaction changes it. The functions are pure, so a storage can
- * compute and validate the new contents before it stores anything.
+ * The model of a group that all storage backends share: what it contains, and
+ * how a write, a snapshot or a compaction changes it. The functions are pure,
+ * so a backend can compute and validate the new contents before it stores
+ * anything.
  *
  * @module
  */
@@ -50,7 +51,7 @@ export interface CheckedWrite<Data> {
 }
 
 /**
- * Checks a whole batch, so that a storage can apply all of it or nothing. The
+ * Checks a whole batch, so that a backend can apply all of it or nothing. The
  * resulting contents share no objects with the batch.
  *
  * @param contentsOf Returns `undefined` if the group does not exist.

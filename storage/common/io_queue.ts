@@ -1,5 +1,5 @@
 /**
- * Serializes the I/O of a storage. The host has only one write in flight, but
+ * Serializes storage I/O. The host has only one write in flight, but
  * compactions, snapshots and cleanup run concurrently with it.
  *
  * @module
@@ -11,7 +11,7 @@ import type { RaftError } from "../../src/contracts/errors.ts";
 export interface IoQueueOptions {
   /** Converts the first error into the one that all callers get. */
   readonly toFailure: (error: unknown) => RaftError;
-  /** Called once, after the callers were rejected. */
+  /** Called once, after the pending calls have been rejected. */
   readonly onFailure?: (failure: RaftError) => void;
 }
 
@@ -27,7 +27,7 @@ export class IoQueue<Result = void> {
     this.#options = options;
   }
 
-  /** The error with which all calls reject, if any. */
+  /** The error that all calls reject with, if any. */
   get failure(): RaftError | undefined {
     return this.#failure;
   }

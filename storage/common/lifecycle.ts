@@ -1,5 +1,6 @@
 /**
- * Ensures that a storage is opened once, closed once, and used only in between.
+ * Ensures that a storage backend is opened once, closed once, and used only in
+ * between.
  *
  * @module
  */
@@ -15,7 +16,7 @@ export interface OpenResult<Parts> {
   readonly opened: OpenedStorage;
 }
 
-/** Holds the parts that a storage has only while it is open. */
+/** Holds the resources that exist only while the storage is open. */
 export class Lifecycle<Parts> {
   readonly #file: string | undefined;
   readonly #name: string;

@@ -83,7 +83,7 @@ function checkCreate(
   return emptyBounds(id, snapshot);
 }
 
-/** Returns the bounds of an empty log that continues a snapshot. */
+/** Returns the bounds of an empty log that follows a snapshot. */
 export function emptyBounds(
   id: MemberId,
   { index, term }: EntryId,
@@ -170,7 +170,7 @@ export function holdsEntry(
 export function termAt(bounds: LogBounds, index: LogIndex): Term {
   if (index < bounds.firstIndex - 1 || index > bounds.lastIndex) {
     throw new RangeError(
-      `Cannot return the term of entry ${index}: the log has the entries ${bounds.firstIndex} to ${bounds.lastIndex}`,
+      `Cannot return the term of entry ${index}: the log has entries ${bounds.firstIndex} to ${bounds.lastIndex}`,
     );
   }
   // Search backwards: most calls ask for an entry of the newest term.

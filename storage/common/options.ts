@@ -8,10 +8,10 @@ import { wholeNumber } from "../../src/codec/options.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { uniqueWords } from "../../src/util/random.ts";
 
-/** Limit for the entries that `open` returns for all groups together. */
+/** Maximum total size of the entries that `open` returns across all groups. */
 const MAX_TOTAL_TAIL_BYTES = 64 << 20;
 
-/** The option `tailBytes`. */
+/** Schema of the `tailBytes` option. */
 export const TAIL_BYTES: z.ZodMiniDefault<z.ZodMiniNumberFormat> = z._default(
   wholeNumber(
     0,
@@ -26,7 +26,7 @@ export function tailBytesPerGroup(tailBytes: number, count: number): number {
   return Math.min(tailBytes, share);
 }
 
-/** The option that sets the id of a new storage. */
+/** Schema of the option that sets the id of a new storage. */
 export const STORAGE_ID: z.ZodMiniOptional<z.ZodMiniString<string>> = z
   .optional(
     z.string().check(

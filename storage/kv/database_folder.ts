@@ -1,6 +1,6 @@
 /**
- * Creates a database file with its folder, and locks it. The engines load
- * this module on demand, so that `storage/kv` also runs without `node:` modules.
+ * Creates a database file and its folder, and locks it. The engines load this
+ * module on demand, so that `storage/kv` also runs without `node:` modules.
  *
  * @module
  */
@@ -29,7 +29,7 @@ export { resolveLinks };
 
 /**
  * Creates a missing file and its folder, and makes the folder durable. A power
- * loss could otherwise remove it with all commits in it (H51).
+ * loss could otherwise remove it along with all its commits (H51).
  *
  * @throws {RaftError} `storageFailed`, `corrupt` if only the file's journal is
  * there, or `identityMismatch` if the member's data is probably in another kind
@@ -60,7 +60,7 @@ export async function createDatabaseFile(
     if (isFolder(file)) {
       throw new Error("The path is a folder, but must be a file");
     }
-    // The lock of SQLite is a folder, and that of Deno KV a file.
+    // The SQLite engine's lock is a folder, and the Deno KV engine's is a file.
     if (isFolder(`${file}.lock`) === (kind !== "sqlite")) {
       const other = kind === "sqlite" ? "deno-kv" : "sqlite";
       throw wrongKind(
@@ -73,7 +73,8 @@ export async function createDatabaseFile(
     // make any file look like a storage of this kind.
     if (!existsSync(`${file}.lock`)) requireKind(file, kind);
     const made = fileSystem.makeDirectory(directory);
-    // SQLite would let every user read the file. Its journals inherit this mode.
+    // SQLite would make the file world-readable. Its journals inherit this
+    // mode.
     if (!existsSync(file)) writeFileSync(file, "", { flag: "a", mode: 0o600 });
     await syncAncestors(fileSystem, directory, made);
   } catch (error) {
@@ -124,7 +125,7 @@ export function requireKind(file: string, kind: DatabaseKind): void {
 function wrongKind(file: string, why: string): RaftError {
   return new RaftError(
     "identityMismatch",
-    `Cannot open "${file}": ${why}. Use that storage or another folder. After a wrong restore, move it aside and pass the --storage of this member`,
+    `Cannot open "${file}": ${why}. Use that storage or another folder. If it was restored by mistake, move it aside and restore again with this member's --storage`,
     { file },
   );
 }

@@ -1,10 +1,10 @@
 /**
- * Uses the SQL storage of a Durable Object as the engine of a storage.
+ * A storage engine backed by a Durable Object's SQL storage.
  *
  * Each commit is one `transactionSync` and resolves after `sync`, when it is
  * durable. After the platform has moved an object, the old copy can run until it
  * accesses its storage, so the host does that before it confirms a read.
- * Within the object, a second opening rejects with `locked`. The module imports
+ * Within the object, a second `open` rejects with `locked`. The module imports
  * nothing from `node:` and compiles no code at run time, as Workers require.
  *
  * @module
@@ -63,7 +63,7 @@ const inUse = new WeakSet<DurableObjectStorage>();
  * Uses the storage of a Durable Object. The rows are in the table `balsa_rows`,
  * which is created if it does not exist.
  *
- * Use it as in `new KvStorage({ open: () => useDurableObjectKv(ctx.storage) })`.
+ * Usage: `new KvStorage({ open: () => useDurableObjectKv(ctx.storage) })`.
  *
  * @throws {RaftError} `locked` if the object already uses the table.
  */

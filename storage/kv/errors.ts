@@ -1,5 +1,5 @@
 /**
- * Creates the errors of the key-value storage, with the affected row.
+ * Creates the errors of the key-value storage, which name the affected row.
  *
  * @module
  */
@@ -30,13 +30,13 @@ export function corruption(
   });
 }
 
-/** Creates the error for a commit that needs more space than there is. */
+/** Creates the error for a commit that ran out of disk space. */
 export function fullError(name: string, cause: unknown): RaftError {
   const error = new Error("The disk is full", { cause });
   return failed(`use "${name}"`, Object.assign(error, { code: "ENOSPC" }));
 }
 
-/** True if a commit changed nothing, because no space is left. */
+/** True if a commit had no effect because the disk is full. */
 export function isFull(error: unknown): boolean {
   if (!isInstance(error, Error)) return false;
   return "code" in error && error.code === "ENOSPC" || isFull(error.cause);

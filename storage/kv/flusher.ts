@@ -55,7 +55,7 @@ export class Flusher {
   }
 
   /**
-   * Resolves when the pending chunks of snapshots are durable.
+   * Resolves when the pending snapshot chunks are durable.
    *
    * @throws {RaftError} `snapshotFailed` if the disk has no space for them. The
    * storage continues without them.
@@ -88,8 +88,8 @@ export class Flusher {
   };
 
   /**
-   * Writes chunks of snapshots with their own commits. If the disk has no space
-   * for them, only the snapshots fail (H56).
+   * Writes snapshot chunks in separate commits. If the disk has no space for
+   * them, only the snapshots fail (H56).
    */
   readonly #writeChunks = async (): Promise<LocalFailure> => {
     const chunks = this.#groups.takeChunks();
@@ -121,7 +121,7 @@ export class Flusher {
     }
   };
 
-  /** Removes some obsolete rows, and returns their number. */
+  /** Removes some obsolete rows, and returns how many. */
   async #removeGarbage(): Promise<number> {
     const garbage = await this.#groups.findGarbage();
     if (garbage.length === 0) return 0;
@@ -131,7 +131,7 @@ export class Flusher {
     return garbage.length;
   }
 
-  /** Asks the engine to return some space, and queues the next step. */
+  /** Asks the engine to release some space, and queues the next step. */
   async #shrink(): Promise<undefined> {
     if (!this.#mayShrink || this.#isClosing) return;
     this.#mayShrink = await this.#target.kv.shrink?.() ?? false;

@@ -51,7 +51,7 @@ export type KvContents = GroupContents<SnapshotData>;
 export class Group {
   readonly group: GroupId;
   #now: KvContents;
-  /** The rows of each entry that is not stored yet. */
+  /** The rows of each entry that has not been stored yet. */
   readonly #rows = new LogSuffix<readonly RowSet[]>();
   /**
    * The last written value of each part. A part is written again only if its

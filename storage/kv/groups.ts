@@ -138,7 +138,7 @@ export class KvGroupTable {
     this.#partials.delete(group);
     this.#dropChunks(group);
     this.#switch.push({ type: "delete", key: partialKey(group) });
-    // The chunks of an outdated snapshot are obsolete at once.
+    // The chunks of an outdated snapshot are obsolete immediately.
     this.#cut.add(group);
   }
 
@@ -212,7 +212,7 @@ export class KvGroupTable {
     return this.#chunks.splice(0);
   }
 
-  /** Returns and clears all pending changes, except for chunks of snapshots. */
+  /** Returns and clears all pending changes, except for snapshot chunks. */
   take(): AtomicChange {
     const change: AtomicChange = {
       prelude: [],

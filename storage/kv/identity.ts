@@ -60,8 +60,9 @@ export interface Claim {
 
 /**
  * Checks the identity and increments the epoch, which fences off any previous
- * owner. Empty data gets a new identity. Data of another deployment is taken
- * over if it has no groups. If the call rejects, all groups are unchanged.
+ * owner. An empty database gets a new identity. Another deployment's database
+ * is taken over if it has no groups. If the call rejects, all groups are
+ * unchanged.
  *
  * @throws {RaftError} `identityMismatch`, `corrupt`, `unsupportedFormat`, or
  * `locked` if another process opened the data at the same time.
@@ -135,7 +136,7 @@ async function requireUnused(
   }
 }
 
-/** Writes an identity and epoch 1 to an engine without data. */
+/** Writes an identity and epoch 1 to an empty engine. */
 async function initialize(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
   const range = { start: FIRST_KEY, end: LAST_KEY, limit: 1 };
   for await (const [key] of kv.list(range)) {

@@ -2,9 +2,9 @@
  * Writes changes of any size atomically, even if they span several commits.
  *
  * Rows that nothing refers to yet are committed first, followed by the rows
- * that make the change visible. If the latter exceed one commit, they go
- * through a redo journal, which a marker row commits. Its operations are
- * idempotent, so recovery can safely replay it.
+ * that make the change visible. If the latter do not fit in one commit, they go
+ * through a redo journal, which takes effect when a marker row is written. The
+ * journal's operations are idempotent, so recovery can safely replay it.
  *
  * @module
  */

@@ -59,7 +59,7 @@ export const MARKER_KEY: Uint8Array = new Uint8Array([0, 0x4a]);
 /** A range of keys. */
 export type KvKeyRange = Pick<RowRange, "start" | "end">;
 
-/** Keys of the states of all groups. */
+/** Key range of the state rows of all groups. */
 export const STATE_RANGE: KvKeyRange = {
   start: new Uint8Array([STATES]),
   end: new Uint8Array([PARTS]),

@@ -1,7 +1,7 @@
 /**
- * Provides a storage for any ordered key-value engine with atomic commits.
+ * Provides storage on top of any ordered key-value engine with atomic commits.
  *
- * The engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv} and
+ * The built-in engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv} and
  * {@linkcode useDurableObjectKv}. For any other engine, implement
  * {@linkcode OrderedKv}. No `node:` module is loaded until an engine opens a
  * file.

@@ -1,5 +1,5 @@
 /**
- * Defines the interface that a key-value engine must implement for a storage.
+ * Defines the interface that a key-value engine must implement.
  *
  * @module
  */
@@ -23,7 +23,7 @@ export interface RowDelete {
   readonly key: Uint8Array;
 }
 
-/** A change of one row. */
+/** A change to one row. */
 export type RowOperation = RowSet | RowDelete;
 
 /** A condition for a commit. */
@@ -86,16 +86,16 @@ export interface KvLimits {
  * 4. If the engine has a lock, a second `open` of the same data throws `locked`
  *    too, even in the same process, and the first engine keeps working.
  *    Otherwise `isExclusive` is not set, and both engines share the rows.
- * 5. `get`, `list` and guards see every commit that has resolved, also those of
- *    another engine that has the same data open.
+ * 5. `get`, `list` and guards see every commit that has resolved, including
+ *    those of another engine that has the same data open.
  * 6. `list` yields complete rows, sorted by the unsigned bytes of their keys. A
  *    prefix sorts before longer keys. With `reverse`, the bounds stay the same
  *    and `limit` counts from the last row. If a row changes while `list` runs,
  *    `list` may yield the old or the new value.
  * 7. Keys, values and commits can be as large as `limits` says.
  * 8. Arguments may be views into larger buffers. The caller does not modify them
- *    until the call settles, and the engine does not keep them longer. The
- *    engine never modifies arrays that it has returned.
+ *    until the call settles, and the engine does not keep them afterwards.
+ *    The engine never modifies arrays that it has returned.
  * 9. `purge` keeps all current rows, even if it rejects with `unsupported`. So
  *    does `shrink`.
  * 10. After `close`, every call rejects except another `close`. The data can be
@@ -120,7 +120,9 @@ export interface OrderedKv {
    * @default {true}
    */
   readonly isDurable?: boolean | undefined;
-  /** Returns what is wrong now, such as the permissions of the engine's files. */
+  /**
+   * Returns current problems, such as unsafe permissions on the engine's files.
+   */
   readonly problems?: (() => readonly Problem[]) | undefined;
   /**
    * Reads the value of a row. Resolves with `undefined` if the row does not
@@ -139,16 +141,17 @@ export interface OrderedKv {
   commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void>;
   /**
    * Durably removes deleted rows and earlier values from the engine's files. No
-   * commit runs meanwhile. Without this method, `RaftGroup.purge` is refused.
+   * commit runs concurrently. Without this method, `RaftGroup.purge` is
+   * refused.
    *
    * @throws {Error} After `ENOSPC`, or a `RaftError` with the code `unsupported`,
    * only the purge fails. After any other error, the storage accepts no writes.
    */
   purge?(): Promise<void>;
   /**
-   * Returns some free space to the file system, in a step that is short enough
-   * for writes to wait. The storage calls it after it has deleted rows, and again
-   * as long as it resolves with `true`. No commit runs meanwhile.
+   * Releases some free space to the file system. Writes wait for it, so keep each
+   * call short. The storage calls it after it has deleted rows, and again as long
+   * as it resolves with `true`. No commit runs concurrently.
    *
    * @throws {Error} After `ENOSPC`, the storage tries again later. After any other
    * error, it accepts no more writes.

@@ -1,6 +1,7 @@
 /**
- * Lists rows of an engine page by page. A page has about a megabyte, whatever
- * the size of the rows. No cursor stays open while the caller processes a row.
+ * Lists rows of an engine page by page. A page holds about a megabyte,
+ * regardless of row size. No cursor stays open while the caller processes a
+ * row.
  *
  * @module
  */

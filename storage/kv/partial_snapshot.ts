@@ -41,7 +41,7 @@ export function decodePartial(body: Uint8Array): PartialSnapshot | undefined {
   return { id, token, chunkBytes, meta };
 }
 
-/** True if a partial snapshot has the wanted token and metadata. */
+/** True if a partial snapshot has the given token and metadata. */
 export function matchesPartial(
   partial: PartialSnapshot,
   wanted: { readonly token: string; readonly meta: SnapshotMeta },

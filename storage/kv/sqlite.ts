@@ -1,12 +1,12 @@
 /**
- * Uses SQLite as the engine of a storage: `node:sqlite` on Deno and on Node
- * 22.13 or later, `bun:sqlite` on Bun, or a custom driver.
+ * A storage engine backed by SQLite: `node:sqlite` on Deno and on Node 22.13 or
+ * later, `bun:sqlite` on Bun, or a custom driver.
  *
  * The database is in WAL mode with `synchronous=FULL`: a commit that has
  * resolved survives a power loss. A lock beside the file keeps other members
- * out, and ends with the process. The drivers are synchronous, so a commit blocks
- * the event loop while the disk works. The storage in `@balsa/raft/storage/wal`
- * does not block it.
+ * out, and is released when the process exits. The drivers are synchronous, so
+ * a commit blocks the event loop during disk I/O. The storage in
+ * `@balsa/raft/storage/wal` does not block it.
  *
  * @module
  */
@@ -162,7 +162,7 @@ function setUp(database: SqliteDatabase, path: string): void {
   const mode = readOne(database, "PRAGMA journal_mode = WAL", "journal_mode");
   if (mode !== "wal") {
     throw new Error(
-      "Cannot use the database: it does not support the WAL mode",
+      "Cannot use the database: it does not support WAL mode",
     );
   }
   for (const pragma of HARDEN) database.exec(pragma);
@@ -237,7 +237,9 @@ class SqliteKv implements OrderedKv {
   readonly problems: OrderedKv["problems"];
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
-  /** True from when the file is mostly free until it has no free pages. */
+  /**
+   * Set once most of the file is free, and cleared when no free pages remain.
+   */
   #isShrinking = false;
   readonly #table: SqlTable;
   readonly #checkFiles: FileCheck | undefined;

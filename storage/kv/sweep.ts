@@ -29,7 +29,7 @@ const MAX_BYTES = 4 << 20;
 export interface Kept {
   /** Describes the valid rows. `undefined` if all rows are obsolete. */
   readonly root: StoredRoot | undefined;
-  /** Ids of further snapshots to keep, besides the one in `root`. */
+  /** Ids of other snapshots to keep, besides the one in `root`. */
   readonly ids: readonly number[];
   /** True to keep the row of the partial snapshot. */
   readonly hasPartial: boolean;

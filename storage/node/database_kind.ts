@@ -1,6 +1,6 @@
 /**
- * Recognizes the files of the built-in key-value engines, so that no storage
- * starts empty beside the data of another.
+ * Recognizes the files of the built-in key-value engines, so that a backend
+ * never starts empty next to another backend's data.
  *
  * Only SQLite may open a database file. Closing any other descriptor of the
  * file releases this process's POSIX locks on it, which lets another program

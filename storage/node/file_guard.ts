@@ -25,7 +25,7 @@ export interface PinOptions {
 const RECHECK_MS = 50;
 /**
  * Upper bounds for the resolution of file timestamps, on file systems with and
- * without fractions of a second.
+ * without sub-second precision.
  */
 const RESOLUTION_MS = { fine: 20, coarse: 2_000 } as const;
 
@@ -68,8 +68,8 @@ export function pinFile(path: string, options: PinOptions = {}): FileCheck {
  * of `folders` cannot have changed. The check still runs every 50 ms, to cover
  * files in other folders.
  *
- * Checking a file directly can slow its next flush by half: since Linux 6.13,
- * reading a file's timestamps makes the next write update its inode.
+ * Checking a file directly can make its next flush 50% slower: since Linux
+ * 6.13, reading a file's timestamps makes the next write update its inode.
  */
 export function watchFolders(
   folders: readonly string[],
@@ -99,7 +99,7 @@ export function watchFolders(
   };
 }
 
-/** The attributes of a folder that change with the names in it. */
+/** The attributes of a folder that change when its entries do. */
 type FolderVersion = Pick<fs.Stats, "ctimeMs" | "ino" | "mtimeMs">;
 
 /** Differs from every version, including itself. */

@@ -1,11 +1,11 @@
 /**
- * All file operations of the storages. Tests replace this interface to simulate
- * disks that are full, fail or lose data.
+ * All file operations that the storage backends use. Tests replace this
+ * interface to simulate disks that are full, fail or lose data.
  *
- * Callers follow the rules of Windows on every platform, and the fake file
- * system of the tests enforces them:
+ * Callers follow Windows rules on every platform, and the fake file system in
+ * the tests enforces them:
  *
- * - Only a handle that can write can be flushed.
+ * - Only a writable handle can be flushed.
  * - A rename cannot replace a file that is open.
  * - A directory with open files cannot be renamed or removed.
  * - Another program, such as a virus scanner, may hold any file for a moment.
@@ -47,11 +47,11 @@ export interface WalFileSystem {
   removeDirectory(path: string): void;
   /** Lists the names in a directory, in any order. */
   list(path: string): readonly string[];
-  /** Measures the file system that contains `path`. */
+  /** Returns the disk space of the file system that contains `path`. */
   space?(
     path: string,
   ): { readonly freeBytes: number; readonly totalBytes: number };
-  /** Reports a directory that every user can write to. */
+  /** Reports a problem if the directory is world-writable. */
   checkPermissions?(path: string): readonly Problem[];
   /** See {@linkcode pinFile}. Absent if no other program can reach the files. */
   pin?(path: string): FileCheck;
@@ -171,18 +171,20 @@ async function syncDirectory(path: string): Promise<void> {
   }).finally(() => fs.closeSync(file));
 }
 
-/** Renames a file or directory of the host, even if it is held for a moment. */
+/**
+ * Renames a local file or directory, retrying while another program holds it.
+ */
 export function renamePath(from: string, to: string): Promise<void> {
   return retryWhileHeld(() => fs.renameSync(from, to));
 }
 
-/** Removes a file or a whole directory of the host, if it exists. */
+/** Removes a file or a whole directory on the local disk, if it exists. */
 export function removePath(path: string): Promise<void> {
   const options = { recursive: true, force: true };
   return retryWhileHeld(() => fs.promises.rm(path, options));
 }
 
-/** Calls a function of `node:fs` that takes a callback. */
+/** Promisifies a call to a callback-style `node:fs` function. */
 function promised<T = void>(
   call: (done: (error: Error | null, result?: T) => void) => void,
 ): Promise<T> {
@@ -205,7 +207,7 @@ export async function syncAncestors(
     try {
       await fileSystem.syncDirectory(dirname(at));
     } catch (error) {
-      // The process may lack access to directories that it did not create.
+      // The process may not have access to directories that it did not create.
       if (made.includes(at) || !isDenied(error)) throw error;
     }
   }

@@ -14,15 +14,15 @@
  * because Linux finds a socket only through the mount that created it. The lock
  * is therefore also a lease, which the holder renews every second by touching
  * its lock file. A process that finds a lock from another kernel or mount waits
- * for a renewal. If none comes, it deletes the file and waits as long again. A
- * holder that was only paused notices the loss, because it checks its lock file
- * before its next write. Systems without sockets rely on the lease alone. A
- * lock on a local disk that predates the last reboot needs no wait.
+ * for a renewal. If none comes, it deletes the file and waits for the same time
+ * again. A holder that was only paused notices the loss, because it checks its
+ * lock file before its next write. Systems without sockets rely on the lease
+ * alone. A lock on a local disk that predates the last reboot needs no wait.
  *
- * Deno may lack the permission for a socket. Its lock file is then a plain file
- * with an advisory lock (`flock`), which the kernel also releases when the holder
- * dies. Like a failed connection, a free advisory lock counts only under the same
- * kernel and mount.
+ * Deno may not have permission to open a socket. Its lock file is then a plain
+ * file with an advisory lock (`flock`), which the kernel also releases when the
+ * holder dies. Like a failed connection, a free advisory lock counts only under
+ * the same kernel and mount.
  *
  * Each process listens before it checks for other locks, so if two start at
  * once, at least one sees the other and backs off. Likewise, a holder whose lease
@@ -249,7 +249,8 @@ type LockState = "held" | "stale" | "unknown";
 
 /**
  * Returns the state of a lock. If this process seems to hold the lock, waits for
- * up to `maxMs`, because the holder may be a worker thread that is just ending.
+ * up to `maxMs`, because the holder may be a worker thread that is about to
+ * exit.
  */
 async function probeUntilSettled(
   file: LockFile,
@@ -278,7 +279,7 @@ async function probeLock(file: LockFile): Promise<LockState> {
 /**
  * True if a lock on a local disk was last renewed before this kernel started.
  * The disk may be exported to a holder with a wrong clock, so this reads the
- * change time, which the kernel sets from its own.
+ * change time, which the kernel sets from its own clock.
  */
 function predatesBoot({ path }: LockFile): boolean {
   const ageMs = Date.now() - fs.statSync(path).ctimeMs;
@@ -313,7 +314,9 @@ async function hasHolder(path: string): Promise<boolean> {
   }
 }
 
-/** Returns the names of this thread's locks. Containers can have equal PIDs. */
+/**
+ * Returns the names of this thread's locks. PIDs can repeat across containers.
+ */
 function getOwnLocks(): Set<string> {
   return (globalThis as { [OWN_LOCKS]?: Set<string> })[OWN_LOCKS] ??= new Set();
 }

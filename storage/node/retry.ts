@@ -8,7 +8,7 @@ import process from "node:process";
 import { sleep } from "../../src/util/timers.ts";
 import { errorCode } from "../common/errors.ts";
 
-/** The pauses double up to this length, so they add up to about 10 s. */
+/** The backoff doubles up to this limit, for a total of about 10 s. */
 const MAX_PAUSE_MS = 5_120;
 
 /**

@@ -132,7 +132,7 @@ export class AcceptedGroups {
   }
 
   /**
-   * Yields for each group the path of the snapshot that a restart would load. A
+   * Yields the path of the snapshot that a restart would load for each group. A
    * group without a snapshot yields `undefined`, so that a single step of the
    * iterator never scans thousands of groups.
    */
@@ -215,7 +215,7 @@ export class AcceptedGroups {
     await leaving;
   }
 
-  /** True if files of a destroyed group with this id may be left. */
+  /** True if files of a destroyed group with this id may remain. */
   isRemaining(group: GroupId): boolean {
     return this.#leaving.has(group) || this.#remaining.has(group);
   }
@@ -241,7 +241,8 @@ export class AcceptedGroups {
    * Makes the log durable, and then durably deletes all files of a group that
    * precede its current snapshot.
    *
-   * @throws {RaftError} `storageFailed`, also if a destroyed group has left files.
+   * @throws {RaftError} `storageFailed`, including when files of a destroyed
+   * group remain.
    */
   async purge(group: GroupId): Promise<void> {
     const { settled, store } = this.#options;

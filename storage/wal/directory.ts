@@ -106,7 +106,7 @@ export const KEPT_PREFIX = "before-";
 
 /**
  * Returns the subdirectory with the new log if a recovery tool was interrupted
- * while it swapped the old files for the new ones.
+ * while swapping the old files for the new ones.
  */
 export function findUnfinishedSwap(
   fileSystem: Pick<WalFileSystem, "list">,
@@ -129,7 +129,7 @@ export function describeSwap(folder: string): string {
     : "force-new-cluster";
   return `Cannot use "${
     dirname(folder)
-  }": balsa ${command} was interrupted while it moved the files. Delete nothing, and repeat that command with --yes`;
+  }": balsa ${command} was interrupted while moving the files. Do not delete anything; repeat that command with --yes`;
 }
 
 /** Lists a folder. The list is empty if the process has no access. */
@@ -145,7 +145,7 @@ function namesIn(
   }
 }
 
-/** Refuses a directory in which only a part of a log is in place. */
+/** Refuses a directory that holds only part of a log. */
 function requireNoSwap(fileSystem: WalFileSystem, directory: string): void {
   const folder = findUnfinishedSwap(fileSystem, directory);
   if (folder === undefined) return;
@@ -170,14 +170,17 @@ function requireNotNested(fileSystem: WalFileSystem, directory: string): void {
   );
 }
 
-/** Refuses to create a log beside a key-value storage, which has the data. */
+/**
+ * Refuses to create a log next to a key-value database, which probably holds
+ * the member's data.
+ */
 function requireNoDatabase(fileSystem: WalFileSystem, directory: string): void {
   if (holdsLog(fileSystem, directory)) return;
   const [database] = listDatabases(fileSystem, directory);
   if (database === undefined) return;
   throw new RaftError(
     "identityMismatch",
-    `Cannot create a log in "${directory}": "${database.path}" is a ${database.kind} storage. Use that storage or another directory. After a wrong restore, move it aside and leave out --storage`,
+    `Cannot create a log in "${directory}": "${database.path}" is a ${database.kind} storage. Use that storage or another directory. If it was restored by mistake, move it aside and restore again without --storage`,
     { file: directory },
   );
 }

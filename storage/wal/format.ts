@@ -1,14 +1,14 @@
 /**
- * Defines the bytes of the write-ahead log, format version 1. All integers are
- * little endian. `u64` holds at most 2^53 - 1. `crc(bytes, seed)` is CRC-32
+ * Defines the on-disk format of the write-ahead log, version 1. All integers
+ * are little endian. `u64` holds at most 2^53 - 1. `crc(bytes, seed)` is CRC-32
  * (IEEE) of `bytes` with the start value `seed`, as `zlib.crc32(bytes, seed)`.
  *
  * **Files of a data directory**
  *
  * - `identity`: one header with sequence 0.
  * - `0000000000000001.wal` and following: segments, numbered without gaps. A
- *   segment gets its name when it is durable at its full size, so a short
- *   segment is damage.
+ *   segment gets its final name only once it is durable at its full size, so a
+ *   short segment is corrupt.
  * - `0000000000000001.idx`: optional index of a segment, see
  *   `segment_index.ts`.
  * - `closed`: see `shutdown_marker.ts`.

@@ -1,5 +1,5 @@
 /**
- * Encodes batches into the buffer that is written to the disk.
+ * Encodes batches into the buffer that is written to disk.
  *
  * @module
  */

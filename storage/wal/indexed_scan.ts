@@ -35,9 +35,9 @@ export type IndexedScan =
   | { readonly type: "damaged"; readonly path: string; bytes: number };
 
 /**
- * Applies the records of a segment to `groups`, as its index file lists them.
- * If the index file is damaged or does not match, `groups` stays unchanged and
- * the caller must scan the segment.
+ * Applies the records of a segment to `groups`, as listed in its index file. If
+ * the index file is damaged or does not match, `groups` stays unchanged and the
+ * caller must scan the segment.
  *
  * @throws {RaftError} `corrupt` if the records contradict earlier records.
  */

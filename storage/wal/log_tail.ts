@@ -32,7 +32,7 @@ export interface LogTailOptions {
   readonly place: LogPlace;
   readonly recordSeed: number;
   readonly segmentBytes: number;
-  /** How a frame becomes durable, before its batches resolve. */
+  /** How frames are flushed before writes resolve. */
   readonly flush: FlushMode;
   /** Called when the disk is no longer reliable. */
   readonly onFailure: (error: unknown) => void;
@@ -79,7 +79,7 @@ export class LogTail {
     this.#supply = new SegmentSupply({ ...options, spare: log.spare });
   }
 
-  /** The segment that takes the next frame. */
+  /** The segment that the next frame is written to. */
   get active(): Readonly<Segment> {
     return this.#active;
   }
@@ -99,7 +99,7 @@ export class LogTail {
   async write(builder: FrameBuilder, onWritten: () => void): Promise<void> {
     if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
     if (!fits(this.#active, builder.length)) await this.#rotate();
-    if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
+    if (needsCheckpoint(this.#active)) await this.#writeCheckpoint();
     this.#put(builder, FRAME.data);
     onWritten();
     if (this.#options.flush === "fdatasync") await this.#sync();
@@ -107,12 +107,12 @@ export class LogTail {
 
   /**
    * Seals the active segment before it is full, unless the disk has no room for the
-   * next one. The segments start over at a small size, because an early end does
-   * not mean that the log is growing.
+   * next one. The segments start over at a small size, because sealing one
+   * early does not mean that the log is growing.
    */
   async rotateEarly(): Promise<void> {
     if (this.#hasShutdownMarker) await this.#removeShutdownMarker();
-    if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
+    if (needsCheckpoint(this.#active)) await this.#writeCheckpoint();
     // Leave room for the live entries, which are relocated next.
     const capacity = Math.ceil(this.#groups.live.bytes / 2);
     const previous = { ...this.#active, capacity };
@@ -138,7 +138,7 @@ export class LogTail {
     // The first write removes the marker, so one that still exists is up to
     // date.
     if (this.#hasShutdownMarker) return;
-    if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
+    if (needsCheckpoint(this.#active)) await this.#writeCheckpoint();
     const { sequence, type } = this.#chain;
     const isMarked = sequence === 0 || type === FRAME.closed;
     if (!isMarked) await this.#putMark(FRAME.closed);
@@ -217,7 +217,7 @@ export class LogTail {
       // the next segment could vanish in a power failure.
       this.#options.assertReliable();
       await this.#putMark(FRAME.sealed);
-      // If the segment was replaced by a copy, the copy lacks the seal, so a
+      // If the segment was replaced by a copy, the copy has no seal, so a
       // restart would not continue with the next segment.
       this.#active.confirm?.();
     } catch (error) {
@@ -247,6 +247,6 @@ export class LogTail {
  * True if the segment needs a checkpoint, but has none yet. An earlier process
  * may have been killed before it wrote the checkpoint.
  */
-function lacksCheckpoint(segment: Segment): boolean {
+function needsCheckpoint(segment: Segment): boolean {
   return segment.sequence > 1 && segment.end === segment.headerBytes;
 }

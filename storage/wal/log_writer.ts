@@ -50,9 +50,9 @@ export class LogWriter {
   readonly #tail: LogTail;
   readonly #queue: IoQueue;
   readonly #checkFiles: FileCheck | undefined;
-  /** Takes new records. */
+  /** The frame that new records are added to. */
   #pending: UnwrittenFrame;
-  /** The frame that is being written. Empty between two writes. */
+  /** The frame that is being written. Empty between writes. */
   #writing: UnwrittenFrame;
 
   /** Continues a recovered log. */

@@ -209,7 +209,7 @@ function assemble(
   return { lock, writer, groups, accepted, source, store, compactor, indexer };
 }
 
-/** Reads the newest entries of each group, and notes damage in them. */
+/** Reads the newest entries of each group, and records any damage in them. */
 async function readNewest(
   settings: WalSettings,
   source: RecordSource,
@@ -246,8 +246,8 @@ class SnapshotChoices {
   }
 
   /**
-   * Chooses the snapshots of all groups, but does not change any files. Notes
-   * the damage of each group that needs a damaged or missing snapshot.
+   * Chooses the snapshots of all groups, but does not change any files. Marks a
+   * group as damaged if it needs a damaged or missing snapshot.
    */
   async choose(groups: GroupTable): Promise<void> {
     const found = await this.#store.open();

@@ -88,7 +88,7 @@ export interface InternalWalOptions extends WalStorageOptions {
   readonly fileSystem?: WalFileSystem | undefined;
 }
 
-/** The checked options with all defaults. */
+/** The validated options, with defaults filled in. */
 export type WalSettings =
   & WithDefaults<Omit<InternalWalOptions, "storageId" | "tuning">>
   & WithDefaults<NonNullable<WalStorageOptions["tuning"]>>
@@ -118,7 +118,7 @@ const OPTIONS = z.strictObject(
 );
 
 /**
- * Checks the options and adds the defaults.
+ * Validates the options and fills in the defaults.
  *
  * @throws {TypeError} If an option is unknown.
  * @throws {RangeError} If an option is out of range.

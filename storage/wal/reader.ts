@@ -169,7 +169,7 @@ export async function readSpan(
 }
 
 /**
- * Like {@linkcode readSpan}, but returns the error `corrupt` in place of each
+ * Like {@linkcode readSpan}, but returns a `corrupt` error in place of each
  * damaged record.
  *
  * @throws {RaftError} `storageFailed` if the file system fails.

@@ -131,7 +131,7 @@ export function readConf(record: RecordView): AppliedConf {
   };
 }
 
-/** Returns the payload from an offset on. */
+/** Returns the payload, starting at an offset. */
 export function cborAt(record: RecordView, skip: number): Uint8Array {
   return record.bytes.subarray(record.payload + skip, record.end);
 }

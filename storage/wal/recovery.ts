@@ -52,7 +52,7 @@ export interface RecoveredLog {
   readonly groups: GroupTable;
   /** The full segments before the active one, oldest first. */
   readonly sealed: readonly SealedSegment[];
-  /** The segment that takes the next frame. */
+  /** The segment that the next frame is written to. */
   readonly active: Segment;
   /** The preallocated segment, if any. */
   readonly spare: Segment | undefined;
@@ -362,8 +362,8 @@ async function checkBytesAfterEnd(
 }
 
 /**
- * Makes the last frame durable, which may never have been flushed. Flushing the
- * file again is not enough: after a failed flush, the operating system may
+ * Makes the last frame durable, since it may never have been flushed. Flushing
+ * the file again is not enough: after a failed flush, the operating system may
  * consider unwritten pages clean (H44). Writing the bytes again marks the pages
  * dirty.
  */

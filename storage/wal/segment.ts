@@ -25,8 +25,8 @@ const INDEX_NAME = /^\d{16}\.idx(\.tmp)?$/;
 const SEGMENT_NAME = /^(\d{16})\.wal$/;
 const ZEROS: Uint8Array = new Uint8Array(1 << 20);
 /**
- * Number of bytes between two syncs. A single large sync would delay the
- * flushes of the log for a long time.
+ * Bytes written between syncs. A single large sync would delay the flushes of
+ * the log for a long time.
  */
 const FILL_STEP_BYTES = 4 << 20;
 

@@ -22,7 +22,7 @@ import {
 /** Options of {@linkcode SegmentIndexer}. */
 export interface SegmentIndexerOptions {
   readonly place: LogPlace;
-  /** Index files to write, including the one of the active segment. */
+  /** Index files to write, including the active segment's. */
   readonly pending: readonly PendingIndex[];
   /** Called when the disk is no longer reliable. */
   readonly onFailure: (error: unknown) => void;
@@ -56,7 +56,7 @@ export class SegmentIndexer implements LogObserver {
     for (const record of records) builder.add(record, source);
   }
 
-  /** Schedules the writing of the index file for a full segment. */
+  /** Schedules a write of the index file for a full segment. */
   sealed(full: Segment, after: FrameChain): void {
     const { sequence, seed, base, end } = full;
     const builder = this.#builders.get(sequence);

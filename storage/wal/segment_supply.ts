@@ -60,7 +60,7 @@ export class SegmentSupply {
     this.#bytes += bytes;
   }
 
-  /** Starts to create the next segment when `active` is half full. */
+  /** Starts creating the next segment when `active` is half full. */
   prepareAhead(active: Segment): void {
     const isNeeded = active.end > active.capacity / 2;
     // After a failure, leave the retry to `take`.

@@ -78,8 +78,8 @@ export async function readTails(
   for (const [group, tail] of tails) {
     // Relocated entries can follow newer ones in the file.
     tail.sort((a, b) => a.index - b.index);
-    // `planTail` cannot keep to the limit, because decoded entries take more memory
-    // than their records.
+    // `planTail` cannot enforce the limit, because decoded entries take more
+    // memory than their records.
     tails.set(group, newestEntries(tail, maxBytes, OVERHEAD_BYTES));
   }
   return { entries: tails, damages };

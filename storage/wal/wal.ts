@@ -1,6 +1,6 @@
 /**
  * Implements the storage interface with a write-ahead log. See `format.ts` for
- * the bytes and `log_writer.ts` for the writing.
+ * the file format and `log_writer.ts` for the write path.
  *
  * @module
  */
@@ -41,11 +41,11 @@ import { readEntries } from "./reader.ts";
  *
  * A write is on stable storage when its promise resolves.
  * `open` removes an unfinished write at the end of the log and
- * reports it as a repair. Any earlier damage is an error with file and offset.
- * If the damage affects only one group, the other groups can start.
- * After a crash, damage to the very last batch looks like an unfinished write.
- * After `close`, such damage is detected, because `close` records where the log
- * ends.
+ * reports it as a repair. Any earlier damage causes an error that names the
+ * file and offset. If the damage affects only one group, the other groups can
+ * start. After a crash, damage to the very last batch looks like an unfinished
+ * write. After `close`, such damage is detected, because `close` records where
+ * the log ends.
  *
  * An entry is live until it is dropped or replaced. The storage deletes
  * segments without live entries. The log can grow to two full segments or to
@@ -65,7 +65,7 @@ export class WalStorage implements Storage {
   #observer: StorageObserver | undefined;
 
   /**
-   * Creates a storage without opening it. Accesses no file.
+   * Creates a storage without opening it. Does not access the disk.
    *
    * @throws {TypeError} If an option is unknown.
    * @throws {RangeError} If an option is out of range.

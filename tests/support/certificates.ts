@@ -232,7 +232,7 @@ b9EKvPb15uawrFk/fxbozIdaJoEcCm9jFxHCESqIH5gYLmHM1phS/GAy
 `,
     ca: CA,
   },
-  /** Its extended key usage lacks `clientAuth`. */
+  /** Its extended key usage does not include `clientAuth`. */
   serverOnly: {
     cert: `-----BEGIN CERTIFICATE-----
 MIIByTCCAW6gAwIBAgIUG7EGsPclWX5P628T0PusIFhDqREwCgYIKoZIzj0EAwIw

@@ -174,7 +174,7 @@ const notes: Readonly<Record<string, string>> = {
   expired: "This one expired in 2021.",
   elsewhere: "This one is valid for 127.0.0.9 and elsewhere.example.",
   untrusted: "`OTHER_CA` has signed this one.",
-  serverOnly: "Its extended key usage lacks `clientAuth`.",
+  serverOnly: "Its extended key usage does not include `clientAuth`.",
   forged: "`OTHER_CA` has signed its intermediate, which has X.509 version 1.",
 };
 const chains: Readonly<Record<string, string>> = {

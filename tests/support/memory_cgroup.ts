@@ -31,7 +31,7 @@ export class MemoryCgroup implements Disposable {
       : ["memory.limit_in_bytes", "memory.memsw.limit_in_bytes", bytes];
     try {
       this.#write(limit, bytes);
-      // Swapping would hide a lack of memory.
+      // Swapping would hide a memory shortage.
       if (existsSync(join(this.#path, swap))) this.#write(swap, swapBytes);
     } catch (error) {
       rmdirSync(this.#path);

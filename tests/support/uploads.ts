@@ -25,7 +25,7 @@ export function framed(
 }
 
 /**
- * Sends a request whose body lacks the last byte or the last chunk, and ends the
+ * Sends a request without the last byte or chunk of its body, and ends the
  * connection. Resolves when the server has closed it too.
  *
  * @param head The request line, such as `PUT /key`, and any headers.

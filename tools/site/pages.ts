@@ -40,7 +40,7 @@ const CODE_OR_LINK = /(`+).*?\1|\[((?:[^[\]]|\[[^[\]]*\])*)\]\(([^)\s]+)\)/gs;
  * would show VitePress's own markers as text.
  */
 const TABS = /(?:^```\w+ (?:ignore )?\[.+\]\n[^`]*```\n+){2,}/gm;
-/** Files that the package lacks, so its documents name them without a link. */
+/** Files that are not in the package, so its docs name them without a link. */
 const UNPUBLISHED = /(?<=\()`((?:contrib|tests)\/[\w/]+\.(?:md|json))`(?=\))/g;
 const IMAGE = /\.(?:png|svg|gif|jpg|webp)$/;
 const PLAYGROUND = /^docs\/playground(?:\/index\.html)?$/;

@@ -412,7 +412,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     }
   }
 
-  /** Returns the next changes, or `null` if the history lacks them. */
+  /** Returns the next changes, or `null` if they are not in the history. */
   #nextBatch(): Batch | null {
     const { machine } = this.#store;
     const watches = [...this.#watches.values()];

@@ -34,7 +34,7 @@ export async function compareHistory(
     if (!isCurrent || ++differences < 2) continue;
     warn(
       isManual
-        ? "the store compacts by itself, because the leader lacks --history manual; use it on all members"
+        ? "the store compacts by itself, because the leader runs without --history manual; use it on all members"
         : "the leader has --history manual, but this member will compact the store when it leads; use the same --history on all members",
     );
   }

@@ -5,7 +5,7 @@ const MAX_CELL_LENGTH = 300;
 const MAX_PROPERTY_LENGTH = 120;
 const MAX_PROPERTY_COLUMNS = 20;
 const MAX_HEADING_LENGTH = 40;
-/** Marks a value that JSON lacks, as in src/codec/json.ts. */
+/** Marks a value that JSON cannot represent, as in src/codec/json.ts. */
 const TAG = /^\$(?:date|bigint|bytes|map|set|number|undefined)$/;
 const TITLES = new Map([
   ["$fields", "Fields"],

@@ -128,7 +128,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/data/rows", guard, "operate"),
     summary:
-      "Returns a page of a table, `$fields` or `$timers`. With `index`, the rows are in its order, and `prefix` selects its first values. To continue, pass its `next` as `after`",
+      "Returns a page of a table, `$fields` or `$timers`. With `index`, rows are in index order, and `prefix` matches the leading values. To continue, pass `next` as `after`",
     request: { query: pageQuery },
     responses: returns(pageSchema),
   }, async (c) => {
@@ -176,7 +176,7 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...post("/data/call", parts, MAX_BODY_BYTES),
     summary:
-      "Runs a command or query, on behalf of `caller` if given. `kind` is needed if both have the name",
+      "Runs a command or query, on behalf of `caller` if given. Set `kind` if the name is ambiguous",
     request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
     responses: returns(callResultSchema),
   }, async (c) => {
@@ -272,7 +272,7 @@ function findMethods(
   if (found !== undefined && other === undefined) return found;
   const reason = found === undefined
     ? `expected one of ${all.flatMap(Object.keys).join(", ")}`
-    : "it is both a command and a query, so specify the kind";
+    : "it is both a command and a query, so set the option `kind`";
   throw new HttpError(400, "badRequest", `Cannot call ${name}: ${reason}`);
 }
 

@@ -9,7 +9,7 @@ import type { MemberId } from "../types.ts";
 export class Quiescence {
   /** Whether this member ignores ticks. Candidates never quiesce. */
   isQuiesced = false;
-  /** Ticks for which this leader has been idle. */
+  /** How many ticks this leader has been idle. */
   idleTicks = 0;
   /** Last index of this leader's log at the last tick. */
   lastIndex = 0;
@@ -20,8 +20,8 @@ export class Quiescence {
   /** Members that have responded since this leader woke, or are known absent. */
   readonly accountedFor: Set<MemberId> = new Set();
   /**
-   * Members that did not respond before this leader quiesced. They may lack
-   * entries. Empty while awake, and on followers.
+   * Members that did not respond before this leader quiesced. They may be
+   * missing entries. Empty while awake, and on followers.
    */
   absent: readonly MemberId[] = NO_MEMBERS;
 

@@ -22,15 +22,13 @@ interface PendingRead extends ReadRequest {
 }
 
 /**
- * Reads that wait for a quorum to confirm the leadership. Heartbeats go out in
- * rounds whose numbers are unique within a term, so a late response cannot
- * confirm a newer read (H96). A response also confirms all earlier rounds, and
- * reads that arrive between two rounds share the next one.
+ * Reads waiting for a quorum to confirm the leader. Heartbeats go out in rounds
+ * whose numbers are unique within a term, so a late response cannot confirm a
+ * newer read (H96). A response also confirms all earlier rounds, and reads that
+ * arrive between two rounds share the next one.
  */
 export class ReadOnly {
-  /**
-   * Reads that wait until the leader has committed an entry of its term (H93).
-   */
+  /** Reads waiting for the leader to commit an entry of its term (H93). */
   held: ReadRequest[] = [];
   /**
    * Reads whose round is in progress or starts next, in the order of their
@@ -41,7 +39,7 @@ export class ReadOnly {
   readonly #acked: Map<MemberId, number> = new Map();
   /** Number of the newest round; 0 before the first. */
   #round = 0;
-  /** Whether reads wait for round `#round + 1`. */
+  /** Whether reads are waiting for round `#round + 1`. */
   #isRoundDue = false;
   readonly #self: MemberId;
   /**
@@ -60,12 +58,12 @@ export class ReadOnly {
     return this.held.length + this.#pending.length;
   }
 
-  /** Whether reads wait for a round that has not started yet. */
+  /** Whether reads are waiting for a round that has not started yet. */
   get isRoundDue(): boolean {
     return this.#isRoundDue;
   }
 
-  /** Whether reads wait for a quorum to respond to a round of heartbeats. */
+  /** Whether reads are waiting for a quorum to answer a heartbeat round. */
   get hasPending(): boolean {
     return this.#pending.length > 0;
   }
@@ -79,7 +77,7 @@ export class ReadOnly {
 
   /**
    * Returns the round number for heartbeats that are sent now, or 0 if no reads
-   * wait for a round. Starts a new round if a read needs one.
+   * are waiting. Starts a new round if a read needs one.
    */
   nextRound(): number {
     if (this.#isRoundDue) {
@@ -128,14 +126,14 @@ export class ReadOnly {
  */
 export class LeaderLease {
   /**
-   * Ticks for which this member still ignores all candidates except
+   * Ticks left during which this member ignores all candidates except
    * `grantedTo`. It does not campaign either, unless the leader transfers
    * leadership to it. A change of role or term does not end the grant.
    */
   ignoreCandidateTicks: number;
   /**
    * The leader to which this member last granted a lease; `null` if it
-   * has granted none since its start.
+   * has granted none since it started.
    */
   grantedTo: MemberId | null = null;
   /**

@@ -48,7 +48,7 @@ export class LeaderStates<State> {
 
 interface LeaderWatch {
   /**
-   * Number of consecutive ticks in which each member lacked entries. The core's
+   * Number of consecutive ticks in which each member was behind. The core's
    * own counter is never higher, because the core resets it after each short
    * round of replication.
    */

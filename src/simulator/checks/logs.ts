@@ -82,7 +82,7 @@ export class LogPrefix {
 export interface CommonLog {
   readonly committed: LogPrefix;
   /**
-   * The prefix digest at `entry` for a witness. Witnesses lack the payload, so
+   * The prefix digest at `entry` for a witness. Witnesses have no payload, so
    * the digest comes from a member with the full entry.
    *
    * @param previous Digest of the log before the entry.

@@ -330,6 +330,6 @@ export function checkCounted(
   if (log?.digestAt(index) === committed.digestAt(index)) return;
   fail(
     "lostDisk",
-    `Member ${candidate} counts the vote of ${voter}, whose disk was lost, but lacks some of the ${index} committed entries that ${voter} had acknowledged`,
+    `Member ${candidate} counts the vote of ${voter}, whose disk was lost, but is missing some of the ${index} committed entries that ${voter} had acknowledged`,
   );
 }

@@ -370,9 +370,9 @@ export class Oracle {
         `Leader ${member.id} of term ${core.term} replaces entries of its log from ${first.index} on`,
       );
     }
-    // The sender may lack commits of later terms, so check only those up to its
-    // own term. That is the member's term, unless this Ready changes it. Then
-    // the last entry's term is a safe lower bound.
+    // The sender may not know commits of later terms, so check only those up to
+    // its own term. That is the member's term, unless this Ready changes it.
+    // Then the last entry's term is a safe lower bound.
     const isTermKnown = hardState === undefined ||
       hardState.term === member.disk.hardState.term;
     const term = isTermKnown ? core.term : entries.at(-1)?.term ?? 0;

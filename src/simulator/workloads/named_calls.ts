@@ -1,6 +1,6 @@
 /**
  * Calls a defined machine through `member.commands` and `member.queries`. If
- * the member lacks the method, as witnesses and older releases do, the call is
+ * the member has no such method (a witness or an older release), the call is
  * sent untyped, and the group must refuse or forward it.
  *
  * @module

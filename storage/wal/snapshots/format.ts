@@ -1,5 +1,5 @@
 /**
- * Defines the bytes of a stored snapshot, format version 1. Integers are little
+ * Defines the on-disk format of a snapshot, version 1. Integers are little
  * endian. `u64` and `crc(bytes, seed)` are the same as in the format of the
  * log.
  *

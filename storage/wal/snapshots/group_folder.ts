@@ -1,5 +1,5 @@
 /**
- * Manages the directory with the snapshots of one group.
+ * Manages the directory that holds one group's snapshots.
  *
  * @module
  */
@@ -20,7 +20,10 @@ import {
 
 const TEMPORARY_NAME = /^(\d{16})-\d+(-[0-9a-f]{32})?\.part$/;
 const GONE_NAME = /\.(snap|part)\.gone$/;
-/** Captures the index of any file of a snapshot, and marks an unusable one. */
+/**
+ * Matches any snapshot file. Captures its index, and the suffix of an unusable
+ * file.
+ */
 const ANY_NAME = /^(\d{16})-.*\.(?:snap|part)(\.gone|\.damaged)?$/;
 
 /** Returns the index of a stored snapshot, damaged or not. */

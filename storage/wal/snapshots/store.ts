@@ -1,6 +1,6 @@
 /**
  * Stores the snapshots of all groups of a data directory in files. See
- * `format.ts` for their bytes.
+ * `format.ts` for the file format.
  *
  * Files are renamed into place only when complete and durable, so an incomplete
  * `.snap` file is corrupt. The log, not the store, determines which snapshot a
@@ -66,7 +66,7 @@ const DEFAULT_RETAIN = 2;
  * needs a file handle.
  */
 const MAX_FLUSHES = 32;
-/** Name of the directory with the snapshots of a group. */
+/** Matches the name of a group's snapshot directory. */
 export const GROUP_NAME: RegExp = /^[1-9]\d{0,15}$/;
 
 /**
@@ -142,7 +142,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Removes files that earlier processes left, except resumable temporary
+   * Removes files left behind by earlier processes, except resumable temporary
    * files. Runs in the background.
    */
   sweep(): void {
@@ -240,18 +240,16 @@ export class SnapshotStore {
 
   /**
    * Renames a damaged file to `….damaged` for later analysis. The store never
-   * reads it again. Resolves with the new path when the rename is durable.
+   * reads it again. Resolves when the rename is durable.
    *
    * @throws {RaftError} `storageFailed`.
    */
-  async quarantine(file: StoredSnapshotFile): Promise<string> {
+  async quarantine(file: StoredSnapshotFile): Promise<void> {
     const folder = this.#folder(file.group);
-    const path = `${file.path}.damaged`;
     await this.#change(folder.path, () => {
-      this.#fileSystem.rename(file.path, path);
+      this.#fileSystem.rename(file.path, `${file.path}.damaged`);
       folder.forget(file.path);
     });
-    return path;
   }
 
   /**
@@ -344,8 +342,8 @@ export class SnapshotStore {
         try {
           await this.#syncFolders(folder.path);
         } finally {
-          // Track the file even if the sync failed for lack of a handle, so
-          // that `prune` eventually removes it.
+          // Track the file even if the sync failed because no handle was free,
+          // so that `prune` eventually removes it.
           if (this.#failure === undefined) {
             folder.add(wholeFile(path, header, footer));
           }

@@ -22,8 +22,8 @@ import type { FileCheck } from "../../node/file_guard.ts";
 import { ChunkReader } from "./chunk_reader.ts";
 
 /**
- * Number of bytes between two syncs. A single large sync would delay the
- * flushes of the log for a long time.
+ * Bytes written between syncs. A single large sync would delay the flushes of
+ * the log for a long time.
  */
 const SYNC_STEP_BYTES = 1 << 20;
 
@@ -84,7 +84,7 @@ export class TemporaryFile {
    * Continues an existing file after its last valid chunk. All chunks are
    * verified, because some may have been lost in a power failure.
    *
-   * @returns `undefined` if the file is a temporary file of another snapshot.
+   * @returns `undefined` if the file is the temporary file of another snapshot.
    */
   static async resume(
     place: TemporaryPlace,

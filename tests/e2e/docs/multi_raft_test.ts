@@ -4,6 +4,7 @@ import { resolve } from "node:path";
 import { it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
+import { moveGroup } from "@balsa/raft/admin";
 import { sign } from "hono/jwt";
 import { noop } from "../../../src/util/tasks.ts";
 import { findBlock } from "../../support/e2e/docs/runbooks.ts";
@@ -45,7 +46,7 @@ it(`the client in ${PAGE} follows its tenant through moves`, async () => {
       /\b([78])00([12])\b/g,
       (_, kind, n) => `${ports[2 * (kind - 7) + (n - 1)]}`,
     );
-  for (const name of ["machine.ts", "service.ts", "client.ts", "move.ts"]) {
+  for (const name of ["machine.ts", "service.ts", "client.ts"]) {
     writeFileSync(`${cwd}/${name}`, localize(tutorialFile(name, PAGE)));
   }
   const client = localize(tutorialFile("client.ts", PAGE));
@@ -103,7 +104,13 @@ it(`the client in ${PAGE} follows its tenant through moves`, async () => {
   };
 
   await moveUnderLoad(() => balsa(move));
-  await moveUnderLoad(() => run(deno("move.ts")));
+  const adminAt = (port: number) => ({
+    url: localize(`http://127.0.0.1:${port}/admin`),
+    headers: { authorization: `Bearer ${env.ADMIN_TOKEN}` },
+  });
+  await moveUnderLoad(async () => {
+    await moveGroup("acme", { from: adminAt(8002), to: adminAt(8001) });
+  });
   assertEquals(await total(await open({ home: "west" })), totals.length);
   await moveUnderLoad(() => balsa(move));
 

@@ -37,7 +37,7 @@ describe("SQL whose result depends on the process", () => {
     ]);
     await store("sqlite_version()");
     await store("CAST(0.1 + 0.2 AS TEXT)");
-    // Deno lacks the math functions, and only Bun has this DELETE. They must also
+    // Deno has no math functions, and only Bun has this DELETE. They must also
     // work when a follower knows them well enough to pass them to the leader.
     await cluster.member(1).lead();
     await store("sin(1) + pow(2, 0.5)", [2, 3, 2, 3, 2, 3]);

@@ -30,8 +30,8 @@ export interface Step {
   /** A role, as in {@linkcode findFile}. */
   readonly file: string;
   /**
-   * `replace` puts a current copy in the file's place, and `revert` one that
-   * lacks a write. `link` moves the file and leaves a symbolic link. `open` runs
+   * `replace` puts a current copy in the file's place, and `revert` an
+   * older one. `link` moves the file and leaves a symbolic link. `open` runs
    * SQLite, `checkpoint` also empties the journal and never closes it, and
    * `neighbor` opens a storage beside the file.
    */

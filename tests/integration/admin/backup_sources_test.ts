@@ -141,7 +141,9 @@ describe("scheduled backups of several groups", () => {
         const { catalog, host } = await hosts.start(1);
         await (await catalog.create("a", { ifMissing: true })).stop();
         void scheduleBackups(catalog, options);
-        await until(() => describeOverdue([host]).includes('lack group "a"'));
+        await until(() =>
+          describeOverdue([host]).includes('not include group "a"')
+        );
         await host.stop();
         return await options.to.list();
       };
@@ -164,7 +166,7 @@ describe("scheduled backups of several groups", () => {
       await passPeriods(keep);
       await failed.stop();
       await passPeriods(keep + 1);
-      assertMentions(describeOverdue([host]), 'lack group "a"');
+      assertMentions(describeOverdue([host]), 'not include group "a"');
       const counts =
         () => [to.count(failed.group), to.count(later.group), to.files.size];
       assertEquals(counts(), [keep, 2 * keep, 2 * keep]);

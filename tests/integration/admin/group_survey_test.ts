@@ -232,3 +232,23 @@ for (const options of [{}, WITH_WITNESS]) {
       }
     }));
 }
+
+it("a problem that several members share is listed once", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    await all[0].catalog.create("a");
+    for (const { host } of all.slice(1)) await host.stop();
+    const restarted = await Promise.all(
+      [2, 3].map((id) => hosts.start(id, { newMachine: fail })),
+    );
+    for (const { host } of restarted) adminApp(host);
+    await sleep(5_000);
+    assertMentions(
+      await runCli(adminApp(all[0].host), "groups"),
+      "not running on members 2, 3",
+    );
+    const app = adminApp(present(restarted[0]).host, { token: TOKEN });
+    const { message } = (await (await app.request("/readyz?groups=all")).json())
+      .error;
+    assertMatch(message, /number:\d+ \(send a token to see its name\)/);
+  }));

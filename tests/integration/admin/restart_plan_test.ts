@@ -192,13 +192,13 @@ describe("GET /restart-plan", () => {
   });
 });
 
-it("the plan warns about the last old voter of a named group", () =>
+it("the plan warns about the last old voter of named groups", () =>
   withHosts(3, async (hosts) => {
     const all = await hosts.startAll((id) => ({
       newMachine: (name) =>
         Object.assign(
           new KvMachine(),
-          id < 3 && name === "c" && { commandVersion: 2 },
+          id < 3 && name !== "a" && { commandVersion: 2 },
         ),
     }));
     for (const name of ["a", "b", "c"]) await all[0].catalog.create(name);
@@ -208,6 +208,6 @@ it("the plan warns about the last old voter of a named group", () =>
         (await call(app, "GET /restart-plan")).json.members;
       const noted = plan.filter(({ note }) => note !== undefined);
       assertEquals(noted.map(({ id }) => id), [3]);
-      assertMentions(noted[0]?.note, "version 1 in group c", "irreversible");
+      assertMentions(noted[0]?.note, 'in groups "b", "c".', "irreversible");
     }
   }));

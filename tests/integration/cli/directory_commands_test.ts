@@ -381,9 +381,9 @@ describe("balsa repair", () => {
       const cases = [
         [
           early,
-          /keep the records of destroyed members .* that are intact: 1\n.*refuse/,
+          /keep the intact records of destroyed members: 1\n.*refuse/,
         ],
-        [late, /lose all records of destroyed members .*\n.*refuse/],
+        [late, /lose all records of destroyed members\n.*refuse/],
       ] as const;
       for (const [directory, shown] of cases) {
         assertMatch((await balsa("repair", directory)).out, shown);

@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import type { Catalog } from "@balsa/raft/catalog";
+import { verifyBackup } from "@balsa/raft/recovery";
 import {
   has,
   type KvGroup,
@@ -48,7 +49,8 @@ function withTenant(test: (setup: Setup) => Promise<void>): Promise<void> {
 describe("balsa groups backup and restore", () => {
   it("replace a group once for each idempotency key", () =>
     withTenant(async ({ catalog, file, groups, log }) => {
-      assertMentions(await groups("backup", NAME, file), "verified");
+      assertMentions(await groups("backup", NAME, file), `group "${NAME}" in`);
+      assertMentions((await balsa("verify-backup", file)).out, `"${NAME}",`);
       for (const [key, isKept] of [["1", false], ["1", true], ["2", false]]) {
         await put(present(catalog.get(NAME)), "later");
         const flags = ["--replace", `--idempotency-key=${key}`];
@@ -65,14 +67,20 @@ describe("balsa groups backup and restore", () => {
   it("clone from a cluster's backup, and report refusals during the upload", () =>
     withTenant(async ({ catalog, file, groups }) => {
       await operate(catalog, "backup", file);
+      assertMentions((await balsa("verify-backup", file)).out, ", 2 groups\n");
       const restore = (name: string, ...flags: string[]) =>
         groups("restore", name, file, "--json", ...flags);
-      assertMentions(await restore(NAME), "groupExists");
+      assertMentions(await restore(NAME), "groupExists", "use --replace");
       assertMentions(await restore("copy"), "badRequest", "no group");
+      assertMentions(await groups("restore", "copy", file), "with --from");
       await restore("copy", "--from", NAME);
       assert(await has(catalog.get("copy"), "z"));
       writeFileSync(file, readFileSync(file).fill(7, 9_000, 9_001));
-      assertMentions(await restore(NAME, "--replace"), '"corrupt"');
+      assertMentions(
+        await restore(NAME, "--replace"),
+        '"corrupt"',
+        "Cannot restore group",
+      );
       assert(await has(catalog.get(NAME), "z"));
     }));
 
@@ -96,6 +104,23 @@ describe("balsa groups backup and restore", () => {
       assertMentions(err, `--idempotency-key ${key}`);
     });
   });
+
+  it("name flags in errors, like balsa restore", () =>
+    withTenant(async ({ catalog, file }) => {
+      await operate(catalog, "backup", file);
+      const { manifest } = await verifyBackup(file);
+      const restore = async (flag: string) =>
+        (await balsa(
+          ...["restore", file, `--data=${file}.data`, "--address=a:1", flag],
+          `--deployment=${manifest.deployment}`,
+        )).err;
+      assertMentions(await restore("--json"), 'name with --same-deployment"');
+      assertMentions(
+        await restore(`--skip-revisions=${10 ** 14}`),
+        ": --skip-revisions is",
+      );
+      assertMentions(await restore("--members=1=a:1,1=b:1"), ": --members has");
+    }));
 
   it("are what balsa restore suggests for a tenant's backup", () =>
     withTenant(async ({ file, groups }) => {

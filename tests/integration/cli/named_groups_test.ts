@@ -138,8 +138,8 @@ describe("the offline commands with a catalog", () => {
   });
 
   it("force-new-cluster names a tenant of which nothing has survived", async () => {
-    const directory = copy("2", "lacking");
-    const storage = onDisk("lacking");
+    const directory = copy("2", "incomplete");
+    const storage = onDisk("incomplete");
     await storage.open({ deployment: "catalog" });
     await storage.destroyGroup(1_000_001);
     await storage.close();
@@ -165,7 +165,7 @@ describe("the offline commands with a catalog", () => {
       ...["force-new-cluster", path("quorum-2"), "--id=9", "--deployment=new"],
       ...["--other", path("quorum-1")],
     );
-    assertMentions(out + err, "Start them without this command");
+    assertMentions(out + err, "Start the survivors without this command");
   });
 
   it("force-new-cluster reuses no group number, however few revisions it is told to skip", async () => {
@@ -301,10 +301,10 @@ describe("the offline commands with a catalog", () => {
     assertMatch(out, /would keep all known entries of groups "/);
   });
 
-  it("restore takes the tenant that a partial backup lacks from an earlier one", async () => {
+  it("restore takes a partial backup's missing tenant from an earlier one", async () => {
     const last = present(NAMES.at(-1));
     const verified = await balsa("verify-backup", path("partial"));
-    assertMentions(verified.out, '"acme"', `lacks group "${last}"`);
+    assertMentions(verified.out, '"acme"', `not include group "${last}"`);
     const { code, err, out } = await balsa(
       ...["restore", path("partial"), "--other", path("complete"), "--id=9"],
       ...[
@@ -315,7 +315,7 @@ describe("the offline commands with a catalog", () => {
         addressOf(1),
       ],
     );
-    assertEquals([code, out.includes("lacks")], [0, false], err);
+    assertEquals([code, out.includes("not include")], [0, false], err);
     assertMentions(out, "has moved", "move-tenant.md");
     await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
   });
@@ -333,9 +333,9 @@ describe("the offline commands with a catalog", () => {
     });
   });
 
-  it("verify-backup warns of a backup that lacks every tenant", async () => {
+  it("verify-backup warns of a backup without any tenants", async () => {
     const { out } = await balsa("verify-backup", path("bare"));
-    assertMatch(out, /^warning: the backup lacks .*"acme"/m);
+    assertMatch(out, /^warning: the backup does not include .*"acme"/m);
   });
 
   it("restore does not mix the tenants of two clusters", async () => {

@@ -18,7 +18,7 @@ const empty = () => ({}) as Input;
 
 const TEAM = z.object({ members: z.array(z.string()) });
 
-/** Each puts `team` into an input that lacks one. */
+/** Each puts `team` into an input that has none. */
 const SCHEMAS: Record<string, (team: Input["team"]) => Schema<Input>> = {
   "a default": (team) => z.object({ team: TEAM.default(team) }),
   "a prefault": (team) =>

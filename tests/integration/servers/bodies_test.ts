@@ -24,7 +24,7 @@ const SIZES = [10, 20_000];
 
 for (const [name, path] of Object.entries(ROUTES)) {
   const chunkedHead = head(`POST ${path}`, CHUNKED);
-  /** Requests that lack their end, although their body is valid JSON. */
+  /** Requests that are cut short, although their body is valid JSON. */
   const truncated = SIZES.map((size) => call("x".repeat(size))).flatMap(
     (body) => [
       post(path, `${body} `).slice(0, -1),

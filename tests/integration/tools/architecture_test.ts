@@ -519,7 +519,7 @@ describe("Module graph", () => {
 
 describe("The library", () => {
   // The compiler accepts these, and the tests on Node do not reach every line.
-  it("uses no static methods that Node 20 lacks, except for SQLite", () => {
+  it("uses no static methods that are missing in Node 20, except for SQLite", () => {
     const newer =
       /\b(?:Array\.fromAsync|Error\.isError|Iterator\.from|(?:Map|Object)\.groupBy|Promise\.(?:try|withResolvers)|RegExp\.escape)[(<]/;
     const users = globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])

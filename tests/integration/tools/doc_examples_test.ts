@@ -41,7 +41,7 @@ describe("the examples in doc comments", () => {
     );
   });
 
-  it("use no global that one of the runtimes lacks", () => {
+  it("use no global that is missing in one of the runtimes", () => {
     assertNone(({ code }) => code.match(/\b(?:Deno|Bun)\.\w+/g) ?? []);
   });
 });

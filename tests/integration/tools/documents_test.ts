@@ -122,9 +122,13 @@ describe("the code in the guides", () => {
   const imports = /(?<= from ")(?!node:)(?:@[\w-]+\/)?\w[\w-]*/g;
 
   for (const tab of ["Deno", "Bun", "npm"]) {
-    it(`imports only what its page or the quick start installs with ${tab}`, () => {
+    it(`imports only what its page or its prerequisites install with ${tab}`, () => {
       const missing = globSync("docs/*/*.md").flatMap((page) => {
-        const installed = [page, "docs/getting-started/quick-start.md"]
+        const pages = [page, "docs/getting-started/quick-start.md"];
+        if (read(page).includes("service.md#set-up-the-project")) {
+          pages.push("docs/getting-started/service.md");
+        }
+        const installed = pages
           .flatMap((path) => read(path).split("```"))
           .filter((block) => block.startsWith(`sh [${tab}]`))
           .flatMap((block) => block.split(/\s/))

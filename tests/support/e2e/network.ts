@@ -154,7 +154,7 @@ export class Network {
     }));
   }
 
-  /** Falls back to wirefilter if the kernel lacks the module netem. */
+  /** Falls back to wirefilter if the kernel has no netem module. */
   async prepareDelay(): Promise<void> {
     try {
       this.delay(true);

@@ -50,7 +50,7 @@ export class StalePatchError extends Error {
  * equals the new one.
  */
 export function patchedFiles(
-  mutant: Mutant,
+  mutant: Pick<Mutant, "id" | "patches">,
   read: (file: string) => string,
 ): Map<string, string> {
   const files = new Map<string, string>();

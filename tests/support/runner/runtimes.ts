@@ -17,7 +17,12 @@ import { requires } from "../requires.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
 import { addCounts, type Counts, NO_COUNTS } from "./report.ts";
-import { findBatch, needsNode24, type Runtime } from "./tiers.ts";
+import {
+  findBatch,
+  needsNode24,
+  type Runtime,
+  SIMULATOR_RUNS,
+} from "./tiers.ts";
 
 /** Options of {@linkcode runTests}. */
 export interface TestOptions {
@@ -76,8 +81,8 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
   },
 
   node(batches, scratch, flags) {
-    // Node 20 cannot load TypeScript, and lacks `Set` methods that the real
-    // @std/assert calls.
+    // Node 20 cannot load TypeScript, and is missing `Set` methods that the
+    // real @std/assert calls.
     writeFileSync(join(scratch, "package.json"), `{ "type": "module" }`);
     bundle(
       ...[
@@ -131,7 +136,7 @@ export async function runTests(
 /**
  * Rewrites the `using` declarations in the folder's bundles, because Node 20
  * cannot parse them and `deno bundle` has no option for a target. Nothing is
- * polyfilled, so a test still fails if the library calls an API that Node 20 lacks.
+ * polyfilled, so a test still fails if the library needs a newer API.
  */
 function lowerUsing(folder: string): void {
   const bundles = readdirSync(folder)
@@ -160,8 +165,11 @@ function writeBatches(
         sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0),
       0,
     );
+  // The simulator's runs are small files, but take the longest.
+  const rankOf = (name: string) => name.startsWith(SIMULATOR_RUNS) ? 0 : 1;
   const groups = [...Map.groupBy(files, findBatch)]
-    .sort(([, a], [, b]) => sizeOf(b) - sizeOf(a));
+    .sort(([, a], [, b]) => sizeOf(b) - sizeOf(a))
+    .sort(([a], [b]) => rankOf(a) - rankOf(b));
   return groups.map(([name, files], index) => {
     const module = join(folder, `batch_${index}_test.ts`);
     writeFileSync(module, generateModule(runtime, files));

@@ -82,7 +82,26 @@ const JOINED_BATCHES = [
   ["storage/common", "storage/kv", "storage/memory_test.ts", "storage/node"],
 ];
 
-/** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
+/** The folder with the slowest tests that run in process. */
+export const SIMULATOR_RUNS = "tests/integration/simulator/runs";
+
+/**
+ * These files of {@linkcode SIMULATOR_RUNS} get separate processes, so that the
+ * folder uses several cores. Each part takes about as long as the remaining files.
+ */
+const SIMULATOR_PARTS = [
+  ["bank"],
+  [
+    "batches",
+    "class_upgrades",
+    "defined_machines",
+    "machines",
+    "remote_client",
+  ],
+  ["bandwidth", "hosts", "middlebox", "real_links"],
+];
+
+/** Returns true if the file imports `node:sqlite`, which is not in Node 20. */
 export function needsNode24(file: string): boolean {
   return /^tests\/\w+\/(?:(?:golden\/|storage\/kv\/|simulator\/)?sqlite|cli\/purge|catalog\/resources)/
     .test(file);
@@ -135,6 +154,10 @@ export function findBatch(file: string): string {
   if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
     return file;
   }
+  const part = SIMULATOR_PARTS.find((names) =>
+    names.some((name) => file === `${SIMULATOR_RUNS}/${name}_test.ts`)
+  );
+  if (part !== undefined) return `${SIMULATOR_RUNS}/{${part}}`;
   const joined = JOINED_BATCHES.find((names) =>
     names.some((name) => folder === `tests/unit/${name}`)
   );

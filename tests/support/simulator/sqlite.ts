@@ -110,7 +110,7 @@ export class SqliteScenario implements Scenario {
         }
       }
     });
-    await deployment.runUntil("progress", RECOVERY_MS, () => this.#lacking());
+    await deployment.runUntil("progress", RECOVERY_MS, () => this.#obstacle());
     let first: Uint8Array | undefined;
     for (const [{ number }, machine] of this.#machines) {
       const content = readFileSync(machine.state.file.path);
@@ -213,7 +213,7 @@ export class SqliteScenario implements Scenario {
     );
   }
 
-  #lacking(): string | null {
+  #obstacle(): string | null {
     for (const [{ host, number }, { isApplying, summary }] of this.#machines) {
       const isCurrent = summary.version === this.#checksums.length - 1;
       if (!this.#databases.has(host) || isApplying || !isCurrent) {

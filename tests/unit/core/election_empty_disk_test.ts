@@ -1,6 +1,6 @@
 /**
  * Symptom: the disk of an initial member was replaced with an empty one. The
- * member then helped to elect a candidate that lacked some of the entries that
+ * member then helped to elect a candidate without some of the entries that
  * the member had acknowledged before.
  *
  * Cause: the member trusted a leader's commit index to decide that it had all

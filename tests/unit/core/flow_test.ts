@@ -33,7 +33,7 @@ function appendSizes(messages: readonly Message[], to: MemberId): number[] {
   );
 }
 
-/** Creates a group in which member 3 lacks many entries of 4 KiB. */
+/** Creates a group in which member 3 is missing many entries of 4 KiB. */
 function lagging(count: number): [FakeHostCluster, Timeline] {
   // With at most two appends in flight, the entries need several round trips.
   const cluster = new FakeHostCluster(3, { config: { maxInflightCount: 2 } });

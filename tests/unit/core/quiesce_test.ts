@@ -86,7 +86,7 @@ describe("an idle group", () => {
 
   it("stays awake while work is pending", () => {
     const busy: Record<string, (cluster: FakeHostCluster) => void> = {
-      "a member lacks entries": (cluster) => {
+      "a member is missing entries": (cluster) => {
         cluster.drop = (m) => m.type === "appendEntries" && m.to === 3;
         cluster.node(1).propose([bytes("b")]);
       },
@@ -435,7 +435,7 @@ describe("a group with a member that does not respond (H107)", () => {
     }
   });
 
-  it("stays awake while another member responds but lacks entries", () => {
+  it("stays awake while another member responds but is missing entries", () => {
     const [cluster, time] = idle(5);
     cluster.drop = (m) =>
       m.from === 5 || m.to === 5 || m.type === "appendEntries" && m.to === 4;

@@ -80,7 +80,7 @@ describe("startCustomMember() with a missing or wrong option", () => {
   };
   const cases: readonly (readonly [string, object, string])[] = [
     ["no machine", { machine: undefined }, '"machine" is missing'],
-    ["no `apply`", { machine: unable }, "machine lacks apply"],
+    ["no `apply`", { machine: unable }, "machine is missing apply"],
     [
       "no schema",
       { machine: { ...unable, apply: () => [], command: undefined } },
@@ -91,7 +91,11 @@ describe("startCustomMember() with a missing or wrong option", () => {
     ["an empty deployment", { deployment: "" }, "deployment has 0"],
     ["a number as address", { address: 9001 }, "address is 9001"],
     ["no storage", { storage: undefined }, "storage is missing"],
-    ["a partial storage", { storage: { open() {} } }, "storage lacks write, "],
+    [
+      "a partial storage",
+      { storage: { open() {} } },
+      "storage is missing write, ",
+    ],
     ["no transport", { transport: null }, "transport is null"],
     ["an empty clock", { clock: {} }, "clock is an object"],
   ];

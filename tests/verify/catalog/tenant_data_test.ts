@@ -240,7 +240,7 @@ async function keepsUnclaimed(storage: string, lost: string, hasOld: boolean) {
     const error = await hosts.balsa(3, `groups create ${name}`, {
       fails: true,
     });
-    assertMatch(error, /exists already/);
+    assertMatch(error, /already exists/);
     if (replaced.includes(name)) continue;
     assertMatch(error, mention);
     const create = () => hosts.call(3, "createIfMissing", name);

@@ -18,8 +18,8 @@ export function kvOnStorage(kind: StorageKind): Variant {
         .replaceAll("/orders/1", "/kv/order")
         // The pages show one group, whereas the tools name all three here.
         .replace(
-          /^orders\.backup: .*\n/,
-          '$&  with the named groups "2", "3"\n',
+          /^(orders\.backup: .*), group 1, .*\n/,
+          '$1, 3 groups\n  groups 1, "2", "3"\n',
         )
         .replace(
           /^group 1(: member .*\n) {2}its log .*/m,

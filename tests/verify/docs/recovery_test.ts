@@ -49,7 +49,7 @@ describe("a restore into the wrong kind of storage", () => {
             const log = await run(`${LOG}; rm -r data/server-1`);
             assertMatch(
               log,
-              /wrong restore.*--storage[^]*^exit code [1-9]/m,
+              /restore again.*--storage[^]*^exit code [1-9]/m,
               log,
             );
           }

@@ -80,7 +80,7 @@ type Values = ReturnType<
 /**
  * Parses the command line.
  *
- * @throws {TypeError} If an option is unknown, lacks its value, or has a wrong
+ * @throws {TypeError} If an option is unknown, has no value, or has a wrong
  * value.
  */
 export function parseArguments(words: readonly string[]): ExploreArguments {

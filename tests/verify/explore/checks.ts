@@ -128,7 +128,7 @@ function checkCompleteness(leader: Facts, other: Facts): void {
   for (const [i, entry] of other.decided.entries()) {
     if (leader.log[i] === entry) continue;
     throw new Violation(
-      `Leader completeness: member ${leader.member} leads term ${leader.term} but lacks entry ${
+      `Leader completeness: member ${leader.member} leads term ${leader.term} but is missing entry ${
         i + 1
       } ${entry}, which is committed on member ${other.member}`,
     );

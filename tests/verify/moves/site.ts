@@ -25,6 +25,14 @@ const SETUPS = [
   ["bun", "wal"],
   ["node24", "sqlite"],
 ] as const;
+/**
+ * By default, Bun lets garbage grow to more than half of the live memory, which
+ * cannot be told from a buffered copy.
+ */
+const FLAGS: Partial<Record<string, string[]>> = {
+  bun: ["--smol"],
+  deno: ["--unstable-kv"],
+};
 export const SITE_SIZE = SETUPS.length + 1;
 /** A tenant in each cluster that stays where it is. */
 export const NEIGHBOR = "kv-neighbor";
@@ -38,7 +46,7 @@ export function buildCommands(): Command[] {
   const host = bundleOf("tests/verify/moves/host.ts");
   return [
     ...SETUPS.map(([runtime]) =>
-      commandFor(runtime, ...runtime === "deno" ? ["--unstable-kv"] : [], host)
+      commandFor(runtime, ...FLAGS[runtime] ?? [], host)
     ),
     ...RUNTIMES.map((runtime) =>
       commandFor(runtime, bundleOf("src/cli/main.ts"))

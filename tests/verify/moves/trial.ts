@@ -367,7 +367,7 @@ export class Trial {
     }
   }
 
-  /** A new group must never lack anything that an older one has acknowledged. */
+  /** A new group must have everything that an older one has acknowledged. */
   #checkSightings(writers: readonly Writer[], last: number): void {
     const seen = this.#sightings.filter((it) =>
       it.summary && it.rank > this.#original

@@ -53,7 +53,7 @@ describe("the checks of a soak run", () => {
     }
   });
 
-  it("find a backup that is stale or lacks a job", () => {
+  it("find a backup that is stale or is missing a job", () => {
     const [ledger, stats] = [finishOneJob(), { ...NONE, ready: 1 }];
     assertEquals([...ledger.checkBackup(stats, [JOB], 1)], []);
     assertMatch([...ledger.checkBackup(stats, [], 1)].join(), /missing/);

@@ -191,7 +191,7 @@ export class Load {
   }
 
   #recordFailure(error: unknown, overlapsPurge = false): Failure {
-    // A lagging follower installs a snapshot that lacks the purged results.
+    // A lagging follower installs a snapshot without the purged results.
     const isErased = overlapsPurge && isRaftError(error, "sessionExpired");
     if (!isRaftError(error) || !(error.retryable || isErased)) {
       this.violations.push(`${new Date().toISOString()} ${error}`);

@@ -63,7 +63,7 @@ const GOOD: readonly Edit[] = [
   ["machine.ts", "attempts: 0", "$&, priority: 1"],
 ];
 
-/** The dead letters of the first release lack what this one requires. */
+/** The first release's dead letters are missing what this one requires. */
 const REFUSED: readonly Edit[] = [
   ...GOOD,
   ["machine.ts", "priority: z.int().optional()", "priority: z.int()"],

@@ -7,7 +7,7 @@ const INSERT = "INSERT INTO items (rowid, v) VALUES (?1, json_array(?1, 0))";
 const NEAREST = "SELECT rowid FROM items WHERE v MATCH '[99, 0]' AND k = 1";
 
 describe("An extension", () => {
-  it("works on Deno, Bun and Node, even if the leader lacks it", async () => {
+  it("works on Deno, Bun and Node, even if the leader does not have it", async () => {
     const path = getLoadablePath();
     await using cluster = await startCluster({ extensions: [path] });
     const [deno, bun] = [cluster.member(1), cluster.member(2)];

@@ -10,7 +10,7 @@ describe("Database files in a cluster of Deno, Bun and Node", () => {
     await cluster.member(2).exec(`
       CREATE TABLE floats (a); CREATE INDEX texts ON floats (CAST(a AS TEXT));
       CREATE TABLE angles (a); CREATE INDEX sines ON angles (sin(a))`);
-    // Deno leads although it lacks `sin`. Repeated statements are forwarded to it.
+    // Deno leads but has no `sin`. Repeated statements are forwarded to it.
     await cluster.member(1).lead();
     for (const id of [...IDS, ...IDS]) {
       const insert = (table: string) =>

@@ -23,7 +23,7 @@ import {
   WineProcess,
 } from "./wine.ts";
 
-/** What a fresh clone lacks. */
+/** Files that are not in a fresh clone. */
 const GENERATED = /^(?:\.git|coverage|data|dist|node_modules|deno\.\w+\.\w+)$/;
 const TESTS_LIMIT_MS = 15 * 60_000;
 const IDS = [1, 2, 3];

@@ -36,9 +36,9 @@ async function put(
 
 /** The data that is left of a cluster, and the settings of the new cluster. */
 interface Remains {
-  /** Data directory of a member that lacks the last writes. */
+  /** Data directory of a member that is missing the last writes. */
   readonly survivor: string;
-  /** Path of a backup that lacks the last writes. */
+  /** Path of a backup that is missing the last writes. */
   readonly backup: string;
   /** Path for new data. */
   readonly directory: string;

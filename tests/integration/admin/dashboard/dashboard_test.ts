@@ -177,7 +177,7 @@ describe("the dashboard", () => {
         [1, 2, 3].map((id) =>
           untilShown(
             cluster.at(id).app,
-            /"warning".*member 3 is not ready.*disk of member 3 does not/,
+            /"warning".*member 3 is not ready.*disk of member 3 has not/,
           )
         ),
       );

@@ -333,7 +333,7 @@ describe("the dashboard's health summary", () => {
     const failed = { count: 0, totalMs: 0, failed: 3 };
     const worked = { count: 1, totalMs: 5, failed: 0 };
     const none = { count: 0, totalMs: 0, failed: 0 };
-    const reasons = ["880 log entries wait until a quorum has stored them"];
+    const reasons = ["880 log entries are waiting to be stored by a quorum"];
     const evaluate = (
       own: Slot,
       other: Slot,

@@ -242,6 +242,8 @@ describe("The example's Idempotency-Key", () => {
         const first = JSON.stringify({ revision: ++revision });
         assertEquals(await race("PUT /kv/a"), [first, first, first], key);
         await assertError(call("PUT /kv/b", init), 422, "sequenceReused");
+        const refusal = await (await call("PUT /kv/b", init)).text();
+        assert(refusal.includes("Idempotency-Key was already used"), refusal);
         await race("PUT /cluster/2?key=a&value=1");
         const answer = await other.read({ type: "get", key: "a" });
         assertEquals(answer.type === "get" && answer.item?.revision, at + 1);

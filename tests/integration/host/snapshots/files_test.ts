@@ -152,7 +152,7 @@ describe("hosts with files", () => {
           return (numbers[0] ?? 0) > 1 && bytes < most;
         });
       }
-      // Wait until both members have removed the entries that member 3 lacks,
+      // Wait until both members have removed the entries that member 3 needs,
       // because either of them may be the leader.
       for (const id of [1, 2]) {
         const early = trio.member(id, BUSY);

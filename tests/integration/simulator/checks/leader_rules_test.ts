@@ -103,7 +103,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     } as unknown as Ready;
   }
 
-  it("rejects sending a witness an entry that a data voter lacks", () => {
+  it("rejects sending a witness an entry that a data voter is missing", () => {
     const leader = new Leader();
     const checks = watch(leader);
     leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 0)];
@@ -166,7 +166,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     );
   });
 
-  it("rejects a commit that counts a witness while a data voter lacks the entry", () => {
+  it("rejects a commit that counts a witness while a data voter is missing the entry", () => {
     const leader = new Leader();
     const checks = watch(leader);
     leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 11)];

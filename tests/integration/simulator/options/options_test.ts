@@ -133,14 +133,14 @@ describe("options of simulate()", () => {
     );
   });
 
-  it("are rejected if the machine lacks a method or the schema of its commands", async () => {
+  it("are rejected if the machine is missing a method or its command schema", async () => {
     const without = (part: object) => ({
       machine: () => Object.assign(new Adder(), part),
     });
     await assertRejects(
       () => start(without({ restore: undefined })),
       TypeError,
-      "Cannot start a simulation: machine lacks restore",
+      "Cannot start a simulation: machine is missing restore",
     );
     await assertRejects(
       () => start(without({ command: undefined })),

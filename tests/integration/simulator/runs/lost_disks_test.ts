@@ -59,17 +59,17 @@ function vote(from: number, to: number): RequestVoteResponse {
 }
 
 describe("Members with a lost disk (H80)", () => {
-  it("must not vote for a candidate that lacks entries from the lost disk", () => {
+  it("must not vote for a candidate that is missing entries from the lost disk", () => {
     const check = group();
     check(vote(3, 1));
     check(vote(1, 2));
-    assertViolation(() => check(vote(3, 2)), "lacks some of the 5 committed");
+    assertViolation(() => check(vote(3, 2)), "missing some of the 5 committed");
   });
 
   it("may vote again after they have recovered the acknowledged entries", () => {
     group("older", 3)(vote(3, 2));
     for (const check of [group("older", 4), group("emptied", 3)]) {
-      assertViolation(() => check(vote(3, 2)), "lacks some of the");
+      assertViolation(() => check(vote(3, 2)), "missing some of the");
     }
   });
 

@@ -17,7 +17,7 @@ const DEFECTS = {
   "ignores guards": "whose guard",
   "ignores guards without a value": "whose guard",
   "checks the guard before the transaction": "whose guard",
-  "claims a lock that it lacks": "a second engine",
+  "claims a lock that it does not have": "a second engine",
   "caches reads": "a second engine",
   "flushes only when it closes": "a crash keeps resolved",
   "commits row by row": "a crash keeps resolved",
@@ -67,7 +67,7 @@ function connect(disk: Rows, defect?: string): OrderedKv {
       batchBytes: 1e6,
       batchOps: 500,
     },
-    isExclusive: has("claims a lock that it lacks"),
+    isExclusive: has("claims a lock that it does not have"),
     async get(key) {
       await roundTrip();
       const value = cache.get(hex(key)) ?? rows.get(hex(key));

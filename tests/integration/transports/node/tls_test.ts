@@ -202,7 +202,7 @@ const REFUSED: readonly (readonly [TlsCredentials, string])[] = [
   [{ ...HOSTS.host, ca: EXPIRED_CA }, '"CN=Balsa tests" is valid only from'],
   [HOSTS.expired, "the certificate is valid only from"],
   [HOSTS.elsewhere, "expected 127.0.0.1"],
-  [HOSTS.serverOnly, "lacks clientAuth"],
+  [HOSTS.serverOnly, "does not include clientAuth"],
 ];
 
 for (const Transport of [TcpTransport, HttpTransport]) {

@@ -65,7 +65,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
   crashes = 0;
   /** Also counts the graceful stops. */
   interruptions = 0;
-  /** When accepted work may last have lacked room. */
+  /** The last time that accepted work may have run out of room. */
   exhaustedAt = -Infinity;
   /** Selects the member for calls; 0 is `connect`. */
   route = 0;
@@ -108,7 +108,7 @@ export class Deployment<Machine extends NewMachine = NewMachine> {
     return this.bytes >= QUOTA;
   }
 
-  /** True if accepted work may lack room too. */
+  /** True if accepted work may run out of room too. */
   get isExhausted(): boolean {
     return this.bytes >= 1.1 * QUOTA;
   }

@@ -63,7 +63,7 @@ export class Jobs {
   /** Makes all functions succeed. */
   isFixed = false;
   /** When a member last had a release without each name. */
-  readonly #lackedAt = new Map<string, number>();
+  readonly #unsupportedAt = new Map<string, number>();
   readonly #office: Office;
   readonly #running = new Set<{ job: Job; readonly name: string }>();
   #computingTurn = -1;
@@ -201,12 +201,12 @@ export class Jobs {
   noteReleases(): void {
     const { model, site } = this.#office;
     for (const { dueAt, name } of model.jobs.values()) {
-      const lacking = [...site.releases.values()]
+      const unable = [...site.releases.values()]
         .filter(({ has }) => !canRun(has, name));
-      if (lacking.length > 0) this.#lackedAt.set(name, site.now);
+      if (unable.length > 0) this.#unsupportedAt.set(name, site.now);
       site.journal.reach(
         "task pending under a release without it",
-        name === "fax" && lacking.length === 3 && dueAt <= site.now,
+        name === "fax" && unable.length === 3 && dueAt <= site.now,
       );
     }
   }
@@ -250,7 +250,7 @@ export class Jobs {
     );
     const slots = running.length + (running.length > 0 ? suspects.length : 0);
     return job.dueAt > site.now || isRecent(site.exhaustedAt) ||
-      isRecent(this.#lackedAt.get(job.name)) ||
+      isRecent(this.#unsupportedAt.get(job.name)) ||
       slots >= CONCURRENCY ||
       job.calls > 0 && hasBadResult(job) ||
       job.behavior !== "succeeds" && isRecent(job.activeAt) ||

@@ -10,7 +10,7 @@ import {
 import * as z from "zod";
 import { DOC, type Doc, type Entry, RANGE_QUERY, toRange } from "./ranges.ts";
 
-/** The declarations that a release may have or lack. */
+/** The declarations that a release may include or omit. */
 export const FEATURES = [
   "table",
   "field",

@@ -170,7 +170,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
   {
     id: "scan-misses-staged-rows",
     hazard: "–",
-    what: "a scan on the leader lacks the writes of earlier calls",
+    what: "a scan on the leader misses the writes of earlier calls",
     tests,
     patches: [{
       file: STAGED,

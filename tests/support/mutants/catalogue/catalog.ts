@@ -20,6 +20,18 @@ const hazard = "H80";
 /** All mutants of this file. */
 export const CATALOG_BUGS: readonly Mutant[] = [
   {
+    id: "unknown-stage-is-no-entry",
+    hazard,
+    what: "a host takes a later release's catalog entry for a missing one",
+    tests: ["tests/unit/catalog/later_release_test.ts"],
+    patches: [{
+      file: ENTRIES,
+      find: `const stage = this.#parse(STAGE, item);`,
+      replace: `const stage = STAGE.safeParse(decodeCbor(item.value)).data;
+        if (stage === undefined) return undefined;`,
+    }],
+  },
+  {
     id: "catalog-bootstraps-in-replay",
     hazard,
     what: "a host bootstraps a deleted group while it replays old lists",
@@ -72,7 +84,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-deletes-the-unlisted",
     hazard,
-    what: "a host deletes every group that its version of the list lacks",
+    what:
+      "a host deletes every group that is missing from its version of the list",
     patches: [{
       file: GROUPS,
       find: `if (isFinal(fate)) return true;`,
@@ -162,7 +175,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     id: "catalog-restores-a-deletion",
     tests: DELETION_TESTS,
     hazard: "§6.4",
-    what: "a new cluster waits for the fence of a group that it lacks",
+    what: "a new cluster waits for the fence of a group that it does not have",
     patches: [{
       file: ENTRIES,
       find: `stage.stage !== "active" || predatesRecovery`,
@@ -192,7 +205,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-backup-lacks-a-group",
+    id: "catalog-backup-omits-a-group",
     tests: ["tests/integration/admin/group_backup_test.ts"],
     hazard: "§6.4",
     what: "a backup lists a deleted group that it does not contain",
@@ -419,7 +432,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-snapshot-lacks-fence",
+    id: "catalog-snapshot-omits-fence",
     tests: RESTORE_TESTS,
     hazard: "§6.4",
     what: "a member that restarts forgets a final backup",

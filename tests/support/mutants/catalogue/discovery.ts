@@ -97,7 +97,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "search-asks-only-seeds",
-    what: "a host does not find a leader that its list lacks",
+    what: "a host does not find a leader that is not on its list",
     patches: [{
       file: SEARCH,
       find: `[...addresses, ...this.#known ?? []]`,

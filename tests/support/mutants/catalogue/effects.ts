@@ -20,7 +20,7 @@ export const EFFECTS: readonly Mutant[] = [
   {
     id: "fork-before-the-log-is-applied",
     hazard: "§3.5",
-    what: "a leader forks a machine that lacks entries of its log",
+    what: "a leader forks a machine that is missing entries of its log",
     tests: bankTests,
     patches: [{
       file: EXECUTOR,

@@ -22,6 +22,17 @@ const TURNS = "src/host/engine/turns.ts";
 /** Storage writes, ticks and suspended clocks. */
 const ENGINE_MUTANTS: readonly Mutant[] = [
   {
+    id: "stalled-rewrite-keeps-its-slot",
+    hazard: "H110",
+    what: "groups without a quorum block the migrations of all others",
+    tests: ["tests/unit/host/member/timeouts_test.ts"],
+    patches: [{
+      file: "src/host/member/timeouts.ts",
+      find: `this.#checkSoon, MAX_STEP_MS)`,
+      replace: `this.#checkSoon, 40 * MAX_STEP_MS)`,
+    }],
+  },
+  {
     id: "cooldown-ends-before-the-tick",
     hazard: "H110",
     what: "a second long call can begin before the overdue tick",
@@ -507,8 +518,8 @@ const DIVERGENCE_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/health/diverged_test.ts"],
     patches: [{
       file: TOMBSTONES,
-      find: `if (record === undefined) throw unreadable(entry.index);`,
-      replace: `if (record === undefined) throw unreadable(entry.index);
+      find: `const record = parseHostRecord(entry);`,
+      replace: `const record = parseHostRecord(entry);
         if ("divergence" in record) continue;`,
     }],
   },

@@ -115,7 +115,8 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
   {
     id: "newest-version-spoken",
     hazard: "H06",
-    what: "a host chooses a protocol version that the other host lacks",
+    what:
+      "a host chooses a protocol version that the other host does not support",
     tests: ["tests/unit/transports/link/versions_test.ts"],
     patches: [{
       file: HANDSHAKE,
@@ -139,6 +140,17 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
 
 /** Frames and messages. */
 const FRAME_MUTANTS: readonly Mutant[] = [
+  {
+    id: "appended-field-is-refused",
+    hazard: "H136",
+    what: "a receiver refuses a message with a field of the next release",
+    tests: WIRE_TESTS,
+    patches: [{
+      file: "src/codec/struct.ts",
+      find: `as [z.ZodMiniType], z.unknown());`,
+      replace: `as [z.ZodMiniType]);`,
+    }],
+  },
   {
     id: "frame-of-any-length",
     hazard: "H132",

@@ -336,7 +336,8 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
   {
     id: "waiting-snapshot-counts",
     hazard: "H54, H63",
-    what: "a snapshot becomes current although the log lacks its last entry",
+    what:
+      "a snapshot becomes current although its last entry is not in the log",
     tests: ["tests/unit/storage/wal/snapshots/storage_test.ts"],
     patches: [{
       file: CONTENTS,

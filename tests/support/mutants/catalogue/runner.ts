@@ -140,11 +140,11 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
   {
     id: "witness-with-a-state",
     hazard: "H89",
-    what: "a member whose log lacks commands still answers queries",
+    what: "a member whose log is missing commands still answers queries",
     tests: ["tests/unit/host/membership/witness_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `if (entry.type === "omitted") this.#lacksCommands = true;`,
+      find: `if (entry.type === "omitted") this.#isMissingCommands = true;`,
       replace: ``,
     }],
   },

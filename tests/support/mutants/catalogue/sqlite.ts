@@ -99,7 +99,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "sqlite-snapshot-lacks-parts",
+    id: "sqlite-snapshot-omits-parts",
     hazard: "–",
     what: "a snapshot omits the staged parts",
     tests: ["tests/integration/sqlite/machine_test.ts"],

@@ -106,7 +106,7 @@ export const TABLES: readonly Mutant[] = [
   {
     id: "rebase-forgets-an-effect",
     hazard: "–",
-    what: "a rebased fork lacks the first effect that is not applied yet",
+    what: "a rebased fork is missing the first effect that is not applied yet",
     tests: MODEL_TESTS,
     patches: [{
       file: `${DEFINE}/leader/fork_state.ts`,

@@ -186,17 +186,17 @@ export class Deployment {
   }
 
   /**
-   * Runs events until `lacking` returns `null`.
+   * Runs events until `obstacle` returns `null`.
    *
-   * @throws {Violation} With the last result of `lacking`, after `limitMs`.
+   * @throws {Violation} With the last result of `obstacle`, after `limitMs`.
    */
   async runUntil(
     check: CheckName,
     limitMs: number,
-    lacking: () => string | null,
+    obstacle: () => string | null,
   ): Promise<void> {
     const deadline = this.time.now + limitMs;
-    for (let reason = lacking(); reason !== null; reason = lacking()) {
+    for (let reason = obstacle(); reason !== null; reason = obstacle()) {
       if (this.time.now >= deadline) {
         fail(check, `After ${limitMs} ms without faults, ${reason}`);
       }

@@ -126,7 +126,9 @@ export function startRemoteClient(
     const { idempotencyKey, input, name } = call;
     const key = idempotencyKey && { idempotencyKey };
     const method = methods[name];
-    if (method === undefined) throw new Error(`The client lacks ${name}`);
+    if (method === undefined) {
+      throw new Error(`The client has no method ${name}`);
+    }
     const [own, deadline] = [drawSignal(), clock.now() + timeoutMs];
     currentUser = user;
     try {

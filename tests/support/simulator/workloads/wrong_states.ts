@@ -42,7 +42,7 @@ import { Flaw } from "./flaw.ts";
 import { takeSnapshot } from "../actions.ts";
 
 /**
- * Faults that make replicas diverge. The public `simulate` lacks them, because
+ * Faults that make replicas diverge. The public `simulate` omits them, because
  * they would mask the real divergence bugs of a user's machine.
  *
  * - `wrongState`, `wrongStates`: makes one member diverge, or all of them, as a
@@ -61,7 +61,7 @@ const RESTART_MS = 300;
 /** Maximum time for which the fault `wrongCopy` keeps a member away. */
 const AWAY_MS = 6_000;
 
-/** The fault injector looks up the kinds that it lacks in `customFaults`. */
+/** The fault injector looks up unknown kinds in `customFaults`. */
 export function toFaultKind(kind: StateKind): FaultKind {
   return kind as string as FaultKind;
 }

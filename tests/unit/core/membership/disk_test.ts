@@ -20,8 +20,8 @@ import {
 import { leaders, Timeline } from "../timeline.ts";
 
 /**
- * Creates a group led by member 1. Member 2 lacks the last two committed
- * commands.
+ * Creates a group led by member 1. Member 2 is missing the last two
+ * committed commands.
  */
 function behind(options: ClusterOptions = {}): {
   cluster: FakeHostCluster;
@@ -72,7 +72,7 @@ describe("a member that lost its log but kept a newer configuration (H80)", () =
 });
 
 describe("an initial member whose disk was replaced by an empty one (H80)", () => {
-  it("does not vote for a member that lacks committed entries", () => {
+  it("does not vote for a member that is missing committed entries", () => {
     const { cluster, time } = behind();
     // Member 3 loses its disk and member 1 is down, so no running member has
     // all committed entries.
@@ -119,7 +119,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
     assertEquals(cluster.node(3).role, "follower");
   });
 
-  it("votes for a member that lacks committed entries if guardEmptyLog is off", () => {
+  it("votes for a member that is missing committed entries if guardEmptyLog is off", () => {
     const { cluster, time } = behind({ config: { guardEmptyLog: false } });
     cluster.member(3).wipe();
     cluster.drop = ({ from, to }) => from === 1 || to === 1;
@@ -568,7 +568,7 @@ describe("a snapshot", () => {
     assertEquals([node.lastIndex, node.termAt(3)], [4, 1]);
   });
 
-  it("is ignored if its configuration lacks the receiver, unless the receiver is new (H69)", () => {
+  it("is ignored if its configuration omits the receiver, unless the receiver is new (H69)", () => {
     const others = { ...conf, voters: [1, 2] };
     const member = follower();
     install(member, { index: 9, term: 2, conf: others });

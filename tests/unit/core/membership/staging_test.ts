@@ -73,7 +73,7 @@ describe("a staging member (§4.2.1)", () => {
     const { cluster, time } = led();
     stage(cluster, 4);
     for (let i = 0; i < 5; i++) {
-      // At every tick of the leader, the member lacks at least one entry.
+      // At every tick of the leader, the member is at least one entry behind.
       cluster.node(1).propose([bytes(`a${i}`)]);
       cluster.process(1);
       cluster.node(1).tick();

@@ -116,7 +116,7 @@ describe("the only remaining voter of three", () => {
     assertEquals(isLed(true), true);
   });
 
-  it("is not elected if vote responses lack the commit index", () => {
+  it("is not elected if vote responses omit the commit index", () => {
     assertEquals(isLed(false), false);
   });
 });

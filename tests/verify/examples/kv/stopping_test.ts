@@ -116,7 +116,7 @@ describe("a stopping member", () => {
         .send("GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
       await client.includes("event: ready");
       const ended = server.signal("SIGTERM");
-      // An empty chunk ends the response. A broken connection lacks it.
+      // An empty chunk ends the response. A broken connection sends none.
       assertMatch(await client.answer, /\r\n0\r\n\r\n$/);
       assertEquals((await ended).code, 0);
     });

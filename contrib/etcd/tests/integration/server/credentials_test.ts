@@ -119,7 +119,7 @@ describe("readCredentials()", () => {
     const { chained } = HOSTS;
     const bare = { ...chained, cert: chained.cert.replace(INTERMEDIATE, "") };
 
-    it(`keeps the HTTP certificate if the new one lacks its intermediate, with ${flags} --ca`, async () => {
+    it(`keeps the HTTP certificate if the new one is missing its intermediate, with ${flags} --ca`, async () => {
       const { warnings, ...state } = await replace(chained, bare, trusted);
       assertEquals(state, { isReplaced: false, isValid: true });
       assertMatch(warnings, /keeps its old .* add the missing intermediate/);

@@ -54,6 +54,6 @@ describe("--history", () => {
     await lead(1);
     await members[1]?.line(/this member will compact the store/, "err");
     await lead(2);
-    await members[0]?.line(/the leader lacks --history manual/, "err");
+    await members[0]?.line(/the leader runs without --history manual/, "err");
   });
 });

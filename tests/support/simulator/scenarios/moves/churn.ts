@@ -160,7 +160,7 @@ export class Churn {
     if (lost === undefined) return true;
     fail(
       "acknowledgedDurable",
-      `Group ${member.group} lacks the acknowledged write ${lost}`,
+      `Group ${member.group} is missing the acknowledged write ${lost}`,
     );
   }
 

@@ -210,7 +210,7 @@ describe("SnapshotStore", () => {
     const { store } = await openOn(disk);
     const [damaged] = store.files(1);
     assert(damaged?.state === "damaged");
-    assertEquals(await store.quarantine(damaged), `${PATH}.damaged`);
+    await store.quarantine(damaged);
     assertEquals(storedIndexes(store, 1), [5]);
     const after = disk.crash();
     assertEquals(after.get(`${PATH}.damaged`), cut);

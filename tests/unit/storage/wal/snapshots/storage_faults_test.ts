@@ -92,7 +92,7 @@ async function live(
       await work();
       note();
     } catch (error) {
-      // After a failed step, the log lacks data that later steps expect.
+      // After a failed step, the log is missing data that later steps expect.
       const isExpected = error instanceof RaftError ||
         done.failures > 0 && error instanceof RangeError;
       if (!isExpected) throw error;
