@@ -56,6 +56,8 @@ interface SimEndpoint {
   readonly lost: Set<MemberId>;
   /** Addresses that refused this process's last connection attempt. */
   readonly refused: Set<string>;
+  /** Addresses whose connection state this process has been told. */
+  readonly reported: Set<string>;
 }
 
 interface SentFrame {
@@ -118,10 +120,14 @@ export class Wiring implements HostNetwork {
           const message = "Cannot start: the transport is closed";
           return Promise.reject(new RaftError("stopped", message));
         }
-        const lost = new Set<MemberId>();
-        const refused = new Set<string>();
-        const endpoint = { process, identity, handler, lost, refused };
-        this.#endpoints.set(host, endpoint);
+        this.#endpoints.set(host, {
+          process,
+          identity,
+          handler,
+          lost: new Set(),
+          refused: new Set(),
+          reported: new Set(),
+        });
         this.links.reset(host);
         return Promise.resolve();
       },
@@ -221,6 +227,11 @@ export class Wiring implements HostNetwork {
         reason: "refused",
         refused: true,
       });
+    }
+    // Like a real transport, also report a connection that was never lost.
+    const isNew = !sent.from.reported.has(sent.address);
+    if (isNew && sent.from === this.#endpoints.get(from)) {
+      this.#connected(sent.from, to, target);
     }
     this.#parts.onArrival(packet);
     sent.hasArrived = true;
@@ -340,10 +351,11 @@ export class Wiring implements HostNetwork {
   }
 
   #tell(
-    { handler, process }: SimEndpoint,
+    { handler, process, reported }: SimEndpoint,
     address: string,
     state: PeerState,
   ): void {
+    reported.add(address);
     process.enter(() => handler.peerState(address, state));
   }
 

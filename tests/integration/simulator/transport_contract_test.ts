@@ -149,7 +149,6 @@ describe("Simulated message network, as a transport", () => {
     // Skip these cases, because this network has no connections or queues.
     "messages arrive unchanged",
     "send never throws, and returns false",
-    "receive gets the address and the storage id",
     "a peer of another deployment",
     "a peer without a common protocol version",
     "a malformed frame",
