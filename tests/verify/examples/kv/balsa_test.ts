@@ -130,7 +130,7 @@ describe("balsa", () => {
     assertEquals(again.code, 3, again.err);
     const checked = await balsa("verify-backup", file);
     assertEquals(checked.code, 0, checked.err);
-    assertMatch(checked.out, /deployment "kv", group /);
+    assertMatch(checked.out, /deployment "kv", 2 groups/);
 
     const [http = 0, raft = 0] = await freePorts(2);
     const member = [

@@ -78,7 +78,7 @@ for (const size of [1, 3]) {
       const { err, out } = await balsa("backup", file, ...endpoint);
       assertMatch(out, /^wrote and verified .* 4 groups/, err);
       const { out: listed } = await balsa("verify-backup", file);
-      assertMatch(listed, /named groups "1", "7", "8"$/m);
+      assertMatch(listed, /groups 1, "1", "7", "8"$/m);
 
       // The restore loses the second group 8, and group 9.
       await call("DELETE", `${old}/groups/8`);
