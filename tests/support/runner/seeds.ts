@@ -12,6 +12,8 @@ const SEARCHES = [
   ["simulator", "--workers 1 --seeds 1..6 --machine kv --ticks 400"],
   ["simulator", "--workers 1 --seeds 1..3 --scenario sqlite"],
   ["simulator", "--workers 1 --seeds 1..15 --scenario moves"],
+  // Removes a restored cluster's first member while it probes for a second cluster.
+  ["simulator", "--workers 1 --seeds 132201059..132201059 --scenario moves"],
   ["crash", "--seed 1 --states 2000"],
 ] as const;
 

@@ -12,6 +12,7 @@ import type { Member } from "../../member/member.ts";
 import type { FirstOptions, StartSettings } from "../../options.ts";
 import { GROUP_ID } from "../../settings.ts";
 import { joinSignals, unlessAborted } from "../../../util/aborts.ts";
+import { isSame } from "../../../util/is_same.ts";
 import { sleep } from "../../../util/timers.ts";
 import { isOtherCluster, type Survey, whyStranded } from "./decision.ts";
 import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
@@ -152,8 +153,10 @@ export class Discovery {
     const { group, members, seeds = members } = settings;
     if (seeds === undefined) return;
     const { core, id } = member;
+    // A forced member becomes the only voter by applying the log that it started with.
+    const { lastIndex } = core;
     const isAlone = () =>
-      core.conf.voters.length === 1 || !core.conf.voters.includes(id);
+      core.appliedIndex < lastIndex || isSame(core.conf.voters, [id]);
     this.#poll({ ...settings, seeds }, member, isAlone, ({ findings }) => {
       const own = {
         address: this.#options.address,
