@@ -59,6 +59,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/docs\/prefer_leader_test/,
   /^tests\/integration\/tools\/(?!std_assert)/,
   /^tests\/integration\/recovery\/(mistakes|storages)_test/,
+  /^tests\/integration\/rpc\/fake_timers_test/,
   /^tests\/integration\/storage\/file_modes_test/,
   /^tests\/integration\/verify\/conformance\/main_test/,
   /^tests\/e2e\/(?:cli|durable_object|environment|leaks|simulator|storage)\//,
