@@ -20,6 +20,7 @@ import {
 import { balsa, withServer } from "../../support/cli/run.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
+import { readAll } from "../../support/rsm/support.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
@@ -488,12 +489,10 @@ describe("An unfinished move", () => {
   it("is not canceled by force while the destination is moving its copy on", () =>
     withClusters(async (east, west, hosts) => {
       await interrupt(east, west, "finish");
-      const chunks = await Array.fromAsync(
-        (await (await west.open()).backup()).chunks(),
-      );
+      const bytes = await readAll(await (await west.open()).backup());
       await west.catalog.delete(NAME);
       const backup = (async function* () {
-        yield* chunks;
+        yield bytes;
       })();
       await west.catalog.create(NAME, { backup, timers: "keep" });
       const north = await startCluster(hosts, "north", [5, 6]);
