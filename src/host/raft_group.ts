@@ -172,7 +172,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * recent events (`limits.maxFeedEvents` and `limits.maxFeedBytes`), and never
    * skips an event silently: if one is missing from the history, the iteration
    * throws `compacted`. Then read the state again, and watch after the cursor
-   * that the machine's `query` gets.
+   * that is passed to the machine's `query`.
    *
    * The iteration ends without an error if the signal aborts, or if `stop` is
    * called on the member or its host. If the member stops for another reason,

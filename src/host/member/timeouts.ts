@@ -158,7 +158,7 @@ export class Timeouts {
    */
   tick(now: number): void {
     const { core, engine } = this.#context;
-    // The followers of a quiesced group might not notice that this leader fails.
+    // The followers of a quiesced group might not detect a leader failure.
     if (engine.rewriteSlots.isWaiting(this.#checkSoon)) core.wake();
     const { appliedIndex, lastIndex } = core;
     const isStalled = appliedIndex < lastIndex &&
