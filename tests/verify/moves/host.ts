@@ -23,6 +23,7 @@ import {
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { notify, serveCalls } from "../../support/e2e/rpc.ts";
+import { collectGarbage } from "../../support/garbage.ts";
 import { serveNatively } from "../../support/native_server.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
@@ -212,6 +213,7 @@ await serveNatively("0.0.0.0:80", {
   },
 });
 
+let collector: unknown;
 const calls = {
   ready: () => catalog.ready,
   async create(name: string, blocks: number) {
@@ -224,6 +226,13 @@ const calls = {
       await tenant.addBlock(at, block);
     });
     return { group: member.group, checksum };
+  },
+  /**
+   * Bun lets garbage grow to more than half of the live memory, even with `--smol`.
+   * The resident memory could then not tell it from a buffered copy.
+   */
+  collectGarbageOften() {
+    if ("Bun" in globalThis) collector ??= setInterval(collectGarbage, 250);
   },
   delete: (name: string) => catalog.delete(name),
   /** Writes only if the number of the name's group is in the range. */

@@ -25,14 +25,7 @@ const SETUPS = [
   ["bun", "wal"],
   ["node24", "sqlite"],
 ] as const;
-/**
- * By default, Bun lets garbage grow to more than half of the live memory, which
- * cannot be told from a buffered copy.
- */
-const FLAGS: Partial<Record<string, string[]>> = {
-  bun: ["--smol"],
-  deno: ["--unstable-kv"],
-};
+const FLAGS: Partial<Record<string, string[]>> = { deno: ["--unstable-kv"] };
 export const SITE_SIZE = SETUPS.length + 1;
 /** A tenant in each cluster that stays where it is. */
 export const NEIGHBOR = "kv-neighbor";

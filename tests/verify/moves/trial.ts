@@ -412,6 +412,7 @@ export class Trial {
     const { blocks, machine } = this.#case;
     // Let all sources catch up first, or their growing state would be measured.
     for (const host of this.#sources) await this.#writeEarly(host);
+    for (const host of this.#site.hosts) await host.call("collectGarbageOften");
     const meters = [...this.#sources, ...this.#receivers].map((host) => {
       const keepsState = machine !== "disk" && this.#receivers.includes(host);
       const growth = host.measureMemory();
