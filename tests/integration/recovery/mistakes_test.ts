@@ -276,21 +276,27 @@ describe("An operator's mistakes during a recovery", () => {
       );
     }));
 
-  it("stop a running second cluster when the first one returns", () =>
-    withServers("wal", async (servers) => {
-      await servers.restore(1, "new", 1);
-      await servers.restore(2, "new", 2);
-      {
-        await using first = await servers.startOrReject(1, "new");
-        await using _third = await servers.startOrReject(3, "new");
-        await until(() => first.status().conf.voters.length === 2 || undefined);
-        await fill(first, "first", 1);
-      }
-      await using second = await servers.startOrReject(2, "new");
-      await Promise.all([1, 3].map((server) => servers.start(server, "new")));
-      assertMatch((await second.closed).message, /second cluster/);
-      await fill(present(servers.members[0]), "more", 1);
-    }));
+  const recoveries = {
+    restored: (servers: Servers) => servers.restore(CHOSEN, "new", CHOSEN),
+    forced: (servers: Servers) => servers.forceFromCode(CHOSEN),
+  };
+  for (const [how, recover] of Object.entries(recoveries)) {
+    it(`stop a running second cluster when the first one returns (${how})`, () =>
+      withServers("wal", async (servers) => {
+        await servers.restore(1, "new", 1);
+        await recover(servers);
+        {
+          await using first = await servers.startOrReject(1, "new");
+          await using _joined = await servers.startOrReject(2, "new");
+          await until(() => first.status().conf.voters.length === 2);
+          await fill(first, "first", 1);
+        }
+        await using second = await servers.startOrReject(CHOSEN, "new");
+        await Promise.all([1, 2].map((server) => servers.start(server, "new")));
+        assertMatch((await second.closed).message, /second cluster/);
+        await fill(present(servers.members[0]), "more", 1);
+      }));
+  }
 
   it("start at most one of two clusters, even at the same time", () =>
     withServers("wal", async (servers) => {
