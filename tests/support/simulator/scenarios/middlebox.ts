@@ -122,6 +122,16 @@ function mayKeepLeading(
   return direction === "inbound" && failsProposalsAlone(fault);
 }
 
+/**
+ * Returns true if a leader that has outlasted the fault can still be cut off. If two
+ * proposals in a row reset a connection before its first pong, the link sends a
+ * probe, which exceeds the limit too.
+ */
+function mayBeCutOffLate({ direction, fault }: Plan): boolean {
+  return direction === "inbound" && fault.kind === "sizeLimit" &&
+    fault.verdict === "reset" && fault.maxBytes < LARGE_LIMIT_BYTES;
+}
+
 /** Returns true if a proposal that exceeds the limit leaves its link up. */
 function failsProposalsAlone(fault: Fault): boolean {
   return fault.kind === "sizeLimit" &&
@@ -324,6 +334,8 @@ export class MiddleboxScenario implements Scenario {
     const leads = (group: number) =>
       this.#member(faulty, group)?.status().role === "leader";
     let others = this.#groups;
+    /** When the faulty host was last seen to lead each group. */
+    const ledAt = new Map<number, number>();
     while (time.now < startMs + faultMs) {
       others = others.filter((group) => !leads(group));
       await time.runUntil(time.now + POLL_MS);
@@ -333,7 +345,11 @@ export class MiddleboxScenario implements Scenario {
       for (const [group, writtenAt] of this.#writtenAt) {
         const outageMs = time.now - writtenAt;
         this.outageMs = Math.max(this.outageMs, outageMs);
-        const hasRecovered = writtenAt > startMs + firstMs;
+        if (leads(group)) ledAt.set(group, time.now);
+        const hasSteppedDown = mayBeCutOffLate(this.#plan) && !leads(group) &&
+          (ledAt.get(group) ?? 0) >= writtenAt;
+        const hasRecovered = writtenAt > startMs + firstMs &&
+          !hasSteppedDown;
         if (outageMs < (hasRecovered ? STEADY_MS : firstMs)) continue;
         this.#fail(
           `Group ${group} acknowledged no write for ${outageMs} ms, ${
