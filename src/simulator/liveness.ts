@@ -686,9 +686,14 @@ async function serveAfterHibernation(
 }
 
 async function awaitCalls(world: Simulation): Promise<void> {
+  // Without `checkQuorum`, a removed leader that cannot reach anyone stays in office.
+  // Its state checks and timers time out, but new ones keep following.
+  const isForgotten = (member: SimMember) =>
+    member.core?.role === "leader" && member.config.checkQuorum === false &&
+    !world.groupOf(member).settledMembers().includes(member);
   const busy = () =>
-    world.groups.flatMap(({ members }) =>
-      members.filter(({ handle }) => (handle?.pendingCount ?? 0) > 0)
+    world.groups.flatMap(({ members }) => members).filter((member) =>
+      (member.handle?.pendingCount ?? 0) > 0 && !isForgotten(member)
     );
   await until(world, () => busy().length === 0, {
     limitMs: recoveryTimeoutMs(world) + MAX_TIMEOUT_MS,
