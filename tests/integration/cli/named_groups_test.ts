@@ -192,6 +192,25 @@ describe("the offline commands with a catalog", () => {
     });
   });
 
+  it("force-new-cluster reuses no member id that only a tenant remembers", async () => {
+    const change = {
+      add: [{ id: 7, address: addressOf(7), role: "learner" as const }],
+    };
+    await withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll((id) => ({
+        host: id === 1 ? { storage: onDisk("ids") } : {},
+      }));
+      // The same state results if the catalog's log has lost a host's addition.
+      await (await catalog.create("kept")).changeMembership(change);
+    }, REAL_IO);
+    await forceNewCluster("ids", "--id=9", "--deployment=new");
+    await withRecovered("ids", async ({ catalog }) => {
+      await catalog.ready;
+      const add = () => catalog.member.changeMembership(change);
+      assertEquals((await assertRejects(add, RaftError)).code, "removedMember");
+    });
+  });
+
   /** Forces a cluster, runs it, and recovers it again without the catalog's first skip. */
   async function loseSkip(
     name: string,

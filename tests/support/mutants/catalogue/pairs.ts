@@ -122,6 +122,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   {
     id: "catalog-reuses-a-member-id",
     what: "a forced catalog gives a new host an id that a named group refuses",
+    // The scenario rarely loses a host's addition in the catalog alone.
+    tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       file: "src/recovery/force/force_new_cluster.ts",
       find: `? usedIds : []`,
