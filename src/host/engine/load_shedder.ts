@@ -95,7 +95,7 @@ export class LoadShedder {
       ? Infinity
       : MAX_GROWTH * interval.backlog;
     const count = Math.min(this.#countWaiting(), maxCount);
-    const idleMs = count > 0 ? 0 : now - interval.startedAt - interval.ms;
+    const idleMs = count > 0 ? 0 : this.#idleMs(now);
     if (idleMs * INTERVALS_PER_TIMEOUT > leftMs) this.reset();
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
@@ -144,7 +144,11 @@ export class LoadShedder {
     const count = this.#countWaiting();
     if (count === 0) {
       // A standing queue may still be full of work whose callers have given up.
-      if (this.#first === undefined) this.reset();
+      // It must end eventually, because the library's own calls skip `check`, and
+      // the next one would add the idle time to the interval.
+      const isOver = this.#first === undefined ||
+        this.#idleMs(now) * INTERVALS_PER_TIMEOUT > this.#timeoutMs;
+      if (isOver) this.reset();
       return;
     }
     const interval = this.#interval ??= new Interval(
@@ -174,5 +178,11 @@ export class LoadShedder {
   reset(): void {
     this.#interval = this.#first = this.#sums = undefined;
     this.#isShedding = false;
+  }
+
+  /** Returns the time since the last sample that found a waiting call. */
+  #idleMs(now: number): number {
+    const { ms = 0, startedAt = now } = this.#interval ?? {};
+    return now - startedAt - ms;
   }
 }
