@@ -62,6 +62,8 @@ export class LoadShedder {
   #lastDeadline = 0;
   #hasProgressed = false;
   #isShedding = false;
+  /** True if the last sample found no waiting call. */
+  #wasEmpty = false;
   #interval: Interval | undefined;
   /**
    * The first interval of a standing queue. It may have been a mere stall, so it
@@ -95,8 +97,7 @@ export class LoadShedder {
       ? Infinity
       : MAX_GROWTH * interval.backlog;
     const count = Math.min(this.#countWaiting(), maxCount);
-    const idleMs = count > 0 ? 0 : this.#idleMs(now);
-    if (idleMs * INTERVALS_PER_TIMEOUT > leftMs) this.reset();
+    if (count === 0 || this.#wasEmpty) this.#resetIfIdle(now, leftMs);
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
     const waitMs = Math.round(count * rate.ms / Math.max(rate.served, 1));
@@ -142,13 +143,12 @@ export class LoadShedder {
     const hasProgressed = this.#hasProgressed;
     this.#hasProgressed = false;
     const count = this.#countWaiting();
+    // Not every call passes through `check`, and an idle member stops sampling.
+    if (this.#wasEmpty && count > 0) this.#resetIfIdle(now, this.#askedMs(now));
+    this.#wasEmpty = count === 0;
     if (count === 0) {
       // A standing queue may still be full of work whose callers have given up.
-      // It must end eventually, because the library's own calls skip `check`, and
-      // the next one would add the idle time to the interval.
-      const isOver = this.#first === undefined ||
-        this.#idleMs(now) * INTERVALS_PER_TIMEOUT > this.#timeoutMs;
-      if (isOver) this.reset();
+      if (this.#first === undefined) this.reset();
       return;
     }
     const interval = this.#interval ??= new Interval(
@@ -159,11 +159,7 @@ export class LoadShedder {
     const { hasExpired, served, startedAt } = interval;
     const ms = now - startedAt;
     interval.ms = ms;
-    // Any caller can set the last deadline, so its influence is bounded.
-    const askedMs = Math.max(this.#lastDeadline - startedAt, MIN_TIMEOUT_MS);
-    if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.#timeoutMs)) {
-      return;
-    }
+    if (ms * INTERVALS_PER_TIMEOUT <= this.#askedMs(startedAt)) return;
     interval.isOverdue = true;
     if (!hasProgressed || served === 0 && !hasExpired) return;
     if (this.#first === undefined) this.#first = interval;
@@ -180,9 +176,16 @@ export class LoadShedder {
     this.#isShedding = false;
   }
 
-  /** Returns the time since the last sample that found a waiting call. */
-  #idleMs(now: number): number {
+  /** Any caller can set the last deadline, so its influence is bounded. */
+  #askedMs(from: number): number {
+    const askedMs = Math.max(this.#lastDeadline - from, MIN_TIMEOUT_MS);
+    return Math.min(askedMs, this.#timeoutMs);
+  }
+
+  /** Ends a standing queue if no sample has found a call for a whole interval. */
+  #resetIfIdle(now: number, timeoutMs: number): void {
     const { ms = 0, startedAt = now } = this.#interval ?? {};
-    return now - startedAt - ms;
+    const idleMs = now - startedAt - ms;
+    if (idleMs * INTERVALS_PER_TIMEOUT > timeoutMs) this.reset();
   }
 }

@@ -2,7 +2,9 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
+import { noop } from "../../../src/util/tasks.ts";
 import { Journal } from "../../support/host/machines.ts";
+import { delay } from "../../support/host/overload.ts";
 import {
   addressOf,
   followerOf,
@@ -245,4 +247,31 @@ describe("a crowded host", () => {
         assert(okCount >= 60 * Math.min(perSecond, 10));
       }));
   }
+
+  it("forgets a slow write once it has been idle", () =>
+    withWorld(1, async (world) => {
+      const members: TestGroup[] = [];
+      for (let group = 1; group <= 100; group++) {
+        const machine: TestMachine = new Journal();
+        machine.apply = async (commands) => {
+          await delay(world, Number(commands[0]?.command));
+          return commands.map(() => 0);
+        };
+        const tuning = { quiesceTicks: 20, stallTicks: 0 };
+        members.push(await world.member(1, machine, { group, tuning }));
+      }
+      await world.advance(3_000);
+      // The second write times out.
+      for (const [at, ms] of ["700", "11000"].entries()) {
+        present(members[at]).propose(ms).catch(noop);
+      }
+      await world.advance(40_000);
+      const writes = [];
+      for (const [at, member] of members.entries()) {
+        writes.push(member.propose("200").then(() => "ok", String));
+        if (at < 20) await world.advance(14);
+      }
+      const outcomes = await world.value(Promise.all(writes));
+      assertEquals([...new Set(outcomes)], ["ok"]);
+    }));
 });
