@@ -69,7 +69,7 @@ export function hostRecordEntry(index: LogIndex, record: HostRecord): Entry {
 }
 
 function toArray(record: HostRecord): unknown[] {
-  if ("own" in record) return [record.own, record.all];
+  if ("own" in record) return ["storages", record.own, record.all];
   if ("release" in record) return ["release", record.release];
   if ("source" in record) return ["recovery", record.source, record.isFinished];
   if ("successor" in record) {
@@ -98,7 +98,10 @@ const RECORD: z.ZodMiniType<HostRecord> = z.union([
     [z.literal("lease"), int, int],
     ([, group, leaseMs]) => ({ group, leaseMs }),
   ),
-  form([text, z.array(text)], ([own, all]) => ({ own, all })),
+  form(
+    [z.literal("storages"), text, z.array(text)],
+    ([, own, all]) => ({ own, all }),
+  ),
   form([int, int], ([group, id]) => ({ group, id })),
   form(
     [int, int, z.nullable(text)],

@@ -341,8 +341,8 @@ function parseExecuted(
 ): DecodedEntry {
   if (
     !isSequence(digest) || !Array.isArray(effects) || effects.length > 1 ||
-    session !== null && !Array.isArray(session)
-  ) throw new Error("Cannot decode an effect: it is malformed");
+    session !== null && !(Array.isArray(session) && session.length === 4)
+  ) throw newerFormatError("its effect has unknown content");
   return {
     session: session === null ? undefined : sessionFromTuple(session),
     command: effects[0],

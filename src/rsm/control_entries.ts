@@ -212,7 +212,7 @@ const count = z.int().check(z.minimum(0));
 const client = z.string().check(z.refine(isClientId));
 
 const counts = z.array(count);
-const result = z.tuple([z.array(z.unknown()), BYTE_ARRAY]);
+const result = z.tuple([z.array(z.unknown()).check(z.length(4)), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
 const skip = z.union([count, z.tuple([count, z.literal(true)])]);

@@ -98,7 +98,7 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
     ["830709616d", { group: 7, divergence }],
     ["83656c6561736507190168", lease],
     ["826772656c6561736502", { release: 2 }],
-    ["8261618261616162", set],
+    ["836873746f726167657361618261616162", set],
     ["83687265636f766572796161f5", { source: "a", isFinished: true }],
     ["8369737563636573736f7261616162", { successor: "a", storageId: "b" }],
   ] as const;

@@ -295,6 +295,20 @@ describe("CommandCodec.decode()", () => {
     }
   });
 
+  it("refuses a field that a later release has added to a nested array", () => {
+    const session = ["c", 0, 0, null];
+    const forms = (session: unknown[], effects: unknown[]) => [
+      [session, 0, effects],
+      [2, [session, new Uint8Array(), ...effects]],
+    ];
+    for (const form of forms(session, [])) codec.decode(encodeCbor(form));
+    const later = [...forms([...session, 1], []), ...forms(session, [1, 1])];
+    for (const form of later) {
+      const decode = () => codec.decode(encodeCbor(form));
+      assertEquals(assertThrows(decode, RaftError).code, "unsupportedFormat");
+    }
+  });
+
   it("rejects malformed entries", () => {
     const forms: unknown[] = [
       command,

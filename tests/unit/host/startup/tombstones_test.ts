@@ -102,9 +102,18 @@ describe("Tombstones", () => {
   });
 
   it("refuses to load records that it does not know", async () => {
-    const wrong = [[0x01], [0x82, 0x07], [0x82, 0x07, 0xf6], [
-      ...encodeCbor(["pin", 1]),
-    ], [...encodeCbor(["lease", 1, 2, 3])]];
+    // No untagged form may match a new tag, whatever follows it.
+    const values = [1, "a", true, null, [], ["a"]];
+    const tagged = values.flatMap((first) => [
+      ["pin", first],
+      ...values.map((second) => ["pin", first, second]),
+    ]);
+    const wrong = [
+      [0x01],
+      [0x82, 0x07],
+      [0x82, 0x07, 0xf6],
+      ...[...tagged, ["lease", 1, 2, 3]].map((record) => encodeCbor(record)),
+    ];
     for (const bytes of wrong) {
       const storage = await openStorage();
       const data = new Uint8Array(bytes);
