@@ -69,6 +69,8 @@ const ARRIVAL = z.object({
   /** True if the name has got a group from a backup, which may be the moving one. */
   hasCopy: z.boolean(),
   isRecovered: z.boolean(),
+  /** The deployment to which this one has moved the name, or is moving it. */
+  movedTo: z.optional(z.string()),
 });
 
 /** The input and the output of each step. */
@@ -219,16 +221,19 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     if (hasName && verdict === "arrived") await this.#confirm(entry, wait);
     // A group that is leaving under this plan is the source's, or a backup of it.
     const isSource = moveOf(entry)?.id === plan.id;
+    const onward = hasName && !entry.isCanceled && !isSource
+      ? entry.move
+      : undefined;
     // Recoveries can revive two opposite moves. If each had to wait for the deletion
     // of the other's group, neither could be canceled.
-    const isLeaving = hasName && entry.move && !entry.isCanceled && !isSource &&
-      entries.predatesRecovery(entry);
+    const isLeaving = hasName && onward && entries.predatesRecovery(entry);
     return {
       deployment: this.deployment,
       verdict,
       hasName: hasName && !isLeaving,
       hasCopy: hasName && entry.isRestored === true && !isSource ||
         entries.hasMovedSince(name, plan),
+      movedTo: onward?.to ?? entries.movedTo(name),
       isRecovered: entries.predatesRecovery({ revision: 0 }),
     };
   }

@@ -41,8 +41,9 @@ export interface MoveGroupOptions {
   /**
    * Ends an unfinished move although the destination was lost or recovered, and
    * cannot confirm whether the group has arrived. With `cancel`, you confirm that
-   * it is shut down for good or does not serve the group. Otherwise, you confirm
-   * that its group of this name is the moved one.
+   * it is shut down for good, or neither serves the group nor has moved it to a
+   * cluster that does. Otherwise, you confirm that its group of this name is the
+   * moved one.
    *
    * @default {false}
    */

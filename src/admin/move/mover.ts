@@ -260,13 +260,17 @@ class Mover {
 
 /** Explains the choices of an operator whom the destination leaves in doubt. */
 function advise(
-  { deployment, hasCopy, hasName, verdict }: StepOutput<"decide">,
+  { deployment, hasCopy, hasName, movedTo, verdict }: StepOutput<"decide">,
   { to }: MovePlan,
 ): string {
   const finish =
     "If that copy has all of the source's writes, finish with --force, which deletes the source's copy";
+  // Only the operator can tell a third cluster from the source before a recovery.
+  const warning = movedTo === undefined
+    ? ""
+    : `. But first make sure that "${movedTo}" does not serve the group, because "${deployment}" has sent one with this name there`;
   if (verdict === "refused") {
-    return `"${deployment}" has refused this move, but got a group with this name in another way. ${finish}. If it is unrelated, use --cancel --force`;
+    return `"${deployment}" has refused this move, but got a group with this name in another way. ${finish}. If it is unrelated, use --cancel --force${warning}`;
   }
   return [
     `"${deployment}" was recovered or has deleted the group, and cannot confirm whether it has arrived in "${to}". Check the destination's URL`,
@@ -274,6 +278,6 @@ function advise(
     ...hasCopy ? [finish] : [],
     `To serve the source's copy again, without any writes that the destination has accepted, ${
       hasName ? "delete it there, and " : ""
-    }use --cancel --force`,
+    }use --cancel --force${warning}`,
   ].join(". ");
 }

@@ -499,8 +499,13 @@ describe("An unfinished move", () => {
       await withFetch([north], () => interrupt(west, north));
       const canceling = move(east, west, { cancel: true, force: true });
       const { message } = await failure(canceling, "groupMoving");
-      assertMentions(message, "delete it there");
+      assertMentions(message, "delete it there", '"north"');
       await assertFenced(east);
+
+      // The destination no longer serves the group, but knows who does.
+      await withFetch([north], () => move(west, north));
+      const advice = await failure(move(east, west), "groupMoving");
+      assertMentions(advice.message, "--cancel --force", '"north"');
     }));
 
   it("is not reported once the retry on another host has canceled it", () =>
