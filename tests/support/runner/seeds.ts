@@ -14,6 +14,8 @@ const SEARCHES = [
   ["simulator", "--workers 1 --seeds 1..15 --scenario moves"],
   // Removes a restored cluster's first member while it probes for a second cluster.
   ["simulator", "--workers 1 --seeds 132201059..132201059 --scenario moves"],
+  // A host with an earlier release joins while a restore is under way.
+  ["simulator", "--workers 1 --seeds 136100103..136100103 --scenario moves"],
   // A removed leader stays in office, and keeps retrying its state check.
   ["simulator", "--workers 1 --seeds 132400562..132400562"],
   ["crash", "--seed 1 --states 2000"],

@@ -257,17 +257,19 @@ export class Jobs {
     const isExcused = (since: number) =>
       expected.isExcused?.(since) === true &&
       !(failed !== undefined && failed === this.#findFailed(site) && isAlone);
+    const hosts = site.cluster.status?.members.map(({ id }) => id);
     const result = await site.retry({ ...expected, isExcused }, call);
     await deployment.sleep(1);
     const isSame = epoch === site.epoch;
     // A class may rise once all hosts allow it, even if one is rolled back later.
     const mayRise = backup.isUpgraded ||
       !isShop(name) && this.#world.has("rollBack");
-    if (
-      !mayRise && isRaftError(result) &&
-      result.message.includes("The backup has version")
-    ) {
-      fail("catalog", `The version of a draft has risen: ${result.message}`);
+    const message = isRaftError(result) ? result.message : "";
+    // A draft cannot wait for a host that joins the cluster later.
+    const outdated = /member (\d+) runs version/.exec(message)?.[1];
+    const isNew = outdated && hosts?.includes(Number(outdated)) === false;
+    if (!mayRise && !isNew && message.includes("The backup has version")) {
+      fail("catalog", `The version of a draft has risen: ${message}`);
     }
     if (isRaftError(result)) {
       // The restore of a failed tenant must not strike once that is repaired.
