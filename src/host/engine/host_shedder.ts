@@ -35,7 +35,10 @@ export class HostShedder extends LoadShedder {
     for (const member of this.tickets.keys()) {
       if (!member.waitsForHost) member.leaveHost();
     }
-    super.sample(now);
+    // The throughput of a few slow groups says nothing about the host's capacity.
+    if (this.tickets.size >= MIN_WAITING_GROUPS || this.isStanding) {
+      super.sample(now);
+    } else this.reset();
   }
 }
 

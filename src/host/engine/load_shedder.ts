@@ -25,6 +25,11 @@ const MAX_WAIT_SHARE = 0.5;
 const MAX_GROWTH = 2;
 /** Decay of the earlier intervals' weight after each new interval. */
 const DECAY = 0.85;
+/**
+ * How long a standing queue without a timeout of its own outlasts its last call. A
+ * host must remember it from one wave of calls to the next, even if all time out.
+ */
+const MAX_IDLE_MS = 10_000;
 
 /** The ticket of the library's own calls, which are never shed. */
 export const EXEMPT = 0;
@@ -83,6 +88,10 @@ export class LoadShedder {
     this.#countWaiting = countWaiting;
   }
 
+  protected get isStanding(): boolean {
+    return this.#first !== undefined;
+  }
+
   /** Returns the error for a new call that is likely to miss its deadline. */
   check(
     deadline: number,
@@ -97,7 +106,9 @@ export class LoadShedder {
       ? Infinity
       : MAX_GROWTH * interval.backlog;
     const count = Math.min(this.#countWaiting(), maxCount);
-    if (count === 0 || this.#wasEmpty) this.#resetIfIdle(now, leftMs);
+    const idleMs = count > 0 ? 0 : this.#idleMs(now);
+    const isOver = idleMs * INTERVALS_PER_TIMEOUT > leftMs;
+    if (isOver || this.#hasEnded(now)) this.reset();
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
     const waitMs = Math.round(count * rate.ms / Math.max(rate.served, 1));
@@ -144,7 +155,7 @@ export class LoadShedder {
     this.#hasProgressed = false;
     const count = this.#countWaiting();
     // Not every call passes through `check`, and an idle member stops sampling.
-    if (this.#wasEmpty && count > 0) this.#resetIfIdle(now, this.#askedMs(now));
+    if (this.#hasEnded(now)) this.reset();
     this.#wasEmpty = count === 0;
     if (count === 0) {
       // A standing queue may still be full of work whose callers have given up.
@@ -159,7 +170,11 @@ export class LoadShedder {
     const { hasExpired, served, startedAt } = interval;
     const ms = now - startedAt;
     interval.ms = ms;
-    if (ms * INTERVALS_PER_TIMEOUT <= this.#askedMs(startedAt)) return;
+    // Any caller can set the last deadline, so its influence is bounded.
+    const askedMs = Math.max(this.#lastDeadline - startedAt, MIN_TIMEOUT_MS);
+    if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.#timeoutMs)) {
+      return;
+    }
     interval.isOverdue = true;
     if (!hasProgressed || served === 0 && !hasExpired) return;
     if (this.#first === undefined) this.#first = interval;
@@ -176,16 +191,15 @@ export class LoadShedder {
     this.#isShedding = false;
   }
 
-  /** Any caller can set the last deadline, so its influence is bounded. */
-  #askedMs(from: number): number {
-    const askedMs = Math.max(this.#lastDeadline - from, MIN_TIMEOUT_MS);
-    return Math.min(askedMs, this.#timeoutMs);
+  #hasEnded(now: number): boolean {
+    const intervalMs = this.#timeoutMs / INTERVALS_PER_TIMEOUT;
+    return this.#wasEmpty &&
+      this.#idleMs(now) > Math.min(intervalMs, MAX_IDLE_MS);
   }
 
-  /** Ends a standing queue if no sample has found a call for a whole interval. */
-  #resetIfIdle(now: number, timeoutMs: number): void {
+  /** Returns the time since the last sample that found a waiting call. */
+  #idleMs(now: number): number {
     const { ms = 0, startedAt = now } = this.#interval ?? {};
-    const idleMs = now - startedAt - ms;
-    if (idleMs * INTERVALS_PER_TIMEOUT > timeoutMs) this.reset();
+    return now - startedAt - ms;
   }
 }

@@ -2,7 +2,6 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { noop } from "../../../src/util/tasks.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { delay } from "../../support/host/overload.ts";
 import {
@@ -209,33 +208,46 @@ describe("a crowded host", () => {
     }, () => new Checked());
   });
 
+  /** Starts groups whose machines take as many milliseconds as a command says. */
+  async function startSlowGroups(
+    world: World,
+    count: number,
+    work: (ms: number) => Promise<void>,
+  ): Promise<(at: number, ms: number) => Promise<string>> {
+    const members: TestGroup[] = [];
+    for (let group = 1; group <= count; group++) {
+      const machine: TestMachine = new Journal();
+      machine.apply = async (commands) => {
+        await work(Number(commands[0]?.command));
+        return commands.map(() => 0);
+      };
+      const tuning = { quiesceTicks: 20, stallTicks: 0 };
+      members.push(await world.member(1, machine, { group, tuning }));
+    }
+    await world.advance(3_000);
+    return (at, ms) =>
+      present(members[at % count]).propose(`${ms}`).then(
+        () => "ok",
+        (error) => isRaftError(error) ? `${error.code} ${error.outcome}` : "",
+      );
+  }
+
+  /** Returns work that all groups must take turns at. */
+  function sharedWork(world: World): (ms: number) => Promise<void> {
+    let busyUntil = 0;
+    return (ms) => {
+      busyUntil = Math.max(busyUntil, world.clock.now()) + ms;
+      return delay(world, busyUntil - world.clock.now());
+    };
+  }
+
   for (const [perSecond, isOverload] of [[8, false], [25, true]] as const) {
     it(`${isOverload ? "sheds" : "serves"} ${perSecond} scattered writes a second if it can apply 10`, () =>
       withWorld(1, async (world) => {
-        let busyUntil = 0;
-        const { clock } = world;
-        const members = [];
-        for (let group = 1; group <= 200; group++) {
-          const machine: TestMachine = new Journal();
-          machine.apply = (commands) => {
-            busyUntil = Math.max(busyUntil, clock.now()) + 100;
-            const results = commands.map(() => 0);
-            return new Promise((resolve) =>
-              clock.setTimer(() => resolve(results), busyUntil - clock.now())
-            );
-          };
-          const tuning = { quiesceTicks: 20, stallTicks: 0 };
-          members.push(await world.member(1, machine, { group, tuning }));
-        }
-        await world.advance(3_000);
+        const write = await startSlowGroups(world, 200, sharedWork(world));
         const outcomes = [];
-        for (let write = 0; write < 60 * perSecond; write++) {
-          outcomes.push(
-            present(members[write % 200]).propose("a").then(
-              () => "ok",
-              (error) => isRaftError(error) && `${error.code} ${error.outcome}`,
-            ),
-          );
+        for (let at = 0; at < 60 * perSecond; at++) {
+          outcomes.push(write(at, 100));
           await world.advance(1_000 / perSecond);
         }
         const all = await world.value(Promise.all(outcomes));
@@ -248,30 +260,39 @@ describe("a crowded host", () => {
       }));
   }
 
-  it("forgets a slow write once it has been idle", () =>
+  it("sheds a wave of writes while it works off one that has timed out", () =>
     withWorld(1, async (world) => {
-      const members: TestGroup[] = [];
-      for (let group = 1; group <= 100; group++) {
-        const machine: TestMachine = new Journal();
-        machine.apply = async (commands) => {
-          await delay(world, Number(commands[0]?.command));
-          return commands.map(() => 0);
-        };
-        const tuning = { quiesceTicks: 20, stallTicks: 0 };
-        members.push(await world.member(1, machine, { group, tuning }));
-      }
-      await world.advance(3_000);
-      // The second write times out.
-      for (const [at, ms] of ["700", "11000"].entries()) {
-        present(members[at]).propose(ms).catch(noop);
-      }
-      await world.advance(40_000);
-      const writes = [];
-      for (const [at, member] of members.entries()) {
-        writes.push(member.propose("200").then(() => "ok", String));
-        if (at < 20) await world.advance(14);
-      }
-      const outcomes = await world.value(Promise.all(writes));
-      assertEquals([...new Set(outcomes)], ["ok"]);
+      const write = await startSlowGroups(world, 200, sharedWork(world));
+      const sendWave = () =>
+        Promise.all(Array.from({ length: 200 }, (_, at) => write(at, 100)));
+      const first = sendWave();
+      await world.advance(12_000);
+      assert((await first).includes("timeout unknown"));
+      const second = sendWave();
+      await world.advance(12_000);
+      assert((await second).includes("overloaded notAppended"));
     }));
+
+  for (
+    const [history, slowMs, waitMs] of [
+      ["a slow write that still waits", [700, 9_000], 3_000],
+      ["a slow write that has timed out", [700, 11_000], 12_000],
+      ["an overload long ago", [700, ...Array(20).fill(11_000)], 40_000],
+    ] as const
+  ) {
+    it(`serves a burst after ${history}`, () =>
+      withWorld(1, async (world) => {
+        const work = (ms: number) => delay(world, ms);
+        const write = await startSlowGroups(world, 102, work);
+        for (const [at, ms] of slowMs.entries()) void write(at, ms);
+        await world.advance(waitMs);
+        const outcomes = [];
+        for (let at = 2; at < 102; at++) {
+          outcomes.push(write(at, 200));
+          if (at < 22) await world.advance(14);
+        }
+        const all = await world.value(Promise.all(outcomes));
+        assertEquals([...new Set(all)], ["ok"]);
+      }));
+  }
 });

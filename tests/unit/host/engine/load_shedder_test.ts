@@ -14,6 +14,7 @@ interface History {
   /** A host's queue has no timeout of its own. */
   readonly timeoutMs: number;
   readonly stallMs: number;
+  /** How much longer the queue is idle than a standing one is remembered. */
   readonly idleMs: number;
   /** A member that has quiesced no longer ticks. */
   readonly ticksWhileIdle: boolean;
@@ -27,7 +28,7 @@ interface History {
 const HISTORY: fc.Arbitrary<History> = fc.record({
   timeoutMs: fc.constantFrom(TIMEOUT_MS, Infinity),
   stallMs: fc.integer({ min: TICK_MS, max: TIMEOUT_MS }),
-  idleMs: fc.integer({ min: 1_000, max: 60_000 }),
+  idleMs: fc.integer({ min: TICK_MS, max: 60_000 }),
   ticksWhileIdle: fc.boolean(),
   hasOwnCall: fc.boolean(),
   uncheckedCount: fc.constantFrom(0, 16),
@@ -55,8 +56,9 @@ function countRefusals(history: History): number {
   runOwnCall(history.stallMs);
   runOwnCall(TICK_MS);
   pass(TICK_MS);
-  if (history.ticksWhileIdle) pass(history.idleMs);
-  else now += history.idleMs;
+  const idleMs = Math.min(history.timeoutMs / 16, 10_000) + history.idleMs;
+  if (history.ticksWhileIdle) pass(idleMs);
+  else now += idleMs;
   if (history.hasOwnCall) runOwnCall(TICK_MS);
 
   let refusals = 0;
