@@ -174,7 +174,7 @@ class Mover {
     }
     if (isForced && cancel && !hasName) return {};
     if (isForced && !cancel && hasCopy) return { to };
-    throw new Undecided(advise(arrival, plan));
+    throw new Undecided(advise(arrival, plan, from));
   }
 
   async #copy(plan: MovePlan): Promise<void> {
@@ -262,13 +262,14 @@ class Mover {
 function advise(
   { deployment, hasCopy, hasName, movedTo, verdict }: StepOutput<"decide">,
   { to }: MovePlan,
+  from: string,
 ): string {
   const finish =
     "If that copy has all of the source's writes, finish with --force, which deletes the source's copy";
   // Only the operator can tell a third cluster from the source before a recovery.
-  const warning = movedTo === undefined
+  const warning = movedTo === undefined || movedTo === from
     ? ""
-    : `. But first make sure that "${movedTo}" does not serve the group, because "${deployment}" has sent one with this name there`;
+    : `. However, "${deployment}" has begun or finished a move of this name to "${movedTo}". First end that move, and make sure that neither "${movedTo}" nor a later destination serves the group`;
   if (verdict === "refused") {
     return `"${deployment}" has refused this move, but got a group with this name in another way. ${finish}. If it is unrelated, use --cancel --force${warning}`;
   }
