@@ -151,7 +151,7 @@ function withClusters(
   }, { realIo });
 }
 
-async function withFetch(clusters: Cluster[], test: () => Promise<void>) {
+async function withFetch(clusters: Cluster[], test: () => Promise<unknown>) {
   const { fetch } = globalThis;
   globalThis.fetch = async (url, init) => {
     const request = new Request(url, init);
