@@ -16,6 +16,8 @@ const SEARCHES = [
   ["simulator", "--workers 1 --seeds 132201059..132201059 --scenario moves"],
   // A host with an earlier release joins while a restore is under way.
   ["simulator", "--workers 1 --seeds 136100103..136100103 --scenario moves"],
+  // A recovery finds a draft that is newer than the release of its hosts.
+  ["simulator", "--workers 1 --seeds 136401119..136401119 --scenario moves"],
   // A removed leader stays in office, and keeps retrying its state check.
   ["simulator", "--workers 1 --seeds 132400562..132400562"],
   ["crash", "--seed 1 --states 2000"],

@@ -178,6 +178,8 @@ export class Jobs {
     const result = await site.retry(expected, async (catalog, server) => {
       const listed = await catalog.open(group ? "none" : name, WAIT);
       if (group && !site.viewOf(server).unclaimed().has(group)) return;
+      // A draft that has never served can be discarded instead.
+      if (group && !site.copies.all.has(group) && this.#isTooNew(site)) return;
       const member: AnyGroup | undefined = group
         ? site.viewOf(server).find(group)
         : listed;
@@ -194,6 +196,17 @@ export class Jobs {
       return { name, chunks, isUpgraded, keys: before };
     });
     return isRaftError(result) ? undefined : result;
+  }
+
+  /** Returns true if a host with the old release reports that it needs the new one. */
+  #isTooNew(site: Site): boolean {
+    const failure = `Cannot start group ${JSON.stringify(this.#name)}`;
+    return site.servers
+      .filter((server) => site.releaseOf(server).version === 1)
+      .flatMap((one) => site.cluster.catalogOf(one)?.member.problems() ?? [])
+      .some(({ message }) =>
+        message.includes(failure) && message.includes("later release")
+      );
   }
 
   /** Returns true if the restore has succeeded. */
