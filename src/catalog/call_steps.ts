@@ -109,11 +109,12 @@ export class CallSteps {
   }
 
   async propose(command: KvCommand, wait: CatalogWait): Promise<KvResult> {
-    const { result } = await this.#session.propose(
-      command,
-      this.remaining(wait),
-    );
-    if (result.type !== "full") return result;
+    try {
+      const options = this.remaining(wait);
+      return (await this.#session.propose(command, options)).result;
+    } catch (error) {
+      if (!isRaftError(error, "storeFull")) throw error;
+    }
     const message =
       `${wait.action}: the catalog is full in "${this.#host.deployment}"`;
     throw new RaftError("storeFull", message, { outcome: "notAppended" });

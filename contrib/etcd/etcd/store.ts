@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { RaftGroup } from "@balsa/raft";
+import { isRaftError, type RaftGroup } from "@balsa/raft";
 import {
   keyToBytes,
   type KvAnswer,
@@ -60,9 +60,11 @@ export class EtcdStore {
   /** @throws {EtcdError} `ResourceExhausted` if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
     if (this.machine.id === 0) await this.#identify();
-    const result = await this.#batcher.propose(command);
-    if (result.type === "full") throw etcdError("noSpace");
-    return result;
+    try {
+      return await this.#batcher.propose(command);
+    } catch (error) {
+      throw isRaftError(error, "storeFull") ? etcdError("noSpace") : error;
+    }
   }
 
   async read(

@@ -100,11 +100,13 @@ export class KvBatcher {
     const commands = writes.map(({ command }) => command);
     try {
       const batch = { type: "batch", commands } as const;
-      const { result } = await this.#group.propose(batch, this.#options);
+      const { result } = await this.#group.propose(batch, this.#options)
+        .catch(partialResult);
       const results = result.type === "batch" ? result.results : [];
       writes.forEach((write, at) => {
         const own = results[at];
-        if (own === undefined) this.#proposeAlone(write);
+        // Alone, a write that finds no room gets its own error.
+        if (own === undefined || own.type === "full") this.#proposeAlone(write);
         else write.resolve(own);
       });
     } catch (error) {
@@ -122,6 +124,12 @@ export class KvBatcher {
     this.#group.propose(command, this.#options)
       .then(({ result }) => resolve(result), reject);
   }
+}
+
+/** A full store still runs the deletions and renewals of a batch. */
+function partialResult(error: unknown): { result: KvResult } {
+  if (!isRaftError(error, "storeFull")) throw error;
+  return { result: error.cause as KvResult };
 }
 
 function isSmallWrite(

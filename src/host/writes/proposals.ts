@@ -620,6 +620,8 @@ export class Proposals<R> {
       this.#retryOrReject(proposal, resultGone(proposal));
     } else {
       const { result } = outcome;
+      const refusal = this.#context.runner.internals.refusalOf?.(result);
+      if (refusal !== undefined) return this.#calls.fail(proposal, refusal);
       this.#calls.resolve(proposal, { result, index: proposal.index, term });
     }
   }

@@ -236,7 +236,12 @@ class HeldLock {
       const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
       const propose = () => this.#group.propose(command);
       retryIfLeaderFails(propose, signal).then(async ({ result }) => {
-        if (result.type !== "lock") throw refusalError(result, `take ${what}`);
+        if (result.type !== "lock") {
+          throw new RaftError(
+            "invariantBroken",
+            `Cannot take ${what}: the store returned ${result.type} instead of a lease`,
+          );
+        }
         const { lease: id } = result;
         const lease = new KeptLease(this.#group, { id, ttlMs, what });
         resolve(lease);
@@ -434,18 +439,4 @@ async function retryIfLeaderFails<T>(
       if (performance.now() >= deadline) throw error;
     }
   }
-}
-
-/** Returns the error for a command that has created no lease. */
-function refusalError({ type }: KvResult, action: string): RaftError {
-  return type === "full"
-    ? new RaftError(
-      "storeFull",
-      `Cannot ${action}: the store has reached the quota of its group or host (limits.maxStateBytes); delete some keys first`,
-      { outcome: "notAppended" },
-    )
-    : new RaftError(
-      "invariantBroken",
-      `Cannot ${action}: the store returned ${type} instead of a lease`,
-    );
 }

@@ -57,7 +57,8 @@ describe("an oversubscribed host", () => {
       };
       await put(idle, "a", 5);
       await put(large, "a", 40);
-      assertEquals(await put(idle, "b", 1), "full");
+      const error = await assertRejects(() => put(idle, "b", 1), RaftError);
+      assertEquals(error.code, "storeFull");
       await catalog.delete("b");
       assertEquals(await put(idle, "b", 1), "put");
     }));

@@ -29,6 +29,7 @@ const HOOKS = Object.keys(
     problems: true,
     purge: true,
     quotaCommand: true,
+    refusalOf: true,
     purgedHistory: true,
     stateBytes: true,
     stateParts: true,

@@ -19,6 +19,17 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "kv-resolves-a-refused-write",
+    hazard: "–",
+    what: "a write that finds no room resolves",
+    tests: ["tests/unit/machines/kv/full_store_test.ts"],
+    patches: [{
+      file: "src/machines/kv/refusal.ts",
+      find: `if (result?.type === "full") {`,
+      replace: `if (false) {`,
+    }],
+  },
+  {
     id: "kv-key-stays-with-its-old-lease",
     hazard: "–",
     what: "the end of a lease deletes a key that no longer belongs to it",

@@ -50,16 +50,6 @@ describe("withLock()", () => {
     performance.now = now;
   });
 
-  it("rejects with `storeFull` if the store is full", async () => {
-    apply({ type: "setFull", isFull: true });
-    const { code, outcome, retryable } = await catchFailure(groupWith());
-    assertEquals([code, outcome, retryable], [
-      "storeFull",
-      "notAppended",
-      false,
-    ]);
-  });
-
   it("gives up if every leader fails", async () => {
     const error = await catchFailure(groupWith(() => {
       skippedMs += 1_000;

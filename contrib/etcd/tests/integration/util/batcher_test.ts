@@ -10,6 +10,7 @@ import {
 } from "../../../../../src/machines/kv/mod.ts";
 import type { KvListAnswer } from "../../../../../src/machines/kv/queries.ts";
 import type { KvPut } from "../../../../../src/machines/kv/types.ts";
+import { startTestCluster } from "../../../../../src/testing/mod.ts";
 
 /** A group of one member that applies each command at once. */
 class Group {
@@ -149,6 +150,29 @@ describe("KvBatcher", () => {
       "fulfilled",
     ]);
     assertEquals(group.log.map(keysOf), [["a"], ["b"]]);
+  });
+
+  it("deletes in a full store, and refuses only the puts", async () => {
+    const limits = { maxStateBytes: 1 << 20 };
+    await using cluster = await startTestCluster(() => new KvMachine(), {
+      limits,
+      size: 1,
+    });
+    const member = cluster.member(1);
+    await member.propose(put("small"));
+    await member.propose(put("large", 2 << 20));
+    const batcher = new KvBatcher(member);
+    const deletion = batcher.propose({ type: "delete", key: "small" });
+    const error = await assertRejects(
+      () => batcher.propose(put("new")),
+      RaftError,
+    );
+    assertEquals(error.code, "storeFull");
+    assertEquals(await deletion, {
+      type: "delete",
+      revision: 3,
+      deleted: true,
+    });
   });
 
   it("does not retry a batch whose outcome is unknown (H104)", async () => {

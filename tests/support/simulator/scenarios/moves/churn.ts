@@ -144,8 +144,10 @@ export class Churn {
     const put = { type: "put", key, value: new Uint8Array() } as const;
     const wait = { timeoutMs: CALL_MS };
     const outcome = await this.#run(server, () => member.propose(put, wait));
-    if (outcome.type !== "ok") return false;
-    if (outcome.value.result.type === "full") return true;
+    if (outcome.type !== "ok") {
+      return outcome.type === "failed" &&
+        isRaftError(outcome.error, "storeFull");
+    }
     this.#cluster.checks.wrote(member.group, key, invokedAt);
     return true;
   }

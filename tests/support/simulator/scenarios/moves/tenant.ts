@@ -234,9 +234,15 @@ export class Tenant {
   async #send(site: Site, member: AnyGroup, key: string) {
     if (!isShop(this.name)) {
       const put = { type: "put", key, value: new Uint8Array() } as const;
-      const { result } = await (member as KvGroup).session(key)
-        .propose(put, { ...WAIT, sequence: 1 });
-      return result.type === "put" ? result.revision : "full";
+      try {
+        const { result } = await (member as KvGroup).session(key)
+          .propose(put, { ...WAIT, sequence: 1 });
+        if (result.type === "put") return result.revision;
+        fail("catalog", `A put has resolved with "${result.type}"`);
+      } catch (error) {
+        if (!isRaftError(error, "storeFull")) throw error;
+      }
+      return "full" as const;
     }
     const { commands } = member as Shop;
     if (!this.#world.has("useKey")) return void await commands.write(key, WAIT);
