@@ -132,8 +132,9 @@ function completeManifest(folder: string, fields: object): void {
     ...fields,
   };
   // Share the application's Hono.
+  const { hono } = complete.dependencies;
   delete complete.dependencies.hono;
-  (complete.peerDependencies ??= {}).hono = `^${OLDEST_HONO} || ^5`;
+  (complete.peerDependencies ??= {}).hono = `^${OLDEST_HONO} || ${hono}`;
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }
 

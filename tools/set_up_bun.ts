@@ -5,17 +5,12 @@
  *
  * @module
  */
-import {
-  mkdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
-import { chooseConfig, DEV_LOCK } from "./choose_config.ts";
+import { OLDEST_HONO } from "./build_npm.ts";
+import { chooseConfig } from "./choose_config.ts";
 import { bundle, run } from "./programs.ts";
 
 /** The caller must run on Deno in the root of the repository. */
@@ -26,8 +21,7 @@ export function setUpBun(): void {
   const assert = "node_modules/@std/assert/index.js";
   bundle(config, `--output=${assert}`, "tools/std_assert_probe.ts");
   // Nor does it create aliases.
-  const { specifiers } = JSON.parse(readFileSync(DEV_LOCK, "utf8"));
-  const hono4 = `.deno/hono@${specifiers["npm:hono@4"]}/node_modules/hono`;
+  const hono4 = `.deno/hono@${OLDEST_HONO}/node_modules/hono`;
   rmSync("node_modules/hono4", { recursive: true, force: true });
   symlinkSync(hono4, "node_modules/hono4");
   linkLibrary();

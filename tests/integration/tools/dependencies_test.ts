@@ -2,6 +2,7 @@ import { cpSync, globSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertExists } from "@std/assert";
+import { OLDEST_HONO } from "../../../tools/build_npm.ts";
 import {
   DEV_CONFIG,
   DEV_LOCK,
@@ -64,6 +65,24 @@ describe("deno.lock, which every task downloads in full", () => {
     const tested = readJson(DEV_LOCK).npm;
     assertEquals(Object.keys(lock.npm).filter((name) => !tested[name]), []);
   });
+});
+
+describe("the oldest version that a dependency's range allows", () => {
+  const { specifiers } = readJson(DEV_LOCK);
+  const tested = (name: string) =>
+    Object.keys(specifiers).filter((it) => it.startsWith(`npm:${name}@`))
+      .map((it) => specifiers[it].split("_")[0]);
+
+  for (
+    const [name, range] of Object.entries<string>(readJson("deno.json").imports)
+  ) {
+    if (!range.startsWith("npm:")) continue;
+    it(`is the version of ${name} that the tests use`, () => {
+      const floor = range.replace(/^.*@[~^]?/, "");
+      const floors = name === "hono" ? [OLDEST_HONO, floor] : [floor];
+      assertEquals(tested(name).sort(), floors);
+    });
+  }
 });
 
 describe("the lock files, once Deno has added @std/assert from JSR", () => {
