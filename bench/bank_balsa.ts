@@ -70,6 +70,7 @@ const newBank = defineMachine({
 export async function startBankMember(place: Place): Promise<Served> {
   const member = await startMember({
     ...place,
+    tcp: { insecure: true },
     machine: newBank(),
     log: false,
   });

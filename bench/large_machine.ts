@@ -100,6 +100,7 @@ export async function startLarge(
   })();
   const member = await startMember({
     ...place,
+    tcp: { insecure: true },
     machine,
     // A member that has missed entries then needs the snapshot.
     snapshots: { trailing: 0 },

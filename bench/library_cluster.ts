@@ -39,7 +39,8 @@ export async function measureCommands(load: LibraryLoad): Promise<LoadFigures> {
   const members = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const started = await Promise.all([1, 2, 3].map((id) => {
     const directory = join(load.directory, `${id}`);
-    return startMember({ id, members, directory, machine: newRows() });
+    const tcp = { insecure: true };
+    return startMember({ id, members, directory, tcp, machine: newRows() });
   }));
   await Promise.all(started.map((member) => member.ready));
   const leader = started.find((member) => member.status().role === "leader");

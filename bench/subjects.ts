@@ -57,8 +57,6 @@ export async function startExample(
 ): Promise<Subject> {
   const ports = await freePorts(IDS.length);
   const flags = ["--storage", storage, "--transport", transport];
-  // Unlike the others, this transport does not know that it listens on loopback.
-  if (transport === "websocket") flags.push("--insecure");
   const children = await startMembers(
     runtime,
     "kv",
@@ -102,6 +100,7 @@ async function startMembers(
       ...["--id", `${id}`, `--raft=${raft[at]}`],
       ...["--data", data],
       ...["--members", members],
+      "--insecure", // The peers do not encrypt either.
       ...flagsAt(at),
     ]);
   }));

@@ -74,7 +74,7 @@ async function startHost(
   { directory, workers }: z.infer<typeof OPTIONS>,
 ): Promise<(group: number) => Promise<Member>> {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
-  const transport = new TcpTransport();
+  const transport = new TcpTransport({ insecure: true });
   const common = {
     deployment: "bench",
     address,
@@ -149,6 +149,6 @@ if (isMainThread) {
     machines,
     storage: (worker, directory: string) =>
       new WalStorage({ directory: join(directory, `${worker}`) }),
-    transport: () => new TcpTransport({ listen: false }),
+    transport: () => new TcpTransport({ insecure: true, listen: false }),
   });
 }

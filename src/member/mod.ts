@@ -118,7 +118,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    * example from `openssl rand -hex 32`. It authenticates the members and
    * encrypts their traffic. A member that other servers can reach
    * starts only with `secret`, `tcp.tls` or `tcp.insecure`. On Deno, `tcp.tls`
-   * needs `secret` too.
+   * needs `secret` too. Without these, a member admits only processes of its
+   * own account, which share the file `~/.balsa-secret`.
    *
    * To replace the secret without downtime, pass a list of two, or a function
    * that is called for every connection (see `docs/deployment/security.md`).

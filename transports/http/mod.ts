@@ -36,12 +36,12 @@ import {
   LINK_OPTIONS,
   type LinkConfig,
   type LinkOptions,
-  resolveLinkOptions,
 } from "../link/options.ts";
 import {
   type ExposureOptions,
   isLocalOnly,
   refuseExposed,
+  resolveLocalOptions,
 } from "../node/exposure.ts";
 import { MEMBER_NAMES } from "../node/member_names.ts";
 import { findIps } from "../node/names.ts";
@@ -119,7 +119,7 @@ export class HttpTransport extends LinkTransport {
    */
   constructor(options: HttpTransportOptions = {}) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
-    const config = resolveLinkOptions(parsed);
+    const config = resolveLocalOptions(parsed);
     const sockets = new HttpSockets(parsed, config);
     super(sockets, config, findIps);
     this.#sockets = sockets;

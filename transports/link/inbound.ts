@@ -172,7 +172,9 @@ export class Inbound {
     reason: string,
     address?: string,
   ): void {
-    this.#context.handler.refused(remote, code, reason, address);
+    const { config, handler } = this.#context;
+    const advice = code === "wrongSecret" ? config.secretAdvice?.() : "";
+    handler.refused(remote, code, reason + (advice ?? ""), address);
   }
 
   /** Closes all connections. The tasks that serve them end soon afterwards. */

@@ -67,8 +67,9 @@ export interface LinkOptions {
    * fail. It is also polled, and connections whose secret was removed are
    * closed.
    *
-   * Default: no secret. Hosts with and without a secret refuse each other, with
-   * the code `wrongSecret`. To use no secret, leave the option out. `undefined`
+   * Without `secret`, `tls` and `insecure`, TCP and HTTP use a random secret in
+   * `~/.balsa-secret`, which admits only processes of the same account. Hosts
+   * without a common secret refuse each other with `wrongSecret`. `undefined`
    * is refused, because it is the value of a missing environment variable.
    */
   readonly secret?: Secrets | (() => Secrets | undefined) | undefined;
@@ -183,6 +184,8 @@ export interface LinkConfig
   readonly clock: TimerClock;
   /** Returns the current secrets. Throws if they are not valid. */
   readonly secrets: (() => readonly string[]) | undefined;
+  /** Ends the reason for a `wrongSecret`, if the user has not chosen the secret. */
+  readonly secretAdvice?: () => string;
 }
 
 /** Start of the error messages about options. */

@@ -76,7 +76,7 @@ export interface TlsOptions {
    * that domain. A member's certificate must list its exact name in
    * `subjectAltName`: wildcards and common names do not count. Needs `tls`.
    * `undefined` is refused, as it usually means a missing environment variable.
-   * Default: every host with a certificate from `ca` can join and read the data.
+   * Required with `tls`, unless `secret` or `insecure` is set.
    */
   readonly memberNames?: readonly string[] | undefined;
 }
@@ -95,12 +95,14 @@ export class TlsSource extends OwnCredentials implements SocketCredentials {
 
   /** Returns `undefined` if the options do not ask for TLS. */
   static from(
-    options: TlsOptions & Pick<LinkOptions, "secret">,
+    options: TlsOptions & Pick<LinkOptions, "secret"> & {
+      insecure?: boolean | undefined;
+    },
   ): TlsSource | undefined {
-    const { memberNames, secret, tls } = options;
+    const { insecure, memberNames, secret, tls } = options;
     if (tls && "memberNames" in options && memberNames === undefined) {
       throw new RangeError(
-        `${CONFIGURING}: memberNames is undefined. If it comes from an environment variable, set that variable. To allow every name, leave the option out`,
+        `${CONFIGURING}: memberNames is undefined. If it comes from an environment variable, set that variable`,
       );
     }
     if (tls === undefined) {
@@ -110,9 +112,15 @@ export class TlsSource extends OwnCredentials implements SocketCredentials {
       );
     }
     const source = new TlsSource(tls, memberNames);
-    if (secret !== undefined || !("Deno" in globalThis)) return source;
+    if (secret !== undefined) return source;
+    if ("Deno" in globalThis) {
+      throw new RangeError(
+        `${CONFIGURING}: on Deno, \`tls\` needs \`secret\`, because Deno accepts forged certificates from the hosts that it dials. Give all members the same secret, whatever their runtime`,
+      );
+    }
+    if (memberNames !== undefined || insecure) return source;
     throw new RangeError(
-      `${CONFIGURING}: on Deno, \`tls\` needs \`secret\`, because Deno accepts forged certificates from the hosts that it dials. Give all members the same secret, whatever their runtime`,
+      `${CONFIGURING}: \`tls\` needs \`memberNames\` or \`secret\`, because any host with a certificate from \`ca\` could join and read the data. If the CA signs only the members' certificates, you can set \`insecure\` instead`,
     );
   }
 

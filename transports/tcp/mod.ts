@@ -6,7 +6,7 @@
  * connections from other hosts. A handshake compares the protocol versions, the
  * deployments and the addresses. The options `tls` and `secret` each turn on
  * encryption and authentication. Without either, the transport listens only on a
- * loopback address, unless `insecure` is set.
+ * loopback address and admits only the same account, unless `insecure` is set.
  *
  * @example
  * ```ts
@@ -25,6 +25,7 @@ import {
   type ExposureOptions,
   isLocalOnly,
   refuseExposed,
+  resolveLocalOptions,
 } from "../node/exposure.ts";
 import { MEMBER_NAMES } from "../node/member_names.ts";
 import { findIps } from "../node/names.ts";
@@ -38,7 +39,6 @@ import {
   LINK_OPTIONS,
   type LinkConfig,
   type LinkOptions,
-  resolveLinkOptions,
 } from "../link/options.ts";
 
 export {
@@ -71,7 +71,7 @@ const runtimeSockets: SocketFactory = "Deno" in globalThis
   ? denoSockets
   : nodeSockets;
 
-/** The sockets of a transport without authentication. */
+/** The sockets of a transport that has only the secret of its account. */
 const localSockets: SocketFactory = {
   ...runtimeSockets,
   checkExposure: refuseExposed,
@@ -98,7 +98,8 @@ function chooseSockets(
  *
  * Set `secret` (at least 32 random bytes) or `tls` to authenticate the members
  * and encrypt their traffic. Without either, the transport starts only on a
- * loopback address, unless you set `insecure`. On Deno, `tls` needs `secret`.
+ * loopback address and admits only processes of the same account, unless you
+ * set `insecure`. `tls` needs `secret` or `memberNames`, and on Deno `secret`.
  *
  * See `docs/guides/transports.md` and `docs/deployment/security.md`.
  *
@@ -123,7 +124,7 @@ export class TcpTransport extends LinkTransport {
    */
   constructor(options: TcpTransportOptions = {}) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
-    const config = resolveLinkOptions(parsed);
+    const config = resolveLocalOptions(parsed);
     super(chooseSockets(parsed, config), config, findIps);
   }
 }

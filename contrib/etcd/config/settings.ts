@@ -70,10 +70,10 @@ export const SETTINGS = z.object({
     "local address on which to accept connections from other members; useful behind NAT (same as --raft)",
   ),
   "member-names": form.memberNames.optional().describe(
-    "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (any name that --tls-ca signs)",
+    "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (with --secret-file, any name that --tls-ca signs)",
   ),
   "insecure": form.onOff().describe(
-    "let members on other hosts connect without --tls-cert or --secret-file, and allow admin requests on a server without tokens",
+    "let members of other accounts and hosts connect without --tls-cert or --secret-file, and allow admin requests on a server without tokens",
   ),
   "advertise": form.reachableAddress.optional().describe(
     "address at which operators reach the admin port; required if --http is 0.0.0.0 or [::] (same as --http)",

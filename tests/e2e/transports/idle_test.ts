@@ -41,7 +41,10 @@ it("the TCP transport needs less than 32 KiB for a connection without a handshak
 
 it("the HTTP transport accepts at most 64 KiB of unread data from a peer before the handshake (H132)", async () => {
   const address = await freeAddress();
-  const target = new Host(new HttpTransport(), { deployment: "d", address });
+  const target = new Host(new HttpTransport({ insecure: true }), {
+    deployment: "d",
+    address,
+  });
   await target.start();
   const { session, status, stream } = openStream(address);
   const peer = { target: address, from: "attacker:1", deployment: "d" };

@@ -31,10 +31,13 @@ function checkContract(
   });
 }
 
-checkContract("TcpTransport", (setup) => new TcpTransport(setup));
+checkContract(
+  "TcpTransport",
+  (setup) => new TcpTransport({ ...setup, insecure: true }),
+);
 checkContract(
   "HttpTransport",
-  (setup) => new HttpTransport(setup),
+  (setup) => new HttpTransport({ ...setup, insecure: true }),
 );
 checkContract(
   "TcpTransport with mutual TLS and a secret",

@@ -134,14 +134,14 @@ check(
   "TcpTransport",
   { ...PLAIN, ...ENCRYPTED, ...TLS },
   (options, listen) => ({
-    transport: new TcpTransport({ ...options, listen }),
+    transport: new TcpTransport({ insecure: true, ...options, listen }),
   }),
 );
 check(
   "HttpTransport",
   { ...PLAIN, ...ENCRYPTED, ...TLS },
   (options, listen) => ({
-    transport: new HttpTransport({ ...options, listen }),
+    transport: new HttpTransport({ insecure: true, ...options, listen }),
   }),
 );
 check(

@@ -77,7 +77,7 @@ function withGroup(
 ): Promise<void> {
   const stops: (() => unknown)[] = [];
   const create = async (listen: string): Promise<Transport> => {
-    if (kind === "TCP") return new TcpTransport({ listen });
+    if (kind === "TCP") return new TcpTransport({ insecure: true, listen });
     if (kind === "HTTP/2") return new HttpTransport({ listen, secret });
     const transport = new WebSocketTransport({ connect, secret });
     stops.push(await serveWithWs(transport, parseAddress(listen).port));

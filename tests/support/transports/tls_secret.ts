@@ -1,4 +1,5 @@
-/** What a transport with `tls` needs besides: a secret, but only on Deno. */
-export const SECRET_FOR_TLS: { readonly secret?: string } = "Deno" in globalThis
-  ? { secret: "the secret that TLS needs on Deno" }
-  : {};
+/** What a transport with `tls` needs besides: a secret on Deno, or else trust in the whole CA. */
+export const SECRET_FOR_TLS: { secret: string } | { insecure: true } =
+  "Deno" in globalThis
+    ? { secret: "the secret that TLS needs on Deno" }
+    : { insecure: true };

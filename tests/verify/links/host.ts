@@ -60,8 +60,12 @@ const newValues = defineMachine({
 
 function newTransport({ transport: kind, ...options }: Setup, port: number) {
   const listen = `127.0.0.1:${port}`;
-  if (kind === "tcp") return new TcpTransport({ ...options, listen });
-  if (kind === "http") return new HttpTransport({ ...options, listen });
+  if (kind === "tcp") {
+    return new TcpTransport({ insecure: true, ...options, listen });
+  }
+  if (kind === "http") {
+    return new HttpTransport({ insecure: true, ...options, listen });
+  }
   const transport = new WebSocketTransport(options);
   Deno.serve({ hostname: "127.0.0.1", port, onListen() {} }, (request) => {
     const origin = request.headers.get("origin");

@@ -46,7 +46,10 @@ const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
 async function host(options: HttpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
   const made = new Host(
-    new HttpTransport(mergeOptions(LONG_TIMEOUT, options)),
+    new HttpTransport({
+      insecure: true,
+      ...mergeOptions(LONG_TIMEOUT, options),
+    }),
     {
       deployment: DEPLOYMENT,
       address,

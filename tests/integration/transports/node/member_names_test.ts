@@ -139,6 +139,15 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await assertRejects(send, Error, "wrongCertificate");
     });
 
+    it("is required for TLS without a secret", () => {
+      const needed = "Deno" in globalThis ? "`secret`" : "`memberNames`";
+      assertThrows(
+        () => new Transport({ tls: HOSTS.host }),
+        RangeError,
+        needed,
+      );
+    });
+
     it("refuses the option without TLS, and malformed lists", () => {
       assertThrows(
         () => new Transport({ memberNames: ["a"] }),

@@ -35,8 +35,10 @@ type Options = TcpTransportOptions;
 type Create = (options: Options) => LinkTransport;
 
 const SECRET = "a shared secret with 32 bytes or more";
-const tcp: Create = (options) => new TcpTransport(options);
-const http: Create = (options) => new HttpTransport(options);
+const tcp: Create = (options) =>
+  new TcpTransport({ insecure: true, ...options });
+const http: Create = (options) =>
+  new HttpTransport({ insecure: true, ...options });
 
 /** The port of all hosts, which have different IP addresses. */
 const port = 7_000;

@@ -35,11 +35,17 @@ const FROM = "attacker:1";
 
 async function host(options: TcpTransportOptions = {}): Promise<Host> {
   const address = await freeAddress();
-  const made = new Host(new TcpTransport(mergeOptions(LONG_TIMEOUT, options)), {
-    deployment: DEPLOYMENT,
-    address,
-    clientAddress: undefined,
-  });
+  const made = new Host(
+    new TcpTransport({
+      insecure: true,
+      ...mergeOptions(LONG_TIMEOUT, options),
+    }),
+    {
+      deployment: DEPLOYMENT,
+      address,
+      clientAddress: undefined,
+    },
+  );
   await made.start();
   return made;
 }

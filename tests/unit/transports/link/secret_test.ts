@@ -54,7 +54,7 @@ async function host(
 ): Promise<Host> {
   const made = new Host(
     new TcpTransport({
-      ...!isOpen && { secret: SECRET },
+      ...isOpen ? { insecure: true } : { secret: SECRET },
       ...options,
       tuning: { ...LONG_TIMEOUT.tuning, minBackoffMs: 5, ...options.tuning },
     }),

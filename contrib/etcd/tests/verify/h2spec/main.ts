@@ -91,7 +91,7 @@ async function check(
 }
 
 const address = await freeAddress();
-const host = new Host(new HttpTransport(), {
+const host = new Host(new HttpTransport({ insecure: true }), {
   deployment: "h2spec",
   address,
   clientAddress: undefined,
