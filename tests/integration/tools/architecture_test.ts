@@ -557,7 +557,11 @@ describe("Renames and removals", () => {
       /\bfs\.(?:promises\.)?(?:rename|rm|unlink)(?:Sync)?\(/.test(text)
     );
     // The cache tries once without waiting, then falls back to `removePath`.
-    assertEquals(direct.map(({ path }) => path), ["src/sqlite/files.ts"]);
+    // A transport cannot import a storage, and survives a leftover file.
+    assertEquals(direct.map(({ path }) => path), [
+      "src/sqlite/files.ts",
+      "transports/node/account_secret.ts",
+    ]);
   });
 });
 
