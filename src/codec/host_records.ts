@@ -7,6 +7,7 @@
  */
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor, entryPayload } from "./cbor.ts";
+import { upgradeHostRecord } from "./format_1.ts";
 import { newerFormat } from "./minor_release.ts";
 import { parseWith } from "./parse.ts";
 import type { Entry, GroupId, LogIndex, MemberId } from "../core/types.ts";
@@ -124,7 +125,10 @@ function form<const T extends [z.ZodMiniType, ...z.ZodMiniType[]]>(
  */
 export function parseHostRecord(entry: Entry): HostRecord {
   try {
-    return parseWith(RECORD, decodeCbor(entryPayload(entry)));
+    return parseWith(
+      RECORD,
+      upgradeHostRecord(decodeCbor(entryPayload(entry))),
+    );
   } catch {
     throw newerFormat(
       "Cannot read the host's metadata",

@@ -1,9 +1,6 @@
 /**
- * Numbers the library's releases, so that an upgrade cannot skip one.
- *
- * The number in a storage says which release last used it, not which one wrote
- * its entries and snapshots. A format must therefore stay readable until an
- * earlier minor release has rewritten it.
+ * Numbers the library's releases. Only adjacent ones can share a cluster, or be
+ * rolled back to each other, but a release opens the data of all earlier ones.
  *
  * @module
  */
@@ -28,19 +25,18 @@ export function newerFormat(action: string, what: string): RaftError {
 
 /**
  * @param last The release that last used a storage.
- * @throws {RaftError} `unsupportedFormat` if `own` would skip a release.
+ * @throws {RaftError} `unsupportedFormat` if a rollback to `own` skips a release.
  */
-export function requireAdjacentRelease(
+export function refuseLongRollback(
   last: number,
   own: number = MINOR_RELEASE,
 ): void {
-  if (Math.abs(own - last) <= 1) return;
-  const which = last < own ? "earlier" : "later";
+  if (last - own <= 1) return;
   throw new RaftError(
     "unsupportedFormat",
     `Cannot use the data: it was last used by a version of Balsa that is ${
-      Math.abs(own - last)
-    } minor releases ${which}. Upgrade or roll back all members by one minor release at a time`,
+      last - own
+    } minor releases later. Roll back by one minor release at a time`,
   );
 }
 

@@ -6,6 +6,7 @@
  */
 import * as z from "zod/mini";
 import { encodeCbor } from "../codec/cbor.ts";
+import { upgradeFence } from "../codec/format_1.ts";
 import { newerFormat } from "../codec/minor_release.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes, startsWith } from "../util/bytes.ts";
@@ -216,7 +217,10 @@ const result = z.tuple([z.array(z.unknown()).check(z.length(4)), BYTE_ARRAY]);
 const report = z.tuple([count, count, count], count);
 const version = z.int().check(z.minimum(2));
 const skip = z.union([count, z.tuple([count, z.literal(true)])]);
-export const FENCE: z.ZodMiniType<Fence> = z.enum(["deletion", "move"]);
+export const FENCE: z.ZodMiniType<Fence> = z.pipe(
+  z.transform(upgradeFence),
+  z.enum(["deletion", "move"]),
+);
 const nothing = z.null();
 const refusal = z.tuple([z.enum(REFUSAL_CODES), z.string()]);
 

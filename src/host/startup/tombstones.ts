@@ -35,7 +35,7 @@ import { type DivergenceRecord, refuseDiverged } from "../health/divergence.ts";
 import {
   FIRST_RELEASE,
   MINOR_RELEASE,
-  requireAdjacentRelease,
+  refuseLongRollback,
 } from "../../codec/minor_release.ts";
 import { EarlierLease } from "../reads/earlier_lease.ts";
 import { leaseTicks } from "../settings.ts";
@@ -208,7 +208,7 @@ export class Tombstones {
 
   /** @throws {RaftError} `unsupportedFormat`. */
   requireNoSkippedRelease(release: number = MINOR_RELEASE): void {
-    requireAdjacentRelease(this.#release, release);
+    refuseLongRollback(this.#release, release);
   }
 
   /** Records the release that uses the data. Resolves when this is durable. */

@@ -9,7 +9,7 @@ import {
   parseHostRecord,
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
-import { requireAdjacentRelease } from "../../codec/minor_release.ts";
+import { refuseLongRollback } from "../../codec/minor_release.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import { allMembers } from "../../core/tracker.ts";
@@ -123,7 +123,7 @@ export async function readHostRecords(
     records.push(parseHostRecord(entry));
   }
   const last = records.findLast((record) => "release" in record);
-  if (last !== undefined) requireAdjacentRelease(last.release);
+  if (last !== undefined) refuseLongRollback(last.release);
   return records;
 }
 

@@ -12,6 +12,7 @@ import {
   isPermanent,
   ISSUED_ABOVE,
   numberOf,
+  ownerOf,
   rescue,
 } from "../../catalog/entries.ts";
 import { readFirstGroup } from "../../codec/backup_set.ts";
@@ -20,7 +21,7 @@ import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Entry, GroupId, Term } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
-import { CommandCodec } from "../../rsm/command_codec.ts";
+import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
 import { SKIP_STEP, TERM_SKIP } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
@@ -65,7 +66,7 @@ export class GroupNames {
   readonly #entries: Entries;
   /**
    * The groups that the catalog neither serves nor has ended, because its log ends
-   * early, with the names in their own data. One without a name has never served.
+   * early, with the names in their own data. One without name or state has never served.
    */
   readonly #strays = new Map<GroupId, string | undefined>();
 
@@ -126,8 +127,19 @@ export class GroupNames {
         if (isRaftError(error, "unsupportedFormat")) throw error;
         return ignoreDamage(error) ?? "";
       });
-      this.#strays.set(group, name);
+      this.#strays.set(group, name === null ? this.#guessName(group) : name);
     }
+  }
+
+  /** Names a group after the unfinished change that issued it, or by its number. */
+  #guessName(group: GroupId): string {
+    const entry = [...this.#entries.all.values()].find((one) =>
+      group ===
+        (one.stage === "requested"
+          ? ISSUED_ABOVE + one.revision
+          : numberOf(one))
+    );
+    return entry ? ownerOf(entry) : NUMBER_PREFIX + group;
   }
 
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
@@ -184,7 +196,7 @@ export class GroupNames {
     return isIssued(group) && this.#hasCatalog && !this.#names.has(group);
   }
 
-  /** Returns true for an unlisted group that never stored its name. */
+  /** Returns true for an unlisted group that has stored neither its name nor state. */
   hasNeverServed(group: GroupId): boolean {
     return this.#strays.has(group) && this.#strays.get(group) === undefined;
   }
@@ -283,10 +295,13 @@ async function hasNamedGroup(logs: readonly GroupSource[]): Promise<boolean> {
   return false;
 }
 
-/** Returns the name in a group's own data, see `NameEntry`. */
+/**
+ * Returns the name in a group's own data, see `NameEntry`. Returns `null` for state
+ * without a name, which is how format 1 stored every group.
+ */
 async function readName(
   { storage, stored }: GroupSource,
-): Promise<string | undefined> {
+): Promise<string | null | undefined> {
   const snapshot = await storage.snapshotReader(stored.group);
   if (snapshot !== undefined) {
     const frames = new SnapshotFrameReader(snapshot.chunks());
@@ -296,13 +311,13 @@ async function readName(
     });
     if (groupName !== undefined) return groupName;
   }
-  const codec = new CommandCodec(new KvMachine());
   for await (const entry of streamEntries(storage, stored)) {
-    const { control } = entry.type === "command"
-      ? codec.decode(entry.data)
-      : {};
-    if (control?.type === "name") return control.name;
+    if (entry.type !== "command") continue;
+    const { control } = decodeEntry(entry.data);
+    if (control === undefined) return null;
+    if (control.type === "name") return control.name;
   }
+  return snapshot && null;
 }
 
 async function replay(

@@ -16,7 +16,7 @@ import {
 } from "../../codec/host_records.ts";
 import {
   MINOR_RELEASE,
-  requireAdjacentRelease,
+  refuseLongRollback,
 } from "../../codec/minor_release.ts";
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
@@ -156,7 +156,7 @@ async function hostRecords(
       entries.push({ ...entry, index: entries.length + 1 });
     }
   }
-  requireAdjacentRelease(release);
+  refuseLongRollback(release);
   return { entries, recovery };
 }
 

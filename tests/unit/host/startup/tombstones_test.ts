@@ -44,15 +44,14 @@ describe("Tombstones", () => {
     assert(last.has(7, 2) && last.has(8, 3) && !last.has(8, 2));
   });
 
-  it("refuses a release that skips a minor release, but allows single steps and rollbacks", async () => {
+  it("allows any upgrade, but refuses a rollback that skips a minor release", async () => {
     const storage = await openStorage();
-    for (const release of [1, 2, 3, 2, 1]) {
+    for (const release of [1, 2, 3, 2, 1, 9]) {
       const before = await load(storage);
       before.requireNoSkippedRelease(release);
       await before.recordRelease(release);
       const after = await load(storage);
-      const skip = () => after.requireNoSkippedRelease(release + 2);
-      assertEquals(assertThrows(skip, RaftError).code, "unsupportedFormat");
+      after.requireNoSkippedRelease(release + 2);
       const skipBack = () => after.requireNoSkippedRelease(release - 2);
       assertEquals(assertThrows(skipBack, RaftError).code, "unsupportedFormat");
     }
@@ -96,7 +95,7 @@ describe("Tombstones", () => {
     const length = stored?.lastIndex ?? 0;
     assert(length < 1_100, `${length} entries for 3`);
     const again = await load(storage);
-    again.requireNoSkippedRelease(6);
+    assertThrows(() => again.requireNoSkippedRelease(3), RaftError);
     assert(again.has(7, 2) && again.has(7, 4) && again.has(10, 1));
     assert(!again.has(8, 5_999) && !again.has(9, 5_999));
   });
