@@ -19,7 +19,12 @@ import * as commands from "../../../src/catalog/entries.ts";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
-import { findFrozen, MEMBER, toPlain } from "../../support/golden/sample.ts";
+import {
+  findFrozen,
+  FORMAT_1,
+  MEMBER,
+  toPlain,
+} from "../../support/golden/sample.ts";
 import { MOVES, newTables } from "../../support/golden/samples.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
@@ -257,10 +262,14 @@ for (const { folder, version } of findFrozen(MOVES.name)) {
     );
     const cases = {
       "group.backup": { from: "restored-2", timers: "keep" },
+      "final.backup": { from: "fenced-2", timers: "keep" },
       "fenced.backup": { from: "fenced-2", timers: "keep" },
       backup: { from: "restored-2", timers: "keep" },
     } as const;
     for (const [file, options] of Object.entries(cases)) {
+      // Only format 1 has a final backup, which took the place of a fenced one.
+      const isFirst = version === FORMAT_1;
+      if (file === (isFirst ? "fenced.backup" : "final.backup")) continue;
       it(`from the file ${file}`, () =>
         withPeer(async (host) => {
           const catalog = await startCatalog(host, {
@@ -270,7 +279,7 @@ for (const { folder, version } of findFrozen(MOVES.name)) {
           const backup = createReadStream(join(folder, file));
           const group = await catalog.create("copy", { ...options, backup });
           // The original was fenced before its copy got this write.
-          if (file === "fenced.backup") await group.commands.add(200);
+          if (options.from === "fenced-2") await group.commands.add(200);
           assertEquals(toPlain(await group.queries.rows()), rows);
           assertEquals(await group.commands.cancel(null), true, "lost timer");
         }));

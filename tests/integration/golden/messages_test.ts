@@ -2,6 +2,7 @@
  * The requests and records of 0.1.0 that no data directory covers. Names and
  * fields are spelled out here, so that renaming them in the library fails a test.
  */
+import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { startCatalog } from "@balsa/raft/catalog";
@@ -107,4 +108,10 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
     assertEquals(entry.type === "command" && toHex(entry.data), golden);
     assertEquals(parseHostRecord(entry), record);
   }
+});
+
+it("decodes the set of a host's storages in format 1", () => {
+  const data = Buffer.from("8261618261616162", "hex");
+  const entry = { type: "command", term: 1, index: 1, data } as const;
+  assertEquals(parseHostRecord(entry), { own: "a", all: ["a", "b"] });
 });

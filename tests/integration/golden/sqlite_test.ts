@@ -6,6 +6,7 @@ import { it } from "node:test";
 import { assertArrayIncludes, assertEquals } from "@std/assert";
 import { useDurableObjectKv } from "@balsa/raft/storage/kv";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { CRASHES, describeCrashes } from "../../support/golden/crashes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { RECOVERIES } from "../../support/golden/recoveries.ts";
 import { describeSample, RELEASES } from "../../support/golden/sample.ts";
@@ -16,12 +17,13 @@ import {
 } from "../../support/golden/sqlite_samples.ts";
 
 SQLITE_SAMPLES.forEach(describeSample);
+describeCrashes("sqlite");
 
 it("has a sample for every folder of golden files", () => {
   const names = [...SAMPLES, ...SQLITE_SAMPLES].map(({ name }) => name);
   for (const version of readdirSync(RELEASES)) {
     assertArrayIncludes(
-      [...names, RECOVERIES],
+      [...names, CRASHES, RECOVERIES],
       readdirSync(join(RELEASES, version)),
     );
   }

@@ -12,13 +12,7 @@ import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { repair } from "../../../src/recovery/repair/repair.ts";
 import { present } from "../present.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
-import {
-  markAsUpgraded,
-  MEMBER,
-  smallWal,
-  toPlain,
-  withHost,
-} from "./sample.ts";
+import { MEMBER, smallWal, toPlain, withHost } from "./sample.ts";
 import { newTables, readGroups } from "./samples.ts";
 
 /** The name of their folder in a release. */
@@ -63,7 +57,6 @@ export async function runCatalog(
   directory: string,
   { deployment, id }: { readonly deployment: string; readonly id: number },
 ): Promise<unknown> {
-  await markAsUpgraded(smallWal(directory), deployment);
   return await withHost(smallWal(directory), deployment, async (host) => {
     const { limits } = MEMBER;
     const newMachine = newTables;

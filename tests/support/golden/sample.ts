@@ -14,14 +14,15 @@ import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { restore } from "@balsa/raft/recovery";
 import { setChunks } from "../../../src/codec/backup_set.ts";
-import { MINOR_RELEASE } from "../../../src/codec/minor_release.ts";
-import { appendHostRecord } from "../../../src/recovery/groups/copy_group.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { present } from "../present.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 
-/** Contains one folder per version. */
+/** Contains one folder per version, or per format within a version. */
 export const RELEASES = "tests/support/golden/releases";
+
+/** The folder of the oldest format. */
+export const FORMAT_1 = "0.1.0-format1";
 
 /** The options of the only member of a sample. */
 export const MEMBER = {
@@ -89,13 +90,15 @@ export function describeSample(sample: Sample): void {
       it("continues from its data directory", async () => {
         const directory = temporaryDirectory();
         await cp(join(folder, "member"), directory, { recursive: true });
-        await markAsUpgraded(createStorage(sample, directory));
         await withHost(
           createStorage(sample, directory),
           "golden",
           async (host) => {
             const program = await sample.start(host);
-            assertEquals(JSON.parse(await observe(program)), await expected());
+            const frozen = await expected();
+            // A sample may have got its history after this release.
+            if (!("history" in frozen)) delete program.history;
+            assertEquals(JSON.parse(await observe(program)), frozen);
             await program.write(3);
           },
         );
@@ -117,16 +120,6 @@ export function describeSample(sample: Sample): void {
       });
     });
   }
-}
-
-/** Stands in for the releases between the data's and this one. */
-export async function markAsUpgraded(
-  storage: Storage,
-  deployment = "golden",
-): Promise<void> {
-  await storage.open({ deployment });
-  await appendHostRecord(storage, { release: MINOR_RELEASE });
-  await storage.close();
 }
 
 export async function withHost<T>(

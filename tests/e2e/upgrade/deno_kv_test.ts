@@ -1,0 +1,3 @@
+import { describeCrashes } from "../../support/golden/crashes.ts";
+
+describeCrashes("deno_kv");
