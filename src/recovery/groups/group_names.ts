@@ -6,6 +6,7 @@
  */
 import {
   CATALOG_GROUP,
+  type CatalogEntry,
   Entries,
   isEnding,
   isFinal,
@@ -24,7 +25,10 @@ import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
 import { SKIP_STEP, TERM_SKIP } from "../../rsm/restore_group.ts";
-import { readSessions } from "../../rsm/session_snapshot.ts";
+import {
+  readSessions,
+  type SessionSection,
+} from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
 import type { GroupSource } from "./copy_group.ts";
@@ -196,6 +200,17 @@ export class GroupNames {
     return isIssued(group) && this.#hasCatalog && !this.#names.has(group);
   }
 
+  /** Returns the entry of a group that the catalog serves, or lists as unclaimed. */
+  entryOf(group: GroupId): CatalogEntry | undefined {
+    const name = this.#names.get(group);
+    return name === undefined ? undefined : this.#entries.all.get(name);
+  }
+
+  /** Returns true for a group that the catalog neither lists nor has ended. */
+  isStray(group: GroupId): boolean {
+    return this.#strays.has(group);
+  }
+
   /** Returns true for an unlisted group that has stored neither its name nor state. */
   hasNeverServed(group: GroupId): boolean {
     return this.#strays.has(group) && this.#strays.get(group) === undefined;
@@ -302,15 +317,8 @@ async function hasNamedGroup(logs: readonly GroupSource[]): Promise<boolean> {
 async function readName(
   { storage, stored }: GroupSource,
 ): Promise<string | null | undefined> {
-  const snapshot = await storage.snapshotReader(stored.group);
-  if (snapshot !== undefined) {
-    const frames = new SnapshotFrameReader(snapshot.chunks());
-    const { groupName } = await readSessions(frames).finally(async () => {
-      await frames.close();
-      snapshot.release?.();
-    });
-    if (groupName !== undefined) return groupName;
-  }
+  const snapshot = await readSessionSection({ storage, stored });
+  if (snapshot?.groupName !== undefined) return snapshot.groupName;
   for await (const entry of streamEntries(storage, stored)) {
     if (entry.type !== "command") continue;
     const { control } = decodeEntry(entry.data);
@@ -318,6 +326,19 @@ async function readName(
     if (control.type === "name") return control.name;
   }
   return snapshot && null;
+}
+
+/** Returns the library's own part of a group's snapshot, if it has a snapshot. */
+export async function readSessionSection(
+  { storage, stored }: GroupSource,
+): Promise<SessionSection | undefined> {
+  const snapshot = await storage.snapshotReader(stored.group);
+  if (snapshot === undefined) return undefined;
+  const frames = new SnapshotFrameReader(snapshot.chunks());
+  return await readSessions(frames).finally(async () => {
+    await frames.close();
+    snapshot.release?.();
+  });
 }
 
 async function replay(

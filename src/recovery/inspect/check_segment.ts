@@ -90,6 +90,8 @@ export interface SegmentReport {
   readonly entries: number;
   /** The last intact frame. `undefined` if there is none. */
   readonly last: FrameHead | undefined;
+  /** The offset after that frame, if it is in this segment. */
+  readonly end?: number | undefined;
   readonly problems: readonly FileProblem[];
 }
 
@@ -158,6 +160,7 @@ class SegmentScan {
   /** The frame that the next frame must refer to. `undefined` after a gap. */
   #previous: FrameHead | undefined;
   #last: FrameHead | undefined;
+  #end: number | undefined;
 
   constructor(place: SegmentPlace, target: ScanTarget) {
     this.#place = place;
@@ -177,7 +180,8 @@ class SegmentScan {
         ? await this.#gap(offset)
         : await this.#frame(head, offset);
     }
-    return { ...this.#counts, last: this.#last, problems: this.#problems };
+    const [last, end] = [this.#last, this.#end];
+    return { ...this.#counts, last, end, problems: this.#problems };
   }
 
   async #head(offset: number): Promise<FrameHead | undefined> {
@@ -220,8 +224,13 @@ class SegmentScan {
       this.#previous = head;
       return next;
     }
+    const problemCount = this.#problems.length;
     this.#checkChain(head, offset);
     this.#checkRecords(body, offset + FRAME_HEADER_BYTES, head);
+    if (this.#problems.length === problemCount) {
+      this.#place.replay?.skipTo(head.sequence);
+    }
+    this.#end = next;
     this.#counts.frames++;
     this.#previous = head;
     this.#last = head;

@@ -66,6 +66,9 @@ interface IntactRun extends TermRange {
 /** Receives the intact records of a log in order, and the gaps between them. */
 export class LogReplay {
   readonly #groups = new Map<GroupId, GroupReplay>();
+  #nextFrame = 1;
+  /** The sequences of the two latest frames that are damaged or missing. */
+  #lostFrames: number[] = [];
 
   /** The groups that were not destroyed, in ascending order. */
   get groups(): readonly GroupReplay[] {
@@ -75,6 +78,23 @@ export class LogReplay {
   /** Notes that records may be lost at this place. */
   gap(): void {
     for (const group of this.#groups.values()) group.gap();
+  }
+
+  /** Notes that the frames between the last intact one and this one are lost. */
+  skipTo(frame: number): void {
+    const skipped = [frame - 2, frame - 1]
+      .filter((one) => one >= this.#nextFrame);
+    this.#lostFrames = [...this.#lostFrames, ...skipped].slice(-2);
+    this.#nextFrame = Math.max(this.#nextFrame, frame + 1);
+  }
+
+  /**
+   * Counts the lost frames that may have held entries beyond a group's `knownIndex`.
+   * Such entries leave no hole in its log. 2 stands for any larger number too.
+   */
+  countLostAfter(group: GroupReplay | undefined): number {
+    const endFrame = group?.endFrame ?? 0;
+    return this.#lostFrames.filter((frame) => frame >= endFrame).length;
   }
 
   /** Adds the next intact record. */
@@ -96,6 +116,8 @@ class GroupReplay {
   readonly group: GroupId;
   /** `undefined` if every record containing the member id is lost. */
   id: MemberId | undefined;
+  /** The latest frame with a record that shows where the log ends. */
+  endFrame = 0;
   /** The initial configuration, as a snapshot at index 0. */
   #initial: SnapshotMeta | undefined;
   #hardState: HardState = INITIAL_HARD_STATE;
@@ -140,6 +162,9 @@ class GroupReplay {
 
   /** Adds the next intact record of this group. */
   add(record: RecordView, place: FramedPlace): void {
+    if (record.type === RECORD.entries || record.type === RECORD.checkpoint) {
+      this.endFrame = place.frame;
+    }
     switch (record.type) {
       case RECORD.create: {
         const { id, snapshot } = readCreate(record);

@@ -21,6 +21,7 @@ import {
 } from "../../../storage/wal/segment_index.ts";
 import {
   readShutdownMarker,
+  type ShutdownMarker,
   shutdownMarkerPath,
 } from "../../../storage/wal/shutdown_marker.ts";
 import {
@@ -167,8 +168,14 @@ export async function verifyOnce(
   const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
   let bytes = 0;
   let snapshots = 0;
+  let tail: LogTail | undefined;
+  let marker: ShutdownMarker | undefined;
   if (owner !== undefined) {
-    for await (const { size, ...report } of verifySegments(place, owner)) {
+    for await (
+      const { path, size, ...report } of verifySegments(place, owner)
+    ) {
+      const { end, last } = report;
+      if (last && end) tail = { path, end, last };
       totals.segments++;
       totals.frames += report.frames;
       totals.records += report.records;
@@ -176,7 +183,7 @@ export async function verifyOnce(
       bytes += size;
       progress?.(bytes);
     }
-    await checkShutdownMarker(place, owner);
+    marker = await checkShutdownMarker(place, owner);
     for await (const size of verifySnapshots(place, owner)) {
       snapshots++;
       bytes += size;
@@ -187,6 +194,7 @@ export async function verifyOnce(
     const what = `cannot be read: ${why}`;
     problems.push({ file, offset, what, type: "damage" });
   }
+  replay?.skipTo(findLastFrame(tail, marker, problems) + 1);
   // From here on, unreadable blocks cause errors, as they do when a member
   // opens the directory.
   fileSystem.unreadable = undefined;
@@ -209,6 +217,30 @@ export async function verifyOnce(
     return isOfGroup ? problem : { ...problem, type: "leftover" };
   });
   return { ...found, problems: classified };
+}
+
+/** The last intact frame of a log, and the position after it. */
+interface LogTail {
+  readonly path: string;
+  readonly end: number;
+  readonly last: FrameHead;
+}
+
+/** Returns the sequence of the last frame that may have been written. */
+function findLastFrame(
+  tail: LogTail | undefined,
+  marker: ShutdownMarker | undefined,
+  problems: readonly FileProblem[],
+): number {
+  if (tail === undefined) return Infinity;
+  const { end, last, path } = tail;
+  if (marker && marker.sequence >= last.sequence) return marker.sequence;
+  // What looks like an unfinished write may be the remains of many frames.
+  const mayContinue = last.type === FRAME.sealed ||
+    problems.some(({ file, offset }) =>
+      file === path ? offset >= end : file.endsWith(".wal") && file > path
+    );
+  return mayContinue ? Infinity : last.sequence;
 }
 
 /** The arguments that all checks share. */
@@ -240,7 +272,9 @@ async function findOwner(
 async function* verifySegments(
   place: CheckScope,
   identity: DirectoryOwner,
-): AsyncGenerator<SegmentReport & { readonly size: number }> {
+): AsyncGenerator<
+  SegmentReport & { readonly path: string; readonly size: number }
+> {
   const { fileSystem, directory, problems, traces } = place;
   const { recordSeed } = identity;
   const sequences = listSegments(fileSystem, directory);
@@ -263,7 +297,7 @@ async function* verifySegments(
       problems.push(...report.problems);
       ends.set(indexPath(path), report.last);
       before = report.last ?? before;
-      yield { ...report, size: fileSize(fileSystem, path) };
+      yield { ...report, path, size: fileSize(fileSystem, path) };
     } catch (error) {
       problems.push(unreadable(path, error, "damage"));
       before = undefined;
@@ -361,9 +395,9 @@ function unreadable(
 async function checkShutdownMarker(
   { fileSystem, directory, problems }: CheckScope,
   identity: DirectoryOwner,
-): Promise<void> {
+): Promise<ShutdownMarker | undefined> {
   try {
-    await readShutdownMarker({ fileSystem, directory, identity });
+    return await readShutdownMarker({ fileSystem, directory, identity });
   } catch (error) {
     problems.push(toProblem(error, shutdownMarkerPath(directory)));
   }
