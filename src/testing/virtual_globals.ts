@@ -10,6 +10,11 @@ import {
   internalsOf,
   type MachineInternals,
 } from "../contracts/machine_internals.ts";
+import {
+  replaceDate,
+  type ReplacedGlobal,
+  withReplaced,
+} from "../util/replace_globals.ts";
 
 /** What the handlers see in place of the runtime's clocks and entropy. */
 export interface VirtualGlobals {
@@ -22,7 +27,6 @@ export interface VirtualGlobals {
 }
 
 type Method = (...args: unknown[]) => unknown;
-type ReplacedGlobal = readonly [owner: object, name: string, value: unknown];
 
 /** The public methods that may run handlers or read the clock. */
 const WITH_HANDLERS: readonly PropertyKey[] = [
@@ -90,37 +94,11 @@ export function withVirtualGlobals<Machine extends object>(
   });
 }
 
-function withReplaced<T>(
-  replacements: readonly ReplacedGlobal[],
-  work: () => T,
-): T {
-  const originals = replacements.map(([owner, name]) =>
-    Reflect.get(owner, name)
-  );
-  try {
-    for (const [owner, name, value] of replacements) {
-      Reflect.set(owner, name, value);
-    }
-    return work();
-  } finally {
-    for (const [at, [owner, name]] of replacements.entries()) {
-      Reflect.set(owner, name, originals[at]);
-    }
-  }
-}
-
 function replacementsFor(globals: VirtualGlobals): ReplacedGlobal[] {
   const { random } = globals;
   const wallNow = () => Math.floor(globals.wallNow());
-  // Unlike a subclass, a proxy creates real dates, which are plain data.
-  const virtualDate = new Proxy(Date, {
-    apply: (real) => new real(wallNow()).toString(),
-    construct: (real, args, target) =>
-      Reflect.construct(real, args.length > 0 ? args : [wallNow()], target),
-  });
   const clocks: ReplacedGlobal[] = [
-    [Date, "now", wallNow],
-    [globalThis, "Date", virtualDate],
+    ...replaceDate(wallNow),
     [performance, "now", () => globals.now()],
   ];
   if (random === undefined) return clocks;

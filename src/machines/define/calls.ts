@@ -20,6 +20,7 @@ import {
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
+import { STAMP_PREFIX } from "./state/input_stamps.ts";
 import { copyValue } from "./store/values.ts";
 import { decodeWrite, encodeWrite, type Write } from "./store/writes.ts";
 
@@ -29,6 +30,9 @@ export interface Effect<Outcome = Reply> {
   readonly writes: readonly Write[];
   readonly events: readonly unknown[];
 }
+
+/** A call as the leader reads it. See `input_stamps.ts`. */
+export type StampedCall = NamedCall & { readonly stamp?: string | undefined };
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
@@ -56,7 +60,7 @@ export const MAX_ERROR_DATA_BYTES = 64 << 10;
  * Checks only the shape of a call. The leader's schema checks the input, so
  * that a transform runs once.
  */
-export function parseCall(call: unknown): NamedCall {
+export function parseCall(call: unknown): StampedCall {
   const { caller, idempotencyKey, input, name } = isObject(call) ? call : {};
   if (typeof name !== "string" || name.length > MAX_NAME_LENGTH) {
     throw new TypeError(
@@ -66,7 +70,7 @@ export function parseCall(call: unknown): NamedCall {
     );
   }
   // Omit undefined fields, which would take space on the wire.
-  const parsed: { -readonly [Part in keyof NamedCall]: NamedCall[Part] } = {
+  const parsed: { -readonly [Part in keyof StampedCall]: StampedCall[Part] } = {
     name,
     input,
   };
@@ -75,6 +79,9 @@ export function parseCall(call: unknown): NamedCall {
   }
   if (idempotencyKey !== undefined) {
     parsed.idempotencyKey = parseText("idempotency key", idempotencyKey);
+  }
+  for (const field in call as object) {
+    if (field.startsWith(STAMP_PREFIX)) parsed.stamp = field;
   }
   return parsed;
 }
@@ -90,10 +97,20 @@ function parseText(name: string, value: unknown, max = Infinity): string {
   );
 }
 
-/** Refuses batches, because the leader trusts the CBOR inside them. */
-export function parseProposedCall(proposed: unknown): NamedCall {
-  const call = parseCall(proposed);
+/**
+ * Returns a call as it is sent to the leader. Refuses batches, because the leader
+ * trusts the CBOR inside them.
+ */
+export function parseProposedCall(
+  proposed: unknown,
+  findStamp: (call: NamedCall) => string | undefined,
+): NamedCall {
+  const call: Record<string, unknown> & NamedCall = parseCall(proposed);
   checkSize(call.input, Infinity, MAX_INPUT_VALUES);
+  // The stamp is the name of an undefined field, which a session's digest
+  // ignores. A retry through another release is therefore still recognized.
+  const stamp = findStamp(call);
+  if (stamp !== undefined) call[stamp] = undefined;
   if (call.name !== BATCH) return call;
   throw new TypeError(
     `The name ${BATCH} is reserved for internal use`,

@@ -14,6 +14,7 @@ import { isObject } from "../../../util/is_object.ts";
 import { runWatched } from "../../../util/running_call.ts";
 import { type Field, parseField } from "../state/field.ts";
 import { fingerprint } from "../state/fingerprint.ts";
+import { createStamp } from "../state/input_stamps.ts";
 import {
   createValidator,
   type RowValidator,
@@ -68,6 +69,8 @@ export interface Release {
   readonly version: number;
   /** Changes with the version, a name, a schema or a migration. */
   readonly fingerprint: () => string;
+  /** The stamp of each command and task, see `input_stamps.ts`. */
+  readonly stamps: () => ReadonlyMap<string, string>;
   readonly fields: ReadonlyMap<string, Field>;
   readonly tables: readonly string[];
   /** The schemas of each table that has them. */
@@ -201,12 +204,13 @@ export function parseDefinition(given: unknown): Release {
     [...fields.values()].map((field) => [field.key, field]),
   );
   validators.set(FIELDS, (key, value) => byKey.get(key)?.validate(value));
-  let hash: string | undefined;
+  let hashes: Hashes | undefined;
+  // Deferred, because a lazy schema may refer to one that is declared later.
+  const getHashes = () => hashes ??= hashDefinition(definition, fields);
   return {
     version,
-    // Deferred, because a lazy schema may refer to one that is declared later.
-    fingerprint: () =>
-      hash ??= fingerprint(listConstraints(definition, fields)),
+    fingerprint: () => getHashes().fingerprint,
+    stamps: () => getHashes().stamps,
     fields,
     tables,
     tableSchemas,
@@ -221,11 +225,19 @@ export function parseDefinition(given: unknown): Release {
   };
 }
 
-/** Returns the parts of a definition that stored data must agree with. */
-function listConstraints(
+interface Hashes {
+  readonly fingerprint: string;
+  readonly stamps: ReadonlyMap<string, string>;
+}
+
+/**
+ * Hashes the parts of a definition that stored data must agree with. It hashes
+ * all of them at once, because some schemas fill caches when they are used.
+ */
+function hashDefinition(
   { commands, migrations, state, tasks, version }: Definition,
   fields: Release["fields"],
-): unknown {
+): Hashes {
   const data = Object.entries(state).map(([name, value]) => [
     name,
     value instanceof Table
@@ -234,13 +246,17 @@ function listConstraints(
   ]);
   const inputs = Object.entries({ ...commands, ...tasks }).map((
     [name, { input }],
-  ) => [name, input]);
-  return [
+  ) => [name, input] as const);
+  const hash = fingerprint([
     version,
     migrations,
     Object.fromEntries(data),
     Object.fromEntries(inputs),
-  ];
+  ]);
+  const stamps = inputs.map(([name, input]) =>
+    [name, createStamp(input, version, hash)] as const
+  );
+  return { fingerprint: hash, stamps: new Map(stamps) };
 }
 
 /** Like `Object.entries`, but validates the user-chosen names. */

@@ -8,6 +8,7 @@
  */
 import { encodeCbor } from "../../../codec/cbor.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
+import { extendOrder } from "../state/input_stamps.ts";
 import type { StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
@@ -85,6 +86,7 @@ export function writeReleaseRecord(
     (release.indexes.get(table) ?? []).map(({ on }) => [table, on])
   );
   meta.set(RELEASE_KEY, [own, replaced, names, wasExempt, indexes]);
+  extendOrder(meta, [previous, current, own]);
   for (const [version, { changes }] of release.steps) {
     const key = migrationKey(version);
     if (!meta.has(key)) meta.set(key, changes);

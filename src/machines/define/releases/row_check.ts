@@ -3,19 +3,24 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCbor } from "../../../codec/cbor.ts";
 import { MAX_VALUE_BYTES } from "../../../codec/value_size.ts";
 import { describeRefusal } from "../../../contracts/state_machine.ts";
 import { formatExcess } from "../../../util/format_bytes.ts";
 import { measureRecord } from "../../tree/records.ts";
 import { RowError, type RowValidator } from "../state/row_schema.ts";
-import { describeRecord, Rows } from "../state/transaction.ts";
+import {
+  describeRecord,
+  type RowMigration,
+  Rows,
+} from "../state/transaction.ts";
 import { encodeValues } from "../store/indexes.ts";
 import type { StoreRow } from "../store/records.ts";
 import { FIELDS, type Tables } from "../store/store.ts";
 import { encodeBorrowed } from "../store/values.ts";
 import { decodeTimer, decodeTimerKey, TIMERS } from "../timers/timer_table.ts";
 import { findMissingName } from "../timers/timers.ts";
+import { assertDeterministic } from "./determinism.ts";
 import type { Release } from "./release.ts";
 
 /** Maximum UTF-8 bytes per UTF-16 code unit. */
@@ -26,6 +31,13 @@ const MAX_CHAR_BYTES = 3;
  * names the table and the key.
  */
 export type RowCheck = (key: string, row: StoreRow) => number | void;
+
+type Conversion = (
+  key: string,
+  row: StoreRow,
+  steps: readonly RowMigration[],
+  finish: (migrated: unknown) => unknown,
+) => unknown;
 
 /** Returns `undefined` if the release accepts any row of this stored table. */
 export function createRowCheck(
@@ -48,6 +60,7 @@ export function createRowCheck(
   if (!validate && !release.migrations.has(table)) return undefined;
   const rows = new Rows(table, store, release);
   const describeNewRow = () => "the new row";
+  const convert = createConversion(table, rows, stored);
   return (key, row) => {
     const steps = rows.pendingMigrations(row);
     if (steps.length === 0) return validate?.(key, decodeOwnCbor(row.value));
@@ -61,7 +74,7 @@ export function createRowCheck(
       newBytes = measureRecord(key, bytes);
       return migrated;
     };
-    const value = rows.migrate(key, decodeOwnCbor(row.value), steps, measure);
+    const value = convert(key, row, steps, measure);
     validate?.(key, value);
     if (length <= maxBytes) return newBytes;
     throw new RangeError(
@@ -69,6 +82,41 @@ export function createRowCheck(
         formatExcess(length, maxBytes)
       } (maxEntryBytes)`,
     );
+  };
+}
+
+/**
+ * Returns a function that converts a row, and checks that the migrations after the
+ * `stored` version are deterministic. For earlier ones it is too late: refusing
+ * them would leave no release that can serve.
+ */
+function createConversion(
+  table: string,
+  rows: Rows,
+  stored: number,
+): Conversion {
+  return (key, { value }, steps, finish) => {
+    const fresh = steps.filter(({ version }) => version > stored);
+    const run = (
+      bytes: Uint8Array,
+      some: typeof steps,
+      end = (row: unknown) => row,
+    ) => rows.migrate(key, decodeOwnCbor(bytes), some, end);
+    if (fresh.length === 0) return run(value, steps, finish);
+    const earlier = steps.slice(0, -fresh.length);
+    const old = earlier.length === 0 ? value : encodeCbor(run(value, earlier));
+    const migrated = run(old, fresh, finish);
+    try {
+      assertDeterministic(migrated, (within) => within(() => run(old, fresh)));
+    } catch (cause) {
+      throw new RowError(
+        table,
+        key,
+        `Cannot convert ${describeRecord(table, key)}`,
+        cause,
+      );
+    }
+    return migrated;
   };
 }
 

@@ -43,7 +43,10 @@ export function idOfRelease(fingerprint: string): string {
  * needless difference, such as from another bundler, only causes an extra
  * release check.
  */
-export function fingerprint(parts: unknown): string {
+export function fingerprint(
+  parts: unknown,
+  { skipsCode = false }: { skipsCode?: boolean } = {},
+): string {
   const exact = new HashPair(1, 2);
   const timeless = new HashPair(1, 2);
   const add = (text: string) => {
@@ -59,7 +62,7 @@ export function fingerprint(parts: unknown): string {
     if (seen.has(value)) return add(`seen ${seen.get(value)}`);
     if (depth > MAX_DEPTH || seen.size > MAX_OBJECTS) return;
     seen.set(value, seen.size);
-    for (const [name, part] of listParts(value)) {
+    for (const [name, part] of listParts(value, skipsCode)) {
       add(name);
       visit(part, depth + 1);
     }
@@ -70,7 +73,10 @@ export function fingerprint(parts: unknown): string {
     .map((word) => (word >>> 0).toString(16).padStart(8, "0")).join("");
 }
 
-function listParts(value: object): [name: string, part: unknown][] {
+function listParts(
+  value: object,
+  skipsCode: boolean,
+): [name: string, part: unknown][] {
   if (isInstance(value, Map) || isInstance(value, Set)) {
     return Object.entries([...value]);
   }
@@ -84,7 +90,7 @@ function listParts(value: object): [name: string, part: unknown][] {
   if (node.type === "lazy") parts.push(["", resolveLazy(node)]);
   // ArkType's schemas are functions that describe themselves.
   if (typeof node.toJSON === "function") return [["", node.toJSON()]];
-  if (typeof node === "function") parts.push(["", String(node)]);
+  if (typeof node === "function" && !skipsCode) parts.push(["", String(node)]);
   return parts;
 }
 

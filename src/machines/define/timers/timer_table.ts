@@ -6,10 +6,10 @@
  * @module
  */
 import type { Term } from "../../../core/types.ts";
-import type { StoreTransaction } from "../state/transaction.ts";
+import type { Rows, StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
-import { readRow, type Store, type Tables } from "../store/store.ts";
+import { META, readRow, type Store, type Tables } from "../store/store.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode TimerRow}. */
 export const TIMERS = "$timers";
@@ -64,9 +64,11 @@ interface Origin {
   /** The history ID at that time, unless it was the group's first. */
   readonly history?: string;
   /** The command that expects the result of this task. */
-  readonly report?: string;
+  readonly report?: string | undefined;
   /** True for a report whose input even the creating release rejected. */
-  readonly wasInvalid?: boolean;
+  readonly wasInvalid?: true | undefined;
+  /** See `input_stamps.ts`. */
+  readonly stamp?: string | undefined;
 }
 
 /** A timer's row, joined with the side tables. */
@@ -218,6 +220,10 @@ export class TimerTable {
     this.#historyId = historyId;
   }
 
+  get meta(): Rows {
+    return this.#transaction.rows(META);
+  }
+
   /**
    * Adds a timer, and returns its id. The id begins with `dueAt`, so the row
    * can be found without an index.
@@ -230,13 +236,17 @@ export class TimerTable {
     serial: readonly number[],
     name: string,
     input: unknown,
-    origin?: Origin,
+    facts: Origin = {},
   ): string {
     const id = `${dueAt}-${serial.map(sortable).join("")}`;
     const history = this.#historyId;
     if (history !== null && history !== this.#transaction.rows(TIMERS).origin) {
-      origin = { ...origin, history };
+      facts = { ...facts, history };
     }
+    const known = Object.entries(facts).filter(([, fact]) =>
+      fact !== undefined
+    );
+    const origin = known.length > 0 ? Object.fromEntries(known) : undefined;
     const timer = { id, name, input, failures: 0, startedAt: now, origin };
     this.#put(timer, now, dueAt);
     return id;

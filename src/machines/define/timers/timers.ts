@@ -18,6 +18,11 @@ import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
+import {
+  findNewProperty,
+  type InputSchemas,
+  stampInput,
+} from "../state/input_stamps.ts";
 import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
@@ -30,6 +35,8 @@ import {
 } from "./timer_table.ts";
 
 const MAX_ERROR_LENGTH = 500;
+/** A deferral cannot be refused for room, so its reason is short. */
+const MAX_PATH_LENGTH = 32;
 /**
  * The limit of an error in a full store, where it must fit in `RETRY_BYTES`.
  */
@@ -128,10 +135,14 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
  */
 export class Timers {
   readonly #table: TimerTable;
-  readonly #release: TimerHandlers;
+  readonly #release: TimerHandlers & InputSchemas;
   readonly #now: number;
 
-  constructor(table: TimerTable, release: TimerHandlers, now: number) {
+  constructor(
+    table: TimerTable,
+    release: TimerHandlers & InputSchemas,
+    now: number,
+  ) {
     this.#table = table;
     this.#release = release;
     this.#now = now;
@@ -201,7 +212,8 @@ export class Timers {
       this.#finish(timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      const origin = fault === "report" ? { wasInvalid: true } : undefined;
+      const stamp = stampInput(this.#release, report, input);
+      const origin = { stamp, wasInvalid: fault === "report" || undefined };
       const times = { now: this.#now, dueAt: this.#now };
       this.#table.add(times, [term, callId, 0], report, input, origin);
     } else if (fault === "input") {
@@ -235,12 +247,22 @@ export class Timers {
    */
   #findDue(id: string): Timer | undefined {
     const timer = this.#table.find(id, this.#now);
-    const missing = timer && findMissingName(timer, this.#release);
+    const missing = timer &&
+      (findMissingName(timer, this.#release) ?? this.#findNewProperty(timer));
     if (timer === undefined || missing === undefined) return timer;
     this.#defer({
       ...timer,
       error: `a leader's release did not define ${missing}`,
     });
+  }
+
+  #findNewProperty({ input, name, origin }: Timer): string | undefined {
+    const stamped = { input, name, stamp: origin?.stamp };
+    const meta = () => this.#table.meta;
+    const path = findNewProperty(this.#release, meta, stamped, "timer");
+    return path === undefined
+      ? undefined
+      : `the property ${path.slice(0, MAX_PATH_LENGTH)}`;
   }
 
   /**

@@ -22,6 +22,12 @@ const CHECK_TESTS = [
 const MIGRATION_TESTS = [
   "tests/unit/machines/define/releases/migrations_test.ts",
 ];
+const PROPERTY_TESTS = [
+  "tests/unit/machines/define/releases/new_properties_test.ts",
+];
+const DETERMINISM_TESTS = [
+  "tests/unit/machines/define/releases/determinism_test.ts",
+];
 
 /** All mutants of this file. */
 export const TABLES: readonly Mutant[] = [
@@ -231,8 +237,53 @@ export const TABLES: readonly Mutant[] = [
     tests: HARM_TESTS,
     patches: [{
       file: `src/host/writes/proposal.ts`,
-      find: `MAX_LEADERS = 3`,
+      find: `MAX_LEADERS = 2`,
       replace: `MAX_LEADERS = Infinity`,
+    }],
+  },
+  {
+    id: "call-loses-new-property",
+    hazard: "–",
+    what: "an old leader drops a property that a newer release has sent",
+    tests: PROPERTY_TESTS,
+    patches: [{
+      file: `${DEFINE}/leader/command_runner.ts`,
+      find: `this.#refuseNewProperty(call);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "timer-loses-new-property",
+    hazard: "–",
+    what: "a timer runs without its new property after a rollback",
+    tests: PROPERTY_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers/timers.ts`,
+      find: `stamp: origin?.stamp`,
+      replace: `stamp: undefined`,
+    }],
+  },
+  {
+    id: "migration-reads-the-date",
+    hazard: "–",
+    what:
+      "two runs on the same day pass for proof that a migration is deterministic",
+    tests: DETERMINISM_TESTS,
+    patches: [{
+      file: `${DEFINE}/releases/determinism.ts`,
+      find: `EXTREMES.every(agrees)`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "random-fields-pass",
+    hazard: "–",
+    what: "the release check runs a field migration only once",
+    tests: DETERMINISM_TESTS,
+    patches: [{
+      file: `${DEFINE}/releases/migrations.ts`,
+      find: `if (pending.length === 0) return trial;`,
+      replace: `if (pending.length >= 0) return trial;`,
     }],
   },
   {
