@@ -35,9 +35,10 @@ export const RESEND_MS = 2_000;
 
 /**
  * A named call fails after this many leaders were lost while it was pending,
- * because its handler may be what blocks or crashes them.
+ * because its handler may be what blocks or crashes them. Two is the least that
+ * survives a failover.
  */
-export const MAX_LEADERS = 3;
+export const MAX_LEADERS = 2;
 
 export class Proposal<R> extends PendingCall<Committed<R>> {
   /**

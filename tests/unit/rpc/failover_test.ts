@@ -170,6 +170,16 @@ describe("Choosing a member", () => {
     }
   });
 
+  it("asks no other after one has lost its leaders to the command", async () => {
+    const world = new World(Array(3).fill(healthy));
+    const { commands } = world.client;
+    await world.run(commands.add(1));
+    world.asked.length = 0;
+    world.members = Array(3).fill(() => refuse("leadershipLost"));
+    const { end } = await world.run(commands.add(1));
+    assertEquals([end, world.asked.length], ["leadershipLost", 1]);
+  });
+
   it("spares later calls the wait for a silent member", async () => {
     const world = new World([UNWELL.silent, healthy, healthy]);
     for (let call = 0; call < 20; call++) {

@@ -276,7 +276,7 @@ describe("the backstop on the wall clock", () => {
 });
 
 describe("a command that takes its leader down", () => {
-  it("is not sent to a fourth leader", () => {
+  it("is not sent to a third leader", () => {
     let depose = () => {};
     const newMachine = jobs((label, step) =>
       label === "bad" && step === 0 && depose()
@@ -296,8 +296,8 @@ describe("a command that takes its leader down", () => {
           newest() === term && (from === address || to === address);
       };
       const call = follower.commands.work("bad", { timeoutMs: 60_000 });
-      assertCode(await world.error(call), "leadershipLost", "3 leaders");
-      assert(terms.size <= 3);
+      assertCode(await world.error(call), "leadershipLost", "2 leaders");
+      assert(terms.size <= 2);
       await world.value(follower.commands.work("good"));
       assertEquals(await world.value(follower.queries.count()), 1);
     });
