@@ -24,6 +24,11 @@ export interface Divergence {
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
   readonly message: string | null;
+  /**
+   * True if the log conflicts with a leader's at `index`. Stored as a negative
+   * index, which no `recovery.recheck` of any release can override.
+   */
+  readonly isLogConflict?: true;
 }
 
 /** The storages of a host with several workers. */
@@ -78,7 +83,8 @@ function toArray(record: HostRecord): unknown[] {
   }
   if ("leaseMs" in record) return ["lease", record.group, record.leaseMs];
   if ("id" in record) return [record.group, record.id];
-  return [record.group, record.divergence.index, record.divergence.message];
+  const { index, isLogConflict, message } = record.divergence;
+  return [record.group, isLogConflict ? -index : index, message];
 }
 
 const int = z.int();
@@ -106,7 +112,12 @@ const RECORD: z.ZodMiniType<HostRecord> = z.union([
   form([int, int], ([group, id]) => ({ group, id })),
   form(
     [int, int, z.nullable(text)],
-    ([group, index, message]) => ({ group, divergence: { index, message } }),
+    ([group, index, message]) => ({
+      group,
+      divergence: index < 0
+        ? { index: -index, message, isLogConflict: true }
+        : { index, message },
+    }),
   ),
 ]);
 

@@ -16,9 +16,13 @@ type Items = [unknown, ...unknown[]];
  * A later release may append optional fields. So additional items are ignored, and
  * missing ones are `undefined`. See "Extend the protocol" in
  * `docs/internals/extending.md`.
+ *
+ * @param omitted The number of optional fields at the end that take no space
+ * while they are `undefined`.
  */
 export function struct<S extends Shape>(
   shape: S,
+  omitted = 0,
 ): z.ZodMiniType<z.output<z.ZodMiniObject<S>>> {
   const names = Object.keys(shape);
   const fields = z.tuple(Object.values(shape) as [z.ZodMiniType], z.unknown());
@@ -35,7 +39,13 @@ export function struct<S extends Shape>(
         }
         return named;
       },
-      encode: (named) => names.map((name) => named[name]) as Items,
+      encode(named) {
+        const items = names.map((name) => named[name]);
+        for (let n = omitted; n > 0 && items.at(-1) === undefined; n--) {
+          items.pop();
+        }
+        return items as Items;
+      },
     },
   );
   return codec as z.ZodMiniType<z.output<z.ZodMiniObject<S>>>;

@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import type { Envelope } from "../contracts/transport.ts";
 import type { AppendEntries, MessageHeader } from "../core/message.ts";
+import { MAX_TERM_START_NUMBERS } from "../core/term_starts.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 import { copyBytes, joinBytes } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "./bytes_schema.ts";
@@ -97,10 +98,14 @@ const confChange = z.codec(view, z.custom<ConfChange>(), {
 export const snapshotMeta = struct({ index: natural, term: natural, conf });
 const entryId = struct({ index: natural, term: natural });
 const mark = z.optional(z.literal(true));
+const termStarts = z.optional(list(natural, MAX_TERM_START_NUMBERS));
 
 /** Returns the schema of a message with the header and these fields. */
-function message<Fields extends Record<string, z.ZodMiniType>>(fields: Fields) {
-  return struct({ from: id, to: id, term: natural, ...fields });
+function message<Fields extends Record<string, z.ZodMiniType>>(
+  fields: Fields,
+  omitted?: number,
+) {
+  return struct({ from: id, to: id, term: natural, ...fields }, omitted);
 }
 
 /**
@@ -130,7 +135,9 @@ export const MESSAGES = {
     entries,
     bootstrapConf: z.optional(conf),
     recheck: mark,
-  }),
+    termStarts,
+    sentThrough: z.optional(natural),
+  }, 2),
   appendEntriesResponse: message({
     reject: z.boolean(),
     index: natural,
@@ -145,7 +152,9 @@ export const MESSAGES = {
     leaderCommit: z.optional(natural),
     echoedTimestamp: z.optional(natural),
     minElectionMs: z.optional(natural),
-  }),
+    termStarts,
+    sentThrough: z.optional(natural),
+  }, 2),
   heartbeatResponse: message({
     round: natural,
     sentAt: natural,

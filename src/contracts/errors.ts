@@ -198,6 +198,12 @@ export type RaftErrorCode =
    */
   | "diverged"
   /**
+   * The leader lacks entries that this member has committed, because other
+   * members have lost data. The member has stopped, and does not start again.
+   * Keep its data, which may be the only copy of acknowledged writes.
+   */
+  | "logConflict"
+  /**
    * Stored data is damaged. Replace the member. If the others have no quorum,
    * repair the data or restore a backup.
    */
@@ -440,6 +446,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   storageFailed: 503,
   snapshotFailed: 503,
   diverged: 503,
+  logConflict: 503,
   corrupt: 503,
   locked: 500,
   identityMismatch: 500,

@@ -134,6 +134,17 @@ export interface AppendEntries extends MessageHeader {
    * too confirms the loss.
    */
   readonly recheck?: true | undefined;
+  /**
+   * Where the leader's latest terms began, as four numbers for each. Present
+   * until the receiver has acknowledged an entry in this term. Without it, the
+   * receiver detects fewer conflicts with its committed entries.
+   */
+  readonly termStarts?: readonly number[] | undefined;
+  /**
+   * Sent with `termStarts`. The leader has sent the receiver no entry above this
+   * index. 0 if the receiver has entries from another leader of this term.
+   */
+  readonly sentThrough?: LogIndex | undefined;
 }
 
 /**
@@ -201,6 +212,10 @@ export interface Heartbeat extends MessageHeader {
    * enough. The host sets it, because the core does not know how long a tick is.
    */
   readonly minElectionMs?: number | undefined;
+  /** See {@linkcode AppendEntries.termStarts}. */
+  readonly termStarts?: readonly number[] | undefined;
+  /** See {@linkcode AppendEntries.sentThrough}. */
+  readonly sentThrough?: LogIndex | undefined;
 }
 
 /**

@@ -118,6 +118,7 @@ export {
   type EntryId,
   type HardState,
   INITIAL_HARD_STATE,
+  type LogConflict,
   type LogIndex,
   type MemberAddress,
   type MemberId,

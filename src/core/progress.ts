@@ -84,6 +84,12 @@ export class Progress {
    * falls, because the member cannot commit entries that it does not have.
    */
   sentCommit: LogIndex = 0;
+  /**
+   * Upper bound on the entries that the member can have received in this term,
+   * kept while `matchIndex` is 0. It becomes 0 if the member turns out to have
+   * more, which only another leader of this term can have sent (H145).
+   */
+  sentThrough: LogIndex;
   /** Whether the member is a learner. Learners do not count in quorums. */
   learner: boolean;
   /** Id of the pending `Load` of entries for this member; 0 for none. */
@@ -109,6 +115,7 @@ export class Progress {
   constructor(options: ProgressOptions) {
     this.matchIndex = options.matchIndex;
     this.nextIndex = options.nextIndex;
+    this.sentThrough = options.nextIndex;
     this.learner = options.learner;
     this.inflights = new Inflights(
       options.config.maxInflightCount,
@@ -186,6 +193,15 @@ export class Progress {
     this.pendingSnapshotIndex = index;
     this.nextIndex = index + 1;
     this.sentCommit = index;
+    // The host may send a newer snapshot.
+    this.mayHave(Number.MAX_SAFE_INTEGER);
+  }
+
+  /** Raises `sentThrough`. */
+  mayHave(index: LogIndex): void {
+    if (this.sentThrough > 0 && index > this.sentThrough) {
+      this.sentThrough = index;
+    }
   }
 
   /**

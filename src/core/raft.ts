@@ -17,7 +17,13 @@ import { LeaderLease, ReadOnly } from "./state/reads.ts";
 import { WitnessFilter } from "./witness_filter.ts";
 import { Quiescence } from "./state/quiesce.ts";
 import { FailureDetector } from "./state/failover.ts";
-import type { Message, ProposeResponse } from "./message.ts";
+import type {
+  AppendEntries,
+  Heartbeat,
+  Message,
+  ProposeResponse,
+} from "./message.ts";
+import type { Progress } from "./progress.ts";
 import { RaftLog } from "./raft_log.ts";
 import type { Load, ReadState, RestoredState } from "./ready.ts";
 import { isVoter, isWitness, Tracker } from "./tracker.ts";
@@ -25,6 +31,7 @@ import type {
   Entry,
   EntryId,
   HardState,
+  LogConflict,
   LogIndex,
   MemberId,
   Role,
@@ -143,6 +150,8 @@ export class Raft {
   readonly quiescence: Quiescence = new Quiescence();
   /** What this member knows about removals. */
   readonly removal: RemovalState = new RemovalState();
+  /** See `RawNode.conflict`. */
+  conflict: LogConflict | null = null;
   readonly witnessFilter: WitnessFilter = new WitnessFilter();
   /**
    * Whether this member may have lost entries that it has acknowledged (H80).
@@ -280,7 +289,7 @@ export class Raft {
   get promotable(): boolean {
     const { conf } = this.tracker;
     return isVoter(conf, this.id) && !isWitness(conf, this.id) &&
-      this.removal.notice === null &&
+      this.conflict === null && this.removal.notice === null &&
       !(this.mayHaveLostLog && this.log.lastIndex > 0) &&
       !this.log.isRestoring;
   }
@@ -288,6 +297,16 @@ export class Raft {
   /** Whether an entry of the current term is committed (H93). */
   get committedInTerm(): boolean {
     return this.log.runs.termAt(this.log.commitIndex) === this.term;
+  }
+
+  /** Lets a member whose log is not matched yet check a message for conflicts. */
+  withOutline<M extends AppendEntries | Heartbeat>(
+    message: M,
+    { matchIndex, sentThrough }: Progress,
+  ): M {
+    return matchIndex > 0
+      ? message
+      : { ...message, termStarts: this.log.termStarts.encode(), sentThrough };
   }
 
   /** Sends a message that does not depend on pending writes. */

@@ -8,6 +8,7 @@ import { assertInvariant, assertOrder, InvariantError } from "./invariant.ts";
 import type { Load, RestoredState } from "./ready.ts";
 import { type Slice, Tail } from "./log_tail.ts";
 import { TermRuns } from "./term_runs.ts";
+import { TermStarts } from "./term_starts.ts";
 import {
   type ConfChange,
   type ConfState,
@@ -54,6 +55,7 @@ export type Unavailable = "compacted" | "evicted";
 export class RaftLog {
   /** Terms of all entries in the log. */
   readonly runs: TermRuns;
+  readonly termStarts: TermStarts;
   /** The newest entries. All entries that are not yet durable are in it. */
   readonly tail: Tail;
   /**
@@ -115,6 +117,7 @@ export class RaftLog {
       lastIndex,
       restored.termRuns,
     );
+    this.termStarts = new TermStarts(restored);
     const tailFirst = restored.tail[0]?.index ?? lastIndex + 1;
     this.tail = new Tail(tailFirst, restored.tail);
     this.snapshot = restored.snapshot;
@@ -174,6 +177,7 @@ export class RaftLog {
   }
 
   append(entry: Entry): void {
+    this.termStarts.append(entry, this.runs.lastTerm);
     this.runs.append(entry.index, entry.term);
     this.tail.push(entry);
     this.#noteProof(entry);
@@ -482,6 +486,7 @@ export class RaftLog {
     this.bootstrapConf = null;
     this.pendingBootstrapConf = undefined;
     this.runs.reset(snapshot);
+    this.termStarts.truncate(this.commitIndex + 1);
     this.tail.reset(snapshot.index + 1);
     this.snapshot = snapshot;
     this.pendingSnapshot = snapshot;
@@ -557,6 +562,7 @@ export class RaftLog {
       );
     }
     this.runs.truncate(from);
+    this.termStarts.truncate(from);
     this.tail.truncate(from);
     this.stableIndex = Math.min(this.stableIndex, from - 1);
     this.writtenIndex = Math.min(this.writtenIndex, from - 1);

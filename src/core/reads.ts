@@ -156,7 +156,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
     // Never let a member commit beyond what it is known to have (H28).
     const commitIndex = Math.min(progress.countedIndex, raft.log.commitIndex);
     progress.timestamps.reach(certainAt);
-    raft.send({
+    raft.send(raft.withOutline({
       type: "heartbeat",
       from: raft.id,
       to: id,
@@ -166,7 +166,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
       sentAt: raft.now,
       leaderCommit: raft.log.commitIndex,
       echoedTimestamp: progress.timestamps.value,
-    });
+    }, progress));
     progress.sentCommit = commitIndex;
   }
 }

@@ -153,7 +153,9 @@ function sendAppend(
   const sent = isWitness(raft.tracker.conf, to)
     ? raft.witnessFilter.strip(entries)
     : { entries, bytes };
-  const message: AppendEntries = {
+  const last = prevLogIndex + entries.length;
+  progress.mayHave(last);
+  const message = raft.withOutline<AppendEntries>({
     type: "appendEntries",
     from: raft.id,
     to,
@@ -162,12 +164,11 @@ function sendAppend(
     prevLogTerm: log.runs.termAt(prevLogIndex) ?? 0,
     commitIndex: log.commitIndex,
     entries: sent.entries,
-  };
+  }, progress);
   if (prevLogIndex === 0) raft.send(withBootstrapConf(raft, message));
   else if (progress.needsRecheck) raft.send({ ...message, recheck: true });
   else raft.send(message);
   progress.sentEntries(entries.length, sent.bytes);
-  const last = prevLogIndex + entries.length;
   if (entries.length > 0 && last < log.lastIndex) progress.batch.cut(last);
   progress.sentCommit = log.commitIndex;
 }
@@ -528,8 +529,8 @@ export function handleAppendEntries(raft: Raft, message: AppendEntries): void {
   const { prevLogIndex, prevLogTerm, entries, commitIndex } = message;
   if (prevLogIndex < log.commitIndex) {
     // The append starts before the commit index, where this member may have
-    // compacted its log (H25). Committed entries are equal on all members, so
-    // acknowledge them without a comparison.
+    // compacted its log (H25). `refuseConflict` has compared what is left of
+    // the committed entries, so acknowledge them.
     acknowledge(raft, message.from, log.commitIndex);
     return;
   }

@@ -11,6 +11,7 @@ import {
   learnCommit,
 } from "./election.ts";
 import { holdPreVote, maybeTakeTurn, settleTie } from "./failover.ts";
+import { noteUnsent, refuseConflict } from "./log_conflict.ts";
 import {
   isRestorable,
   proposeChange,
@@ -67,6 +68,7 @@ type TermMessage = Exclude<
 /** Handles one message that `isValidMessage` has accepted. */
 export function step(raft: Raft, message: Message): StepResult {
   if (message.to !== raft.id) return "unknownPeer";
+  if (raft.conflict !== null) return "accepted";
   if (refuseRemoved(raft, message)) {
     if (message.type === "propose") {
       respondToProposal(raft, message, "notMember");
@@ -82,6 +84,7 @@ export function step(raft: Raft, message: Message): StepResult {
       raft.forwardResponses.push(message);
       return "accepted";
     case "readIndexResponse":
+      if (refuseConflict(raft, message)) return "accepted";
       raft.readStates.push({
         context: message.context,
         index: message.index,
@@ -139,6 +142,7 @@ function stepVoteRequest(
   const isNew = message.term > raft.term;
   if (raft.role === "leader" && message.type === "requestPreVote") {
     proveRemovals(raft);
+    noteUnsent(raft, message);
   }
   // An entry of a later term proves that this member's leader has been replaced
   // and has lost its lease, even if it still sends heartbeats, as it may
@@ -330,6 +334,7 @@ function stepCandidate(raft: Raft, message: Message): StepResult {
 /** Handles a message of the current term on a follower (thesis §3.5). */
 function stepFollower(raft: Raft, message: Message): StepResult {
   if (isFromSecondLeader(raft, message)) return "accepted";
+  if (refuseConflict(raft, message)) return "accepted";
   switch (message.type) {
     case "appendEntries":
       hearLeader(raft, message.from);

@@ -305,3 +305,13 @@ export function entryBytes(entry: Entry): number {
       return ENTRY_OVERHEAD_BYTES + 48 * (1 + entry.change.steps.length);
   }
 }
+
+/** Proof that a leader's log differs from a member's committed entries. */
+export interface LogConflict {
+  /** Id of the leader. */
+  readonly leader: MemberId;
+  /** The term that it leads. */
+  readonly term: Term;
+  /** The logs differ at this index, and perhaps at earlier ones. */
+  readonly index: LogIndex;
+}

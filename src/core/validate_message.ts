@@ -8,7 +8,6 @@
 import { isValidConf } from "./check_conf.ts";
 import type { AppendEntries, InstallSnapshot, Message } from "./message.ts";
 import type { Raft } from "./raft.ts";
-import type { EntryId } from "./types.ts";
 
 /**
  * How far a message's term may be ahead of this member's. Healthy members
@@ -28,8 +27,7 @@ export function isValidMessage(raft: Raft, message: Message): boolean {
     case "appendEntries":
       return !isOwn && hasOrderedTerms(message);
     case "installSnapshot":
-      return !isOwn && isValidSnapshot(message) &&
-        !contradictsCommit(raft, message.snapshot);
+      return !isOwn && isValidSnapshot(message);
     case "propose":
     case "proposeResponse":
     case "readIndex":
@@ -59,12 +57,4 @@ function hasOrderedTerms(message: AppendEntries): boolean {
 export function isValidSnapshot({ snapshot, term }: InstallSnapshot): boolean {
   return snapshot.term <= term && snapshot.index <= MAX_SNAPSHOT_INDEX &&
     isValidConf(snapshot.conf);
-}
-
-/**
- * A snapshot that contradicts a committed entry must be neither installed nor
- * acknowledged (H64).
- */
-function contradictsCommit({ log }: Raft, { index, term }: EntryId): boolean {
-  return index <= log.commitIndex && (log.runs.termAt(index) ?? term) !== term;
 }

@@ -30,6 +30,7 @@ const FINAL_CODES: ReadonlySet<unknown> = new Set<RaftErrorCode>([
   "corrupt",
   "diverged",
   "identityMismatch",
+  "logConflict",
   "removed",
   "removedMember",
   "replacedDisk",

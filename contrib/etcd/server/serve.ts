@@ -78,6 +78,7 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "storageFailed",
   "replacedDisk",
   "diverged",
+  "logConflict",
 ]);
 
 /**

@@ -6,8 +6,9 @@
  */
 import type { Divergence } from "../../codec/host_records.ts";
 import { RaftError } from "../../contracts/errors.ts";
-import type { LogIndex, MemberId } from "../../core/types.ts";
+import type { LogConflict, LogIndex, MemberId } from "../../core/types.ts";
 import { nameMembers } from "../../util/wording.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeSplit, type Tally, type VoterReport } from "./tally.ts";
 
@@ -20,18 +21,39 @@ export interface DivergenceRecord {
 
 /**
  * @throws {RaftError} `diverged` if the member has diverged, unless
- * `recovery.recheck` names the index of that check.
+ * `recovery.recheck` names the index of that check. `logConflict` if its log
+ * has conflicted with a leader's.
  */
 export function refuseDiverged(
   { group, recheck }: Pick<GroupSettings, "group" | "recheck">,
-  { index, message }: Divergence,
+  { index, isLogConflict, message }: Divergence,
 ): void {
+  if (isLogConflict) {
+    const text = `Cannot start group ${group}: ${message}`;
+    throw new RaftError("logConflict", text, { index });
+  }
   if (message === null || recheck === index) return;
   throw new RaftError(
     "diverged",
     `Cannot start group ${group}: this member has stopped because of its state. ${message}`,
     { index },
   );
+}
+
+/**
+ * Records a conflict with the leader's log, and returns the error that stops the
+ * member. After a restart, the member might not notice the conflict again, and
+ * a snapshot would replace its data.
+ */
+export function recordConflict(
+  { id, tasks }: Pick<MemberContext, "id" | "tasks">,
+  { save }: DivergenceRecord,
+  { index, leader, term }: LogConflict,
+): RaftError {
+  const message =
+    `The log of member ${id} differs from that of member ${leader}, the leader of term ${term}, at or before entry ${index}. Some member has lost data, for example by starting on an old copy of its directory. Keep the data of member ${id}, which may be the only copy of acknowledged writes. See docs/runbooks/replace-member.md#logs-that-conflict`;
+  tasks.start(save({ index, message, isLogConflict: true }));
+  return new RaftError("logConflict", message, { index });
 }
 
 /** A comparison after which a member must not serve. */
@@ -71,7 +93,7 @@ export function describeDivergence(
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
   const advice = isOutvoted(check)
-    ? "To repair a member, replace it with one with an empty disk"
+    ? "To repair a member, move its data aside and replace it"
     : `No majority has decided which state is right (${
       describeSplit(reports)
     }), so keep the data of all members`;

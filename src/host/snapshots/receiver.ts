@@ -262,6 +262,9 @@ export class SnapshotReceiver {
     if (core.termAt(snapshot.index) === snapshot.term) {
       return refused(incoming, "the log contains its last entry");
     }
+    if (snapshot.term < (core.termAt(core.commitIndex) ?? 0)) {
+      return refused(incoming, "it contradicts a committed entry");
+    }
     return null;
   }
 

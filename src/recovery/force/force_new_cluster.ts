@@ -346,6 +346,8 @@ async function copyHostRecords(
       await appendHostRecord(storage, record);
     }
     if (!("divergence" in record)) continue;
+    // The new cluster has no other log to conflict with.
+    if (record.divergence.isLogConflict) continue;
     if (!taken.some((forced) => forced.group === record.group)) continue;
     const group = asGroup ?? record.group;
     await appendHostRecord(storage, { ...record, group });

@@ -113,9 +113,9 @@ async function listSurvivors(log: Source): Promise<Survivor[]> {
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
     const isWitness = conf.witnesses.includes(id) ||
       conf.removed.includes(id) && await hasEmptySnapshot(log, stored);
-    const isDiverged = Boolean(
-      records.findLast((record) => record.group === group)?.divergence.message,
-    );
+    const last = records.findLast((record) => record.group === group)
+      ?.divergence;
+    const isDiverged = Boolean(last?.message) && !last?.isLogConflict;
     const data = { log, stored, storageId, lastTerm, lastIndex };
     survivors.push({ ...data, group, id, conf, isWitness, isDiverged });
   }

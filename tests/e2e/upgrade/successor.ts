@@ -73,7 +73,7 @@ const RELEASE: readonly Patch[] = [
 const FIELD: readonly Patch[] = [
   after(
     "codec/wire_messages.ts",
-    "minElectionMs: z.optional(natural),",
+    "minElectionMs: z.optional(natural),\n    termStarts,\n    sentThrough: z.optional(natural),",
     "load: z.optional(natural),",
   ),
   after(

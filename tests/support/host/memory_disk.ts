@@ -97,6 +97,12 @@ export class MemoryDisk {
     this.release();
   }
 
+  /** Copies the durable data. The result puts the copy in its place. */
+  copy(): () => void {
+    const copy = this.#storage.copy();
+    return () => void (this.#storage = copy);
+  }
+
   /** Returns the durable data of all groups. */
   async groups(): Promise<readonly StoredGroup[]> {
     const copy = this.#storage.copy();

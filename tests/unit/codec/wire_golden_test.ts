@@ -71,6 +71,17 @@ const VARIANTS: Readonly<Record<string, readonly [Envelope, string]>> = {
     },
     "0000004a115633aa0310e08df8818501f7f7f782048901020300000684008080808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff5",
   ],
+  "the leader's term starts": [
+    {
+      group: 1,
+      message: {
+        ...SAMPLES.heartbeat,
+        termStarts: [8, 3, 2, 77],
+        sentThrough: 9,
+      },
+    },
+    "0000003911261d49e5f880de83818501f7f7f782068b010203fb41f0000000000000091903e8fb41f00000001000001a80000001186484080302184d09",
+  ],
   "`recheck` in a rejection": [
     {
       group: 1,

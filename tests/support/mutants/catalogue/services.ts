@@ -22,9 +22,87 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member acknowledges a snapshot that contradicts a committed entry",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: "src/core/validate_message.ts",
-      find: `return index <= log.commitIndex &&`,
-      replace: `return index <= 0 &&`,
+      file: "src/core/log_conflict.ts",
+      find: `index = conflictAt(log, message.snapshot);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "conflicting-snapshot-stored",
+    hazard: "H145",
+    what: "a snapshot is stored although it contradicts a committed entry",
+    tests: ["tests/unit/host/snapshots/receiving_test.ts"],
+    patches: [{
+      file: "src/host/snapshots/receiver.ts",
+      find: `snapshot.term < (core.termAt(core.commitIndex) ?? 0)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "conflicting-read-index",
+    hazard: "H145",
+    what: "a member reads at the index of a leader with another log",
+    tests: ["tests/unit/core/log_conflict_test.ts"],
+    patches: [{
+      file: "src/core/log_conflict.ts",
+      find: `index = conflictAt(log, message);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "uncommitted-conflict-stops",
+    hazard: "H145",
+    what: "a deposed leader's uncommitted entry stops a member",
+    tests: ["tests/unit/core/log_conflict_test.ts"],
+    patches: [{
+      file: "src/core/log_conflict.ts",
+      find: `if (index <= committed) raft.conflict`,
+      replace: `raft.conflict`,
+    }],
+  },
+  {
+    id: "term-led-twice",
+    hazard: "H145",
+    what: "a member follows the second leader of a term",
+    tests: ["tests/unit/host/health/log_conflict_test.ts"],
+    patches: [{
+      file: "src/core/log_conflict.ts",
+      find: `if (rival !== undefined) {`,
+      replace: `if (false) {`,
+    }],
+  },
+  {
+    id: "term-starts-ignored",
+    hazard: "H145",
+    what: "a leader with a compacted log overwrites committed entries",
+    tests: ["tests/unit/host/health/log_conflict_test.ts"],
+    patches: [{
+      file: "src/core/log_conflict.ts",
+      find:
+        `index = Math.min(index, conflictAt(log, before), conflictAt(log, start));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "unsent-entries-acknowledged",
+    hazard: "H145",
+    what: "a member acknowledges entries that a rival of its leader has sent",
+    tests: ["tests/unit/host/health/log_conflict_test.ts"],
+    patches: [{
+      file: "src/core/log_conflict.ts",
+      find: `return refuseUnsent(raft, message);`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "log-conflict-forgotten",
+    hazard: "H145",
+    what: "a member whose log conflicts starts again",
+    tests: ["tests/unit/host/health/log_conflict_test.ts"],
+    patches: [{
+      file: "src/host/health/divergence.ts",
+      find: `tasks.start(save({ index, message, isLogConflict: true }));`,
+      replace: ``,
     }],
   },
   {

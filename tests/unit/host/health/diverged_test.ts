@@ -83,7 +83,7 @@ function assertTied(members: readonly TestGroup[]): void {
     const { code, message = "" } = member.status().stopped ?? {};
     assertEquals(code, "diverged");
     assertStringIncludes(message, "keep the data of all members");
-    assert(!message.includes("empty disk"), message);
+    assert(!message.includes("replace it"), message);
   }
 }
 
@@ -115,7 +115,7 @@ describe("two members with different checksums while the third is down", () => {
         undefined,
         undefined,
       ]);
-      assertStringIncludes(first.status().stopped?.message ?? "", "empty disk");
+      assertStringIncludes(first.status().stopped?.message ?? "", "replace it");
       assertStringIncludes(
         second.problems()[0]?.message ?? "",
         "a majority has confirmed member 2",

@@ -121,8 +121,20 @@ describe("a received snapshot", () => {
       const meta = { ...transfer.meta, index, term };
       const state = watch(inject(world, scene, { ...transfer, meta }));
       await world.until("the transfer ends", () => state().type !== "pending");
-      const { commitIndex, stopped, term: ownTerm } = follower.status();
-      assertEquals([commitIndex, ownTerm, stopped], [index, term - 1, null]);
+      const { commitIndex, stopped } = follower.status();
+      assertEquals([commitIndex, stopped?.code], [index, "logConflict"]);
+      assertEquals(world.disk(follower.id).snapshotEvents, []);
+    }));
+
+  it("is not stored if its term is older than a committed entry's (H145)", () =>
+    withWorld(3, async (world) => {
+      const scene = await behind(world);
+      const { follower } = scene;
+      const transfer = await createTransfer(world, scene);
+      const meta = { ...transfer.meta, term: 0 };
+      await world.error(inject(world, scene, { ...transfer, meta }));
+      assertEquals(follower.status().stopped?.code, "logConflict");
+      assertEquals(world.disk(follower.id).snapshotEvents, []);
     }));
 
   it("replaces an older one that is still being received (H73)", () =>
