@@ -12,6 +12,7 @@ import { readHostRecords } from "../groups/copy_group.ts";
 import { openPath } from "../files/database_file.ts";
 import { belongsToCatalog, isIssued } from "../groups/group_names.ts";
 import type { Source } from "../groups/source.ts";
+import { endsWithRepairFence } from "../repair/fences.ts";
 import { ToolError } from "../tool_error.ts";
 
 /** The data of one group in one directory. */
@@ -26,6 +27,8 @@ export interface Survivor
   /** True for a witness, which votes but has no data. */
   readonly isWitness: boolean;
   readonly isDiverged: boolean;
+  /** True if a repair has fenced it. `lastIndex` and `lastTerm` ignore that. */
+  readonly isInDoubt: boolean;
 }
 
 /** The surviving copies of one group. */
@@ -108,15 +111,22 @@ async function listSurvivors(log: Source): Promise<Survivor[]> {
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
   const survivors = [];
   for (const stored of groups) {
-    const { group, lastIndex, id, prevTerm, termRuns } = stored;
+    const { group, id, prevTerm, termRuns } = stored;
+    const isInDoubt = await endsWithRepairFence({
+      storage: log.storage,
+      stored,
+    });
+    const lastIndex = stored.lastIndex - (isInDoubt ? 2 : 0);
     const { conf } = newestConf(stored);
-    const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
+    const lastTerm = termRuns.findLast(({ firstIndex }) =>
+      firstIndex <= lastIndex
+    )?.term ?? prevTerm;
     const isWitness = conf.witnesses.includes(id) ||
       conf.removed.includes(id) && await hasEmptySnapshot(log, stored);
     const last = records.findLast((record) => record.group === group)
       ?.divergence;
     const isDiverged = Boolean(last?.message) && !last?.isLogConflict;
-    const data = { log, stored, storageId, lastTerm, lastIndex };
+    const data = { log, stored, storageId, lastTerm, lastIndex, isInDoubt };
     survivors.push({ ...data, group, id, conf, isWitness, isDiverged });
   }
   return survivors;
@@ -162,7 +172,9 @@ function requireSameCluster(copies: readonly Survivor[]): void {
  * older log would lose writes.
  */
 function isBetter(a: Survivor, b: Survivor): boolean {
-  return isAhead(a, b) || !isAhead(b, a) && b.isDiverged && !a.isDiverged;
+  const rank = ({ isDiverged, isInDoubt }: Survivor) =>
+    isDiverged ? 0 : isInDoubt ? 1 : 2;
+  return isAhead(a, b) || !isAhead(b, a) && rank(a) > rank(b);
 }
 
 /** Returns true if the log of `a` is more up-to-date (thesis §3.6.1). */
