@@ -45,7 +45,7 @@ import {
   findUncovered,
 } from "./backup_sources.ts";
 import { backUpGroups, type OmittedGroup } from "./group_backup.ts";
-import type { ListedGroup } from "./host_view.ts";
+import { isWitness, type ListedGroup } from "./host_view.ts";
 
 /** A place for backups, such as a bucket. */
 export interface BackupStore {
@@ -138,7 +138,8 @@ type Settings = z.output<typeof OPTIONS>;
  * member with the same options. The leader takes a backup as soon as the
  * destination has none for the current period, so neither restarts nor elections
  * skip a period. A failed backup is retried, and is the problem `backupOverdue`
- * until it succeeds.
+ * until it succeeds. If the leader's backups do not appear in a follower's
+ * destination, such as a local directory, that follower takes its own.
  *
  * For a host, all groups that run on the same hosts share one file, which the
  * leader of the lowest-numbered group writes. Passing a catalog or its member
@@ -269,11 +270,17 @@ class Series {
   #donePeriod: number | undefined;
   /** The latest period in which this host has stored a partial backup. */
   #partialPeriod: number | undefined;
+  /** The latest period in which a follower has seen another member's backup. */
+  #coveredPeriod: number | undefined;
+  /** The stored backups that this host has taken as a follower. */
+  #standIns: readonly string[] = [];
+  readonly #startedAt: number;
   #running: Promise<void> | undefined;
   #withdrawFindings: (() => void) | undefined;
 
   constructor(find: () => BackupSource | undefined, settings: Settings) {
     this.#find = find;
+    this.#startedAt = settings.clock.now();
     this.#settings = settings;
   }
 
@@ -316,8 +323,19 @@ class Series {
   #isDue({ member }: BackupSource): boolean {
     const { draining, role, stopped } = member.status();
     const period = this.#periodAt(this.#settings.clock.wallNow());
-    return role === "leader" && stopped === null && !draining &&
-      period !== this.#donePeriod;
+    if (stopped !== null || draining || period === this.#donePeriod) {
+      return false;
+    }
+    return role === "leader" ||
+      period !== this.#coveredPeriod && this.#mayStandIn(member);
+  }
+
+  /** Returns true if a follower has waited long enough to miss the leader's backups. */
+  #mayStandIn(member: AnyGroup): boolean {
+    const { clock, everyMs, to } = this.#settings;
+    return typeof to !== "function" && !isWitness(member) &&
+      member.status().leader !== null &&
+      clock.now() - this.#startedAt >= patienceOf(member) * everyMs;
   }
 
   /**
@@ -350,6 +368,7 @@ class Series {
         this.#donePeriod = period;
         return;
       }
+      if (this.#leavesToOthers(source, names, schedule, period)) return;
       const backup = await backUpGroups(source, CAPTURE, { mayOmit: true });
       const { omitted } = backup;
       const isPartial = omitted.length > 0;
@@ -370,9 +389,8 @@ class Series {
         index,
       });
       await upload(backup, store, name, signal);
+      this.#noteStored(source, name, names);
       recordBackup(included, nowMs);
-      const log = logOf(source.member);
-      log.write("info", "backup", `${log.subject} stored the backup ${name}`);
       if (isPartial) this.#partialPeriod = period;
       else this.#donePeriod = period;
       const lost = findLostHistory(name, () => names);
@@ -395,6 +413,36 @@ class Series {
     } finally {
       release();
     }
+  }
+
+  #noteStored(
+    { member }: BackupSource,
+    name: string,
+    names: readonly string[],
+  ): void {
+    const log = logOf(member);
+    log.write("info", "backup", `${log.subject} stored the backup ${name}`);
+    this.#standIns = this.#standIns.filter((old) => names.includes(old))
+      .concat(member.status().role === "leader" ? [] : name);
+  }
+
+  /** Skips a follower's period if the destination has a recent backup of another member. */
+  #leavesToOthers(
+    { member }: BackupSource,
+    names: readonly string[],
+    schedule: string,
+    period: number,
+  ): boolean {
+    const { historyId, role } = member.status();
+    const since = period - patienceOf(member);
+    const isCovered = role !== "leader" &&
+      parseBackupNames(names).some((other) =>
+        other.historyId === historyId && this.#periodAt(other.atMs) >= since &&
+        other.schedule.split(PARTIAL)[0] === schedule &&
+        !this.#standIns.includes(other.name)
+      );
+    if (isCovered) this.#coveredPeriod = period;
+    return isCovered;
   }
 
   /**
@@ -433,6 +481,16 @@ class Series {
       Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
     );
   }
+}
+
+/**
+ * Returns for how many periods a follower tolerates a destination without new
+ * backups. Each has its own number, so that only one stands in for the leader at
+ * a shared destination.
+ */
+function patienceOf(member: AnyGroup): number {
+  const { id, members } = member.status();
+  return 1 + members.filter((other) => other.id < id).length;
 }
 
 /** Returns a suffix for the names of all backups that omit exactly these groups. */

@@ -6,6 +6,7 @@ import { type BackupStore, scheduleBackups } from "@balsa/raft/admin";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { verifyBackup } from "@balsa/raft/recovery";
 import { BackupDirectory } from "../../../src/recovery/backup/backup_directory.ts";
+import { sleep } from "../../../src/util/timers.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import {
   addressOf,
@@ -64,6 +65,47 @@ describe("scheduleBackups()", () => {
       }
       assertEquals([to.writeCount, to.names.size], [4, 2]);
     }));
+
+  const setups = [
+    ["a destination for each member", { isShared: false }, 15],
+    ["a leader without a schedule", { skipsLeader: true }, 5],
+    ["a slow, shared destination", { writeMs: 0.7 * everyMs }, 5],
+  ] as const;
+  for (const [setup, options, expected] of setups) {
+    it(`gives each destination one backup per period with ${setup}`, () =>
+      withLoggedWorld(3, async (world) => {
+        const { isShared, skipsLeader, writeMs } = {
+          isShared: true,
+          skipsLeader: false,
+          writeMs: 0,
+          ...options,
+        };
+        const { clock } = world;
+        const members = await world.group();
+        const leader = await world.leader(members);
+        const shared = new Bucket();
+        const buckets = new Set<Bucket>();
+        for (const member of members) {
+          if (skipsLeader && member === leader) continue;
+          const to = isShared ? shared : new Bucket();
+          const write: BackupStore["write"] = async (name, stream, signal) => {
+            await sleep(writeMs, { clock, signal });
+            await Bucket.prototype.write.call(to, name, stream);
+          };
+          Object.assign(to, { write });
+          buckets.add(to);
+          void scheduleBackups(member, { to, everyMs, keep: 2, clock });
+        }
+        const count = () =>
+          [...buckets].reduce((sum, { writeCount }) => sum + writeCount, 0);
+        await world.advance(4.5 * everyMs);
+        const before = count();
+        await world.advance(5 * everyMs);
+        assertEquals(count() - before, expected);
+        for (const { names } of buckets) assertEquals(names.size, 2);
+        assertEquals(members.flatMap((member) => member.problems()), []);
+      }));
+  }
 
   it("keeps and reports the backups of a lost cluster with the same options", async () => {
     const to = new Bucket();
