@@ -35,6 +35,41 @@ describe("CLI requests", () => {
     });
   }
 
+  it("carry a token over plain HTTP to a public address only if asked to", async () => {
+    const sent: string[] = [];
+    const original = globalThis.fetch;
+    globalThis.fetch = (url) => {
+      sent.push(`${url}`);
+      return Promise.resolve(new Response());
+    };
+    const token = () => "token-of-operators";
+    try {
+      const internal = [
+        "localhost",
+        "10.0.0.1",
+        "100.64.0.1",
+        "[::1]",
+        "[fd00::1]",
+      ];
+      for (const host of internal) {
+        await new Servers({ endpoints: `${host}:1`, token }).call("/");
+      }
+      for (const host of ["192.0.2.1", "[2001:db8::1]"]) {
+        const servers = new Servers({ endpoints: `[::1]:1,${host}:1`, token });
+        await assertRejects(() => servers.call("/"), ExitError, "https://");
+        await assertRejects(
+          () => servers.resolveAddress("/", { mayBeDown: true }),
+          ExitError,
+        );
+        await new Servers({ endpoints: `${host}:1` }).call("/");
+        await new Servers({ endpoints: `http://${host}:1`, token }).call("/");
+      }
+      assertEquals(sent.length, internal.length + 4);
+    } finally {
+      globalThis.fetch = original;
+    }
+  });
+
   it("use TLS for HOST:PORT if another endpoint does", () => {
     const { endpoints } = new Servers({ endpoints: "https://a:1,b:1" });
     assertEquals(endpoints, ["https://a:1", "https://b:1"]);
