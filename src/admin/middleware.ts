@@ -7,6 +7,7 @@ import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
 import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
+import { IDEMPOTENCY_KEY, KEY_HEADER } from "../codec/idempotency_key.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import { type BodyReader, checkValueCount } from "../http/body_reader.ts";
 import type { Guard, RouteAccess } from "./guard.ts";
@@ -53,6 +54,22 @@ export function streams(type: string): { 200: { description: string } } {
 export const NO_PARAMETERS: {
   query: z.ZodObject<Record<never, never>, z.core.$strict>;
 } = { query: z.strictObject({}) };
+
+/** The headers of a write that is safe to retry. */
+export const writeHeaders: z.ZodObject<
+  { "idempotency-key": z.ZodOptional<z.ZodString> }
+> = z.object({
+  // Rebuilt with full Zod, because the OpenAPI generator cannot read `zod/mini`.
+  "idempotency-key": z.string().clone(IDEMPOTENCY_KEY.def).optional()
+    .describe(KEY_HEADER.description),
+});
+
+/** Returns the option for the request's idempotency key, if it has one. */
+export function keyOption(
+  { "idempotency-key": key }: z.output<typeof writeHeaders>,
+): { readonly idempotencyKey?: string } {
+  return key === undefined ? {} : { idempotencyKey: key };
+}
 
 interface Route<Method, Path> {
   method: Method;

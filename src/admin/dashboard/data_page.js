@@ -334,29 +334,68 @@ function createRepairButton(
   return create("button", label, { ariaLabel: title, onclick });
 }
 
+/**
+ * The idempotency keys of commands whose result has not arrived, by request.
+ * They survive a reload, unless the browser blocks storage.
+ */
+let pendingKeys = {};
+try {
+  pendingKeys = sessionStorage;
+} catch { /* The keys stay in memory. */ }
+
+/** Sends a command with the same key until its result arrives. */
+async function sendCommand(path, call, signal) {
+  const id = nameRequest(path, call);
+  // `randomUUID` needs HTTPS.
+  pendingKeys[id] ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
+  try {
+    const header = { "idempotency-key": pendingKeys[id] };
+    const body = await (await post(path, call, signal, header)).json();
+    delete pendingKeys[id];
+    return body;
+  } catch (error) {
+    // Any other refusal says nothing about earlier attempts.
+    if (error.cause?.code === "handlerError") delete pendingKeys[id];
+    throw error;
+  }
+}
+
+function nameRequest(path, call) {
+  return `balsa ${BASE}${path} ${JSON.stringify(call)}`;
+}
+
+function showResult(text, className = "") {
+  write($("#result"), text);
+  $("#result").className = className;
+}
+
+async function runCall() {
+  const { kind, name } = JSON.parse(callField.value);
+  const caller = $("#call input").value || undefined;
+  const text = $("#call textarea").value.trim();
+  const input = text === "" ? undefined : JSON.parse(text);
+  const call = { kind, name, input, caller };
+  const path = `${dataPath(place.group)}/call`;
+  showResult("");
+  if (kind === "query") {
+    const { result } = await (await post(path, call)).json();
+    return showResult(stringify(result, 2) || "undefined");
+  }
+  const title = `Run ${name}${caller ? ` as ${stringify(caller)}` : ""}`;
+  const warning = pendingKeys[nameRequest(path, call)] === undefined
+    ? "This command may change data."
+    : "This retries your last attempt. If that took effect and its idempotency key has not expired, you get its result, and the command does not run again.";
+  ask(title, warning, async (signal) => {
+    const { result } = await sendCommand(path, call, signal);
+    showResult(stringify(result, 2) || "Done");
+    browse(place);
+  });
+}
+
 $("#call").onsubmit = (event) => {
   event.preventDefault();
   if (callField.value === "") return;
-  const { kind, name } = JSON.parse(callField.value);
-  const caller = $("#call input").value || undefined;
-  const showResult = (text, className = "") => {
-    write($("#result"), text);
-    $("#result").className = className;
-  };
-  const run = async (signal) => {
-    showResult("");
-    const text = $("#call textarea").value.trim();
-    const input = text === "" ? undefined : JSON.parse(text);
-    const path = `${dataPath(place.group)}/call`;
-    const response = await post(path, { kind, name, input, caller }, signal);
-    const nothing = kind === "query" ? "undefined" : "Done";
-    showResult(stringify((await response.json()).result, 2) || nothing);
-    if (kind === "command") browse(place);
-  };
-  const title = `Run ${name}${caller ? ` as ${stringify(caller)}` : ""}`;
-  if (kind === "query") {
-    run().catch(({ message }) => showResult(message, "problem"));
-  } else ask(title, "This command may change data.", run);
+  runCall().catch(({ message }) => showResult(message, "problem"));
 };
 
 $("#filter").onsubmit = (event) => {

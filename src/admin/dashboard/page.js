@@ -73,9 +73,6 @@ const tokenField = $("#token");
 const newMember = $("#new-member");
 /** The token of the user. It is stored nowhere else. */
 let token = "";
-takeTokenFromLink();
-// After a restart, the new link differs only in its fragment.
-addEventListener("hashchange", takeTokenFromLink);
 /** The last state of the cluster. */
 let cluster;
 
@@ -396,13 +393,6 @@ const headers = () => ({
   ...token !== "" && { authorization: `Bearer ${token}` },
 });
 
-function takeTokenFromLink() {
-  const [, linked] = /^#token=([\w-]+)$/.exec(location.hash) ?? [];
-  if (linked === undefined) return;
-  token = linked;
-  history.replaceState(null, "", location.pathname);
-}
-
 /** Throws the error in a response. Shows the token field if a token is needed. */
 async function check(response) {
   if (response.ok) return;
@@ -412,12 +402,14 @@ async function check(response) {
     error ?? {};
   throw new Error(
     data === undefined ? message : `${message}; data: ${JSON.stringify(data)}`,
+    { cause: error },
   );
 }
 
-async function post(path, content, signal) {
+async function post(path, content, signal, extraHeaders) {
   const body = content === undefined ? null : JSON.stringify(content);
-  const options = { method: "POST", headers: headers(), body, signal };
+  const all = { ...headers(), ...extraHeaders };
+  const options = { method: "POST", headers: all, body, signal };
   const response = await fetch(BASE + path, options);
   await check(response);
   return response;
@@ -435,10 +427,15 @@ function ask(title, text, run, fields) {
   tokenField.hidden = fields !== tokenField;
   newMember.hidden = newMember.disabled = fields !== newMember;
   $("#editor").hidden = fields !== $("#editor");
+  // Each dialog needs input in one control before another one submits it, so
+  // that a held key or a double click cannot confirm what it has just opened.
+  const hasRequiredField = fields === tokenField || fields === newMember;
+  $("#consent").hidden = $("#consent input").disabled = hasRequiredField;
   $("#confirm").disabled = false;
   form.reset();
   dialog.showModal();
-  dialog.onclose = () => closing.abort();
+  // The event of the previous dialog can arrive after this one has opened.
+  dialog.onclose = () => dialog.open || closing.abort();
   form.onsubmit = async (event) => {
     event.preventDefault();
     const last = token;

@@ -30,11 +30,13 @@ import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";
 import {
   json,
+  keyOption,
   NO_PARAMETERS,
   post,
   readText,
   returns,
   route,
+  writeHeaders,
 } from "../middleware.ts";
 import { HttpError, requireQuorum } from "../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
@@ -81,7 +83,8 @@ const callSchema = z.strictObject({
 
 export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   addReadRoutes(app, parts);
-  addWriteRoutes(app, parts);
+  addRepairRoute(app, parts);
+  addCallRoute(app, parts);
   addSqlRoute(app, parts);
 }
 
@@ -137,7 +140,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   });
 }
 
-function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
+function addRepairRoute(app: OpenAPIHono, parts: Parts): void {
   const { bodies, settings: { timeoutMs }, view } = parts;
   app.openapi({
     ...post("/data/repair", parts, MAX_BODY_BYTES),
@@ -173,11 +176,19 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     );
     return c.json({ index }, 200);
   });
+}
+
+function addCallRoute(app: OpenAPIHono, parts: Parts): void {
+  const { bodies, settings: { timeoutMs }, view } = parts;
   app.openapi({
     ...post("/data/call", parts, MAX_BODY_BYTES),
     summary:
       "Runs a command or query, on behalf of `caller` if given. Set `kind` if the name is ambiguous",
-    request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
+    request: {
+      ...NO_PARAMETERS,
+      headers: writeHeaders,
+      body: json(callSchema, "The call"),
+    },
     responses: returns(callResultSchema),
   }, async (c) => {
     const member = findMember(c, view);
@@ -187,7 +198,11 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
     );
     const methods = findMethods(member, call);
     const { caller, name } = call;
-    const options = { timeoutMs, ...caller !== undefined && { caller } };
+    const options = {
+      timeoutMs,
+      ...caller !== undefined && { caller },
+      ...methods === member.commands && keyOption(c.req.valid("header")),
+    };
     const run = (): Promise<unknown> =>
       bodies.admit(() => Reflect.get(methods, name)(input, options))
         .catch(methods === member.commands ? refuseCall : refuseQuery);

@@ -13,6 +13,7 @@ import { newMails } from "../../support/machines/define/mails.ts";
 import {
   confirm,
   NEEDS_BROWSER,
+  submit,
   useBrowser,
 } from "../../support/e2e/browser.ts";
 import { until } from "../../support/waiting.ts";
@@ -75,7 +76,7 @@ it(
 
     await click('Edit links["post-30"]');
     await page.getByLabel("Value as JSON").fill('{ "url": 7 }');
-    await click("Continue");
+    await submit(page);
     await see("Invalid row");
     await capture("edit");
     await page.getByLabel("Value as JSON").fill('{ "url": "fixed" }');
@@ -84,7 +85,7 @@ it(
 
     await click('Delete links["post-31"]');
     await commands.add({ "post-31": "newer" });
-    await click("Continue");
+    await submit(page);
     await see("has been changed");
     await click("Close");
     await see('"newer"');

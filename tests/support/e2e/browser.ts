@@ -61,6 +61,12 @@ export function card(page: Page, id: number): Locator {
   return page.getByRole("listitem").filter({ has: heading });
 }
 
+/** Answers the dialog that asks for a token. */
+export async function enterToken(page: Page, token: string): Promise<void> {
+  await page.locator("#token input").fill(token);
+  await confirm(page);
+}
+
 /** Chooses an action on a member, and confirms it. */
 export async function act(
   page: Page,
@@ -75,8 +81,16 @@ export async function act(
 
 /** Confirms the dialog and waits until its action has succeeded. */
 export async function confirm(page: Page): Promise<void> {
-  await page.locator("#confirm").click();
+  await submit(page);
   await finish(page);
+}
+
+/** Confirms the dialog once. */
+export async function submit(page: Page): Promise<void> {
+  await page.getByRole("dialog").waitFor();
+  const consent = page.getByLabel("Yes, do this");
+  if (await consent.isVisible()) await consent.check();
+  await page.locator("#confirm").click();
 }
 
 /**

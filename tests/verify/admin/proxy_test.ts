@@ -4,7 +4,7 @@ import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
 import { TOKEN } from "../../support/admin/cluster.ts";
-import { confirm, useBrowser } from "../../support/e2e/browser.ts";
+import { confirm, enterToken, useBrowser } from "../../support/e2e/browser.ts";
 import { startNginxWith } from "../../support/e2e/nginx.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
 import { freeAddress } from "../../support/ports.ts";
@@ -47,7 +47,8 @@ it(
     });
     const page = await context.newPage();
     const origin = "http://admin.example";
-    await page.goto(`${origin}/#token=${TOKEN}`);
+    await page.goto(origin);
+    await enterToken(page, TOKEN);
 
     await page.getByRole("link", { name: "Data" }).click();
     await page.getByRole("button", { name: 'Delete links["post"]' }).click();

@@ -14,7 +14,7 @@ import { present } from "../../present.ts";
 import { requires } from "../../requires.ts";
 import { temporaryDirectory } from "../../temporary_directory.ts";
 import { until, untilOk } from "../../waiting.ts";
-import { NEEDS_BROWSER, useBrowser, verdict } from "../browser.ts";
+import { enterToken, NEEDS_BROWSER, useBrowser, verdict } from "../browser.ts";
 import { TestProcess } from "../process.ts";
 import { assertDrains } from "../proxy_requests.ts";
 import {
@@ -185,7 +185,8 @@ export function testExecutables(
   });
 
   it("serve the dashboard", withBrowser, async () => {
-    await using page = await open(`${adminUrl(0)}#token=local-token`);
+    await using page = await open(adminUrl(0));
+    await enterToken(page, "local-token");
     await verdict(page, "Writes work. All 3 members are running.");
     await page.getByRole("link", { name: "Data" }).click();
     await page.getByText(LINK.url).first().waitFor();

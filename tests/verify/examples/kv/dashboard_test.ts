@@ -10,6 +10,7 @@ import {
   confirm,
   finish,
   NEEDS_BROWSER,
+  submit,
   useBrowser,
   verdict,
 } from "../../../support/e2e/browser.ts";
@@ -102,6 +103,7 @@ describe("the dashboard of a cluster", () => {
     await page.keyboard.press("Enter");
     await page.getByRole("dialog", { name: `Make leader: member ${target}` })
       .waitFor();
+    await page.keyboard.press("Space");
     await page.keyboard.press("Enter");
     await finish(page);
     await card(page, target).getByText("Leader", { exact: true }).waitFor();
@@ -298,7 +300,7 @@ describe("the dashboard of an app with tokens", () => {
       await verdict(page, "Writes work. The only member is running.");
       await page.getByText("Change member 1").click();
       await page.getByRole("button", { name: "Take snapshot" }).click();
-      await dialog.getByRole("button", { name: "Continue" }).click();
+      await submit(page);
       await dialog.getByText("needs the administrator's token").waitFor();
       await enter(token);
       await dialog.waitFor({ state: "hidden" });
