@@ -8,17 +8,19 @@ import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { isExposed } from "../util/exposure.ts";
 import { logOf } from "../util/log.ts";
+import { quoteWords } from "../util/quote_words.ts";
 import { createApp } from "./app.ts";
 import { Connections } from "./listener/connections.ts";
 import { startListener } from "./listener/listen.ts";
 import { type AdminOptions, parseAdminOptions } from "./options.ts";
+import { createTokenFile, type TokenFile } from "./token_file.ts";
 
 /** The option `admin` of `startMember`. */
 export interface AdminServerOptions extends Omit<AdminOptions, "group"> {
   /**
    * The address of the HTTP server, as `host:port`. On a loopback address
-   * without any option for access, the member generates a token and logs a link
-   * to the dashboard that contains it.
+   * without any option for access, the member generates a token at each start,
+   * writes it to a file that only its account can read, and logs the path.
    */
   readonly listen: string;
 }
@@ -40,7 +42,10 @@ const MAX_CONNECTIONS = 256;
  */
 export function prepareServer(
   { listen, ...options }: AdminServerOptions,
-  group: number,
+  { directory, group }: {
+    readonly directory?: string | undefined;
+    readonly group: number;
+  },
 ): (host: GroupHost) => Promise<() => Promise<void>> {
   const settings = parseAdminOptions({ ...options, group });
   const [, ipv6, other, port] = LISTEN.exec(listen) ?? [];
@@ -55,19 +60,18 @@ export function prepareServer(
   const { anonymous, hostNames, insecure, readToken, token } = settings;
   const isConfigured = insecure ||
     (token ?? readToken ?? anonymous) !== undefined;
-  // Logs are often sent elsewhere, so a logged token must work only on this
-  // host.
-  const linkToken = !isConfigured && LOOPBACK.test(name)
-    ? crypto.randomUUID()
-    : undefined;
+  // The server has no TLS, so a generated token must not cross a network.
+  const needsToken = !isConfigured && LOOPBACK.test(name);
   return async (host) => {
     // Clients may reach an exposed server by any name, such as that of a
     // service.
     const names = hostNames ?? (await isExposed(listen, lookup) ? ["*"] : []);
+    const file = needsToken ? await generateToken(host, directory) : undefined;
     const app = createApp(host, {
       ...settings,
+      token: token ?? file?.token,
       hostNames: [name, ...names],
-    }, { isStandalone: true, linkToken });
+    }, { isStandalone: true });
     const where = { host: name, port: Number(port) };
     const connections = new Connections({
       maxConnections: MAX_CONNECTIONS,
@@ -75,21 +79,46 @@ export function prepareServer(
     const server = await startListener(where, (request) => {
       if (host.status().draining) connections.drain();
       return app.fetch(request);
-    }, connections).catch((cause) => {
+    }, connections).catch(async (cause) => {
+      await file?.remove();
       const message = `Cannot serve the admin app at ${listen}: ${
         messageOf(cause)
       }`;
       throw new RaftError("listenFailed", message, { cause });
     });
-    if (linkToken !== undefined) logLink(host, listen, linkToken);
-    return () => server.close(GRACE_MS);
+    if (file !== undefined) {
+      const flags = ["--endpoint", listen, "--token-file", file.path];
+      warnOfToken(
+        host,
+        `so it generated one in ${file.path}. Enter it at http://${listen}/ or run: balsa members ${
+          quoteWords(flags)
+        }`,
+      );
+    }
+    return async () => {
+      await file?.remove();
+      await server.close(GRACE_MS);
+    };
   };
 }
 
-/** Browsers do not send the fragment, so it stays out of access logs. */
-function logLink(host: GroupHost, listen: string, token: string): void {
+/** Returns `undefined` on failure, because health checks need no token. */
+function generateToken(
+  host: GroupHost,
+  directory: string | undefined,
+): Promise<TokenFile | undefined> {
+  return createTokenFile(directory).catch((error) => {
+    const reason = messageOf(error);
+    warnOfToken(
+      host,
+      `and cannot store a generated one, so it serves only health checks: ${reason}`,
+    );
+    return undefined;
+  });
+}
+
+function warnOfToken(host: GroupHost, consequence: string): void {
   const log = logOf(host);
-  const line =
-    `${log.subject} has no \`admin.token\`, so it generated one. Open http://${listen}/#token=${token} or run: BALSA_TOKEN=${token} balsa members --endpoint ${listen}`;
+  const line = `${log.subject} has no \`admin.token\`, ${consequence}`;
   log.write("warn", "adminToken", line);
 }

@@ -267,7 +267,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
   const serve = settings.admin &&
     (await import("../admin/server.ts")).prepareServer(
       settings.admin,
-      settings.group,
+      settings,
     );
   const [storage, transport] = await Promise.all([
     createStorage(settings),

@@ -38,6 +38,8 @@ export async function sampleLibrary(): Promise<Sample> {
   metrics.refused("message", "sample");
   await leader.propose({ type: "put", key: "sample", value: Uint8Array.of(1) });
   const scrape = processMetrics() + metrics.text();
-  const document = await adminApp(leader).request("/openapi.json");
+  const document = await adminApp(leader, { insecure: true }).request(
+    "/openapi.json",
+  );
   return { metrics: scrape, openApi: await document.json() };
 }

@@ -96,7 +96,8 @@ function accessOptions(
   if (admin && client) return { token: admin, readToken: client };
   if (admin) return { token: admin, anonymous: "read" };
   if (client) return { token: client };
-  return { insecure: !refusesAdmin };
+  // Without a client token, the etcd port shows everyone more than this.
+  return refusesAdmin ? { anonymous: "read" } : { insecure: true };
 }
 
 /** The library's advice names its own option, which operators cannot set. */

@@ -1,5 +1,6 @@
-/** Opens the link that a member without a token logs, in a browser. */
+/** Follows the log of a member that has generated its token, in a browser. */
 import { assertEquals } from "@std/assert";
+import { readFileSync } from "node:fs";
 import { it } from "node:test";
 import { defineMachine } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
@@ -8,6 +9,7 @@ import { freeAddress } from "../../support/ports.ts";
 import {
   act,
   card,
+  enterToken,
   NEEDS_BROWSER,
   useBrowser,
 } from "../../support/e2e/browser.ts";
@@ -15,7 +17,7 @@ import {
 const { open } = useBrowser();
 
 it(
-  "the logged link allows changes on the dashboard",
+  "the generated token allows changes on the dashboard",
   NEEDS_BROWSER,
   async () => {
     const listen = await freeAddress();
@@ -33,6 +35,8 @@ it(
     // Before its first entry, a member has nothing to take a snapshot of.
     await member.ready;
     await using page = await open(/http:\S+/.exec(text)?.[0] ?? "");
+    const [, path = ""] = /one in (\S+)\. /.exec(text) ?? [];
+    await enterToken(page, readFileSync(path, "utf8"));
     await act(page, 1, "Take snapshot");
     await card(page, 1).getByText(/^\d+ B$/).waitFor();
     assertEquals(page.url(), `http://${listen}/`);

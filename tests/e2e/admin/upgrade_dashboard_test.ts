@@ -27,7 +27,7 @@ it(
   async () => {
     await using cluster = await startTestCluster(release(1));
     const upgrade = async (id: number) =>
-      adminApp(await cluster.restart(id, release(2)));
+      adminApp(await cluster.restart(id, release(2)), { anonymous: "read" });
     for (const id of [2, 3]) adminApp(cluster.member(id));
     const app = await upgrade(1);
     await using server = Deno.serve(

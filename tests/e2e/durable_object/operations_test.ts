@@ -37,6 +37,10 @@ describe("a group of Durable Objects with nodejs_compat", () => {
     for (const path of ["/", "/status", "/metrics", "/readyz", "/backup"]) {
       const response = await edge.fetch(path, { headers });
       assertEquals(response.status, 200, await response.text());
+      // This request gets an app without a token.
+      const closed = await edge.fetch(path);
+      const status = path === "/readyz" ? 200 : 403;
+      assertEquals(closed.status, status, await closed.text());
     }
   });
 

@@ -36,7 +36,10 @@ export class Member extends group.Member {
 
   override async fetch(request: Request): Promise<Response> {
     if (request.headers.has("upgrade")) return await super.fetch(request);
-    const app = adminApp(await this.member(), { token: "t".repeat(32) });
+    const options = request.headers.has("authorization")
+      ? { token: "t".repeat(32) }
+      : {};
+    const app = adminApp(await this.member(), options);
     return await app.fetch(request);
   }
 }

@@ -63,7 +63,7 @@ const group = await host.startGroup({
 });
 const result = await group.commands.add(2);
 const { adminApp } = await import("@balsa/raft/admin");
-const page = await (await adminApp(group).request("/")).text();
+const page = await (await adminApp(group, { insecure: true }).request("/")).text();
 if (!page.includes("/dashboard/stream")) throw new Error(page);
 await host.stop();
 const own = decode(new Uint8Array([0xc2, 0x41, 1]));

@@ -27,6 +27,7 @@ const OPERATE = [
   "POST /leader",
   "POST /groups/1/snapshot",
   "POST /purge",
+  "POST /restart-plan",
   "GET /backup",
   "GET /groups/1/backup",
   "DELETE /clients/:client",
@@ -98,8 +99,8 @@ describe("The admin app", () => {
   const missing = () => ["", undefined as unknown as string];
   const reading = [...OPEN, ...READ];
   const cases: readonly [string, AdminOptions, string, string[]][] = [
-    ["without a token", {}, "", [...reading, ...INSPECT]],
-    ["without a token", {}, "undefined", [...reading, ...INSPECT]],
+    ["without a token", {}, "", PROBES],
+    ["without a token", {}, "undefined", PROBES],
     ["with a token", { token: TOKEN }, "", OPEN],
     ["with a token", { token: TOKEN }, TOKEN.slice(0, -1), OPEN],
     ["with a token", { token: TOKEN }, TOKEN + TOKEN, OPEN],
@@ -112,7 +113,7 @@ describe("The admin app", () => {
     ["that all may read", { token: TOKEN, anonymous: "read" }, "", reading],
     ["that all may only read", { anonymous: "read" }, "", reading],
     ["that is open to all", { insecure: true }, "", ALL],
-    ["that is open to nobody", { anonymous: "none" }, TOKEN, OPEN],
+    ["that is open to nobody", { anonymous: "none" }, TOKEN, PROBES],
   ];
   for (const [what, options, sent, expected] of cases) {
     it(`${what} accepts ${expected.length} kinds of requests with "${sent}"`, async () => {
@@ -153,7 +154,7 @@ describe("The admin app", () => {
   });
 
   it("explains how to enable changes if no token is configured", async () => {
-    const answer = await call(appWith({}), "POST /snapshot");
+    const answer = await call(appWith({ anonymous: "read" }), "POST /snapshot");
     assertRefused(answer, 403, "forbidden");
     assertMentions(answer.text, "no token", "option `token`");
   });

@@ -96,7 +96,10 @@ it("a name selects no other group before the catalog has started", () =>
     await hosts.stop();
     const host = await hosts.startHost(1);
     await host.startGroup({ group: 7, members, machine: new KvMachine() });
-    const answer = await call(adminApp(host), "GET /groups/7/status");
+    const answer = await call(
+      adminApp(host, { token: TOKEN }),
+      "GET /groups/7/status",
+    );
     assertRefused(answer, 503, "starting");
   }));
 

@@ -32,10 +32,12 @@ async function listProblems(app: Hono): Promise<string> {
     .map(({ name, problems }) => `${name}: ${problems.join("; ")}`).join("\n");
 }
 
+const OPEN = { insecure: true };
+
 it("a busy and a large tenant stand out among many", () =>
   withHosts(1, async (hosts) => {
     const { catalog, host } = await hosts.start(1);
-    const app = adminApp(catalog);
+    const app = adminApp(catalog, OPEN);
     await Promise.all(
       Array.from({ length: 110 }, (_, at) => catalog.create(`${at}`)),
     );
@@ -78,7 +80,10 @@ it("a busy and a large tenant stand out among many", () =>
     await hosts.stop();
     const { catalog: restarted } = await hosts.start(1);
     await (await restarted.open("busy"))?.ready;
-    assertMatch(await runCli(adminApp(restarted), "groups"), /^busiest +none/m);
+    assertMatch(
+      await runCli(adminApp(restarted, OPEN), "groups"),
+      /^busiest +none/m,
+    );
   }));
 
 it("the write rate counts each call of a batch", () =>
@@ -91,7 +96,7 @@ it("the write rate counts each call of a batch", () =>
     for (const text of texts) await single?.commands.echo(text);
     await Promise.all(texts.map((text) => batched?.commands.echo(text)));
     const groups: GroupBody[] =
-      (await call(adminApp(catalog), "GET /groups")).json.groups;
+      (await call(adminApp(catalog, OPEN), "GET /groups")).json.groups;
     const [, a, b] = groups.map((one) => Math.round(one.writesPerSecond ?? 0));
     assert(a !== 0 && a === b, `${a} and ${b}`);
   }));
@@ -100,7 +105,10 @@ it("the dashboard and /readyz show no outage while a quiesced group wakes", () =
   withHosts(3, async (hosts) => {
     const all = await hosts.startAll();
     await all[0].catalog.ready;
-    const servers = all.map((one) => ({ ...one, app: adminApp(one.host) }));
+    const servers = all.map((one) => ({
+      ...one,
+      app: adminApp(one.host, OPEN),
+    }));
     for (const { app, catalog } of servers) {
       for (let turns = 0; turns < 8; turns++) {
         await sleep(4_000);
@@ -142,7 +150,7 @@ for (const [fault, override] of Object.entries(FAULTS)) {
         add: [{ id: 3, address: addressOf(3) }],
       });
       await sleep(8_000);
-      const apps = [...old, added].map(({ host }) => adminApp(host));
+      const apps = [...old, added].map(({ host }) => adminApp(host, OPEN));
       for (const app of apps) {
         assertMatch(await listProblems(app), /^stuck: .*member 3.*$/);
         assertMatch(await runCli(app, "groups"), /^stuck .*member 3/m);
@@ -169,7 +177,7 @@ it("errors and explanations lead to the server that cannot start a group", () =>
     await first.catalog.create("a");
     await second?.host.stop();
     const { catalog } = await hosts.start(2, { newMachine: fail });
-    const healthy = adminApp(first.host);
+    const healthy = adminApp(first.host, OPEN);
     const broken = adminApp(catalog, { token: TOKEN, timeoutMs: 500 });
     await sleep(2_000);
     assertMentions(
@@ -203,7 +211,7 @@ for (const options of [{}, WITH_WITNESS]) {
       const all = await hosts.startAll(() => options);
       const tenant = await all[0].catalog.create("a");
       // The third host has no admin app.
-      const apps = all.slice(0, 2).map(({ host }) => adminApp(host));
+      const apps = all.slice(0, 2).map(({ host }) => adminApp(host, OPEN));
       const isQuiesced = () =>
         all.every(({ host }) => host.member(tenant.group)?.status().quiesced);
       await sleep(3_000);
@@ -241,14 +249,10 @@ it("a problem that several members share is listed once", () =>
     const restarted = await Promise.all(
       [2, 3].map((id) => hosts.start(id, { newMachine: fail })),
     );
-    for (const { host } of restarted) adminApp(host);
+    for (const { host } of restarted) adminApp(host, OPEN);
     await sleep(5_000);
     assertMentions(
-      await runCli(adminApp(all[0].host), "groups"),
+      await runCli(adminApp(all[0].host, OPEN), "groups"),
       "not running on members 2, 3",
     );
-    const app = adminApp(present(restarted[0]).host, { token: TOKEN });
-    const { message } = (await (await app.request("/readyz?groups=all")).json())
-      .error;
-    assertMatch(message, /number:\d+ \(send a token to see its name\)/);
   }));

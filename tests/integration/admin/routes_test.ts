@@ -1,32 +1,110 @@
 /** Tries every route of the admin app, so that a new one is covered too. */
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { it } from "node:test";
-import { InMemoryCluster } from "../../support/admin/cluster.ts";
+import { Hono } from "hono";
+import { adminApp } from "@balsa/raft/admin";
+import {
+  call,
+  InMemoryCluster,
+  TOKEN,
+  untilShown,
+} from "../../support/admin/cluster.ts";
+import { withHosts } from "../../support/catalog/hosts.ts";
+import { Journal } from "../../support/host/machines.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { until } from "../../support/waiting.ts";
 
-it("The admin app serves only health checks and static pages without a token", async () => {
-  const cluster = await new InMemoryCluster().start(1);
-  try {
-    const { app } = cluster.at(1);
-    const open = new Set<string>();
-    for (const { method, path } of app.routes) {
+const PROBES = ["/groups/:groupSelector/readyz", "/livez", "/readyz"];
+
+/** Returns the routes that give a stranger anything but this refusal. */
+async function findOpen(
+  admin: Hono,
+  status: number,
+  advice: string,
+): Promise<string[]> {
+  const open = new Set<string>();
+  const service = new Hono().route("/admin", admin);
+  for (const [app, base] of [[admin, ""], [service, "/admin"]] as const) {
+    for (const { method, path: pattern } of admin.routes) {
       if (method === "ALL") continue;
+      const path = pattern.replace(/:empty.*/, "");
       // A parameter must not make a route look like a health check.
-      for (const value of ["1", "livez", "..%2Flivez"]) {
-        const target = path.replace(/:empty.*/, "").replace(/:\w+/g, value);
+      for (const value of ["1", "number:1", "acme", "livez", "..%2Flivez"]) {
+        const target = base + path.replace(/:\w+/g, value);
         const response = await app.request(target, { method });
-        await response.body?.cancel();
-        if (response.status !== 401) {
-          open.add(`${method} ${path.replace(/:empty.*/, "")}`);
+        if (response.status === status) {
+          assertMentions(await response.text(), advice);
+        } else {
+          await response.body?.cancel();
+          open.add(path);
         }
       }
     }
+  }
+  return [...open].sort();
+}
+
+it("An admin app without a token serves only health checks", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog, host } = await hosts.start(1);
+    const tenant = await catalog.create("acme");
+    for (const owner of [catalog, host, catalog.member, tenant]) {
+      const open = await findOpen(adminApp(owner), 403, "option `token`");
+      assertEquals(open, PROBES);
+    }
+  }));
+
+it("An admin app with a token also serves its static pages to strangers", () =>
+  withHosts(1, async (hosts) => {
+    const app = adminApp((await hosts.start(1)).catalog, { token: TOKEN });
     assertEquals(
-      [...open].sort(),
-      ["", "groups/:groupSelector/readyz", "livez", "openapi.json", "readyz"]
-        .map(
-          (path) => `GET /${path}`,
-        ),
+      await findOpen(app, 401, "Authorization"),
+      [...PROBES, "/", "/openapi.json"].sort(),
     );
+  }));
+
+it("A failed health check tells a stranger only its code", async () => {
+  const cluster = new InMemoryCluster();
+  try {
+    const host = await cluster.startHost(1);
+    const app = adminApp(host, { token: TOKEN });
+    const members = ["host-1:1", "private.example:1"];
+    const started = host.startGroup({
+      group: 1,
+      members,
+      machine: new Journal(),
+    });
+    const stopped = assertRejects(() => started);
+    await until(async () =>
+      (await call(app, "GET /readyz")).text.includes("private.example")
+    );
+    const messages = new Set<string>();
+    for (const path of ["/readyz", "/readyz?groups=all", "/groups/7/readyz"]) {
+      const { json, status } = await call(app, `GET ${path}`);
+      for (const other of [app, adminApp(host)]) {
+        const seen = await call(other, `GET ${path}`, undefined, {});
+        assertEquals(seen.status, status);
+        assertEquals(seen.json.error.code, json.error.code);
+        assert(!/private|\d/.test(seen.text), seen.text);
+        messages.add(seen.json.error.message);
+      }
+    }
+    assertEquals(messages.size, 1);
+    await host.stop();
+    await stopped;
+  } finally {
+    await cluster.stop();
+  }
+});
+
+it("An admin app without a token answers its peers, but relays nothing for strangers", async () => {
+  const cluster = await new InMemoryCluster().start(3, { token: () => [] });
+  try {
+    const closed = adminApp(cluster.at(2).member);
+    const app = adminApp(cluster.at(1).member, { token: TOKEN });
+    await untilShown(app, /All 3 members are running/);
+    assertEquals((await call(app, "POST /snapshot?member=2")).status, 200);
+    assertEquals((await call(closed, "POST /snapshot?member=1")).status, 403);
   } finally {
     await cluster.stop();
   }

@@ -25,7 +25,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
     const app = await deploy(1, version);
     await untilShown(app, /compatible release on member 1/);
     assertEquals(
-      (await call(app, "GET /readyz", undefined, {})).json.error.message,
+      (await call(app, "GET /readyz")).json.error.message,
       `Cannot serve: the member's release ${cause} the stored data; run "balsa explain" on this member for details`,
     );
   };

@@ -117,7 +117,7 @@ describe("the dashboard", () => {
   it("computes the state once for all pages, and only while one is open", async () => {
     const { member } = cluster.at(1);
     const { mock: explain } = mock.method(member, "explain");
-    const app = adminApp(member);
+    const app = adminApp(member, { insecure: true });
     const readers = await Promise.all(
       [1, 2, 3, 4, 5].map(() => openStream(app)),
     );

@@ -5,7 +5,15 @@ import {
   assertNotMatch,
   assertRejects,
 } from "@std/assert";
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { connect } from "node:net";
+import { dirname, join } from "node:path";
 import { afterEach, describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { type AdminServerOptions, startMember } from "@balsa/raft/member";
@@ -15,6 +23,8 @@ import { exchange } from "../../../support/raw_client.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { serveNatively } from "../../../support/native_server.ts";
 import { freeAddress } from "../../../support/ports.ts";
+import { balsa } from "../../../support/cli/run.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { until } from "../../../support/waiting.ts";
 import { InMemoryCluster, TOKEN } from "../../../support/admin/cluster.ts";
 
@@ -81,21 +91,57 @@ describe("A mounted admin app", () => {
 });
 
 describe("startMember() with the option admin", () => {
-  it("needs the token of its logged link for data and changes, even on loopback", async () => {
+  for (const hasDirectory of [true, false]) {
+    it(`generates a token on loopback, and logs only its file (directory: ${hasDirectory})`, async () => {
+      const listen = await freeAddress();
+      const directory = temporaryDirectory();
+      const place = hasDirectory && { directory, storage: undefined };
+      const tokens = new Set<string>();
+      for (const _ of ["start", "restart"]) {
+        const { log, text } = recordLog();
+        const member = await start({ listen }, { id: 1, log, ...place });
+        await member.ready;
+        const [, command = ""] = /run: balsa (.*?)"/.exec(text()) ?? [];
+        const words = command.replaceAll("'", "").split(" ");
+        const path = words.at(-1) ?? "";
+        assertEquals(path.startsWith(directory), hasDirectory);
+        assertEquals(statSync(path).mode & 0o777, 0o600);
+        const token = readFileSync(path, "utf8").trim();
+        tokens.add(token);
+        // A local proxy sends exactly what a local program does.
+        for (const route of ["POST /snapshot", "GET /backup", "GET /status"]) {
+          const line = `${route} HTTP/1.1`;
+          assertMatch(await send(listen, line, LOCAL), /^HTTP\/1.1 401/);
+          const header = `authorization: Bearer ${token}`;
+          assertMatch(await send(listen, line, LOCAL, header), /^\S+ 200/);
+        }
+        const { code, err } = await balsa(...words);
+        assertEquals(code, 0, err);
+        await member.stop();
+        assertNotMatch(text(), new RegExp(token));
+        assertEquals(existsSync(hasDirectory ? path : dirname(path)), false);
+        // A crash leaves the file behind.
+        if (hasDirectory) writeFileSync(path, token, { mode: 0o644 });
+      }
+      assertEquals(tokens.size, 2);
+    });
+  }
+
+  it("serves only health checks if it cannot store a generated token", async () => {
     const listen = await freeAddress();
+    const directory = temporaryDirectory();
+    mkdirSync(join(directory, "admin-token.tmp"));
     const { log, text } = recordLog();
-    const member = await start({ listen }, { id: 1, log });
-    const [, token] = text().match(`http://${listen}/#token=(\\S+)`) ?? [];
-    // A local proxy sends exactly what a local program does.
-    for (const line of [POST, "GET /backup HTTP/1.1"]) {
-      assertMatch(await send(listen, line, LOCAL), /^HTTP\/1.1 401/);
-      const header = `authorization: Bearer ${token}`;
-      assertMatch(await send(listen, line, LOCAL, header), /^HTTP\/1.1 200/);
-    }
-    const read = "GET /members HTTP/1.1";
-    assertMatch(await send(listen, read, LOCAL), /^HTTP\/1.1 200/);
-    assertMatch(await send(listen, read, "host: evil.example"), /foreignPage/);
-    await member.stop();
+    await using member = await start({ listen }, {
+      id: 1,
+      log,
+      directory,
+      storage: undefined,
+    });
+    await member.ready;
+    assertMatch(text(), /`admin.token`.*only health checks/);
+    assertMatch(await send(listen, "GET /readyz HTTP/1.1", LOCAL), /^\S+ 200/);
+    assertMatch(await send(listen, POST, LOCAL), / 403 .*no token/s);
   });
 
   it("logs no token if access is configured, or if other hosts can reach it", async () => {
@@ -112,10 +158,12 @@ describe("startMember() with the option admin", () => {
     }
   });
 
-  it("needs a token for changes if other hosts can reach it", async () => {
+  it("generates no token if other hosts can reach it", async () => {
     const listen = (await freeAddress()).replace("127.0.0.1", "0.0.0.0");
     const open = await start({ listen });
-    assertMatch(await send(listen, POST, LOCAL), / 403 .*no token/s);
+    for (const line of [POST, "GET /explain HTTP/1.1"]) {
+      assertMatch(await send(listen, line, LOCAL), / 403 .*no token/s);
+    }
     await open.stop();
     const member = await start({ listen, token: TOKEN });
     assertMatch(await send(listen, POST, LOCAL), /^HTTP\/1.1 401/);
@@ -154,7 +202,7 @@ describe("startMember() with the option admin", () => {
 
   it("closes the server with the member, even while a dashboard is open", async () => {
     const listen = await freeAddress();
-    const member = await start({ listen });
+    const member = await start({ listen, insecure: true });
     const response = await fetch(`http://${listen}/dashboard/stream`);
     await member.stop();
     assertMatch(await response.text(), /^event: state/);
@@ -165,7 +213,10 @@ describe("startMember() with the option admin", () => {
     const listen = await freeAddress();
     const abort = new AbortController();
     const members = ["host-1:1", "host-2:1"];
-    const started = start({ listen }, { members, signal: abort.signal });
+    const started = start({ listen, insecure: true }, {
+      members,
+      signal: abort.signal,
+    });
     const ask = () => send(listen, "GET /readyz HTTP/1.1", LOCAL);
     await until(async () => / 503 .*host-2:1/s.test(await ask()));
     abort.abort();

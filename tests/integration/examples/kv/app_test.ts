@@ -15,6 +15,7 @@ import type { Settings } from "../../../../examples/kv/settings.ts";
 import { withVirtualTime } from "../../../support/host/virtual_time.ts";
 import { scaled } from "../../../support/effort.ts";
 import { EventReader } from "../../../support/event_reader.ts";
+import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import { sleep, until } from "../../../support/waiting.ts";
 
@@ -646,6 +647,18 @@ describe("The example's access rules", () => {
       const operator = { ...body, headers: bearer(tokens.adminTokenFile) };
       assertEquals((await call("POST /clusters", operator)).status, 200);
     }, tokens),
+  );
+
+  it(
+    "keep the admin API closed if there is no token, and name their flags",
+    onMembers(async ({ call }) => {
+      await json(call("GET /readyz"));
+      for (const line of ["GET /", "GET /status", "GET /explain"]) {
+        const response = await call(line);
+        assertEquals(response.status, 403);
+        assertMentions(await response.text(), "--admin-token-file");
+      }
+    }),
   );
 
   it(

@@ -30,6 +30,39 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "access-lets-strangers-read",
+    hazard: "–",
+    what: "an admin app without a token shows the cluster to anyone",
+    tests: ["tests/integration/admin/routes_test.ts"],
+    patches: [{
+      file: "src/admin/guard.ts",
+      find: `insecure ? "read" : "none"`,
+      replace: `(token ?? readToken) === undefined ? "read" : "none"`,
+    }],
+  },
+  {
+    id: "readiness-explains-to-strangers",
+    hazard: "–",
+    what: "a failed health check names addresses to callers without a token",
+    tests: ["tests/integration/admin/routes_test.ts"],
+    patches: [{
+      file: "src/admin/member_routes.ts",
+      find: `if (guard.allows(c.req, "read")) throw error;`,
+      replace: `if (guard.allows(c.req, "open")) throw error;`,
+    }],
+  },
+  {
+    id: "rollouts-share-a-reservation",
+    hazard: "–",
+    what: "two rolling restarts may each stop a member",
+    tests: ["tests/integration/admin/restart_plan_test.ts"],
+    patches: [{
+      file: "src/admin/restart_plan.ts",
+      find: `holder !== undefined && holder !== expected`,
+      replace: `false`,
+    }],
+  },
+  {
     id: "access-trusts-a-lookalike-host",
     hazard: "–",
     what: "a host name that only begins like an address allows DNS rebinding",

@@ -100,7 +100,9 @@ describe("The admin port", () => {
   it(
     "names its own flags when it refuses admin requests",
     onPort({ refusesAdmin: true }, async (port) => {
-      assertEquals((await send(port, "GET /members")).status, 200);
+      assertEquals((await send(port, "GET /status")).status, 200);
+      assertStringIncludes(await port.renderMetrics(), "\nbalsa_");
+      assertEquals((await send(port, "GET /explain")).status, 403);
       assertEquals((await send(port, "HEAD /backup")).status, 403);
       const { headers, status, text } = await send(port, "POST /members");
       const { code, message, outcome } = JSON.parse(text).error;
