@@ -35,6 +35,8 @@ interface OperationSpec<Input, Output> {
   readonly output: z.ZodType<Output>;
   /** True for a mutation, which only members of the group may request. */
   readonly changes?: boolean;
+  /** True if `run` uses state, which only the host's first admin app keeps. */
+  readonly hasState?: boolean;
   run(member: AnyGroup, input: Input): Output | Promise<Output>;
 }
 
@@ -74,7 +76,9 @@ export function shareOperation<Input, Output>(
   ]);
   return async ({ group, id, timeoutMs }, input) => {
     const own = view.get(group);
-    if (id === own.id) return await definition.run(own, input);
+    if (id === own.id && !definition.hasState) {
+      return await definition.run(own, input);
+    }
     const { conf: { clusterId }, members } = own.status();
     const address = members.find((member) => member.id === id)?.address;
     if (address === undefined) throw unknownMember(`ask member ${id}`);

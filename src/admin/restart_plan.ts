@@ -10,9 +10,11 @@ import { PROBE, PROBED } from "../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { describeGroups } from "../util/describe_groups.ts";
 import { getOrAdd } from "../util/maps.ts";
+import { noop } from "../util/tasks.ts";
 import type { HostView } from "./host_view.ts";
-import { shareOperation } from "./peers.ts";
+import { type PeerOperation, shareOperation } from "./peers.ts";
 import { unavailable } from "./http_error.ts";
+import { RESERVATION_MS, shareReservations } from "./reservations.ts";
 import type { MembersBody, PlannedMember, RestartPlanBody } from "./schemas.ts";
 
 export type ReportedMember = Omit<PlannedMember, "permanent" | "reason">;
@@ -36,8 +38,12 @@ type VoterVersions = Map<number, Map<number, number>>;
 const MIN_VOTERS = 3;
 
 const readinessSchema = z.object({
+  /** Also false if the member is reserved, for a planner without reservations. */
   ready: z.boolean(),
+  hasCaughtUp: z.boolean().optional(),
   unreadyGroup: z.string().optional(),
+  /** Who has reserved the member. Absent if its release has no reservations. */
+  holder: z.string().nullable().optional(),
   versions: z.array(z.tuple([z.int(), z.array(z.int())])),
   groups: z.array(z.object({
     group: z.int(),
@@ -50,26 +56,62 @@ const readinessSchema = z.object({
 /**
  * Reports the readiness of this host whenever another member makes a plan.
  *
- * @returns A function that asks the members in a list, and makes the plan.
+ * @returns A function that asks the members in a list, and makes the plan. If
+ *   it is given a member that may stop, it also reserves that member.
  */
 export function restartPlanner(
   view: HostView,
   timeoutMs: number,
-): (list: MembersBody) => Promise<RestartPlanBody> {
-  const readiness = shareOperation(view, "readiness", {
+): (list: MembersBody, stopping?: number) => Promise<RestartPlanBody> {
+  const { change: reserve, findHolder } = shareReservations(view);
+  const plan = createPlanner(view, shareReadiness(view, findHolder), timeoutMs);
+  return async (list, id) => {
+    if (id === undefined) return await plan(list);
+    const holder = crypto.randomUUID();
+    // The plan shows whether this has worked. A member that is down may stop.
+    const hold = (action: "take" | "release") =>
+      reserve({ group: view.first, id, timeoutMs }, { action, holder })
+        .catch(noop);
+    await hold("take");
+    const body = await plan(list, { holder, id });
+    const { reason } = body.members.find((one) => one.id === id) ?? {};
+    if (reason !== null) await hold("release");
+    return body;
+  };
+}
+
+function shareReadiness(
+  view: HostView,
+  findHolder: () => string | null,
+): PeerOperation<null, z.infer<typeof readinessSchema>> {
+  return shareOperation(view, "readiness", {
     input: z.null(),
     output: readinessSchema,
+    hasState: true,
     run(first) {
       const [unready] = view.unready();
-      const ready = unready === undefined;
+      const holder = findHolder();
       const unreadyGroup = unready?.member === first
         ? undefined
         : unready?.selector;
-      const groups = ready ? sampleGroups(view, first) : [];
-      return { ready, unreadyGroup, versions: listVersions(view), groups };
+      const hasCaughtUp = unready === undefined;
+      const groups = hasCaughtUp ? sampleGroups(view, first) : [];
+      const ready = hasCaughtUp && holder === null;
+      const versions = listVersions(view);
+      return { ready, hasCaughtUp, unreadyGroup, holder, versions, groups };
     },
   });
-  return async ({ members }) => {
+}
+
+function createPlanner(
+  view: HostView,
+  readiness: ReturnType<typeof shareReadiness>,
+  timeoutMs: number,
+): (
+  list: MembersBody,
+  own?: { readonly holder: string; readonly id: number },
+) => Promise<RestartPlanBody> {
+  return async ({ members }, own) => {
     if (members.length === 0) {
       const message = "Cannot plan: this member has not joined a cluster";
       throw unavailable("notMember", message);
@@ -89,8 +131,18 @@ export function restartPlanner(
               getOrAdd(versions, group, () => new Map()).set(id, version);
             }
           }
-          const { ready, unreadyGroup } = found;
-          return { id, role, leader, ready, unreadyGroup };
+          const { hasCaughtUp: ready = found.ready, holder, unreadyGroup } =
+            found;
+          const expected = id === own?.id ? own.holder : null;
+          const isReserved = holder !== undefined && holder !== expected;
+          return {
+            id,
+            role,
+            leader,
+            ready,
+            unreadyGroup,
+            ...isReserved && { isReserved },
+          };
         } catch (error) {
           if (
             role === "witness" && await runsMember(view, address, timeoutMs)
@@ -216,6 +268,12 @@ export function planRestart(
   };
   const findObstacle = (member: ReportedMember): string | null => {
     if (!voters.includes(member)) return change;
+    const reserved = voters.find(({ isReserved }) => isReserved);
+    if (reserved !== undefined) {
+      return `member ${reserved.id} is reserved until it restarts, for up to ${
+        RESERVATION_MS / 1_000
+      } s`;
+    }
     if (!hasLeader) return "the cluster has no leader";
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
     const missing = absent.map(({ id }) => id);

@@ -193,6 +193,8 @@ export const restartPlanSchema = z.object({
      * group.
      */
     unreadyGroup: z.string().optional(),
+    /** True if a rolling restart is about to stop the member. */
+    isReserved: z.boolean().optional(),
     /** Why the readiness of the member is unknown. It is then not `ready`. */
     problem: z.string().optional(),
     /** Why the member must not stop now, or `null` if it may. */

@@ -11,7 +11,7 @@ import { resolveIds } from "./cluster_commands.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT } from "./exit.ts";
 import { formatTable } from "./output.ts";
-import { ResponseError } from "./servers.ts";
+import { isUsageError, jsonPost, ResponseError } from "./servers.ts";
 
 const POLL_MS = 250;
 
@@ -27,7 +27,7 @@ interface RestartDecision {
 
 /**
  * Prints all members in the order in which to restart them. With a member, first
- * waits until this member may stop.
+ * waits until this member may stop, and reserves it.
  *
  * @returns 0 if the named member (or any member, if none is named) may stop.
  * Otherwise 1.
@@ -54,7 +54,8 @@ export async function planRestart(call: Invocation): Promise<CliExitCode> {
     }
     if (reason !== reported) io.err(`waiting: ${reason}`);
     reported = reason;
-    await sleep(POLL_MS);
+    // With jitter, two rollouts do not keep blocking each other's reservations.
+    await sleep(POLL_MS * (0.5 + Math.random()));
   }
 }
 
@@ -65,7 +66,11 @@ async function fetchDecision(call: Invocation): Promise<RestartDecision> {
   try {
     ({ members } = await servers.read("/restart-plan", restartPlanSchema));
     [id] = await resolveIds(call, call.args);
+    if (members.some((one) => one.id === id && one.reason === null)) {
+      members = await reserve(call, id) ?? members;
+    }
   } catch (error) {
+    if (isUsageError(error)) throw error;
     // During a restart, the endpoint may be down or leaderless.
     if (error instanceof ResponseError && error.status < 500) throw error;
     return { members: [], reason: messageOf(error), permanent: false };
@@ -80,6 +85,18 @@ async function fetchDecision(call: Invocation): Promise<RestartDecision> {
       members.map((member) => member.id).join(", ")
     }`,
   );
+}
+
+/** Returns the plan after the attempt, unless the endpoint's release cannot reserve. */
+async function reserve(
+  { servers }: Invocation,
+  member: number | undefined,
+): Promise<readonly PlannedMember[] | undefined> {
+  const response = await servers.call("/restart-plan", jsonPost({ member }));
+  if (response.status !== 405) {
+    return (await servers.parse(response, restartPlanSchema)).members;
+  }
+  await response.body?.cancel();
 }
 
 function describePlan(members: readonly PlannedMember[]): string[] {

@@ -119,6 +119,7 @@ describe("GET /openapi.json", () => {
       const [, path] = /^GET (\/[\w-]+)$/.exec(route) ?? [];
       if (path && returnsJson(route)) await check(route, path);
     }
+    await check("POST /restart-plan", "/restart-plan", { member: 3 });
     await check("POST /members", "/members", { demote: [3] });
     const missing = documented().filter((route) =>
       returnsJson(route) && !checked.has(route) &&

@@ -1,5 +1,8 @@
 import { assertEquals } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
+import { startTestCluster } from "@balsa/raft/testing";
+import fc from "fast-check";
+import { RESERVATION_MS } from "../../../src/admin/reservations.ts";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
@@ -15,6 +18,7 @@ import {
   assertRefused,
   call,
   InMemoryCluster,
+  TOKEN,
 } from "../../support/admin/cluster.ts";
 
 /**
@@ -162,7 +166,7 @@ describe("GET /restart-plan", () => {
       const machine = new Journal();
       if (id < 3) Object.assign(machine, { commandVersion: 2 });
       const member = await host.startGroup({ group: 1, id, members, machine });
-      return { app: adminApp(host), member };
+      return { app: adminApp(host, { insecure: true }), member };
     }));
     await until(() => started.every(({ member }) => member.status().ready));
     for (const { app } of started) {
@@ -171,6 +175,57 @@ describe("GET /restart-plan", () => {
       const noted = plan.filter(({ note }) => note?.includes("irreversible"));
       assertEquals(noted.map(({ id }) => id), [3]);
     }
+  });
+
+  it("lets at most one of several rollouts stop a member", async () => {
+    await cluster.start(3);
+    const second = adminApp(cluster.at(3).host, { token: TOKEN });
+    const ask = async (at: number, member: number) => {
+      // Several apps of a host share its reservation.
+      const app = member === 3 ? second : cluster.at(at).app;
+      const { json } = await call(app, "POST /restart-plan", { member });
+      return json.members.find(({ id }: PlannedMember) => id === member).reason;
+    };
+    const id = fc.integer({ min: 1, max: 3 });
+    const rollout = fc.tuple(id, id, fc.nat(2));
+    const rounds = fc.sample(
+      fc.array(rollout, { minLength: 1, maxLength: 4 }),
+      {
+        seed: 1,
+        numRuns: 20,
+      },
+    );
+    for (const rollouts of rounds) {
+      const reasons = await Promise.all(
+        rollouts.map(([at, member, ms]) =>
+          sleep(ms).then(() => ask(at, member))
+        ),
+      );
+      const granted = reasons.filter((reason) => reason === null).length;
+      // A refused rollout leaves nothing behind that would block the next one.
+      const next = await ask(1, 2);
+      assertEquals(granted + Number(next === null), 1, `${reasons}; ${next}`);
+      await sleep(RESERVATION_MS);
+    }
+  });
+
+  it("ends a reservation when its member restarts", async () => {
+    await using group = await startTestCluster(() => new KvMachine());
+    const open = { insecure: true };
+    const app = adminApp(group.member(1), open);
+    for (const id of [2, 3]) adminApp(group.member(id), open);
+    const mayStop = async (member: number) =>
+      (await call(app, "POST /restart-plan", { member })).json.members
+        .some((one: PlannedMember) => one.id === member && one.reason === null);
+    await until(() => mayStop(2));
+    assertEquals([await mayStop(2), await mayStop(3)], [false, false]);
+    adminApp(await group.restart(2), open);
+    const { json } = await call(app, "GET /restart-plan");
+    assertEquals(
+      json.members.filter((one: PlannedMember) => one.isReserved),
+      [],
+    );
+    await until(() => mayStop(3));
   });
 
   it("says that waiting does not help with two voters", async () => {
@@ -187,7 +242,10 @@ describe("GET /restart-plan", () => {
       join: true,
       machine: new Journal(),
     });
-    const answer = await call(adminApp(host), "GET /restart-plan");
+    const answer = await call(
+      adminApp(host, { insecure: true }),
+      "GET /restart-plan",
+    );
     assertRefused(answer, 503, "notMember");
   });
 });
@@ -203,7 +261,9 @@ it("the plan warns about the last old voter of named groups", () =>
     }));
     for (const name of ["a", "b", "c"]) await all[0].catalog.create(name);
     await sleep(1_000);
-    for (const app of all.map(({ host }) => adminApp(host))) {
+    for (
+      const app of all.map(({ host }) => adminApp(host, { insecure: true }))
+    ) {
       const plan: PlannedMember[] =
         (await call(app, "GET /restart-plan")).json.members;
       const noted = plan.filter(({ note }) => note !== undefined);
