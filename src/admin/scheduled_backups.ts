@@ -37,6 +37,7 @@ import { checkCopy } from "../util/copies.ts";
 import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { logOf } from "../util/log.ts";
 import { getOrAdd } from "../util/maps.ts";
+import { redactUrls } from "../util/redact.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -565,9 +566,10 @@ function recordBackup(groups: readonly ListedGroup[], atMs: number): void {
 }
 
 function describeFailed(source: BackupSource, error: unknown): Problem {
-  // A `RaftError` comes from a group, and any other error from the destination.
+  // A `RaftError` comes from a group, and any other error from the destination,
+  // which may quote a signed URL.
   const advice = isRaftError(error) ? "" : ", so check its destination";
-  return describeOverdue(source, messageOf(error), advice);
+  return describeOverdue(source, redactUrls(messageOf(error)), advice);
 }
 
 function describeOverdue(
@@ -619,7 +621,7 @@ function describeUndeleted(name: string, error: unknown): Problem {
     code: "retentionFailed",
     message:
       `cannot delete the old backup ${name}, so the destination fills up: ${
-        messageOf(error)
+        redactUrls(messageOf(error))
       }`,
   };
 }

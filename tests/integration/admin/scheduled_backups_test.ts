@@ -153,6 +153,26 @@ describe("scheduleBackups()", () => {
       assertEquals([leader.problems(), to.names.size], [[], 1]);
     }));
 
+  for (const method of ["list", "write", "delete"] as const) {
+    it(`hides the credentials in a URL that a failed ${method} quotes`, () =>
+      withLoggedWorld(1, async (world, logger) => {
+        const { leader } = await world.ledGroup();
+        const to = new Bucket();
+        const url = "https://me:s3cret@bucket.example/a?signature=s3cret";
+        to[method] = () => Promise.reject(new Error(`No route to ${url}`));
+        void scheduleBackups(leader, {
+          to,
+          everyMs,
+          keep: 1,
+          clock: world.clock,
+        });
+        await world.advance(2.5 * everyMs);
+        const text = JSON.stringify([leader.problems(), logger.lines]);
+        assertMentions(text, "bucket.example");
+        assert(!text.includes("s3cret"), text);
+      }));
+  }
+
   it("exports the time of the last success, also after a restart", () =>
     withLoggedWorld(1, async (world) => {
       const [to, metrics] = [new Bucket(), new RaftMetrics()];
