@@ -60,7 +60,7 @@ export const MAX_ERROR_DATA_BYTES = 64 << 10;
  * Checks only the shape of a call. The leader's schema checks the input, so
  * that a transform runs once.
  */
-export function parseCall(call: unknown): StampedCall {
+export function parseCall(call: unknown): NamedCall {
   const { caller, idempotencyKey, input, name } = isObject(call) ? call : {};
   if (typeof name !== "string" || name.length > MAX_NAME_LENGTH) {
     throw new TypeError(
@@ -70,7 +70,7 @@ export function parseCall(call: unknown): StampedCall {
     );
   }
   // Omit undefined fields, which would take space on the wire.
-  const parsed: { -readonly [Part in keyof StampedCall]: StampedCall[Part] } = {
+  const parsed: { -readonly [Part in keyof NamedCall]: NamedCall[Part] } = {
     name,
     input,
   };
@@ -80,10 +80,16 @@ export function parseCall(call: unknown): StampedCall {
   if (idempotencyKey !== undefined) {
     parsed.idempotencyKey = parseText("idempotency key", idempotencyKey);
   }
-  for (const field in call as object) {
-    if (field.startsWith(STAMP_PREFIX)) parsed.stamp = field;
-  }
   return parsed;
+}
+
+/** Parses a call that {@linkcode parseProposedCall} has returned on any member. */
+export function parseStampedCall(sent: unknown): StampedCall {
+  const call: NamedCall & { stamp?: string } = parseCall(sent);
+  for (const field in sent as object) {
+    if (field.startsWith(STAMP_PREFIX)) call.stamp = field;
+  }
+  return call;
 }
 
 function parseText(name: string, value: unknown, max = Infinity): string {
