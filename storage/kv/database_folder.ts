@@ -24,6 +24,7 @@ import {
 import { type FileCheck, pinFile, watchFolders } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
+import { readOne, type SqliteDatabase } from "./sqlite_driver.ts";
 
 export { resolveLinks };
 
@@ -39,6 +40,7 @@ export async function createDatabaseFile(
   file: string,
   kind: DatabaseKind,
 ): Promise<void> {
+  if (file === ":memory:") throw notOpened(file);
   const fileSystem = nodeFileSystem();
   // For an existing file, this finds only a log that was restored in its place.
   const place = existsSync(file) ? file : dirname(resolve(file));
@@ -130,6 +132,25 @@ function wrongKind(file: string, why: string): RaftError {
   );
 }
 
+/** @throws {RaftError} `storageFailed` unless `database` uses the file at `path`. */
+export function requireSameFile(path: string, database: SqliteDatabase): void {
+  const opened = String(readOne(database, "PRAGMA database_list", "file"));
+  const [wanted, found] = [path, opened].map((file) =>
+    statSync(file, { bigint: true, throwIfNoEntry: false })
+  );
+  if (found?.ino !== wanted?.ino || found?.dev !== wanted?.dev) {
+    throw notOpened(path);
+  }
+}
+
+function notOpened(path: string): RaftError {
+  return new RaftError(
+    "storageFailed",
+    `Cannot open "${path}": the engine would keep its data in memory or in another file. Use the plain path of a file. For Deno KV, also unset DENO_KV_DB_MODE and DENO_KV_PATH_PREFIX`,
+    { file: path },
+  );
+}
+
 /**
  * Returns a check that an open database and its journal are still in place.
  *
@@ -137,10 +158,14 @@ function wrongKind(file: string, why: string): RaftError {
  * journal exists only while its descriptor is open, and closing the database
  * copies the journal into it. If the database itself is gone, SQLite touches
  * neither file.
+ *
+ * @throws {RaftError} `storageFailed` if there is no journal, which means that
+ * the engine has opened something else.
  */
 export function guardDatabase(path: string): FileCheck {
   const given = resolve(path);
   const file = resolveLinks(given);
+  if (!existsSync(`${file}-wal`)) throw notOpened(path);
   const advice =
     "Put it back beside its -wal file and restart, or replace the member if it is gone";
   // If a symbolic link replaced the file, a restart would look for the journal
@@ -149,7 +174,7 @@ export function guardDatabase(path: string): FileCheck {
   if (given !== file) checks.push(pinFile(given, { advice }));
   // The `-shm` file matters too: if it is removed, another program builds its
   // own index of the journal, and checkpoints from stale data. A custom driver
-  // may keep both files elsewhere.
+  // may keep that index elsewhere.
   for (const path of [`${file}-wal`, `${file}-shm`].filter(existsSync)) {
     checks.push(pinFile(path, {
       followsLinks: false,

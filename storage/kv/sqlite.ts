@@ -18,12 +18,11 @@ import {
   text,
 } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
-import { builtinModule } from "../../src/util/runtime.ts";
 import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
-import { closedError, fullError, lockedError } from "./errors.ts";
-import { isFlushDurable } from "../common/durability.ts";
+import { closedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
+import type { JournalGuard } from "./journal_guard.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -33,22 +32,20 @@ import type {
   RowRange,
 } from "./ordered_kv.ts";
 import { pageRows } from "./paging.ts";
+import { CREATE_TABLE, SqlTable } from "./sql_table.ts";
 import {
-  CREATE_TABLE,
-  readField,
-  type SqliteStatement,
-  SqlTable,
-} from "./sql_table.ts";
+  BUSY_MS,
+  commitOrRollBack,
+  damaged,
+  guarded,
+  HARDEN,
+  primaryCode,
+  readOne,
+  runtimeDriver,
+  type SqliteDatabase,
+} from "./sqlite_driver.ts";
 
-/** The part of an open database that the engine uses. All drivers have it. */
-export interface SqliteDatabase {
-  /** Executes statements that return nothing. */
-  exec(sql: string): unknown;
-  /** Compiles a statement. */
-  prepare(sql: string): SqliteStatement;
-  /** Closes the database and releases its locks. */
-  close(): unknown;
-}
+export { runtimeDriver, type SqliteDatabase };
 
 /** Options of {@linkcode openSqliteKv}. */
 export interface SqliteKvOptions {
@@ -60,7 +57,7 @@ export interface SqliteKvOptions {
   readonly path: string;
   /**
    * Opens a database with another driver, for example `better-sqlite3`: `(path)
-   * => new Database(path)`.
+   * => new Database(path)`. Each call must return a new connection to `path`.
    *
    * @default {`bun:sqlite` or `node:sqlite`}
    */
@@ -88,9 +85,6 @@ const SPARE_PAGES = (64 << 20) / PAGE_BYTES;
 /** Maximum number of pages that one step of `shrink` frees. */
 const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
 
-/** How long a commit waits while another program writes to the database. */
-const BUSY_MS = 5_000;
-
 // The locking mode stays NORMAL. EXCLUSIVE would keep the journal's index
 // private to this process. If the process then lost SQLite's file lock, another
 // program could open the database and corrupt it.
@@ -100,49 +94,44 @@ const SET_UP = [
   `PRAGMA page_size = ${PAGE_BYTES}`,
 ] as const;
 
-const HARDEN = [
-  "PRAGMA synchronous = FULL",
-  // On macOS, fsync alone leaves data in the disk's cache (H129). These two
-  // settings flush it, and have no effect elsewhere.
-  "PRAGMA fullfsync = ON",
-  "PRAGMA checkpoint_fullfsync = ON",
-  // The journal is normally about 4 MiB. Truncate it after a much larger
-  // commit.
-  "PRAGMA journal_size_limit = 16777216",
-] as const;
-
 /**
  * Opens a database file and takes its lock.
  *
  * @throws {RaftError} `unsupported` if the runtime has no SQLite, `locked` if
- * another process has the file open, `corrupt`, or `storageFailed`.
+ * another process has the file open, `corrupt` if it is damaged or has lost its
+ * journal, or `storageFailed`, also if the driver opens another database.
  */
 export async function openSqliteKv(
   options: SqliteKvOptions,
 ): Promise<OrderedKv> {
-  const { driver = runtimeDriver(), path } = parseOptions(
+  const { driver: custom, path } = parseOptions(
     "Cannot open a database",
     OPTIONS,
     options,
   );
-  const folder = path === ":memory:"
-    ? undefined
-    : await import("./database_folder.ts");
-  const lock = await folder?.lockDatabase(path);
+  const driver = custom ?? runtimeDriver();
+  const folder = await import("./database_folder.ts");
+  const { JournalGuard, requireJournal } = await import("./journal_guard.ts");
+  const lock = await folder.lockDatabase(path);
   let database: SqliteDatabase | undefined;
+  let journal: JournalGuard | undefined;
   try {
     return guarded(path, () => {
+      requireJournal(path, custom);
       database = driver(path);
+      folder.requireSameFile(path, database);
       setUp(database, path);
-      const problems = folder?.folderProblems(path);
-      const checkFiles = folder?.guardDatabase(path);
-      return new SqliteKv(database, path, lock, problems, checkFiles);
+      const problems = folder.folderProblems(path);
+      const checkFiles = folder.guardDatabase(path);
+      journal = new JournalGuard(path, "sqlite", driver);
+      return new SqliteKv(database, path, lock, problems, checkFiles, journal);
     });
   } catch (error) {
     try {
       database?.close();
+      journal?.close();
     } finally {
-      await lock?.release();
+      await lock.release();
     }
     throw error;
   }
@@ -217,32 +206,20 @@ function readCount(
   return Number(readOne(database, `PRAGMA ${pragma}`, pragma));
 }
 
-/** Returns a field of the first row of a query. */
-function readOne(
-  database: SqliteDatabase,
-  sql: string,
-  field: string,
-): unknown {
-  const statement = database.prepare(sql);
-  const row = statement.get();
-  statement.finalize?.();
-  return readField(row, field);
-}
-
 class SqliteKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
   readonly isExclusive = true;
-  readonly isDurable = isFlushDurable();
   readonly problems: OrderedKv["problems"];
   readonly #database: SqliteDatabase;
-  readonly #lock: DirectoryLock | undefined;
+  readonly #lock: DirectoryLock;
   /**
    * Set once most of the file is free, and cleared when no free pages remain.
    */
   #isShrinking = false;
   readonly #table: SqlTable;
-  readonly #checkFiles: FileCheck | undefined;
+  readonly #checkFiles: FileCheck;
+  readonly #journal: JournalGuard;
   /**
    * The error for all calls once the database is closed. The database is also
    * closed if one of its files is removed or replaced.
@@ -253,10 +230,12 @@ class SqliteKv implements OrderedKv {
   constructor(
     database: SqliteDatabase,
     path: string,
-    lock: DirectoryLock | undefined,
+    lock: DirectoryLock,
     problems: OrderedKv["problems"],
-    checkFiles: FileCheck | undefined,
+    checkFiles: FileCheck,
+    journal: JournalGuard,
   ) {
+    this.#journal = journal;
     this.#checkFiles = checkFiles;
     this.problems = problems;
     this.name = path;
@@ -278,30 +257,31 @@ class SqliteKv implements OrderedKv {
     });
   }
 
-  // deno-lint-ignore require-await -- a rejection, never a throw
   async commit(
     operations: readonly RowOperation[],
     guard?: KvGuard,
   ): Promise<void> {
     this.#requireOpen();
-    this.#lock?.confirm();
+    this.#lock.confirm();
     guarded(this.name, () => {
       this.#begin();
-      try {
-        this.#table.apply(operations, guard);
-        this.#database.exec("COMMIT");
-      } catch (error) {
-        this.#rollBack();
-        throw error;
-      }
+      commitOrRollBack(
+        this.#database,
+        () => this.#table.apply(operations, guard),
+      );
     });
     this.#confirmFiles();
+    try {
+      await this.#journal.afterCommit();
+    } catch (error) {
+      throw this.#fail(error);
+    }
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
   async shrink(): Promise<boolean> {
     this.#requireOpen();
-    this.#lock?.confirm();
+    this.#lock.confirm();
     const database = this.#database;
     return guarded(this.name, () => {
       if (!this.#isShrinking && !isMostlyFree(database)) return false;
@@ -334,7 +314,7 @@ class SqliteKv implements OrderedKv {
   // deno-lint-ignore require-await -- a rejection, never a throw
   async purge(): Promise<void> {
     this.#requireOpen();
-    this.#lock?.confirm();
+    this.#lock.confirm();
     const inUse = () =>
       new RaftError(
         "unsupported",
@@ -364,17 +344,23 @@ class SqliteKv implements OrderedKv {
     try {
       this.#disconnect(closedError(this.name));
     } finally {
-      await this.#lock?.release();
+      await this.#lock.release();
     }
   }
 
   #confirmFiles(): void {
     try {
-      this.#checkFiles?.();
+      this.#checkFiles();
     } catch (error) {
-      this.#disconnect(failed(`use "${this.name}"`, error));
-      throw this.#refusal;
+      throw this.#fail(error);
     }
+  }
+
+  /** Closes the database, and returns the error for this call and later ones. */
+  #fail(cause: unknown): RaftError {
+    const error = failed(`use "${this.name}"`, cause);
+    this.#disconnect(error);
+    return error;
   }
 
   #disconnect(refusal: RaftError): void {
@@ -383,6 +369,7 @@ class SqliteKv implements OrderedKv {
     guarded(this.name, () => {
       this.#table.finalize();
       this.#database.close();
+      this.#journal.close();
     });
   }
 
@@ -404,99 +391,7 @@ class SqliteKv implements OrderedKv {
     }
   }
 
-  #rollBack(): void {
-    try {
-      this.#database.exec("ROLLBACK");
-    } catch {
-      // SQLite rolls back by itself after most errors.
-    }
-  }
-
   #requireOpen(): void {
     if (this.#refusal !== undefined) throw this.#refusal;
   }
 }
-
-/**
- * Returns the SQLite driver of the runtime, for example to wrap it in a custom
- * driver.
- *
- * @throws {RaftError} `unsupported` if the runtime has no SQLite.
- */
-export function runtimeDriver(): (path: string) => SqliteDatabase {
-  for (const [module, name] of DRIVERS) {
-    const found = readField(builtinModule(module), name);
-    if (typeof found === "function") {
-      return (path) => Reflect.construct(found, [path]);
-    }
-  }
-  throw new RaftError(
-    "unsupported",
-    "Cannot open a database: this runtime has no SQLite; use a newer runtime or pass a driver",
-  );
-}
-
-const DRIVERS = [
-  ["bun:sqlite", "Database"],
-  ["node:sqlite", "DatabaseSync"],
-] as const;
-
-/**
- * Runs `action` and converts the errors of all drivers to the same
- * `RaftError`s.
- */
-function guarded<T>(path: string, action: () => T): T {
-  try {
-    return action();
-  } catch (error) {
-    switch (primaryCode(error)) {
-      case "BUSY":
-      case "LOCKED":
-        throw lockedError(path, "another process has it open");
-      case "CORRUPT":
-      case "NOTADB":
-        throw damaged(path, "SQLite reports that it is damaged", error);
-      case "FULL":
-        throw fullError(path, error);
-      default:
-        throw failed(`use "${path}"`, error);
-    }
-  }
-}
-
-function damaged(path: string, what: string, cause?: unknown): RaftError {
-  const options = { file: path, offset: 0, cause };
-  return new RaftError("corrupt", `Cannot read "${path}": ${what}`, options);
-}
-
-/** SQLite reports this if it finds no space for the `-shm` file. */
-const IOERR_SHMSIZE = 4874;
-
-const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
-  [5, "BUSY"],
-  [6, "LOCKED"],
-  [11, "CORRUPT"],
-  [13, "FULL"],
-  [26, "NOTADB"],
-]);
-
-/** Returns SQLite's primary result code from any driver's error. */
-function primaryCode(error: unknown): string | undefined {
-  for (const name of ["errcode", "errno"]) {
-    const number = readField(error, name);
-    if (number === IOERR_SHMSIZE) return "FULL";
-    if (typeof number === "number") return PRIMARY_CODES.get(number & 0xff);
-  }
-  const code = readField(error, "code");
-  const [, name] = /^SQLITE_([A-Z]+)/.exec(String(code)) ?? [];
-  // Some driver errors have a message, but no code.
-  const message = String(readField(error, "message"));
-  return name ?? MESSAGES.find(([text]) => message.includes(text))?.[1];
-}
-
-const MESSAGES = [
-  ["database is locked", "BUSY"],
-  ["disk image is malformed", "CORRUPT"],
-  ["disk is full", "FULL"],
-  ["is not a database", "NOTADB"],
-] as const;

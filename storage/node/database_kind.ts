@@ -2,7 +2,7 @@
  * Recognizes the files of the built-in key-value engines, so that a backend
  * never starts empty next to another backend's data.
  *
- * Only SQLite may open a database file. Closing any other descriptor of the
+ * This module opens a database file only through SQLite. Closing any other descriptor of the
  * file releases this process's POSIX locks on it, which lets another program
  * delete the journal.
  *
@@ -94,7 +94,7 @@ export function listTables(path: string): string[] {
     const hasJournal = ["-wal", "-journal"].some((suffix) =>
       fs.existsSync(fs.realpathSync(path) + suffix)
     );
-    const database = connect(path, hasJournal);
+    const database = connect<SchemaReader>(path, hasJournal);
     try {
       const statement = database.prepare("SELECT name FROM sqlite_schema");
       const names = statement.all().map(({ name }) => name);
@@ -108,7 +108,11 @@ export function listTables(path: string): string[] {
   }
 }
 
-function connect(path: string, readOnly: boolean): SchemaReader {
+/** Opens an existing database with the SQLite of the runtime. */
+export function connect<Connection>(
+  path: string,
+  readOnly: boolean,
+): Connection {
   const [module, name, options] = "Bun" in globalThis
     ? ["bun:sqlite", "Database", { readonly: readOnly, readwrite: !readOnly }]
     : ["node:sqlite", "DatabaseSync", { readOnly }];

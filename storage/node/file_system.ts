@@ -19,6 +19,7 @@ import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import { type FileCheck, pinFile } from "./file_guard.ts";
+import { flushDriveCache, isMacOs } from "./drive_cache.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 import { retryWhileHeld } from "./retry.ts";
 import { isInstance } from "../../src/util/realm.ts";
@@ -94,6 +95,8 @@ export interface WalFileSystem {
   lock(path: string): Promise<DirectoryLock>;
 }
 
+const IS_BUN = "Bun" in globalThis;
+
 const FLAGS: Readonly<Record<OpenMode, string>> = {
   read: "r",
   update: "r+",
@@ -124,7 +127,7 @@ export function nodeFileSystem(): WalFileSystem {
     read: (file, bytes, position) =>
       promised((done) => fs.read(file, bytes, 0, bytes.length, position, done)),
     truncate: (file, bytes) => fs.ftruncateSync(file, bytes),
-    sync: (file) => promised((done) => fs.fdatasync(file, done)),
+    sync: (file) => sync(file, fs.fdatasync),
     syncDirectory,
     rename: (from, to) => fs.renameSync(from, to),
     unlink: (path) => fs.unlinkSync(path),
@@ -159,10 +162,29 @@ function makeDirectory(path: string): readonly string[] {
   return missing;
 }
 
+/**
+ * Flushes a file to stable storage. On macOS, Deno and Node also empty the
+ * drive's cache, but Bun does not (H129).
+ */
+function sync(
+  file: FileHandle,
+  call: typeof fs.fsync | typeof fs.fdatasync,
+): Promise<void> {
+  const synced = promised((done) => call(file, done));
+  if (!IS_BUN || !isMacOs()) return synced;
+  return synced.then(() => flushDriveCache(file));
+}
+
+/** Flushes the data of a file on the local disk to stable storage. */
+export async function syncFile(path: string): Promise<void> {
+  const file = fs.openSync(path, "r+");
+  await sync(file, fs.fdatasync).finally(() => fs.closeSync(file));
+}
+
 async function syncDirectory(path: string): Promise<void> {
   // POSIX, unlike Windows, refuses to open a directory for writing.
   const file = fs.openSync(path, process.platform === "win32" ? "r+" : "r");
-  await promised((done) => fs.fsync(file, done)).catch((cause) => {
+  await sync(file, fs.fsync).catch((cause) => {
     if (errorCode(cause) !== "EINVAL") throw cause;
     const message =
       `the file system does not support fsync of the directory "${path}" (EINVAL), so a power failure could lose files. Use a local disk or a block volume instead of a shared or network folder`;

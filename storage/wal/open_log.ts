@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { isFlushDurable } from "../common/durability.ts";
 import type { OpenResult } from "../common/lifecycle.ts";
 import { tailBytesPerGroup } from "../common/options.ts";
 import type {
@@ -135,7 +134,6 @@ async function openLocked(
       groups,
       repairs,
       problems: () => fileSystem.checkPermissions?.(directory) ?? [],
-      ...!isFlushDurable() && { isDurable: false },
       ...remaining.length > 0 && { remaining },
     };
     // A killed process may have left segments to delete.

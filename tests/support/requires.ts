@@ -103,6 +103,10 @@ const PREREQUISITES = {
     isMet: () => onPath("openssl"),
     remedy: "sudo apt-get install openssl",
   },
+  cc: {
+    isMet: () => onPath("cc"),
+    remedy: "sudo apt-get install gcc libc6-dev",
+  },
   sqlite3: {
     isMet: () => onPath("sqlite3"),
     remedy: "sudo apt-get install sqlite3",

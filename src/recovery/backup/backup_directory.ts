@@ -40,7 +40,7 @@ export async function writeBackup(
     const contents = await readBackup(written(), async (reader) => {
       for await (const _ of reader.chunks());
     });
-    await handle.sync();
+    await nodeFileSystem().sync(handle.fd);
     return contents;
   } finally {
     await handle.close();

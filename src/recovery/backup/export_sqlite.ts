@@ -5,6 +5,7 @@
  * @module
  */
 import fs from "node:fs";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import type { BackupManifest } from "../../codec/backup_format.ts";
 import { readBackup } from "../../codec/backup_set.ts";
 import { readSnapshot } from "../../codec/sqlite_format.ts";
@@ -90,7 +91,7 @@ async function extract(
         `Cannot export "${backup}": it has no group ${group}`,
       );
     }
-    await output.sync();
+    await nodeFileSystem().sync(output.fd);
     return { manifest, bytes };
   } finally {
     await output.close();

@@ -19,6 +19,7 @@ import {
   removePath,
   renamePath,
   resolveLinks,
+  syncFile,
 } from "../../../storage/node/file_system.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import { createFile } from "./create_file.ts";
@@ -128,8 +129,7 @@ async function duplicate(path: string, kept: string): Promise<void> {
     // Not every file system has hard links.
     await createFile(kept, async (part) => {
       await fs.promises.copyFile(path, part);
-      const file = await fs.promises.open(part, "r+");
-      await file.sync().finally(() => file.close());
+      await syncFile(part);
     });
     copyOwnership(kept, path);
   }

@@ -16,7 +16,6 @@ import { freeAddress } from "../../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "../../support/workers/machines.ts";
 import { until } from "../../support/waiting.ts";
-import { isFlushDurable } from "../../../storage/common/durability.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { fulfilled } from "../../support/host/outcomes.ts";
 
@@ -124,8 +123,7 @@ describe("WorkerHost", () => {
       await until(() => first.status().appliedIndex >= index);
       assertEquals(first.status().conf.voters, [1, 2, 3]);
       // The hosts can move the leadership at any time. `explain` reports this.
-      const platformWarnings = isFlushDurable() ? 0 : 1;
-      await until(() => first.explain().reasons.length === platformWarnings);
+      await until(() => first.explain().reasons.length === 0);
       assertEquals(first.explain().serving, true);
     }
     assertEquals(hosts[0]?.groups(), [1, 2, 3]);

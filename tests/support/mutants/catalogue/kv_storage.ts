@@ -71,7 +71,7 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     what: "SQLite acknowledges a commit before it is durable",
     tests: ["tests/integration/storage/kv/sqlite_test.ts"],
     patches: [{
-      file: "storage/kv/sqlite.ts",
+      file: "storage/kv/sqlite_driver.ts",
       find: `"PRAGMA synchronous = FULL"`,
       replace: `"PRAGMA synchronous = NORMAL"`,
     }],

@@ -14,7 +14,7 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
       file: "storage/kv/sqlite.ts",
-      find: `this.#checkFiles?.();`,
+      find: `this.#checkFiles();`,
       replace: ``,
     }],
   },
@@ -60,6 +60,72 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
       file: "storage/kv/database_folder.ts",
       find: `requireNoOrphanedJournal(resolveLinks(file));`,
       replace: ``,
+    }],
+  },
+  {
+    id: "journal-marked-once",
+    hazard: "H144",
+    what: "an automatic checkpoint ends the protection of the journal",
+    tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
+    patches: [{
+      file: "storage/kv/journal_guard.ts",
+      find: `this.#readSalt() !== this.#markedSalt`,
+      replace: `this.#markedSalt === undefined`,
+    }],
+  },
+  {
+    id: "outdated-journal-merged",
+    hazard: "H144",
+    what: "an old journal hides the mark, and is merged into a newer database",
+    tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
+    patches: [{
+      file: "storage/kv/journal_guard.ts",
+      find: `Math.max(header, Number(visible))`,
+      replace: `Math.max(0 * header, Number(visible))`,
+    }],
+  },
+  {
+    id: "deno-kv-in-memory",
+    hazard: "H143",
+    what: "Deno KV is not asked whether it has opened the guarded file",
+    tests: ["tests/integration/storage/kv/sqlite_target_test.ts"],
+    patches: [{
+      file: "storage/kv/database_folder.ts",
+      find: `if (!existsSync(\`\${file}-wal\`)) throw notOpened(path);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "driver-opens-another-file",
+    hazard: "H143",
+    what: "a driver's connection to another database is accepted",
+    tests: ["tests/integration/storage/kv/sqlite_target_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `folder.requireSameFile(path, database);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "commit-stays-in-drive-cache",
+    hazard: "H129",
+    what: "Deno KV on macOS acknowledges a commit without a full flush",
+    tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
+    patches: [{
+      file: "storage/kv/journal_guard.ts",
+      find: `this.#needsFullFlush ? syncFile`,
+      replace: `!this.#journalPath ? syncFile`,
+    }],
+  },
+  {
+    id: "bun-skips-full-flush",
+    hazard: "H129",
+    what: "Bun on macOS leaves its writes in the drive's cache",
+    tests: ["tests/e2e/storage/full_flush_test.ts"],
+    patches: [{
+      file: "storage/node/file_system.ts",
+      find: `!IS_BUN || !isMacOs()`,
+      replace: `IS_BUN || !isMacOs()`,
     }],
   },
   {

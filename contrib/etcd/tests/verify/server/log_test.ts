@@ -32,9 +32,7 @@ describe("The log of a member", () => {
     const { code, err } = await runServer(["--log-format", "json"]);
     assertEquals(code, 0);
     const lines: Record<string, unknown>[] = err.split("\n")
-      .map((line) => JSON.parse(line)).filter(({ event }) =>
-        event !== "flushNotDurable"
-      );
+      .map((line) => JSON.parse(line));
     for (const { level, member, time } of lines) {
       assertEquals([level, member], ["info", 1]);
       assertMatch(`${time}`, /^20\d\d-.*Z$/);

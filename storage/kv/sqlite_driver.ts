@@ -1,0 +1,161 @@
+/**
+ * Hides the differences between SQLite drivers.
+ *
+ * @module
+ */
+import { RaftError } from "../../src/contracts/errors.ts";
+import { builtinModule } from "../../src/util/runtime.ts";
+import { failed } from "../common/errors.ts";
+import { fullError, lockedError } from "./errors.ts";
+import { readField, type SqliteStatement } from "./sql_table.ts";
+
+/** The part of an open database that the engine uses. All drivers have it. */
+export interface SqliteDatabase {
+  /** Executes statements that return nothing. */
+  exec(sql: string): unknown;
+  /** Compiles a statement. */
+  prepare(sql: string): SqliteStatement;
+  /** Closes the database and releases its locks. */
+  close(): unknown;
+}
+
+/** How long a commit waits while another program writes to the database. */
+export const BUSY_MS = 5_000;
+
+/** The settings of every connection that writes. */
+export const HARDEN = [
+  "PRAGMA synchronous = FULL",
+  // On macOS, fsync alone leaves data in the disk's cache (H129). These two
+  // settings flush it, and have no effect elsewhere.
+  "PRAGMA fullfsync = ON",
+  "PRAGMA checkpoint_fullfsync = ON",
+  // The journal is normally about 4 MiB. Truncate it after a much larger
+  // commit.
+  "PRAGMA journal_size_limit = 16777216",
+] as const;
+
+/** Returns a field of the first row of a query. */
+export function readOne(
+  database: SqliteDatabase,
+  sql: string,
+  field: string,
+): unknown {
+  return readField(readRow(database, sql), field);
+}
+
+/** Returns the first row of a query. */
+export function readRow(database: SqliteDatabase, sql: string): unknown {
+  const statement = database.prepare(sql);
+  try {
+    return statement.get();
+  } finally {
+    statement.finalize?.();
+  }
+}
+
+/** Runs `write` in the transaction that the caller has begun, and ends it. */
+export function commitOrRollBack(
+  database: SqliteDatabase,
+  write: () => void,
+): void {
+  try {
+    write();
+    database.exec("COMMIT");
+  } catch (error) {
+    try {
+      database.exec("ROLLBACK");
+    } catch {
+      // SQLite rolls back by itself after most errors.
+    }
+    throw error;
+  }
+}
+
+/**
+ * Returns the SQLite driver of the runtime, for example to wrap it in a custom
+ * driver.
+ *
+ * @throws {RaftError} `unsupported` if the runtime has no SQLite.
+ */
+export function runtimeDriver(): (path: string) => SqliteDatabase {
+  for (const [module, name] of DRIVERS) {
+    const found = readField(builtinModule(module), name);
+    if (typeof found === "function") {
+      return (path) => Reflect.construct(found, [path]);
+    }
+  }
+  throw new RaftError(
+    "unsupported",
+    "Cannot open a database: this runtime has no SQLite; use a newer runtime or pass a driver",
+  );
+}
+
+const DRIVERS = [
+  ["bun:sqlite", "Database"],
+  ["node:sqlite", "DatabaseSync"],
+] as const;
+
+/**
+ * Runs `action` and converts the errors of all drivers to the same
+ * `RaftError`s.
+ */
+export function guarded<T>(path: string, action: () => T): T {
+  try {
+    return action();
+  } catch (error) {
+    switch (primaryCode(error)) {
+      case "BUSY":
+      case "LOCKED":
+        throw lockedError(path, "another process has it open");
+      case "CORRUPT":
+      case "NOTADB":
+        throw damaged(path, "SQLite reports that it is damaged", error);
+      case "FULL":
+        throw fullError(path, error);
+      default:
+        throw failed(`use "${path}"`, error);
+    }
+  }
+}
+
+/** Creates the error for a database that cannot be used. */
+export function damaged(
+  path: string,
+  what: string,
+  cause?: unknown,
+): RaftError {
+  const options = { file: path, offset: 0, cause };
+  return new RaftError("corrupt", `Cannot read "${path}": ${what}`, options);
+}
+
+/** SQLite reports this if it finds no space for the `-shm` file. */
+const IOERR_SHMSIZE = 4874;
+
+const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
+  [5, "BUSY"],
+  [6, "LOCKED"],
+  [11, "CORRUPT"],
+  [13, "FULL"],
+  [26, "NOTADB"],
+]);
+
+/** Returns SQLite's primary result code from any driver's error. */
+export function primaryCode(error: unknown): string | undefined {
+  for (const name of ["errcode", "errno"]) {
+    const number = readField(error, name);
+    if (number === IOERR_SHMSIZE) return "FULL";
+    if (typeof number === "number") return PRIMARY_CODES.get(number & 0xff);
+  }
+  const code = readField(error, "code");
+  const [, name] = /^SQLITE_([A-Z]+)/.exec(String(code)) ?? [];
+  // Some driver errors have a message, but no code.
+  const message = String(readField(error, "message"));
+  return name ?? MESSAGES.find(([text]) => message.includes(text))?.[1];
+}
+
+const MESSAGES = [
+  ["database is locked", "BUSY"],
+  ["disk image is malformed", "CORRUPT"],
+  ["disk is full", "FULL"],
+  ["is not a database", "NOTADB"],
+] as const;
