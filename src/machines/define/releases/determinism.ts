@@ -8,6 +8,7 @@
  *
  * @module
  */
+import { isObject } from "../../../util/is_object.ts";
 import { isSame } from "../../../util/is_same.ts";
 import {
   replaceDate,
@@ -28,6 +29,9 @@ const EXTREMES: readonly Extreme[] = [
   { time: Date.UTC(1971, 1, 3, 4, 5, 6, 7), draw: 0 },
   { time: Date.UTC(2201, 7, 22, 17, 38, 49, 876), draw: 1 - Number.EPSILON },
 ];
+
+/** Takes a few milliseconds. Some runtimes freeze the clock while code runs. */
+const MAX_CLOCK_POLLS = 100_000;
 
 /** The part of `Temporal` that reads the clock, on runtimes that have it. */
 interface TemporalClock {
@@ -60,11 +64,18 @@ export function assertDeterministic(
   let hasRead = false;
   const agrees = (extreme?: Extreme) => {
     const replacements = replaceSources(extreme, () => hasRead = true);
+    const within: Surroundings = (work) => {
+      const startedAt = Date.now();
+      const result = withReplaced(replacements, work);
+      // A saved reference, as in `.default(Date.now)`, escapes the replacement.
+      if (extreme === undefined && hasNumber(result, startedAt, Date.now())) {
+        hasRead = true;
+        awaitNextMillisecond();
+      }
+      return result;
+    };
     try {
-      return isSame(
-        expected,
-        rerun((work) => withReplaced(replacements, work)),
-      );
+      return isSame(expected, rerun(within));
     } catch {
       // A migration may validate its data against the clock.
       return true;
@@ -74,6 +85,19 @@ export function assertDeterministic(
   throw new TypeError(
     "The migration's result depends on the clock or on random numbers, so reads would disagree. Derive it from the stored data, or fill it in with a command",
   );
+}
+
+function hasNumber(value: unknown, min: number, max: number): boolean {
+  if (typeof value === "number") return value >= min && value <= max;
+  return isObject(value) && !ArrayBuffer.isView(value) &&
+    Object.values(value).some((item) => hasNumber(item, min, max));
+}
+
+function awaitNextMillisecond(): void {
+  const startedAt = Date.now();
+  for (let polls = 0; polls < MAX_CLOCK_POLLS; polls++) {
+    if (Date.now() !== startedAt) return;
+  }
 }
 
 /**

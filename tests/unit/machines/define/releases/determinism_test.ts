@@ -15,6 +15,7 @@ import {
 import {
   assertCode,
   Leader,
+  withNow,
   withWallClock,
 } from "../../../../support/machines/define/support.ts";
 import { assertMentions } from "../../../../support/messages.ts";
@@ -130,6 +131,25 @@ describe("the release check", () => {
       globals().forEach((it, at) => assertStrictEquals(it, before[at]));
     });
   }
+
+  it("refuses a saved reference to the clock, but not a stored time that is current", async () => {
+    let polls = 0;
+    await withNow(() => CREATED_AT + Math.floor(polls++ / 1_000), async () => {
+      const time = z.number().default(Date.now);
+      for (const migrate of Object.values(MIGRATIONS).slice(0, 2)) {
+        const check = async (derive: Derive) => {
+          const leader = await upgraded(release([migrate(derive)]));
+          polls = 0;
+          return leader.check();
+        };
+        assertMentions(
+          await check(() => time.parse(undefined)) ?? "passed",
+          REASON,
+        );
+        assertEquals(await check(({ createdAt }) => createdAt), undefined);
+      }
+    });
+  });
 
   it("refuses a migration once an old leader writes the table's first row", () => {
     const old = new Leader(release());
