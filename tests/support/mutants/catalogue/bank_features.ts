@@ -44,8 +44,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     tests: INDEX_TESTS,
     patches: [{
       file: `${DEFINE}/state/index_overlay.ts`,
-      find: `if (!listed || this.#isEdited(listed))`,
-      replace: `if (!listed)`,
+      find: `detector.detect(this.#relist);`,
+      replace: `detector.detect(() => {});`,
     }],
   },
   {

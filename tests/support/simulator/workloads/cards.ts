@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import { Table } from "../../../../src/machines/define/state/table.ts";
 import { describeBoth } from "../../../../src/util/describe_data.ts";
+import { LOOKUPS_PER_TRAP } from "../../../../src/machines/define/state/edit_detector.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 
 export const ACCOUNT_COUNT = 4;
@@ -18,8 +19,7 @@ const SLOT_COUNT = 4;
 const LIMIT_COUNT = 4;
 /** So few that commands often create duplicates. */
 export const CODES: readonly string[] = [..."abcdefghijkl"];
-/** More rows than a lookup compares, see `index_overlay.ts`. */
-const CROWD_SIZE = 34;
+const CROWD_SIZE = 3;
 const PAGE_SIZE = 2;
 
 const KEY = z.tuple([z.int(), z.int()]);
@@ -81,7 +81,6 @@ export function scanCards(
   release: number,
 ): CardEntry[] | string {
   const cards = cardsOf(state);
-  // These come first, because a scan makes the next lookup compare all rows.
   const listings = (Object.keys(indexesOf(release)) as IndexName[]).map((
     name,
   ) =>
@@ -215,7 +214,7 @@ function editInPlace({ editedBy, held, unit }: Editor, card?: Card): void {
   held.push(card);
 }
 
-/** Edits a row that lookups no longer compare, so that the handler runs again. */
+/** Edits rows that lookups have stopped comparing. A deletion makes the handler run again. */
 function addCrowd(editor: Editor): void {
   const { cards, editedBy, unit } = editor;
   const crowd = Array.from({ length: CROWD_SIZE }, (_, slot) => {
@@ -223,8 +222,13 @@ function addCrowd(editor: Editor): void {
     cards.set([ACCOUNT_COUNT, slot], card);
     return card;
   });
-  cards.index("byLimit").count();
-  for (const card of crowd.slice(0, 1)) card.limit = unit;
+  for (let left = LOOKUPS_PER_TRAP; left > 0; left--) {
+    cards.index("byLimit").count();
+  }
+  for (const card of crowd.slice(0, 1)) {
+    if (below(2) === 0) Reflect.deleteProperty(card, "limit");
+    card.limit = unit;
+  }
   editor.compare();
 }
 

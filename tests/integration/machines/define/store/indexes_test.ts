@@ -6,6 +6,7 @@ import { decodeOwnCbor } from "../../../../../src/codec/cbor.ts";
 import { REPAIR } from "../../../../../src/machines/define/calls.ts";
 import { computeEtag } from "../../../../../src/machines/define/releases/repair.ts";
 import { readSnapshot } from "../../../../../src/machines/define/snapshot.ts";
+import { LOOKUPS_PER_TRAP } from "../../../../../src/machines/define/state/edit_detector.ts";
 import { REMOVALS_PER_SLICE } from "../../../../../src/machines/define/store/indexes.ts";
 import { encodeKey } from "../../../../../src/machines/define/store/keys.ts";
 import { scaled } from "../../../../support/effort.ts";
@@ -272,30 +273,6 @@ describe("An index", () => {
     assertEquals(visited, [0, 1, 4]);
   });
 
-  it("reads each row a constant number of times in a loop of lookups and writes", () => {
-    const countReads = (rowCount: number) => {
-      let count = 0;
-      run(new Leader(release()), (mails) => {
-        let first: Mail | undefined;
-        for (let id = 0; id < rowCount; id++) {
-          assertEquals(mails.index("byTo").get("a", `to${id}`), undefined);
-          const row = mail(`to${id}`);
-          let to = "";
-          const get = () => (count++, to);
-          mails.set(["a", id], Object.defineProperty(row, "to", { get }));
-          first ??= row;
-          // An edit in place after a lookup does not force a second run.
-          mails.index("byTo").count();
-          to = `to${id}`;
-        }
-        // Nor does a late one of a property that no lookup has used.
-        present(first).at = new Date(-1);
-      });
-      return count;
-    };
-    assert(countReads(600) < 3.2 * countReads(200));
-  });
-
   it("runs a handler once if it edits 3,000 rows in place, and then uses another index", () => {
     for (const isLate of [false, true]) {
       const leader = new Leader(release());
@@ -329,17 +306,17 @@ describe("An index", () => {
     assertEquals(counts, [0, 1, 100]);
   });
 
-  it("sees an edit of a row that the handler has held for long, also in a batch", async () => {
+  it("sees a property deleted from a row that the handler has held for long, also in a batch", async () => {
     await withTrio(release(), async ({ leader, world }) => {
       work = fill(100);
       await world.value(leader.commands.run());
       work = (mails) => {
         const [first] = [...mails.values()];
-        mails.index("byStatus").count();
-        present(first).status = "done";
-        const count = mails.index("byStatus").count({ prefix: ["done"] });
-        if (count === 0) throw new HandlerError("missed");
-        return count;
+        const index = mails.index("byTo");
+        for (let left = LOOKUPS_PER_TRAP; left > 0; left--) index.count();
+        delete present(first).to;
+        if (index.get("a", "to0")) throw new HandlerError("missed");
+        return 1;
       };
       // The second run must get the input as it was sent.
       assertEquals(await world.value(leader.commands.load({ ids: [2, 1] })), [
