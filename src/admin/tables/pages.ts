@@ -106,7 +106,12 @@ export async function readPage(
   // UTF-8 could not represent a key with a lone surrogate.
   const start = successor(readCursor(scope, query).toString("utf16le"));
   const range = { table, index, from: start > from ? start : from, to, limit };
-  const { last, remaining, rows } = await source.scan(range);
+  const { last, mismatch, remaining, rows } = await source.scan(range);
+  if (mismatch !== undefined) {
+    const message =
+      `Cannot read ${table}: the prefix has the wrong type: ${mismatch}`;
+    throw new HttpError(400, "badRequest", message);
+  }
   const { describe, ...layout } = LAYOUTS.get(table) ?? ROWS;
   const next = formatCursor(scope, Buffer.from(last, "utf16le"));
   return {

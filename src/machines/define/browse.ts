@@ -7,10 +7,12 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import type { Term } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
+import { noop } from "../../util/tasks.ts";
 import { KEY_TABLES, KEYS } from "./idempotency.ts";
 import type { Release } from "./releases/release.ts";
+import { BoundTypes } from "./state/bound_types.ts";
 import { type Index, rowKeyOf } from "./store/indexes.ts";
-import type { Bounds } from "./store/keys.ts";
+import { afterPrefix, type Bounds, decodeKey } from "./store/keys.ts";
 import type { StoreRow } from "./store/records.ts";
 import { FIELDS, type Store, type Tables } from "./store/store.ts";
 import {
@@ -73,6 +75,8 @@ export interface StoredPage {
   readonly last: string;
   /** How many rows of the range follow. */
   readonly remaining: number;
+  /** Describes the part of a prefix that has the wrong type, and so matches nothing. */
+  readonly mismatch?: string | undefined;
 }
 
 /** @param declared Tables to list even if they are empty. */
@@ -122,6 +126,11 @@ export function scanTable(
     ? store.tree(table)
     : index && store.indexes(table)?.entriesOf(index);
   const count = tree && from < to ? tree.rank(to) - tree.rank(from) : 0;
+  if (tree && count === 0 && to === afterPrefix(from)) {
+    const mismatch = new BoundTypes(undefined, index)
+      .findMismatch(decodeKey(from), { tree: () => tree, peek: noop }, "bound");
+    if (mismatch) return { rows: [], last: "", remaining: 0, mismatch };
+  }
   const rows: StoredPage["rows"][number][] = [];
   let bytes = 0;
   let last = "";

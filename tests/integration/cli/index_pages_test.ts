@@ -50,7 +50,6 @@ describe("balsa data --index", () => {
         ["byTo", "", [1, 2, 0, 3]],
         ["byTo", "12", [1]],
         ["byTo", '"12"', [1]],
-        ["byTo", "[12]", []],
         ["byTo", "true", [0]],
         ["byTo", '"\\ud800"', [3]],
         ["bySent", "a", [2, 0]],
@@ -103,13 +102,14 @@ describe("balsa data --index", () => {
     }));
 
   it("says why it cannot use an index", () =>
-    withMails([{}], async (cluster) => {
+    withMails([{ to: "12" }], async (cluster) => {
       const member = cluster.member(1);
       const cases = {
         "mails --index nope": /expected one of byTo, bySent/,
         "mails --index byTo --key 1": /use a prefix/,
         "mails --index byTo --prefix [1,2]": /mails.byTo.* at most 1 value/,
         "mails --index byTo --prefix {}": /mails.byTo.* expected a string/,
+        "mails --index byTo --prefix [12]": /wrong type/,
         "mails --index byTo --prefix [[1]]": /mails.byTo.* expected a string/,
         "mails --index byTo --backup file": /a backup has no indexes/,
         "$fields --index byTo": /has no index/,

@@ -117,7 +117,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      275,
+      281,
     );
   });
 

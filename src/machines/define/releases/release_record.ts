@@ -7,6 +7,7 @@
  * @module
  */
 import { encodeCbor } from "../../../codec/cbor.ts";
+import { isSame } from "../../../util/is_same.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
 import { extendOrder } from "../state/input_stamps.ts";
 import type { StoreTransaction } from "../state/transaction.ts";
@@ -61,6 +62,16 @@ export function readCurrentIndexes(
 ): Pick<Index, "on">[] {
   return readReleaseRecord(store).indexes.filter(([name]) => name === table)
     .map(([, on]) => ({ on }));
+}
+
+/** Returns the ids of the indexes of `release` that the current release has too. */
+export function listSharedIndexes(store: Tables, release: Release): string[] {
+  return release.tables.flatMap((table) => {
+    const current = readCurrentIndexes(store, table);
+    return (release.indexes.get(table) ?? [])
+      .filter(({ on }) => current.some((index) => isSame(index.on, on)))
+      .map(({ id }) => id);
+  });
 }
 
 /** Returns the write that exempts the release with this id. */

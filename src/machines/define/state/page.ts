@@ -21,9 +21,8 @@ export interface Page<Key, Row, After = Key> {
   /** At most `limit` keys and rows, in the order of the scan. */
   entries: [key: Key, row: Row][];
   /**
-   * The `after` of the next page. Absent if no more rows are in the range. It
-   * reveals the key of the last entry, and on an index, that entry's indexed
-   * values.
+   * The `after` of the next page. Absent if no more rows are in the range. On
+   * a table, it is the key of the last entry. On an index, it is encrypted text.
    */
   next?: After;
 }

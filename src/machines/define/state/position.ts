@@ -1,15 +1,19 @@
 /**
- * The `next` of a page of an index: its last entry, then a checksum of that
- * entry and of the *scope* in which it is valid. Anyone can read or forge a
- * position, so the checksum detects only mistakes. Only the range limits which
- * rows a page can return.
+ * The `next` of a page of an index: its last entry, padded and encrypted for the
+ * *scope* in which it is valid.
  *
- * Applications store positions, so their form must not change.
+ * A *plain* position is readable text, then a checksum of that text and of its
+ * scope. Anyone can forge one, so the checksum detects only mistakes. The admin
+ * app uses these, and an index accepts them if it is older than the `CursorKey`.
+ *
+ * Applications store positions, so neither form may change.
  *
  * @module
  */
 import { HashPair } from "../../../codec/hash.ts";
+import { seal, unseal } from "../../../codec/seal.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
+import { toBase64 } from "../../../util/bytes.ts";
 import { MAX_KEY_LENGTH } from "../store/keys.ts";
 
 /**
@@ -22,13 +26,77 @@ const CHECKSUM_LENGTH = 16;
 /** An entry holds the values and a key, and an escape has up to six characters. */
 const MAX_LENGTH = 6 * 2 * (MAX_KEY_LENGTH + 2) + CHECKSUM_LENGTH;
 /**
- * The escaped form of each ASCII character. Most digits of an encoded number
- * need an escape, and a lookup table is faster than `replace` for so many.
+ * An entry is padded to this size or to the next power of two, which hides the
+ * length of its values.
  */
-const ASCII: readonly string[] = Array.from(
-  { length: 128 },
-  (_, code) => escapeUnit(code),
-);
+const MIN_PADDED_BYTES = 128;
+const PADDING = 0xff;
+
+const UTF8 = new TextEncoder();
+
+/** Returns text that is safe in a URL or a header. */
+export function encryptPosition(
+  secret: Uint8Array,
+  scope: PositionScope,
+  entry: string,
+): string {
+  const context = UTF8.encode(JSON.stringify(scope));
+  return toBase64Url(seal(secret, context, padEntry(entry)));
+}
+
+/** Returns the entry, or `undefined` if `position` is not valid in this scope. */
+export function decryptPosition(
+  secret: Uint8Array,
+  scope: PositionScope,
+  position: unknown,
+): string | undefined {
+  if (!isPlausible(position) || position.length % 4 === 1) return undefined;
+  if (!/^[\w-]+$/.test(position)) return undefined;
+  const text = atob(position.replaceAll("-", "+").replaceAll("_", "/"));
+  const sealed = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) sealed[at] = text.charCodeAt(at);
+  // The last character has spare bits, which decoding ignores.
+  if (toBase64Url(sealed) !== position) return undefined;
+  const padded = unseal(secret, UTF8.encode(JSON.stringify(scope)), sealed);
+  return padded && unpadEntry(padded);
+}
+
+function toBase64Url(bytes: Uint8Array): string {
+  return toBase64(bytes).replaceAll("+", "-").replaceAll("/", "_")
+    .replaceAll("=", "");
+}
+
+/**
+ * Writes each code unit beyond ASCII as three bytes, because UTF-8 cannot
+ * represent a lone surrogate.
+ */
+function padEntry(entry: string): Uint8Array {
+  const bytes: number[] = [];
+  for (let at = 0; at < entry.length; at++) {
+    const code = entry.charCodeAt(at);
+    if (code < 0x80) bytes.push(code);
+    else bytes.push(0x80, code >>> 8, code & 0xff);
+  }
+  let size = MIN_PADDED_BYTES;
+  while (size < bytes.length) size *= 2;
+  const padded = new Uint8Array(size).fill(PADDING);
+  padded.set(bytes);
+  return padded;
+}
+
+function unpadEntry(padded: Uint8Array): string {
+  const codes: number[] = [];
+  let at = 0;
+  const next = () => padded[at++] ?? PADDING;
+  for (let byte; (byte = next()) !== PADDING;) {
+    codes.push(byte < 0x80 ? byte : next() << 8 | next());
+  }
+  return String.fromCharCode(...codes);
+}
+
+function isPlausible(position: unknown): position is string {
+  return typeof position === "string" && position.length <= MAX_LENGTH;
+}
 
 export function addChecksum(scope: PositionScope, text: string): string {
   const { high, low } = new HashPair(1, 2).text(JSON.stringify(scope))
@@ -54,30 +122,13 @@ export function removeChecksum(
   return addChecksum(scope, text) === checked ? text : undefined;
 }
 
-/** Escapes the entry, so that the position is safe in a URL or a header. */
-export function formatPosition(scope: PositionScope, entry: string): string {
-  let text = "";
-  for (let at = 0; at < entry.length; at++) {
-    const code = entry.charCodeAt(at);
-    text += ASCII[code] ?? escapeUnit(code);
-  }
-  return addChecksum(scope, text);
-}
-
-function escapeUnit(code: number): string {
-  const unit = String.fromCharCode(code);
-  return /[\w.-]/.test(unit) ? unit : `~${code.toString(36)}~`;
-}
-
-/** Returns the entry, or `undefined` if `position` is not valid in this scope. */
-export function parsePosition(
+/** Like {@linkcode decryptPosition}, for a plain position. */
+export function parsePlainPosition(
   scope: PositionScope,
   position: unknown,
 ): string | undefined {
-  if (typeof position !== "string" || position.length > MAX_LENGTH) {
-    return undefined;
-  }
-  // Every second part is an escape.
+  if (!isPlausible(position)) return undefined;
+  // Every second part is a code unit in base 36.
   return removeChecksum(scope, position)?.split("~").reduce((entry, part, at) =>
     entry +
     (at % 2 === 0 ? part : String.fromCharCode(Number.parseInt(part, 36)))

@@ -63,10 +63,10 @@ export function createValidator(
   };
 }
 
-/** Returns true if a table with these schemas could store the key. */
-export function acceptsKey(schemas: TableSchemas, key: unknown): boolean {
+/** Returns true if a key or row with this schema could have the value. */
+export function accepts(schema: Schema<unknown>, value: unknown): boolean {
   try {
-    assertValid(toParser(schemas.key), key);
+    assertValid(toParser(schema), value);
     return true;
   } catch {
     return false;

@@ -18,6 +18,7 @@ import {
   decodeKey,
   narrowBounds,
 } from "../store/keys.ts";
+import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
 import { createLazyPage, type Page } from "./page.ts";
 import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
@@ -37,6 +38,8 @@ const OPTIONS: CallShape<AnyRange> = {
   limit: ROW_COUNT,
 };
 
+const BOUNDS = ["prefix", "from", "to", "after"] as const;
+
 /** Returns true if a part of a bound is `null` or `undefined`. */
 export function hasMissingPart({ from, prefix, to }: AnyRange): boolean {
   // Unlike `some`, `findIndex` visits the holes of an array.
@@ -49,6 +52,11 @@ export function hasMissingPart({ from, prefix, to }: AnyRange): boolean {
 export class Selection {
   readonly #rows: () => Rows;
   readonly #index: Index | undefined;
+  readonly #types: BoundTypes;
+  /** The bounds whose types have yet to be checked, which may need the rows. */
+  readonly #bounds: AnyRange;
+  /** The `after` of a table's page. */
+  readonly #cursorKey: unknown;
   /**
    * The selected sort keys, in scan order. There are several intervals only if
    * rows with missing index values are skipped.
@@ -69,10 +77,11 @@ export class Selection {
   constructor(
     rows: () => Rows,
     range: AnyRange,
+    types: BoundTypes,
     encode: () => Bounds[],
     resume?: (after: unknown) => string | undefined,
-    index?: Index,
   ) {
+    const { index } = types;
     const action = describeAction(index);
     checkOptions(action, range, OPTIONS);
     this.#rows = rows;
@@ -80,11 +89,15 @@ export class Selection {
     this.#reverse = range.reverse ?? false;
     this.#offset = range.offset ?? 0;
     this.#limit = range.limit ?? Infinity;
-    let intervals = hasMissingPart(range) ? [] : encode();
+    const isVoid = hasMissingPart(range);
+    let intervals = isVoid ? [] : encode();
     // A cursor does not count as a bound, so a range that is valid for the
     // first page is valid for later pages too.
     const { from, prefix, to } = range;
     const bounds = resume ? { from, prefix, to } : range;
+    this.#types = types;
+    this.#bounds = isVoid ? {} : resume ? bounds : { ...bounds };
+    this.#cursorKey = resume && !index ? range.after : undefined;
     if (!index && mixesShapes(bounds)) {
       throw new TypeError(
         `${action}: the prefix is an array, so each bound must be one too`,
@@ -121,6 +134,8 @@ export class Selection {
   /** Returns the number of deleted rows. Only for a table. */
   delete(): number {
     const rows = this.#rows();
+    const hasRows = this.#intervals.some((bounds) => rows.first(bounds));
+    this.#checkTypes(rows.storedKeys(), hasRows ? "deletion" : "bound");
     return this.#narrow(rows, undefined)
       .reduce((sum, bounds) => sum + rows.deleteRange(bounds), 0);
   }
@@ -214,7 +229,29 @@ export class Selection {
    * be scanned directly, because editing a row does not change its position.
    */
   #lookUp(rows: Rows, limit: number): RecordTree | undefined {
-    return this.#index && rows.lookUp(this.#index, limit);
+    const entries = this.#index && rows.lookUp(this.#index, limit);
+    this.#checkTypes(rows.storedKeys(entries), "bound");
+    return entries;
+  }
+
+  #checkTypes(keys: StoredKeys, use: BoundUse): void {
+    for (const name of BOUNDS) {
+      const bound = this.#bounds[name];
+      if (bound === undefined) continue;
+      const mismatch = this.#types.findMismatch(bound, keys, use);
+      if (mismatch === undefined) continue;
+      throw new TypeError(
+        `${
+          describeAction(this.#index)
+        }: \`${name}\` has the wrong type: ${mismatch}. Convert it, or allow both types in the table's schema`,
+      );
+    }
+    const cursor = this.#cursorKey;
+    if (
+      cursor !== undefined && this.#types.findMismatch(cursor, keys, "cursor")
+    ) {
+      throw invalidPosition(describeAction(this.#index));
+    }
   }
 
   #keyOf(entry: string): string {

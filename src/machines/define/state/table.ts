@@ -19,12 +19,13 @@ import {
   encodeStoredKey,
   isUnbounded,
   type KeyRange,
-  narrowBounds,
   type TableKey,
   toBounds,
 } from "../store/keys.ts";
+import { BoundTypes } from "./bound_types.ts";
+import type { CursorKey } from "./cursor_key.ts";
 import type { Page } from "./page.ts";
-import { acceptsKey, type TableSchemas } from "./row_schema.ts";
+import type { TableSchemas } from "./row_schema.ts";
 import { hasMissingPart, readEntry, readRow, Selection } from "./selection.ts";
 import {
   type IndexDefinition,
@@ -43,8 +44,9 @@ const bindings = new WeakMap<
   object,
   {
     access: RowAccess;
-    indexes: readonly Index[];
-    schemas: TableSchemas | undefined;
+    types: BoundTypes;
+    indexes: readonly BoundTypes[];
+    readCursorKey: (rows: Rows) => CursorKey;
   }
 >();
 
@@ -74,9 +76,15 @@ export function boundTable(
   access: RowAccess,
   indexes: readonly Index[],
   schemas: TableSchemas | undefined,
+  readCursorKey: (rows: Rows) => CursorKey,
 ): Table {
   const table = new Table();
-  bindings.set(table, { access, indexes, schemas });
+  bindings.set(table, {
+    access,
+    types: new BoundTypes(schemas),
+    indexes: indexes.map((index) => new BoundTypes(schemas, index)),
+    readCursorKey,
+  });
   return table;
 }
 
@@ -96,7 +104,7 @@ export type ReadonlyTable<Key extends TableKey, Row, Indexes = unknown> = Omit<
  *
  * Access a table through the `state` argument, and only until your function
  * returns. Otherwise its methods throw a `TypeError`, as they do for an invalid
- * key and for a write in a query.
+ * key, for a bound of the wrong type and for a write in a query.
  *
  * See `docs/guides/machines.md`.
  *
@@ -214,9 +222,9 @@ export class Table<
   ): TableIndex<Key, Row, IndexValues<Key, Row, Indexes[Name]>> {
     const rows = () => this.#rows("read");
     rows(); // Throws outside a handler.
-    const indexes = bindings.get(this)?.indexes;
-    const index = indexes?.find((index) => index.name === name);
-    if (index !== undefined) return new TableIndex(rows, index);
+    const { indexes, readCursorKey } = bindings.get(this) ?? {};
+    const types = indexes?.find(({ index }) => index?.name === name);
+    if (types !== undefined) return new TableIndex(rows, types, readCursorKey);
     throw new TypeError(
       `Cannot use the index ${
         String(name)
@@ -313,7 +321,8 @@ export class Table<
    * key of the page: pass it as `after`, with the same range and no `offset`, to
    * continue. Compare it with `undefined`, because `0` and `""` are keys too.
    *
-   * `next` discloses that key, even if your query leaves its row out.
+   * `next` discloses that key, even if your query leaves its row out. The `next`
+   * of an index is encrypted.
    *
    * @throws {HandlerError} `invalidPosition` if `after` is not a key within the
    * range, such as one of another tenant or another type. Its row need not exist.
@@ -342,16 +351,7 @@ export class Table<
       const { from, prefix, to }: AnyRange = range;
       return [toBounds({ from, prefix, to })];
     };
-    const resume = (after: unknown) => {
-      const key = tryEncodeKey(after);
-      if (key === undefined) return undefined;
-      const schemas = bindings.get(this)?.schemas;
-      const isValid = schemas
-        ? acceptsKey(schemas, after) || hasKeysOfType(rows(), key)
-        : hasKeysOfShape(rows(), key);
-      return isValid ? key : undefined;
-    };
-    return new Selection(rows, range, encode, resume)
+    return new Selection(rows, range, this.#types, encode, tryEncodeKey)
       .page((key) => decodeKey(key) as Key);
   }
 
@@ -372,7 +372,11 @@ export class Table<
 
   #select(range: AnyRange, access: "read" | "write" = "read"): Selection {
     const rows = () => this.#rows(access);
-    return new Selection(rows, range, () => [toBounds(range)]);
+    return new Selection(rows, range, this.#types, () => [toBounds(range)]);
+  }
+
+  get #types(): BoundTypes {
+    return bindings.get(this)?.types ?? new BoundTypes();
   }
 
   #rows(access: "read" | "write"): Rows {
@@ -382,27 +386,6 @@ export class Table<
       "Cannot use the table: this object only declares it. Use the table from the handler's `state` argument",
     );
   }
-}
-
-/**
- * Keys sort by type first, so a cursor of another type would silently return the
- * first page or an empty one. Checking the schema is not enough, because `after`
- * may be a bound that is not a valid key, such as a tuple prefix.
- */
-function hasKeysOfType(rows: Rows, sortKey: string): boolean {
-  const prefix = sortKey.slice(0, sortKey.startsWith("t") ? 2 : 1);
-  return rows.first(narrowBounds({ prefix })) !== undefined ||
-    rows.first(ALL) === undefined;
-}
-
-/**
- * A table without a schema may mix numbers and strings, and may have lost all keys
- * of the cursor's type. So it only tells tuples, which sort last, from other keys.
- */
-function hasKeysOfShape(rows: Rows, sortKey: string): boolean {
-  return sortKey.startsWith("t")
-    ? hasKeysOfType(rows, "t")
-    : rows.first(ALL)?.startsWith("t") !== true;
 }
 
 function tryEncodeKey(key: unknown): string | undefined {

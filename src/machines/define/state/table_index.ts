@@ -17,10 +17,13 @@ import {
   decodeKey,
   narrowBounds,
 } from "../store/keys.ts";
+import type { BoundTypes } from "./bound_types.ts";
+import type { CursorKey } from "./cursor_key.ts";
 import type { Page } from "./page.ts";
 import {
-  formatPosition,
-  parsePosition,
+  decryptPosition,
+  encryptPosition,
+  parsePlainPosition,
   type PositionScope,
 } from "./position.ts";
 import { readEntry, readRow, Selection } from "./selection.ts";
@@ -90,11 +93,15 @@ export type Present<Values> = { [At in keyof Values]: NonNullable<Values[At]> };
 export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   readonly #rows: () => Rows;
   readonly #index: Index;
+  readonly #types: BoundTypes;
+  readonly #readCursorKey: (rows: Rows) => CursorKey;
 
   /** @internal */
-  constructor(rows: () => unknown, index: unknown) {
+  constructor(rows: () => unknown, types: unknown, readCursorKey: unknown) {
     this.#rows = rows as () => Rows;
-    this.#index = index as Index;
+    this.#types = types as BoundTypes;
+    this.#index = this.#types.index as Index;
+    this.#readCursorKey = readCursorKey as (rows: Rows) => CursorKey;
   }
 
   /**
@@ -148,9 +155,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
    * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
    * text: pass it as `after`, with the same range and no `offset`, to continue.
    *
-   * **`next` is not secret.** It spells out the indexed values and the key of the
-   * page's last row, even if your query leaves that row or these values out. See
-   * `docs/guides/indexes.md` for how to page without disclosing them.
+   * `next` is encrypted, so it discloses neither the indexed values nor the key.
    *
    * A cursor is valid on every member, even after its row changes or is deleted.
    * It survives any release that keeps the table name, the index name and `on`.
@@ -162,9 +167,10 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   page(
     range: CursorRange<Present<Values>, string> = {},
   ): Page<Key, Row, string> {
-    return this.#select(range).page((entry) =>
-      formatPosition(this.#toScope(range), entry)
-    );
+    return this.#select(range).page((entry) => {
+      const { prefix, scope, key: [secret] } = this.#prepareCursor(range);
+      return encryptPosition(secret, scope, entry.slice(prefix.length));
+    });
   }
 
   /** Like {@linkcode TableIndex.entries}, but yields only the keys, and reads no rows. */
@@ -182,19 +188,29 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   #select(range: AnyRange): Selection {
     const index = this.#index;
     const encode = () => toIntervals(index, range);
-    const resume = (after: unknown) =>
-      parsePosition(this.#toScope(range), after);
-    return new Selection(this.#rows, range, encode, resume, index);
+    const resume = (after: unknown) => {
+      const { prefix, scope, key: [secret, plain] } = this.#prepareCursor(
+        range,
+      );
+      const rest = decryptPosition(secret, scope, after);
+      if (rest !== undefined) return prefix + rest;
+      if (plain.includes(index.id)) return parsePlainPosition(scope, after);
+    };
+    return new Selection(this.#rows, range, this.#types, encode, resume);
   }
 
   /**
    * The scope omits `from` and `to`, because bounds that depend on the current
    * time change from page to page.
    */
-  #toScope({ prefix = [], reverse = false }: AnyRange): PositionScope {
+  #prepareCursor(
+    { prefix: values = [], reverse = false }: AnyRange,
+  ): { prefix: string; scope: PositionScope; key: CursorKey } {
     const { id, on } = this.#index;
-    const { origin } = this.#rows();
-    return [origin, id, on, reverse, encodeBound(this.#index, prefix)];
+    const rows = this.#rows();
+    const prefix = encodeBound(this.#index, values) as string;
+    const scope = [rows.origin, id, on, reverse, prefix];
+    return { prefix, scope, key: this.#readCursorKey(rows) };
   }
 }
 

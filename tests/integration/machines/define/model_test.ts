@@ -6,6 +6,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import * as z from "zod";
 import {
   defineMachine,
   HandlerError,
@@ -118,6 +119,15 @@ interface State {
   list: number[];
 }
 
+/** Only a schema can tell mixed types of keys from a mistake in a bound. */
+function newTable(): Table<TableKey, Row> {
+  const part = z.union([z.number(), z.string()]);
+  return new Table({
+    key: z.union([part, z.array(part)]),
+    row: accepting<Row>(),
+  });
+}
+
 const small = fc.noBias(fc.nat(30));
 const letters = fc.constantFrom("", "a", "ab", "b\0");
 const key = fc.oneof(small, small, letters, fc.tuple(letters, fc.nat(3)));
@@ -215,8 +225,8 @@ function runProgram(state: State, program: readonly Step[]): string[] {
 
 const newMachine = defineMachine({
   state: {
-    a: new Table<TableKey, Row>(),
-    b: new Table<TableKey, Row>(),
+    a: newTable(),
+    b: newTable(),
     total: 0,
     list: [] as number[],
   },

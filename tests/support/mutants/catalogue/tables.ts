@@ -15,6 +15,10 @@ const HARM_TESTS = [
 const CURSOR_TESTS = [
   "tests/integration/machines/define/state/cursors_test.ts",
 ];
+const BOUND_TESTS = [
+  "tests/integration/machines/define/state/bound_types_test.ts",
+];
+const EDIT_TESTS = ["tests/integration/machines/define/state/edits_test.ts"];
 const TIMER_TESTS = ["tests/unit/machines/define/timers/timers_test.ts"];
 const CHECK_TESTS = [
   "tests/unit/machines/define/releases/release_check_test.ts",
@@ -393,14 +397,69 @@ export const TABLES: readonly Mutant[] = [
     }],
   },
   {
-    id: "cursor-of-another-group",
+    id: "cursor-secret-is-constant",
     hazard: "–",
-    what: "an index accepts the cursor of another group",
+    what: "anyone can decrypt a cursor",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/cursor_key.ts`,
+      find: `crypto.getRandomValues(new Uint8Array(SEAL_KEY_BYTES))`,
+      replace: `new Uint8Array(SEAL_KEY_BYTES)`,
+    }],
+  },
+  {
+    id: "cursor-can-be-forged",
+    hazard: "–",
+    what: "a new index accepts a plain cursor, which probes its values",
     tests: CURSOR_TESTS,
     patches: [{
       file: `${DEFINE}/state/table_index.ts`,
-      find: `[origin, id, on,`,
-      replace: `[typeof origin, id, on,`,
+      find: `plain.includes(index.id)`,
+      replace: `plain.length >= 0`,
+    }],
+  },
+  {
+    id: "cursor-secret-is-replaced",
+    hazard: "–",
+    what: "each leader invalidates all cursors",
+    tests: CURSOR_TESTS,
+    patches: [{
+      file: `${DEFINE}/leader/fork_state.ts`,
+      find: `hasIndexes && repaired.get(META, CURSOR_KEY) === undefined`,
+      replace: `hasIndexes`,
+    }],
+  },
+  {
+    id: "deletion-ignores-types",
+    hazard: "–",
+    what: "a bound of the wrong type deletes all rows",
+    tests: BOUND_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/selection.ts`,
+      find: `hasRows ? "deletion" : "bound"`,
+      replace: `hasRows ? "bound" : "bound"`,
+    }],
+  },
+  {
+    id: "trap-hides-an-edit",
+    hazard: "–",
+    what: "a lookup misses an assignment to a row that is held for long",
+    tests: EDIT_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/edit_detector.ts`,
+      find: `this.#traps.delete(held) && this.add(held)`,
+      replace: `this.#traps.delete(held)`,
+    }],
+  },
+  {
+    id: "bypassed-trap-is-ignored",
+    hazard: "–",
+    what: "a lookup misses a property that is deleted and restored",
+    tests: EDIT_TESTS,
+    patches: [{
+      file: `${DEFINE}/state/edit_detector.ts`,
+      find: `else isIntact = false;`,
+      replace: ``,
     }],
   },
   {
@@ -410,8 +469,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CURSOR_TESTS,
     patches: [{
       file: `${DEFINE}/state/table_index.ts`,
-      find: `[origin, id, on,`,
-      replace: `[origin, typeof id, on,`,
+      find: `origin, id, on,`,
+      replace: `origin, typeof id, on,`,
     }],
   },
   {
@@ -432,8 +491,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CURSOR_TESTS,
     patches: [{
       file: `${DEFINE}/state/table_index.ts`,
-      find: `on, reverse, encodeBound`,
-      replace: `on, typeof reverse, encodeBound`,
+      find: `on, reverse, prefix`,
+      replace: `on, typeof reverse, prefix`,
     }],
   },
   {
@@ -443,8 +502,8 @@ export const TABLES: readonly Mutant[] = [
     tests: CURSOR_TESTS,
     patches: [{
       file: `${DEFINE}/state/table_index.ts`,
-      find: `encodeBound(this.#index, prefix)`,
-      replace: `typeof prefix`,
+      find: `reverse, prefix];`,
+      replace: `reverse, typeof prefix];`,
     }],
   },
   {

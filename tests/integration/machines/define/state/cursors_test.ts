@@ -1,5 +1,6 @@
 /** A page's `next` continues the selection that gave it, and no other. */
 import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import fc from "fast-check";
 import * as z from "zod";
@@ -12,12 +13,17 @@ import {
 } from "../../../../../mod.ts";
 import { HashPair } from "../../../../../src/codec/hash.ts";
 import { addChecksum } from "../../../../../src/machines/define/state/position.ts";
+import { CURSOR_KEY } from "../../../../../src/machines/define/state/cursor_key.ts";
+import { META } from "../../../../../src/machines/define/store/store.ts";
+import { put } from "../../../../../src/machines/define/store/writes.ts";
+import { encodeCbor } from "../../../../../src/codec/cbor.ts";
 import {
   listOf,
   property,
 } from "../../../../support/core/properties/property.ts";
 import {
   accepting,
+  hooksOf,
   Leader,
   toStream,
 } from "../../../../support/machines/define/support.ts";
@@ -35,6 +41,10 @@ interface Scan {
 }
 
 const INVALID = { name: "HandlerError", code: "invalidPosition" };
+
+/** The `next` of `FIRST` from a release that did not encrypt it. */
+const PLAIN =
+  "tsacme~0~n~b~~3j~~1s~~0~~0~~0~~0~~0~~0~~0~tsacme~0~n~b~~3j~~1s~~0~~0~~0~~0~~0~~0~~0~2f00517beed517c8";
 
 function release(on: On = [0, "a"], { isEdited = false } = {}) {
   const newTable = () =>
@@ -90,6 +100,14 @@ const FIRST = { index: "main", range: { prefix: ["acme"], limit: 2 } };
 function startWith(entries: Entry[]): Leader {
   const leader = new Leader(newMachine);
   leader.call("put", entries);
+  return leader;
+}
+
+/** Returns a group whose leaders have not stored a cursor key. */
+function startKeyless(entries: Entry[]): Leader {
+  const leader = startWith(entries);
+  leader.machine.store.write({ type: "delete", table: META, key: CURSOR_KEY });
+  leader.failOver();
   return leader;
 }
 
@@ -203,11 +221,14 @@ describe("The cursor of an index", () => {
   });
 
   it("cannot be forged to leave the range", () => {
-    const leader = startWith(ENTRIES);
+    const leader = startKeyless(ENTRIES);
     const scope = [undefined, "rows.main", [0, "a"], false, "tsacme\0"];
     const forge = (text: string) =>
       read(leader, FIRST, addChecksum(scope, text));
     assert.deepEqual(forge("tsacme~0~"), read(leader, FIRST));
+    const other = [...scope.slice(0, -1), "tsbolt\0"];
+    const foreign = addChecksum(other, "tsacme~0~");
+    assert.throws(() => read(leader, FIRST, foreign), INVALID);
     for (const text of ["", "t", "tsbolt~0~", "~zzzz~", "~".repeat(24_000)]) {
       assert.throws(() => forge(text), INVALID);
     }
@@ -215,7 +236,9 @@ describe("The cursor of an index", () => {
 
   it("is not even hashed if it is longer than any real one", () => {
     const long = (id: number) => "\uffff".repeat(1_996) + id;
-    const leader = startWith([0, 1].map((id) => [long(id), { a: long(id) }]));
+    const leader = startKeyless(
+      [0, 1].map((id) => [long(id), { a: long(id) }]),
+    );
     const scan = { index: "single", range: { limit: 1 } };
     const { next } = read(leader, scan);
     assert.equal(read(leader, scan, next).entries[0]?.[0], long(1));
@@ -234,10 +257,90 @@ describe("The cursor of an index", () => {
   });
 
   it("keeps its form, because applications store it", () => {
+    const leader = startWith(ENTRIES);
+    const secret = Uint8Array.from({ length: 64 }, (_, at) => at);
+    const value = encodeCbor([secret, []]);
+    leader.machine.store.write(put(META, CURSOR_KEY, 1, value));
     assert.equal(
-      read(startWith(ENTRIES), FIRST).next,
-      "tsacme~0~n~b~~3j~~1s~~0~~0~~0~~0~~0~~0~~0~tsacme~0~n~b~~3j~~1s~~0~~0~~0~~0~~0~~0~~0~2f00517beed517c8",
+      read(leader, FIRST).next,
+      "Jap7yTmPGRQdVXCUQTJ6vKh5zg6YEDBmSYn5g72BZvpPNrFHcLeOzpX9cx8Wu7Dvx5gYLZLrGxc6EO_SrSJ1Wo9_3xshAG4PPRGu1bp1cJNZ7jYmfwyyt_cUTVHGxMg-MAe-_q5k076uV0S5mVOrBafO7X5IN5u10mcR4lciQbVnBgTUVspXSnxSX4O5rwQS",
     );
+  });
+
+  it("reveals neither the values nor their type or length", () => {
+    const scan = { index: "single", range: { limit: 1, reverse: true } };
+    const secret = fc.oneof(
+      fc.emailAddress().filter((it) => it.length < 99),
+      value,
+    );
+    const leader = startWith([[["acme", 0], {}]]);
+    const seen = new Map<string, Uint8Array>();
+    property(
+      fc.property(secret, (a) => {
+        leader.call("put", [[["acme", 1], { a }]]);
+        const next = read(leader, scan).next as string;
+        assert.equal(next.length, 192);
+        seen.set(next, Buffer.from(next, "base64url"));
+      }),
+      2_000,
+    );
+    // The entries share their key and padding, but no byte of the cursors stays.
+    assert(seen.size > 50);
+    for (let at = 0; at < 144; at++) {
+      const bytes = new Set(Array.from(seen.values(), (it) => it[at]));
+      assert(bytes.size > 25, `byte ${at} has only ${bytes.size} values`);
+    }
+  });
+
+  it("depends on a secret, and not only on what clients see", () => {
+    const [one, other] = [startWith(ENTRIES), startWith(ENTRIES)];
+    const { next } = read(one, FIRST);
+    assert.throws(() => read(other, FIRST, next), INVALID);
+  });
+
+  it("may be plain only for an index that is older than the secret", async () => {
+    assert.throws(() => read(startWith(ENTRIES), FIRST, PLAIN), INVALID);
+    const scope = [undefined, "rows.added", ["b"], false, "t"];
+    const added = { index: "added", range: {} };
+    for (const isQueryFirst of [false, true]) {
+      const leader = startKeyless(ENTRIES);
+      await leader.restart(release([0, "a"], { isEdited: true }));
+      assert.equal(leader.check(), undefined);
+      if (isQueryFirst) {
+        const reply = leader.machine.query({ name: "page", input: FIRST });
+        leader.execute(hooksOf(leader.machine).prerequisiteOf(reply) as never);
+      }
+      assertSecond(leader.call("turn", resume(FIRST, PLAIN)) as AnyPage);
+      leader.call("remove", ["acme", 1]);
+      assertSecond(read(leader, FIRST, PLAIN));
+      assert.throws(
+        () => read(leader, added, addChecksum(scope, "t")),
+        INVALID,
+      );
+    }
+  });
+
+  it("is agreed on by a group that has only been read since it had no secret", async () => {
+    const leader = startKeyless(ENTRIES);
+    const follower = startKeyless(ENTRIES);
+    const ask = ({ machine }: Leader) => {
+      const reply = machine.query({ name: "page", input: FIRST });
+      return { reply, request: hooksOf(machine).prerequisiteOf(reply) };
+    };
+    const { next } = read(follower, FIRST);
+    assertSecond(read(follower, FIRST, next));
+    // The first request wins.
+    for (const { request } of [ask(follower), ask(leader)]) {
+      leader.execute(present(request) as never);
+    }
+    follower.log.push(...leader.log.slice(1));
+    for (const member of [leader, follower]) {
+      member.apply();
+      assert.equal(ask(member).request, undefined);
+      assert.equal(read(member, FIRST).next, next);
+    }
+    await leader.restart(newMachine);
+    assert.equal((leader.call("turn", FIRST) as AnyPage).next, next);
   });
 
   it("survives its row, and bounds that move", () => {

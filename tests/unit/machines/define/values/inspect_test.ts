@@ -23,6 +23,7 @@ function show(value: unknown): string {
 function setUp(rowCount: number) {
   const view = new StateView(
     parseDefinition({ state: declared, commands: {} }),
+    () => [],
   );
   const state = view.state as typeof declared;
   const store = new Store(() => undefined);

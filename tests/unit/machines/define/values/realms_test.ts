@@ -16,6 +16,9 @@ import {
 import { messageOf } from "../../../../../src/contracts/errors.ts";
 import { toParser } from "../../../../../src/contracts/state_machine.ts";
 import { describeData } from "../../../../../src/util/describe_data.ts";
+import { CURSOR_KEY } from "../../../../../src/machines/define/state/cursor_key.ts";
+import { META } from "../../../../../src/machines/define/store/store.ts";
+import { put } from "../../../../../src/machines/define/store/writes.ts";
 import { isSame } from "../../../../../src/util/is_same.ts";
 import { deepCopy } from "../../../../../src/codec/deep_copy.ts";
 import { Leader } from "../../../../support/machines/define/support.ts";
@@ -96,6 +99,9 @@ describe("values of another realm", () => {
 
   it("serve as inputs, fields, keys, rows, index values, events and results", () => {
     const [theirs, ours] = [startLeader(foreign), startLeader(local)];
+    // Each leader would draw its own.
+    const key = put(META, CURSOR_KEY, 1, encodeCbor([new Uint8Array(64), []]));
+    for (const { machine } of [theirs, ours]) machine.store.write(key);
     fc.assert(fc.property(sources, (source) => {
       for (const leader of [theirs, ours]) {
         deepStrictEqual(leader.call("store", source), local(source));
