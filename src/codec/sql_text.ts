@@ -39,6 +39,13 @@ export function* splitSql(sql: string): Generator<[string, string[]]> {
   if (tokens.length > 0) yield [sql.slice(start), tokens];
 }
 
+/** Yields each token with its offset, and skips comments. */
+export function* findTokens(sql: string): Generator<[string, number]> {
+  for (const { 1: token, index } of sql.matchAll(TOKEN)) {
+    if (token !== undefined) yield [token, index];
+  }
+}
+
 /** Recognizes a statement that begins or ends a transaction. */
 export function findControl(
   tokens: readonly string[],

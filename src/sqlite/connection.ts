@@ -16,6 +16,7 @@ import { readPreview } from "./preview.ts";
 import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
+import { escapeResults, readsWholeText, unescapeText } from "./whole_text.ts";
 
 export type RawResult = readonly [
   columns: readonly string[],
@@ -125,12 +126,15 @@ export class Connection {
   failure: SqlError | undefined;
   readonly #database: DatabaseSync & NewerMethods;
   readonly #isReader: boolean;
+  readonly #cutsText: boolean;
   readonly #prepared = new Map<string, [StatementSync, string[]]>();
   readonly #own = new Map<string, StatementSync>();
   #rules: Rules = {};
   #hasWritten = false;
   #keys: ForeignKeys | undefined;
   #effects: Effects = { written: new Set() };
+  /** The number of SELECTs in the statement that was last prepared. */
+  #selectCount = 0;
   #isRunningUserSql = false;
   /**
    * The statement's first error, such as one from the authorizer or a function.
@@ -164,6 +168,7 @@ export class Connection {
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
       }
+      this.#cutsText = !readsWholeText(database);
       for (const path of extensions) database.loadExtension(path);
       setup?.(guardFunctions(database, (error) => this.#thrown ??= { error }));
       database.setAuthorizer((action, first, second, schema, trigger) => {
@@ -386,7 +391,8 @@ export class Connection {
       : extent === "preview" && columns.length > 0 && !MAY_WRITE.test(sql)
       ? readPreview(statement)
       : statement.all(named, ...positional);
-    return [columns, (rows as SqlValue[][]).map((row) => row.map(narrow))];
+    const convert = (value: SqlValue) => narrow(unescapeText(value));
+    return [columns, (rows as SqlValue[][]).map((row) => row.map(convert))];
   }
 
   /**
@@ -408,18 +414,24 @@ export class Connection {
 
   /** Prepares and checks one of the application's statements. */
   #admit(sql: string): [StatementSync, string[]] {
+    this.#selectCount = 0;
     this.#effects = { written: new Set() };
     this.#isRunningUserSql = true;
-    const statement = this.#prepare(sql);
+    let statement = this.#prepare(sql);
     this.#isRunningUserSql = false;
     this.#keys?.checkStatement(this.#effects);
-    const columns = statement.columns().map(({ name }) => name);
+    const described = statement.columns();
+    const columns = described.map(({ name }) => name);
+    const escaping = this.#cutsText && columns.length > 0 &&
+      escapeResults(sql, described, this.#selectCount);
+    if (escaping) statement = this.#prepare(escaping);
     this.#prepared.set(sql, [statement, columns]);
     return [statement, columns];
   }
 
   #recordEffect(action: number, name: string, value: Name): void {
     if (WRITES.includes(action)) this.#effects.written.add(name);
+    else if (action === AUTH.SELECT) this.#selectCount++;
     else if (action === AUTH.DROP_TABLE) this.#effects.dropped = name;
     else if (action === AUTH.ALTER_TABLE || action === AUTH.DROP_INDEX) {
       this.#effects.altered = value ?? "";

@@ -132,7 +132,7 @@ function toSqlValue(value: unknown, name: string): SqlValue {
   );
 }
 
-/** Rejects text that would not round-trip on every runtime. */
+/** Rejects text that UTF-8 cannot hold, or that SQL's own functions would cut. */
 function checkText(text: string, name: string): string {
   if (!text.includes("\0") && text.isWellFormed()) return text;
   throw new RangeError(

@@ -210,6 +210,14 @@ describe("balsa sql", () => {
 });
 
 describe("balsa data on a database", () => {
+  it("shows text with a NUL whole", () =>
+    withDatabase(async ({ app, db }) => {
+      await db.run("INSERT INTO t VALUES (char(97, 0, 98))");
+      const headers = { host: "localhost" };
+      const page = await app.request("/data/rows?table=t", { headers });
+      assertEquals((await page.json()).rows, [{ a: "a\0b" }]);
+    }));
+
   it("pages through every kind of key, and stops counting early", () =>
     withDatabase(async ({ app, db, run }) => {
       await db.exec(`
