@@ -65,6 +65,25 @@ describe("MachineRunner snapshots", () => {
     assertEquals(journal.lines, ["1:a", "2:b"]);
   });
 
+  it("replace a machine's files that have outlived the restore of a backup", async () => {
+    const original = start();
+    applyNow(original, ["a"], ["b"]);
+    const bytes = await snapshotOf(original);
+    const meta = {
+      ...metaAt(2),
+      conf: { ...metaAt(2).conf, restoredThrough: 3 },
+    };
+    // Only the restored group can have applied a command after entry 3.
+    for (const count of [0, 1, 2, 3, 4]) {
+      const journal = new Journal({ durable: true });
+      const old = start(journal);
+      for (let at = 0; at < count; at++) applyNow(old, ["x"]);
+      const expected = count > 3 ? [...journal.lines] : ["1:a", "2:b"];
+      await start(journal).restore(meta, inChunks(bytes));
+      assertEquals(journal.lines, expected);
+    }
+  });
+
   it("replace the whole state, including sessions (H67)", async () => {
     const original = start();
     applyNow(original, ["a", "c/1"]);

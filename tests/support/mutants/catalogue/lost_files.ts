@@ -129,6 +129,17 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "machine-files-outlive-restore",
+    hazard: "H57",
+    what: "a machine keeps a command that the restored backup does not have",
+    tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `(conf.restoredThrough ?? -1)`,
+      replace: `(conf.restoredThrough ?? 0) - 2`,
+    }],
+  },
+  {
     id: "purge-empties-the-last-journal",
     hazard: "H143",
     what:
