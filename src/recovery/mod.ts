@@ -19,7 +19,7 @@
  *   machine: defineMachine({ state: {}, commands: {} })(),
  * });
  * const backup = await member.backup();
- * await writeFile(`${folder}/backup`, backup.chunks());
+ * await writeFile(`${folder}/backup`, backup.chunks(), { mode: 0o600 });
  * console.log(await verifyBackup(`${folder}/backup`));
  * ```
  *

@@ -124,7 +124,9 @@ export function createBackup(
  * ));
  * const backups = await Promise.all(groups.map((group) => group.backup()));
  * const folder = mkdtempSync(`${tmpdir()}/balsa-`);
- * await writeFile(`${folder}/shop.backup`, combineBackups(backups).chunks());
+ * await writeFile(`${folder}/shop.backup`, combineBackups(backups).chunks(), {
+ *   mode: 0o600,
+ * });
  * ```
  *
  * @throws {RangeError} If the list is empty, contains a group twice, or mixes
